@@ -2,13 +2,35 @@
 import datetime
 import os
 import sqlite3
+import time
 
 import pyrqlite.dbapi2 as rqlite
 from sqlalchemy import Column, ForeignKey, Integer, MetaData, String, Table, create_engine, inspect, select
 
+LAG_MAX_S = 30
+
 
 def tables(cursor):
     return [row[0] for row in cursor.execute("SELECT name FROM sqlite_master WHERE type='table'").fetchall()]
+
+
+def birthday(cursor, name, level):
+    row = cursor.execute("SELECT name, born FROM person WHERE name = :name", {"name": name}, consistency=level).fetchone()
+    return row and row[1]
+
+
+def birthday_in_own_copy(cursor, name):
+    """Reads with level none until the row is there. A follower may not have it yet, and not even its table."""
+    deadline = time.monotonic() + LAG_MAX_S
+    while time.monotonic() < deadline:
+        try:
+            if born := birthday(cursor, name, "none"):
+                return born
+        except sqlite3.Error as error:
+            if "no such table: person" not in str(error):
+                raise
+        time.sleep(0.01)
+    raise AssertionError("the node does not have the row after %d s" % LAG_MAX_S)
 
 
 def use_cursor(host, port):
@@ -22,10 +44,9 @@ def use_cursor(host, port):
     cursor.execute("CREATE TABLE person(id INTEGER PRIMARY KEY, name TEXT UNIQUE, born DATE, photo BLOB)")
     people = [("Ada", datetime.date(1815, 12, 10), b"\x00\xff"), ("Grace's", datetime.date(1906, 12, 9), b"")]
     cursor.executemany("INSERT INTO person(name, born, photo) VALUES(?, ?, ?)", people)
-    for level in ("none", "weak", "linearizable", "strong"):
-        rows = cursor.execute("SELECT name, born FROM person WHERE name = :name", {"name": "Grace's"}, consistency=level)
-        # With level none, a follower may not have the row yet.
-        assert level == "none" or rows.fetchone()[1] == people[1][1]
+    assert birthday_in_own_copy(cursor, "Grace's") == people[1][1]
+    for level in ("weak", "linearizable", "strong"):
+        assert birthday(cursor, "Grace's", level) == people[1][1]
     cursor.execute("UPDATE person SET name = upper(name)")
     assert cursor.rowcount == 2
     assert cursor.execute("PRAGMA table_info(person)").fetchall()[1][1] == "name"
