@@ -40,6 +40,9 @@ static SHARED_LEFT: AtomicI64 = AtomicI64::new(SHARED_BYTES);
 /// allocations. The C library would keep it: about 25 MB for each of its arenas after one statement
 /// of a megabyte.
 const LARGE_STATEMENT_BYTES: i64 = 8 * 1024 * 1024;
+/// SQLite doubles its arrays. If the C library moves one for that, it may keep the old block, which
+/// no budget counts. From this size on, the old block goes back to the system at once.
+const LARGE_GROWTH_BYTES: i64 = 3 * MIB;
 
 /// SQLite's own allocator.
 struct Inner(ffi::sqlite3_mem_methods);
@@ -243,15 +246,18 @@ unsafe extern "C" fn malloc(bytes: c_int) -> *mut c_void {
 
 unsafe extern "C" fn realloc(old: *mut c_void, bytes: c_int) -> *mut c_void {
     // SAFETY: as above; `old` is a valid allocation of the inner allocator.
-    unsafe {
-        if ACCOUNT.get().is_some() {
-            let before = i64::from(inner().xSize.expect("checked at installation")(old));
-            if !take(i64::from(bytes) - before) {
-                return std::ptr::null_mut();
-            }
-        }
-        record_refusal(inner().xRealloc.expect("checked at installation")(old, bytes))
+    let before = i64::from(unsafe { inner().xSize.expect("checked at installation")(old) });
+    let growth = i64::from(bytes) - before;
+    if !take(growth) {
+        return std::ptr::null_mut();
     }
+    // SAFETY: as above.
+    let new = unsafe { inner().xRealloc.expect("checked at installation")(old, bytes) };
+    // Not for a block that grows in small steps: there are too many of them.
+    if new != old && before.min(growth) >= LARGE_GROWTH_BYTES {
+        crate::machine::memory::release();
+    }
+    record_refusal(new)
 }
 
 unsafe extern "C" fn free(old: *mut c_void) {
