@@ -710,17 +710,7 @@ impl Archivist {
     /// do at once.
     fn work_on_base(&mut self, known: &mut Known) -> Result<bool, Failure> {
         match std::mem::replace(&mut known.work, BaseWork::None) {
-            BaseWork::None if Instant::now() >= known.next_base && self.is_base_due(known) => {
-                known.next_base = Instant::now() + RETRY_MIN;
-                self.begin_base(known)
-            }
-            BaseWork::None => {
-                let is_time = Instant::now() >= known.next_trial;
-                if let Some(name) = known.untried.clone().filter(|_| is_time) {
-                    known.work = BaseWork::Trying(self.begin_trial(name)?);
-                }
-                Ok(false)
-            }
+            BaseWork::None => self.begin_work(known),
             BaseWork::Copying(copied_rx) => match copied_rx.try_recv() {
                 Ok(Ok(sending)) => {
                     known.work = BaseWork::Sending(Box::new(sending));
@@ -762,11 +752,26 @@ impl Archivist {
         }
     }
 
-    fn is_base_due(&self, known: &Known) -> bool {
-        let Some(newest) = known.bases.last().filter(|_| !known.is_broken) else { return true };
-        if newest.rules != self.history.now().digest() {
-            return true;
+    /// Begins a base or a trial, if one is due. A trial comes before a base that only renews a
+    /// usable one. Otherwise, where bases take longer than their interval, none would ever be
+    /// tried out, and so no old one deleted.
+    fn begin_work(&self, known: &mut Known) -> Result<bool, Failure> {
+        let now = Instant::now();
+        let trial = known.untried.clone().filter(|_| now >= known.next_trial);
+        let rules = self.history.now().digest();
+        let usable = known.bases.last().filter(|base| !known.is_broken && base.rules == rules);
+        let is_due = usable.is_none_or(|base| trial.is_none() && self.is_outdated(base, known));
+        if is_due && now >= known.next_base {
+            known.next_base = now + RETRY_MIN;
+            return self.begin_base(known);
         }
+        if let Some(name) = trial {
+            known.work = BaseWork::Trying(self.begin_trial(name)?);
+        }
+        Ok(false)
+    }
+
+    fn is_outdated(&self, newest: &BaseName, known: &Known) -> bool {
         let changed = self.node.state().applier.changed_index.load(Ordering::Acquire);
         let age_us = u64::try_from(now_us().saturating_sub(newest.time_us)).unwrap_or(0);
         // The clock may have been ahead when that base was made.

@@ -88,3 +88,25 @@ fn what_is_too_old_is_deleted_and_the_rest_stays_whole() {
     let compared = compare(&dir, &seen, oldest);
     assert!(compared > 3 && compared < seen.len(), "{compared} of {}", seen.len());
 }
+
+/// Old copies are deleted only after a newer one has passed its trial.
+#[test]
+fn copies_that_take_longer_than_their_interval_are_still_tried_out() {
+    let scratch = TempDir::new("slow-copies");
+    let (flag, _) = configure(scratch.path(), &json!({"base_interval": "1s"}));
+    let group = Group::start("slow-copies-nodes", 1, &[flag.as_str()]);
+    let node = group.node(0);
+    // With its pauses, a copy of these 60 MB takes more than a second.
+    let fill = "CREATE TABLE t AS WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 60000) \
+                SELECT randomblob(1000) AS x FROM n";
+    node.execute(&json!([fill]).to_string());
+    for wanted in 1..=3 {
+        let counters = poll("the next copy", 2 * LIMIT, || {
+            node.execute(r#"["INSERT INTO t VALUES(1)"]"#);
+            let reply = node.client().get("/debug/vars?key=archive").expect("an answer");
+            let counters = reply.json()["archive"].take();
+            (counters["num_bases"].as_u64()? >= wanted).then_some(counters)
+        });
+        assert!(counters["num_verifies_ok"].as_u64() >= Some(wanted - 1), "{counters}");
+    }
+}
