@@ -18,6 +18,9 @@ const SUITES_1_2: &str = "ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA
     ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305";
 /// The groups for the exchange of keys, for the same reason.
 const GROUPS: &str = "X25519:P-256:P-384";
+/// Comes before them where the library has it (OpenSSL 3.5). It also protects against quantum
+/// computers. New clients offer it first, and their second offer may be the costly P-384.
+const HYBRID_GROUP: &str = "X25519MLKEM768";
 /// Most sessions that the server remembers itself: those of clients that cannot keep a ticket.
 const SESSIONS_MAX: i32 = 256;
 
@@ -86,7 +89,10 @@ fn context(
         SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).map_err(text)?;
     set_common(&mut builder);
     builder.set_cipher_list(SUITES_1_2).map_err(text)?;
-    builder.set_groups_list(GROUPS).map_err(text)?;
+    builder
+        .set_groups_list(&format!("{HYBRID_GROUP}:{GROUPS}"))
+        .or_else(|_| builder.set_groups_list(GROUPS))
+        .map_err(text)?;
     builder.set_session_cache_size(SESSIONS_MAX);
     // Clients get the chain that is in the file. Otherwise OpenSSL looks for one in each handshake.
     builder.set_mode(SslMode::NO_AUTO_CHAIN);
@@ -104,4 +110,25 @@ fn context(
         demand_client(&mut builder, check)?;
     }
     Ok((builder.build().into_context(), certificate.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tls::testing::{Pki, pair};
+    use crate::tls::tests::shake;
+
+    #[test]
+    fn clients_may_use_each_group_that_the_library_has() {
+        let pki = Pki::create();
+        let server = HttpsServer::new(pki.issue("localhost"), None).expect("valid");
+        let hybrid = (openssl::version::number() >= 0x3050_0000).then_some("X25519MLKEM768");
+        for group in ["X25519", "P-256", "P-384"].into_iter().chain(hybrid) {
+            let mut client = SslContext::builder(SslMethod::tls_client()).expect("memory");
+            client.set_groups_list(group).expect("the library has it");
+            let (ssl, (one, two)) = (Ssl::new(&client.build()).expect("memory"), pair());
+            let caller = Session::connect(ssl, one).expect("memory");
+            shake(caller, server.accept(two).expect("memory")).expect(group);
+        }
+    }
 }

@@ -8,7 +8,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Runs both handshakes. Returns the sessions, or the error of each end.
-fn shake(mut caller: Session, mut called: Session) -> Result<(Session, Session), [String; 2]> {
+pub(super) fn shake(
+    mut caller: Session,
+    mut called: Session,
+) -> Result<(Session, Session), [String; 2]> {
     for _ in 0..10_000 {
         let (one, two) = (caller.handshake(), called.handshake());
         let failed = |result: &io::Result<()>| {
