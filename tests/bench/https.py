@@ -22,7 +22,7 @@ from pynode import Node, bench  # noqa: E402
 
 KEYS = {"EC": "ec -pkeyopt ec_paramgen_curve:prime256v1", "RSA": "rsa:2048"}
 READ = "/db/query?q=SELECT%20name%20FROM%20point%20WHERE%20id%20=%207"
-CONSTANT = "/readyz?noleader"
+LOADS = {"no database": ["-get", "/readyz?noleader"], "reads": ["-get", READ], "writes": ["-reads", "0"]}
 
 
 def certificate(folder, kind):
@@ -33,10 +33,10 @@ def certificate(folder, kind):
     return ["-http-cert", paths[0], "-http-key", paths[1]], ssl.create_default_context(cafile=paths[0])
 
 
-def load(server, node, path, connections, seconds, flags):
+def load(server, node, connections, seconds, flags):
     """Returns requests per second, and microseconds of processor time for each: the server's, and the load generator's."""
     before = node.cpu_seconds()
-    result = bench(server, node, "-get", path, "-connections", str(connections), "-duration", "%ds" % seconds, "-insecure", *flags)
+    result = bench(server, node, "-connections", str(connections), "-duration", "%ds" % seconds, "-insecure", *flags)
     requests = result["all"]["requests"]
     return result["all"]["requests_per_s"], (node.cpu_seconds() - before) / requests * 1e6, result["own_cpu_us"]
 
@@ -75,14 +75,13 @@ def main():
             time.sleep(1)
             print("%-6s idle %.1f MB" % (name, node.memory()[0] / 1e6))
             node.client().execute(["CREATE TABLE point(id INTEGER PRIMARY KEY, name)", "INSERT INTO point VALUES(7, 'seven')"])
-        points = [(path, connections, ()) for path in (CONSTANT, READ) for connections in (1, 64)]
-        for path, connections, flags in points + [(CONSTANT, 64, ("-new-connections",))]:
-            names = ["plain", "EC"] + (["RSA"] if flags else [])
+        points = [(what, connections, flags) for what, flags in LOADS.items() for connections in (1, 64)]
+        for what, connections, flags in points + [("new connection each", 64, LOADS["no database"] + ["-new-connections"])]:
+            names = ["plain", "EC"] + ([] if what in LOADS else ["RSA"])
             results = {name: [] for name in names}
             for _ in range(options.rounds):
                 for name in names:
-                    results[name].append(load(options.server, nodes[name], path, connections, options.seconds, flags))
-            what = "new connection each" if flags else path.split("?")[0]
+                    results[name].append(load(options.server, nodes[name], connections, options.seconds, flags))
             for name in names:
                 rate, server, own = (statistics.median(column) for column in zip(*results[name]))
                 spread = "%d-%d" % (min(results[name])[0], max(results[name])[0])
