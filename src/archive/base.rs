@@ -10,6 +10,7 @@ use super::name::BaseName;
 use super::place::{Place, Trouble};
 use super::rules::Rules;
 use crate::db::{CopyMeta, LogicalHash};
+use crate::machine::threads::give_way;
 use crate::machine::unnamed::UnnamedFile;
 use crate::machine::writeback::free;
 use crate::node::backup::OwnCopy;
@@ -28,6 +29,8 @@ const FORMAT: u64 = 1;
 const LEVEL: i32 = 3;
 /// Bytes of the database that are handed on at once.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// Bytes that are compressed, read or hashed before the work gives way to writes again.
+const STEP_BYTES: usize = 16 * 1024;
 /// What is wrong with an object that has other bytes than it should have.
 pub const DAMAGED: &str = "it is damaged or cut off: its checksum does not match";
 
@@ -102,6 +105,15 @@ fn parse(content: &Value) -> Option<Description> {
     })
 }
 
+fn hash_of(part: &[u8]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    for step in part.chunks(STEP_BYTES) {
+        give_way();
+        hasher.update(step);
+    }
+    *hasher.finalize().as_bytes()
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -157,7 +169,11 @@ impl Copying {
                 break;
             }
             from_page += pages as u64;
-            encoder.write_all(&chunk).map_err(text)?;
+            for step in chunk.chunks(STEP_BYTES) {
+                give_way();
+                // Without the flush, zstd would collect 128 KiB and compress them at once.
+                encoder.write_all(step).and_then(|()| encoder.flush()).map_err(text)?;
+            }
         }
         let UnnamedFile { file, bytes, .. } = encoder.finish().map_err(text)?;
         let content = copy.source.content(&|| copy.check().is_ok());
@@ -193,7 +209,10 @@ impl Sending {
             return Ok(None);
         }
         let mut part = vec![0; usize::try_from(length).expect("a part is small")];
-        self.file.read_exact_at(&mut part, self.sent)?;
+        for (step, offset) in part.chunks_mut(STEP_BYTES).zip((self.sent..).step_by(STEP_BYTES)) {
+            give_way();
+            self.file.read_exact_at(step, offset)?;
+        }
         Ok(Some((self.name.page(number), part)))
     }
 
@@ -201,7 +220,7 @@ impl Sending {
     pub fn sent(&mut self, part: &[u8]) {
         free(&self.file, self.sent, part.len() as u64);
         self.sent += part.len() as u64;
-        self.description.parts.push((part.len() as u64, *blake3::hash(part).as_bytes()));
+        self.description.parts.push((part.len() as u64, hash_of(part)));
     }
 
     /// All parts are at the place. This makes the base known.
@@ -258,7 +277,7 @@ impl Parts<'_> {
     fn load(&self, (bytes, hash): (u64, [u8; 32])) -> Result<Vec<u8>, Trouble> {
         let name = self.name.page(self.number);
         let part = self.place.read(&name, bytes)?;
-        match part.len() as u64 == bytes && *blake3::hash(&part).as_bytes() == hash {
+        match part.len() as u64 == bytes && hash_of(&part) == hash {
             true => Ok(part),
             false => Err(Trouble::Bad { name, text: DAMAGED.to_owned() }),
         }

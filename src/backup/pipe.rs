@@ -1,6 +1,7 @@
 //! Carries bytes from a thread that writes to one that reads, with little memory. The reader learns
 //! whether the writer has come to its end.
 
+use crate::machine::threads::give_way;
 use crossbeam_channel::{Receiver, SendTimeoutError, Sender, bounded};
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -53,6 +54,7 @@ impl<F: Fn() -> bool> PipeWriter<F> {
 
 impl<F: Fn() -> bool> Write for PipeWriter<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        give_way();
         if !bytes.is_empty() {
             self.send(Some(Ok(bytes.to_vec())))?;
         }

@@ -19,6 +19,7 @@ use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::db::table_info::{self, Column};
 use crate::db::{own_table, snapshot};
+use crate::machine::threads::is_hurried;
 use raft::LogId;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -182,7 +183,8 @@ impl Sink<'_> {
             if !(self.may_go_on)() {
                 return Ok(false);
             }
-            if self.pace == Pace::Background && self.working.elapsed() >= WORK_TIME {
+            if self.pace == Pace::Background && self.working.elapsed() >= WORK_TIME && !is_hurried()
+            {
                 std::thread::sleep(PAUSE_TIME);
                 self.working = Instant::now();
             }

@@ -8,12 +8,15 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
 use crate::db::sqlite::{Access, Connection};
+use crate::machine::threads::give_way;
 use std::path::Path;
 
 /// How long to wait for a lock. Other connections hold it only for short moments.
 const BUSY_TIMEOUT_MS: i32 = 10_000;
 /// The page cache, in KiB: everything is read once only.
 const CACHE_KIB: u32 = 256;
+/// Steps of SQLite between two chances for a check to give way.
+const STEPS_PER_LOOK: i32 = 100;
 
 /// Checks the whole database, which takes long for a large one.
 ///
@@ -21,6 +24,10 @@ const CACHE_KIB: u32 = 256;
 /// It is damaged, or cannot be read.
 pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
     let (connection, _) = pin(path)?;
+    connection.set_progress_handler(STEPS_PER_LOOK, |_| {
+        give_way();
+        false
+    });
     let found = connection
         .query_texts("PRAGMA integrity_check(1)")
         .map_err(|e| Fatal::sqlite("looking through it", &e))?;

@@ -1,7 +1,7 @@
 //! Large files without a name, for what is only needed for a while. Any thread.
 
 use super::disk;
-use super::writeback::{PORTION_BYTES, write_out};
+use super::writeback::{PORTION_BYTES, Writeback};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
@@ -17,6 +17,7 @@ pub struct UnnamedFile<'a> {
     pub bytes: u64,
     /// So many of the bytes are on the disk.
     on_disk: u64,
+    writeback: Writeback,
 }
 
 impl UnnamedFile<'_> {
@@ -24,7 +25,8 @@ impl UnnamedFile<'_> {
     /// The file cannot be made, or the disk has no room.
     pub fn new(dir: &Path) -> io::Result<UnnamedFile<'_>> {
         check_room(dir)?;
-        Ok(UnnamedFile { dir, file: disk::unnamed_file(dir)?, bytes: 0, on_disk: 0 })
+        let file = disk::unnamed_file(dir)?;
+        Ok(UnnamedFile { dir, file, bytes: 0, on_disk: 0, writeback: Writeback::default() })
     }
 }
 
@@ -32,7 +34,7 @@ impl Write for UnnamedFile<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let portion = self.bytes - self.on_disk;
         if portion >= u64::from(PORTION_BYTES) {
-            write_out(&self.file, self.on_disk, portion)?;
+            self.writeback.write_out(&self.file, self.on_disk, portion)?;
             self.on_disk = self.bytes;
             check_room(self.dir)?;
         }

@@ -2,6 +2,7 @@
 //! the kernel hands megabytes to the disk at once, and every other sync waits: that of the log, for
 //! which clients wait, too.
 
+use super::threads::is_hurried;
 use std::ffi::c_int;
 use std::fs::File;
 use std::io;
@@ -17,28 +18,59 @@ const FREED_BYTES_MIN: u64 = 1024 * 1024;
 /// Shortest and longest pause after a portion.
 const PAUSE_MIN: Duration = Duration::from_micros(250);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Between two syncs of a file, so many times the duration of the first one must pass.
+const TIME_PER_SYNC: u32 = 2;
 /// Bytes per second that a file server must get, also if it needs 10 ms for each answer.
 const SPEED_MIN: u32 = 32 * 1024 * 1024;
 const SERVER_PORTION_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Writes a part of a file to the disk, waits until that is done, and then pauses so that others
-/// can use the disk. Use it for a large file that is written once. The file must still be synced.
-///
-/// # Errors
-/// The disk refuses the data.
-pub fn write_out(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
-    let now = Instant::now();
-    let fits = |n: u64| i64::try_from(n).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
-    if begin(file.as_raw_fd(), fits(offset)?, fits(bytes)?, true)? == Begun::Unsupported {
-        file.sync_data()?;
+/// Hands one large file, which is written once, to the disk.
+#[derive(Debug, Default)]
+pub struct Writeback {
+    /// No sync before this time.
+    next_sync: Option<Instant>,
+}
+
+impl Writeback {
+    /// Writes a part of the file to the disk, waits until that is done, and then pauses so that
+    /// others can use the disk. The file must still be synced at its end.
+    ///
+    /// # Errors
+    /// The disk refuses the data.
+    pub fn write_out(&mut self, file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+        let began = Instant::now();
+        let fits = |n| i64::try_from(n).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
+        if begin(file.as_raw_fd(), fits(offset)?, fits(bytes)?, true)? == Begun::Unsupported {
+            file.sync_data()?;
+        }
+        if !is_hurried() {
+            let busy = began.elapsed();
+            self.empty_cache(Instant::now, || file.sync_data())?;
+            rest(busy);
+        }
+        Ok(())
     }
-    rest(now.elapsed());
-    Ok(())
+
+    /// The portions are only in the cache of the disk. Without a sync here, the next sync of the
+    /// log would have to write all of them. Where syncs are slow, they are rare.
+    fn empty_cache(
+        &mut self,
+        now: impl Fn() -> Instant,
+        sync: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let began = now();
+        if self.next_sync.is_none_or(|next| began >= next) {
+            sync()?;
+            let ended = now();
+            self.next_sync = Some(ended + (ended - began) * TIME_PER_SYNC);
+        }
+        Ok(())
+    }
 }
 
 /// How many bytes to hand over next, where the file may lie on a file server. `took`: the time of
-/// [`write_out`] for the last `bytes`. Portions grow only while they are too slow: the file may as
-/// well lie on the disk of the log.
+/// [`Writeback::write_out`] for the last `bytes`. Portions grow only while they are too slow: the
+/// file may as well lie on the disk of the log.
 pub fn next_portion(bytes: u64, took: Duration) -> u64 {
     let time_max = Duration::from_secs(bytes) / SPEED_MIN;
     if took > time_max {
@@ -122,6 +154,26 @@ fn outcome_of(error: io::Error) -> io::Result<Begun> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quick_syncs_follow_each_portion_and_slow_ones_take_a_third_of_the_time() {
+        let syncs_in_1000_portions = |sync_time: Duration| {
+            let clock = std::cell::Cell::new(Instant::now());
+            let (mut writeback, mut syncs) = (Writeback::default(), 0);
+            for _ in 0..1000 {
+                clock.set(clock.get() + Duration::from_millis(1));
+                let sync = || {
+                    clock.set(clock.get() + sync_time);
+                    syncs += 1;
+                    Ok(())
+                };
+                writeback.empty_cache(|| clock.get(), sync).expect("no sync fails");
+            }
+            syncs
+        };
+        assert_eq!(syncs_in_1000_portions(Duration::from_micros(300)), 1000);
+        assert_eq!(syncs_in_1000_portions(Duration::from_millis(50)), 10);
+    }
 
     #[test]
     fn a_slow_file_server_does_not_make_a_backup_endless() {

@@ -5,6 +5,7 @@ use super::NodeHandle;
 use super::pins::Pin;
 use crate::db::backup::{Backup, BackupOptions, MayGoOn};
 use crate::db::{CopySource, LogicalHash, LongRead};
+use crate::machine::threads::hurry;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,8 +38,8 @@ impl NodeHandle {
     /// Takes the snapshot.
     ///
     /// A backup is treated like any long read (see `db::apply::checkpoints`): it must end when the
-    /// WAL has grown too large meanwhile. It also ends when the node stops or gets another
-    /// database.
+    /// WAL has grown too large meanwhile. Before that, it leaves out its pauses. It also ends when
+    /// the node stops or gets another database.
     ///
     /// # Errors
     /// Why there is no backup, for the client.
@@ -65,6 +66,7 @@ impl NodeHandle {
         };
         let (pin, long_read) = (Arc::new(pin), Arc::new(self.readers.register_long_read()));
         let (pins, read) = (Arc::clone(&self.state.copy.pins), Arc::clone(&long_read));
+        let readers = Arc::clone(&self.readers);
         let may_go_on = move || {
             if pins.cancelled().load(Ordering::Acquire) {
                 return Err(io::Error::other("the node is stopping, or gets another database"));
@@ -73,6 +75,9 @@ impl NodeHandle {
                 return Err(io::Error::other(
                     "the -wal file has grown too large meanwhile: read faster, or with vacuum",
                 ));
+            }
+            if readers.is_wal_large() {
+                hurry();
             }
             Ok(())
         };

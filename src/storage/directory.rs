@@ -8,7 +8,8 @@
 
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
 use crate::cancel::Cancel;
-use crate::machine::writeback::{PORTION_BYTES, next_portion, write_out};
+use crate::machine::threads::give_way;
+use crate::machine::writeback::{PORTION_BYTES, Writeback, next_portion};
 use crate::random;
 use serde_json::{Value, json};
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -60,6 +61,7 @@ impl Directory {
             .mode(0o600)
             .open(path)
             .map_err(failed)?;
+        let mut writeback = Writeback::default();
         let mut chunk = vec![0; PORTION_BYTES as usize];
         let (mut written, mut on_disk, mut portion) = (0, 0, u64::from(PORTION_BYTES));
         loop {
@@ -74,7 +76,7 @@ impl Directory {
             // The database may lie on the same disk, and must get its turn.
             if written >= on_disk + portion {
                 let began = Instant::now();
-                write_out(&file, on_disk, written - on_disk).map_err(failed)?;
+                writeback.write_out(&file, on_disk, written - on_disk).map_err(failed)?;
                 portion = next_portion(portion, began.elapsed());
                 on_disk = written;
             }
@@ -336,7 +338,9 @@ struct Limited<R> {
 impl<R: Read> Read for Limited<R> {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
         check_limits(&self.cancel, self.until)?;
-        self.inner.read(room)
+        give_way();
+        let step = room.len().min(PORTION_BYTES as usize);
+        self.inner.read(&mut room[..step])
     }
 }
 

@@ -145,6 +145,9 @@ def main():
                     wait_for_copy(cluster)  # the writes without backups are a gap
                 before = cluster.counters()
                 times = write(cluster.leader(), options.rate, options.seconds)
+                # Each stage of a copy must be in the times, up to the end of its trial.
+                while mode == "copies" and cluster.counters()["num_verifies_ok"] == before["num_verifies_ok"]:
+                    times = sorted(times + write(cluster.leader(), options.rate, LAG_S))
                 used = {name: value - before[name] for name, value in cluster.counters().items()}
                 print("round %d %-8s p50 %6.2f ms  p99 %6.2f ms  copies %d" % (
                     number + 1, mode, times[len(times) // 2], times[len(times) * 99 // 100], used["num_bases"]), flush=True)

@@ -38,7 +38,8 @@ const WITHIN_ENTRY_PAGES: u32 = 4 * MOVE_PAGES;
 const INTERRUPT_PAGES: u32 = 256 * 1024;
 /// The WAL file is truncated to this size when it starts again.
 pub const WAL_BYTES_KEPT: u32 = 64 * 1024 * 1024;
-/// From this number of pages on, and at each doubling, the operator is warned: 135 MB.
+/// From this number of pages on, and at each doubling, the operator is warned: 135 MB. Backups
+/// then hurry, so that they end before they are interrupted.
 const ALARM_PAGES: u32 = 32 * 1024;
 
 /// How long new reads, and writes with them, wait at most in the first attempt. The time doubles
@@ -125,6 +126,9 @@ impl Checkpoints {
     }
 
     fn keep_wal_small(&mut self, connection: &Connection, pages: u32) -> Result<(), Fatal> {
+        if let Some(readers) = &self.readers {
+            readers.set_wal_large(pages >= ALARM_PAGES);
+        }
         if pages < MOVE_PAGES {
             if self.attempts.move_at != MOVE_PAGES {
                 self.attempts = Attempts::default();

@@ -11,7 +11,7 @@ use crate::db::copy::swap::{remove_database, remove_if_there, settle, step};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record;
 use crate::db::sqlite::{Access, Connection};
-use crate::machine::writeback::{PORTION_BYTES, write_out};
+use crate::machine::writeback::{PORTION_BYTES, Writeback};
 use raft::LogId;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
@@ -32,8 +32,8 @@ pub struct CopyTarget {
     progress: CopyProgress,
     hash: CopyHash,
     received: u64,
-    /// Others use the same disk.
-    is_paced: bool,
+    /// `None`: nobody else uses the disk.
+    writeback: Option<Writeback>,
 }
 
 /// A complete, verified copy on disk that can replace the database.
@@ -101,7 +101,8 @@ impl CopyTarget {
         received: u64,
     ) -> CopyTarget {
         let (dir, meta) = (dir.to_owned(), meta.clone());
-        CopyTarget { dir, meta, file, progress, hash, received, is_paced: true }
+        let writeback = Some(Writeback::default());
+        CopyTarget { dir, meta, file, progress, hash, received, writeback }
     }
 
     pub fn meta(&self) -> &CopyMeta {
@@ -121,7 +122,7 @@ impl CopyTarget {
 
     /// Makes it as fast as the disk allows. For a process that does nothing else.
     pub fn without_pauses(self) -> CopyTarget {
-        CopyTarget { is_paced: false, ..self }
+        CopyTarget { writeback: None, ..self }
     }
 
     /// Appends bytes of the copy, in pieces of any size. Blocks for the disk, and pauses after each
@@ -143,10 +144,12 @@ impl CopyTarget {
             self.hash.add(now);
             self.received += now.len() as u64;
             chunk = later;
-            if self.is_paced && self.received.is_multiple_of(portion) {
+            if let Some(writeback) = &mut self.writeback
+                && self.received.is_multiple_of(portion)
+            {
                 // Others wait for the same disk, for example the Raft log of this node, and perhaps
                 // the leader's too.
-                write_out(&self.file, self.received - portion, portion)?;
+                writeback.write_out(&self.file, self.received - portion, portion)?;
             }
             if self.received.is_multiple_of(STATE_INTERVAL_BYTES) {
                 self.file.sync_data()?;

@@ -112,6 +112,7 @@ pub struct Readers {
     /// A number that grows when new planner statistics are committed.
     statistics: AtomicU64,
     written: TableClock,
+    is_wal_large: AtomicBool,
 }
 
 #[derive(Default)]
@@ -165,11 +166,22 @@ impl Readers {
             freed: Condvar::new(),
             statistics: AtomicU64::new(0),
             written: TableClock::default(),
+            is_wal_large: AtomicBool::new(false),
         }
     }
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Whether long reads have let the WAL grow so much that they should end soon.
+    pub fn is_wal_large(&self) -> bool {
+        self.is_wal_large.load(Ordering::Relaxed)
+    }
+
+    /// The writer tells what [`Readers::is_wal_large`] answers.
+    pub(in crate::db) fn set_wal_large(&self, is_large: bool) {
+        self.is_wal_large.store(is_large, Ordering::Relaxed);
     }
 
     /// Runs all statements of a request on one snapshot of the database and gives their results to
