@@ -11,17 +11,28 @@ fn scratch() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR"))
 }
 
+/// Runs cargo in this package, and returns its output.
+fn cargo(arguments: &[&str]) -> String {
+    let output = Command::new(env!("CARGO"))
+        .args(arguments)
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("cargo writes text")
+}
+
 /// Where the headers of the bundled SQLite are.
 fn headers() -> &'static Path {
     static HEADERS: OnceLock<PathBuf> = OnceLock::new();
     HEADERS.get_or_init(|| {
-        let output = Command::new(env!("CARGO"))
-            .args(["metadata", "--offline", "--format-version", "1"])
-            .current_dir(env!("CARGO_MANIFEST_DIR"))
-            .output()
-            .expect("cargo runs");
+        // A build fetches only the packages of this platform, so cargo must not look for others.
+        let version = cargo(&["-vV"]);
+        let host = version.lines().find_map(|line| line.strip_prefix("host: "));
+        let platform = format!("--filter-platform={}", host.expect("cargo names its platform"));
+        let metadata = cargo(&["metadata", "--offline", "--format-version=1", &platform]);
         let metadata: serde_json::Value =
-            serde_json::from_slice(&output.stdout).expect("cargo writes JSON");
+            serde_json::from_str(&metadata).expect("cargo writes JSON");
         let packages = metadata["packages"].as_array().expect("a list of packages");
         let bindings = packages.iter().find(|package| package["name"] == "libsqlite3-sys");
         let manifest = bindings.and_then(|package| package["manifest_path"].as_str());
