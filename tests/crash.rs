@@ -57,6 +57,34 @@ fn acknowledged_writes_survive_kill_at_random_moments() {
     assert!(slowest < READY_MAX, "start to ready took {slowest:?}");
 }
 
+/// A client without an answer looks for its write after the restart. If the write came only later,
+/// the client would repeat it.
+#[test]
+fn an_unanswered_write_does_not_appear_after_the_first_read() {
+    const TAIL_WAIT: Duration = Duration::from_millis(500);
+    const SLOW: &str = "INSERT INTO t WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 600000) \
+                        SELECT sum(i) FROM n";
+    let dir = TempDir::new("unanswered");
+    let mut node = Node::start(&dir.path().join("data"), &[]);
+    node.execute(r#"["CREATE TABLE t(x)"]"#);
+    let committed = |node: &Node| {
+        let reply = node.client().get("/status?key=store.raft.commit_index");
+        reply.expect("the node answers").json().as_u64()
+    };
+    let (before, mut client) = (committed(&node), node.client());
+    let writer = std::thread::spawn(move || client.post("/db/execute", &format!("[\"{SLOW}\"]")));
+    poll("the write to be in the log", Duration::from_secs(30), || {
+        (committed(&node) > before).then_some(())
+    });
+    node.kill9();
+    let _ = writer.join().expect("no panic");
+    let node = node.launch().start();
+    let reply = node.client().post("/db/query?level=weak", r#"["SELECT count(*) FROM t"]"#);
+    let first = reply.expect("the node answers").json()["results"][0]["values"][0][0].take();
+    let is_same = first == node.number("SELECT count(*) FROM t");
+    assert!(is_same || node.ready_after >= TAIL_WAIT, "ready after {:?}", node.ready_after);
+}
+
 /// A crash during recovery must do no more damage than the first crash. So the test kills the node
 /// again while it starts.
 #[test]

@@ -44,6 +44,11 @@ const ROUND_INPUTS_MAX: usize = 1024;
 /// proposed.
 const OUTCOME_WAIT: Duration = Duration::from_secs(3);
 
+/// How long the only voter waits at its start until the unacknowledged end of its log is applied,
+/// and how often it looks.
+const TAIL_WAIT_MAX: Duration = Duration::from_millis(500);
+const TAIL_LOOK_INTERVAL: Duration = Duration::from_millis(1);
+
 /// The longest sleep when the replica has no deadline of its own soon.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
@@ -191,6 +196,8 @@ pub struct RaftThread {
     replay: Replay,
     pub(super) skips: Skips,
     caught_up: bool,
+    /// The end of `TAIL_WAIT_MAX`, while the node waits.
+    tail_until: Option<Instant>,
     /// Sequence numbers of the last append that was asked for, and of the last that was reported
     /// durable.
     append_last: u64,
@@ -224,6 +231,7 @@ impl RaftThread {
             replay: Replay::default(),
             skips: Skips::default(),
             caught_up: false,
+            tail_until: None,
             append_last: 0,
             durable_last: 0,
         }
@@ -273,7 +281,8 @@ impl RaftThread {
             let look_at = self.look_at_proposals_at();
             let gathers = self.append_last > self.durable_last || look_at.is_some();
             self.inbox.set_busy(&self.state.raft.gathers, gathers);
-            let sleep_end = Instant::now() + self.sleep();
+            let sleep = if self.tail_until.is_some() { TAIL_LOOK_INTERVAL } else { self.sleep() };
+            let sleep_end = Instant::now() + sleep;
             wake = look_at.map_or(sleep_end, |at| at.min(sleep_end));
         }
     }
@@ -493,9 +502,17 @@ impl RaftThread {
                     && self.takes_part()
             }
         };
+        let tail_until = self.tail_until.take();
         if settled && self.log.is_whole && self.is_sole_voter() {
             // No client has an answer to a write that is not applied here. So reads need not wait
-            // until the rest of the log is applied, which may take minutes.
+            // until the rest of the log is applied, which may take minutes. They wait a moment
+            // nevertheless: a client without an answer looks for its write, and repeats it if it
+            // does not find it.
+            let until = tail_until.unwrap_or_else(|| Instant::now() + TAIL_WAIT_MAX);
+            if self.state.applier.applied.get() < goal && Instant::now() < until {
+                self.tail_until = Some(until);
+                return;
+            }
             self.caught_up = true;
             self.state.applier.caught_up.store(true, Ordering::Release);
         } else if settled && self.replica.handed_over() >= goal {
