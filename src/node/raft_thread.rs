@@ -44,10 +44,8 @@ const ROUND_INPUTS_MAX: usize = 1024;
 /// proposed.
 const OUTCOME_WAIT: Duration = Duration::from_secs(3);
 
-/// How long the only voter waits at its start until the unacknowledged end of its log is applied,
-/// and how often it looks.
+/// How long the only voter waits at its start until the unacknowledged end of its log is applied.
 const TAIL_WAIT_MAX: Duration = Duration::from_millis(500);
-const TAIL_LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The longest sleep when the replica has no deadline of its own soon.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -281,9 +279,8 @@ impl RaftThread {
             let look_at = self.look_at_proposals_at();
             let gathers = self.append_last > self.durable_last || look_at.is_some();
             self.inbox.set_busy(&self.state.raft.gathers, gathers);
-            let sleep = if self.tail_until.is_some() { TAIL_LOOK_INTERVAL } else { self.sleep() };
-            let sleep_end = Instant::now() + sleep;
-            wake = look_at.map_or(sleep_end, |at| at.min(sleep_end));
+            let sleep_end = Instant::now() + self.sleep();
+            wake = [look_at, self.tail_until].into_iter().flatten().fold(sleep_end, Instant::min);
         }
     }
 
@@ -299,6 +296,7 @@ impl RaftThread {
     fn ask_for_applied(&mut self) {
         let blocked = !self.proposals.is_empty() && self.gathers_until(Instant::now()).is_none();
         let waits = blocked
+            || self.tail_until.is_some()
             || !self.outbox.is_empty()
             || self.replay.waits_for_applied()
             || self.replica.waits_for_applied();
