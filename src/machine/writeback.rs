@@ -40,12 +40,15 @@ impl Writeback {
     pub fn write_out(&mut self, file: &File, offset: u64, bytes: u64) -> io::Result<()> {
         let began = Instant::now();
         let fits = |n| i64::try_from(n).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
-        if begin(file.as_raw_fd(), fits(offset)?, fits(bytes)?, true)? == Begun::Unsupported {
+        let begun = begin(file.as_raw_fd(), fits(offset)?, fits(bytes)?, true)?;
+        if begun == Begun::Unsupported {
             file.sync_data()?;
         }
         if !is_hurried() {
             let busy = began.elapsed();
-            self.empty_cache(Instant::now, || file.sync_data())?;
+            if begun == Begun::Done {
+                self.empty_cache(Instant::now, || file.sync_data())?;
+            }
             rest(busy);
         }
         Ok(())
