@@ -57,14 +57,9 @@ impl Place {
     }
 }
 
-fn counter(node: &Node, group: &str, name: &str) -> i64 {
-    let reply = node.client().get(&format!("/debug/vars?key={group}")).expect("an answer");
-    reply.json()[group][name].as_i64().expect("a counter")
-}
-
-fn wait_for(node: &Node, name: &str, at_least: i64) {
+fn wait_for(node: &Node, name: &str, at_least: u64) {
     poll(&format!("{name} of {at_least}\n{}", node.log()), LIMIT, || {
-        (counter(node, "uploader", name) >= at_least).then_some(())
+        (node.counter("uploader", name) >= at_least).then_some(())
     });
 }
 
@@ -85,9 +80,9 @@ fn each_change_is_backed_up_once_and_tried_out() {
     std::fs::write(place.path("nas/20200101000000_db.sqlite.gz"), "somebody else's").expect("it");
     node.execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES('a')"]"#);
     wait_for(&node, "num_verifies_ok", 1);
-    let skipped = counter(&node, "uploader", "num_uploads_skipped");
+    let skipped = node.counter("uploader", "num_uploads_skipped");
     wait_for(&node, "num_uploads_skipped", skipped + 2);
-    assert_eq!(counter(&node, "uploader", "num_uploads_ok"), 1);
+    assert_eq!(node.counter("uploader", "num_uploads_ok"), 1);
     for count in 2..=4 {
         // The names have whole seconds.
         let second = || SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_secs();
@@ -128,14 +123,14 @@ fn each_change_is_backed_up_once_and_tried_out() {
     let node = launch.start();
     wait_for(&node, "num_uploads_skipped_id", 1);
     wait_for(&node, "num_uploads_skipped", 2);
-    assert_eq!(counter(&node, "uploader", "num_uploads_ok"), 0);
+    assert_eq!(node.counter("uploader", "num_uploads_ok"), 0);
 
     // A new cluster begins with the newest backup, and another start changes nothing.
     let flag = place.configure("auto-restore", &json!({}));
     let launch = place.launch("n2", &[&flag]);
     let mut copy = launch.start();
     assert_eq!(copy.number("SELECT count(*) FROM t"), 4);
-    assert_eq!(counter(&copy, "store", "num_auto_restores"), 1);
+    assert_eq!(copy.counter("store", "num_auto_restores"), 1);
     copy.execute(r#"["DELETE FROM t"]"#);
     copy.kill9();
     let copy = launch.start();
@@ -161,7 +156,7 @@ fn a_directory_holds_only_backups_and_one_description() {
         assert_eq!(node.terminate().code, Some(0));
         let node = node.launch().start();
         wait_for(&node, "num_uploads_skipped_id", 1);
-        assert_eq!(counter(&node, "uploader", "num_uploads_ok"), 0);
+        assert_eq!(node.counter("uploader", "num_uploads_ok"), 0);
     }
 }
 
@@ -241,7 +236,7 @@ fn the_next_process_tries_out_the_last_backup() {
     node.kill9();
     let node = launch.start();
     wait_for(&node, "num_verifies_ok", 1);
-    assert_eq!(counter(&node, "uploader", "num_uploads_ok"), 0, "it is the old backup");
+    assert_eq!(node.counter("uploader", "num_uploads_ok"), 0, "it is the old backup");
 }
 
 fn fails_to_start(launch: &Launch, reason: &str) {
@@ -277,7 +272,7 @@ fn a_node_without_its_data_does_not_look_healthy() {
     let flag = place.configure("auto-restore", &json!({"continue_on_failure": true}));
     let node = place.launch("n2", &[&flag]).start();
     assert!(node.log().contains("continuing with node startup anyway"), "{}", node.log());
-    assert_eq!(counter(&node, "store", "num_auto_restores_failed"), 1);
+    assert_eq!(node.counter("store", "num_auto_restores_failed"), 1);
     // The backup arrives, and the first node can be started as before.
     std::fs::write(&backup, databases::made(CONTENT)).expect("a file");
     assert_eq!(launch.start().number("SELECT count(*) FROM t"), 3);
@@ -300,7 +295,7 @@ fn one_node_of_a_new_cluster_restores_and_one_backs_up() {
         launch.spawn()
     });
     nodes.iter_mut().for_each(Node::wait_ready);
-    let sum = |group, name| nodes.iter().map(|node| counter(node, group, name)).sum::<i64>();
+    let sum = |group, name| nodes.iter().map(|node| node.counter(group, name)).sum::<u64>();
     assert_eq!(sum("store", "num_auto_restores"), 1);
     for node in &nodes {
         // A node that is ready has the data already.

@@ -12,11 +12,6 @@ use support::{Launch, Node, TempDir, poll};
 const LIMIT: Duration = Duration::from_secs(30);
 const HOUR_S: i64 = 3600;
 
-fn counter(node: &Node, name: &str) -> i64 {
-    let reply = node.client().get("/debug/vars?key=store").expect("an answer");
-    reply.json()["store"][name].as_i64().expect("a counter")
-}
-
 fn last_vacuum(node: &Node) -> Option<String> {
     let reply = node.client().get("/status").expect("an answer");
     reply.json()["store"]["auto_vacuum"]["last_vacuum"].as_str().map(str::to_owned)
@@ -31,11 +26,13 @@ fn vacuum_and_optimize_run_through_the_log_and_their_times_are_stored() {
         r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1), (2)", "DELETE FROM t WHERE x = 1"]"#,
     );
     poll("both jobs", Duration::from_secs(30), || {
-        (counter(&node, "num_auto_vacuums") >= 1 && counter(&node, "num_auto_optimizes") >= 1)
+        (node.counter("store", "num_auto_vacuums") >= 1
+            && node.counter("store", "num_auto_optimizes") >= 1)
             .then_some(())
     });
     assert_eq!(
-        counter(&node, "num_auto_vacuums_failed") + counter(&node, "num_auto_optimizes_failed"),
+        node.counter("store", "num_auto_vacuums_failed")
+            + node.counter("store", "num_auto_optimizes_failed"),
         0
     );
     let vacuumed = last_vacuum(&node).expect("the time of the last VACUUM");
@@ -46,11 +43,14 @@ fn vacuum_and_optimize_run_through_the_log_and_their_times_are_stored() {
     let kept = last_vacuum(&node).expect("the time survives a restart");
     assert!(kept >= vacuumed, "{kept} after {vacuumed}");
     assert_eq!(node.rows("SELECT x FROM t"), vec![vec![serde_json::json!(2)]]);
-    assert_eq!(counter(&node, "num_auto_vacuums") + counter(&node, "num_auto_optimizes"), 0);
+    assert_eq!(
+        node.counter("store", "num_auto_vacuums") + node.counter("store", "num_auto_optimizes"),
+        0
+    );
 }
 
-fn wait_for(node: &Node, name: &str, at_least: i64) {
-    poll(name, LIMIT, || (counter(node, name) >= at_least).then_some(()));
+fn wait_for(node: &Node, name: &str, at_least: u64) {
+    poll(name, LIMIT, || (node.counter("store", name) >= at_least).then_some(()));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn maintenance_intervals_continue_across_a_restart() {
     let data = dir.path().join("data");
     let mut node = Node::start(&data, &["-auto-optimize-int=0s"]);
     node.execute(r#"["CREATE TABLE t(a, b)", "CREATE INDEX t_a ON t(a)", "INSERT INTO t VALUES(1, 2), (3, 4)"]"#);
-    assert_eq!(counter(&node, "num_auto_optimizes"), 0);
+    assert_eq!(node.counter("store", "num_auto_optimizes"), 0);
     assert_eq!(node.terminate().code, Some(0));
     // The database is older than the interval, but the process is not.
     let flags = ["-auto-optimize-int=24h", "-auto-vacuum-int=24h"];
@@ -80,7 +80,7 @@ fn maintenance_intervals_continue_across_a_restart() {
     let mut node = shift_clock(Launch::new(&data, &flags), 25 * HOUR_S).start();
     wait_for(&node, "num_auto_vacuums", 2);
     assert_eq!(
-        counter(&node, "num_auto_optimizes"),
+        node.counter("store", "num_auto_optimizes"),
         0,
         "optimize had already run before the restart"
     );

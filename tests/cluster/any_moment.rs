@@ -360,10 +360,7 @@ fn backups_begin_again_after_the_log_was_dropped() {
     }
     std::fs::remove_file(&dir).expect("it is there");
     std::fs::rename(&aside, &dir).expect("the name is free");
-    let breaks = || {
-        let counters = group.node(0).client().get("/debug/vars?key=archive").expect("an answer");
-        counters.json()["archive"]["num_breaks"].as_u64().filter(|breaks| *breaks > 0)
-    };
+    let breaks = || (group.node(0).counter("archive", "num_breaks") > 0).then_some(());
     poll("the gap to be noticed", LIMIT, breaks);
     let mut seen = Seen::new();
     group.node(0).execute(r#"["CREATE TABLE later(x)"]"#);
@@ -419,6 +416,5 @@ fn a_place_that_is_gone_for_a_while_misses_nothing() {
     let node = group.node(group.leader());
     let backups = status(node, "continuous_backups");
     assert_eq!(backups.get("error"), None, "{backups}");
-    let counters = node.client().get("/debug/vars?key=archive").expect("an answer").json();
-    assert_eq!(counters["archive"]["num_breaks"], json!(0), "the log was dropped too early");
+    assert_eq!(node.counter("archive", "num_breaks"), 0, "the log was dropped too early");
 }

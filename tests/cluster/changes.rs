@@ -180,10 +180,7 @@ fn a_query_is_answered_again_when_its_answer_changes() {
     execute_until_done(group.node(0), "DELETE FROM t WHERE x = 1");
     assert_eq!(next(), 1);
     // Nothing runs while another table is written, and the next write is not missed.
-    let queries = || {
-        let vars = node.client().get("/debug/vars").expect("it answers").json();
-        vars["db"]["queries"].as_u64().expect("a number")
-    };
+    let queries = || node.counter("db", "queries");
     let before = queries();
     for _ in 0..20 {
         execute_until_done(group.node(0), "INSERT INTO other VALUES(1)");

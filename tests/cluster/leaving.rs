@@ -3,16 +3,7 @@
 
 use crate::group::{Group, LIMIT, status};
 use crate::support::poll;
-use serde_json::{Value, json};
-
-fn counter(group: &Group, at: usize, vars: &str, name: &str) -> u64 {
-    let reply =
-        group.node(at).client().get(&format!("/debug/vars?key={vars}")).expect("the node answers");
-    let counters = reply.json();
-    // The document either contains the group as its only member or is the group itself.
-    let found = counters.get(name).or_else(|| counters.get(vars).and_then(|vars| vars.get(name)));
-    found.and_then(Value::as_u64).unwrap_or_default()
-}
+use serde_json::json;
 
 fn members(group: &Group, at: usize) -> usize {
     status(group.node(at), "store.nodes").as_array().map_or(0, Vec::len)
@@ -50,14 +41,14 @@ fn a_join_is_logged_and_counted_and_a_second_one_is_ignored() {
     let line = format!("node with ID n2, at {address}, joined successfully as voter");
     assert!(group.node(0).log().contains(&line), "{}", group.node(0).log());
     assert!(group.node(1).log().contains("successfully joined cluster at 127.0.0.1:"));
-    assert_eq!(counter(&group, 0, "store", "num_joins"), 1);
+    assert_eq!(group.node(0).counter("store", "num_joins"), 1);
     group.kill(1);
     group.restart(1);
     let line = format!("node n2 at {address} already member of cluster, ignoring join request");
     poll("the second request", LIMIT, || {
         (0..2).any(|at| group.node(at).log().contains(&line)).then_some(())
     });
-    let ignored: u64 = (0..2).map(|at| counter(&group, at, "store", "num_ignored_joins")).sum();
+    let ignored: u64 = (0..2).map(|at| group.node(at).counter("store", "num_ignored_joins")).sum();
     assert!(ignored > 0);
 }
 
@@ -73,8 +64,8 @@ fn forwarded_requests_are_counted_once() {
         .call("DELETE", "/remove", &[], body.as_bytes())
         .expect("an answer");
     assert_eq!((reply.status, reply.text().as_str()), (200, ""));
-    assert_eq!(counter(&group, leader, "cluster", "num_remove_node_req"), 1);
-    assert_eq!(counter(&group, asked, "proxy", "remote_remove_node"), 1);
+    assert_eq!(group.node(leader).counter("cluster", "num_remove_node_req"), 1);
+    assert_eq!(group.node(asked).counter("proxy", "remote_remove_node"), 1);
 }
 
 #[test]
@@ -83,7 +74,7 @@ fn a_member_is_reachable_after_an_address_change() {
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     let leader = group.leader();
     let moving = group.follower();
-    let before: u64 = counter(&group, leader, "store", "num_removed_before_joins");
+    let before: u64 = group.node(leader).counter("store", "num_removed_before_joins");
     group.kill(moving);
     group.node(leader).execute(r#"["INSERT INTO t VALUES(1)"]"#);
     let (id, join) =
@@ -97,7 +88,7 @@ fn a_member_is_reachable_after_an_address_change() {
     });
     group.wait_voters(3);
     group.assert_equal_copies(&["t"]);
-    assert_eq!(counter(&group, leader, "store", "num_removed_before_joins"), before + 1);
+    assert_eq!(group.node(leader).counter("store", "num_removed_before_joins"), before + 1);
 }
 
 #[test]
@@ -112,5 +103,5 @@ fn unreachable_voters_and_non_voters_are_removed_after_their_own_timeouts() {
     group.kill(follower);
     let left = group.leader();
     poll("the voter to be gone", LIMIT, || (members(&group, left) == 2).then_some(()));
-    assert_eq!(counter(&group, left, "store", "nodes_reaped_failed"), 0);
+    assert_eq!(group.node(left).counter("store", "nodes_reaped_failed"), 0);
 }

@@ -266,6 +266,13 @@ impl Node {
         rows.into_iter().map(|row| row.as_array().expect("a row is an array").clone()).collect()
     }
 
+    /// Returns a counter of `/debug/vars`.
+    pub fn counter(&self, group: &str, name: &str) -> u64 {
+        let vars =
+            self.client().get(&format!("/debug/vars?key={group}")).expect("an answer").json();
+        vars[group][name].as_u64().unwrap_or_else(|| panic!("no {name} in {vars}"))
+    }
+
     /// Returns the single integer of a query's result.
     pub fn number(&self, sql: &str) -> i64 {
         let rows = self.rows(sql);
