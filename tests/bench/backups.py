@@ -23,10 +23,20 @@ from pynode import Failed, Node  # noqa: E402
 
 CONNECTIONS = 8
 LAG_S = 10
+WAIT_MAX_S = 1800
 # Half of it can be compressed, like usual data.
 FILL = """INSERT INTO fill(x) WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n WHERE i < 5000)
           SELECT hex(randomblob(1000)) FROM n"""
 MODES = {"without": None, "log": "1000h", "copies": "1s"}
+
+
+def until(what, is_done):
+    """Yields until `is_done()` is true. Raises Failed after WAIT_MAX_S."""
+    deadline = time.monotonic() + WAIT_MAX_S
+    while not is_done():
+        if time.monotonic() > deadline:
+            raise Failed("waited %d s for %s" % (WAIT_MAX_S, what))
+        yield
 
 
 class Cluster:
@@ -58,7 +68,7 @@ class Cluster:
     def stop(self):
         # What a node has not applied yet would delay its next start.
         goal = max(self.applied(node) for node in self.nodes)
-        while min(self.applied(node) for node in self.nodes) < goal:
+        for _ in until("the followers", lambda: min(map(self.applied, self.nodes)) >= goal):
             time.sleep(0.2)
         for node in self.nodes:
             node.terminate(60)
@@ -109,7 +119,7 @@ def wait_for_copy(cluster):
     """Returns the seconds until the first copy of the database is at the place and verified, and the memory that the leader needs."""
     leader, began, most = cluster.leader(), time.monotonic(), 0
     before = leader.memory()[0]
-    while cluster.counters()["num_verifies_ok"] == 0:
+    for _ in until("a good copy", lambda: cluster.counters()["num_verifies_ok"] > 0):
         most = max(most, leader.memory()[0])
         time.sleep(0.2)
     return time.monotonic() - began, most - before
@@ -146,7 +156,7 @@ def main():
                 before = cluster.counters()
                 times = write(cluster.leader(), options.rate, options.seconds)
                 # Each stage of a copy must be in the times, up to the end of its trial.
-                while mode == "copies" and cluster.counters()["num_verifies_ok"] == before["num_verifies_ok"]:
+                for _ in until("a good copy", lambda: mode != "copies" or cluster.counters()["num_verifies_ok"] > before["num_verifies_ok"]):
                     times = sorted(times + write(cluster.leader(), options.rate, LAG_S))
                 used = {name: value - before[name] for name, value in cluster.counters().items()}
                 print("round %d %-8s p50 %6.2f ms  p99 %6.2f ms  copies %d" % (
