@@ -60,6 +60,10 @@ const ELECTION_WAIT_MIN: Duration = Duration::from_secs(10);
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
 
+/// After the start, the new threads still run code that they need only once: for the election, and
+/// to open the database. After this time that code is released too.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
 /// How long a stop may take after the requests have ended: for queued writes, the last entries and
 /// the files. The next start does what is left.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -109,7 +113,12 @@ fn run_until_signal(config: &Config, launch: &Launch) -> Result<(), String> {
             }
             started => started?,
         };
-        let event = events.wait(&mut place::Watch::new(config, &placed));
+        let mut watch = place::Watch::new(config, &placed);
+        memory::release_code();
+        let event = events.rx.recv_timeout(SETTLE_TIME).unwrap_or_else(|_| {
+            memory::release_code();
+            events.wait(&mut watch)
+        });
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
         }
@@ -350,7 +359,6 @@ fn start(
     };
     let archiving = archiving.map_err(context("failed to start auto-backups"))?;
     announce(config);
-    memory::release_code();
     Ok(Server {
         engine,
         queue,
