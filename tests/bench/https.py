@@ -1,36 +1,26 @@
 #!/usr/bin/env python3
 """What encryption costs: one binary with HTTPS and with plain HTTP, in turn.
 
-    https.py --server target/release/ferrolite [--seconds 3] [--rounds 3] [--idle 1000]
+    https.py --server target/release/ferrolite [--seconds 1] [--rounds 15] [--idle 1000]
 
 Needs `openssl`. The load comes from `ferrolite bench`, which runs on the same cores and encrypts too, so that the requests per second
 say little about the server. Its processor time for one request does, and that of the load generator is printed beside it.
+The speed of a shared machine changes within seconds. So rounds are short, and the share is the median of the shares of the rounds.
 """
 import argparse
 import os
 import socket
-import ssl
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import Node, bench  # noqa: E402
+from pynode import KEYS, Node, bench, certificate  # noqa: E402
 
-KEYS = {"EC": "ec -pkeyopt ec_paramgen_curve:prime256v1", "RSA": "rsa:2048"}
 READ = "/db/query?q=SELECT%20name%20FROM%20point%20WHERE%20id%20=%207"
 LOADS = {"no database": ["-get", "/readyz?noleader"], "reads": ["-get", READ], "writes": ["-reads", "0"]}
-
-
-def certificate(folder, kind):
-    """Returns the flags for a new certificate, and a context for clients."""
-    paths = [os.path.join(folder, kind + end) for end in (".pem", ".key")]
-    subprocess.run(["openssl", "req", "-x509", "-nodes", "-days", "2", "-subj", "/CN=x", "-addext", "subjectAltName=DNS:localhost", "-out",
-                    paths[0], "-keyout", paths[1], "-newkey", *KEYS[kind].split()], check=True, capture_output=True)
-    return ["-http-cert", paths[0], "-http-key", paths[1]], ssl.create_default_context(cafile=paths[0])
 
 
 def load(server, node, connections, seconds, flags):
@@ -43,7 +33,7 @@ def load(server, node, connections, seconds, flags):
 
 def idle_bytes(node, count):
     """Memory of the node for each connection that has sent a request and waits."""
-    before, connections = node.memory()[0], []
+    before, connections = node.data_bytes(), []
     for _ in range(count):
         connection = socket.create_connection(("127.0.0.1", node.port))
         if node.tls:
@@ -52,7 +42,7 @@ def idle_bytes(node, count):
         connection.recv(4096)
         connections.append(connection)
     time.sleep(0.5)
-    grown = node.memory()[0] - before
+    grown = node.data_bytes() - before
     for connection in connections:
         connection.close()
     return grown / count
@@ -61,8 +51,8 @@ def idle_bytes(node, count):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--server", required=True)
-    parser.add_argument("--seconds", type=int, default=3)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=int, default=1)
+    parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--idle", type=int, default=1000)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
@@ -70,11 +60,12 @@ def main():
         for kind in KEYS:
             flags, tls = certificate(folder, kind)
             nodes[kind] = Node(options.server, "serve", os.path.join(folder, kind + "-data"), flags, tls)
-        for name, node in nodes.items():
+        for node in nodes.values():
             node.start()
-            time.sleep(1)
-            print("%-6s idle %.1f MB" % (name, node.memory()[0] / 1e6))
             node.client().execute(["CREATE TABLE point(id INTEGER PRIMARY KEY, name)", "INSERT INTO point VALUES(7, 'seven')"])
+        # Before the load, which leaves free memory that new connections would use.
+        for name in ("plain", "EC"):
+            print("%-6s %.1f kB for an idle connection" % (name, idle_bytes(nodes[name], options.idle) / 1e3))
         points = [(what, connections, flags) for what, flags in LOADS.items() for connections in (1, 64)]
         for what, connections, flags in points + [("new connection each", 64, LOADS["no database"] + ["-new-connections"])]:
             names = ["plain", "EC"] + ([] if what in LOADS else ["RSA"])
@@ -85,11 +76,9 @@ def main():
             for name in names:
                 rate, server, own = (statistics.median(column) for column in zip(*results[name]))
                 spread = "%d-%d" % (min(results[name])[0], max(results[name])[0])
-                share = rate / statistics.median(rate for rate, *_ in results["plain"]) * 100
+                share = statistics.median(this[0] / plain[0] for this, plain in zip(results[name], results["plain"])) * 100
                 print("%-20s %3d %-6s %7.0f/s (%s) %3.0f %%, %.1f us of the server, %.1f us of the load" % (
                     what, connections, name, rate, spread, share, server, own))
-        for name in ("plain", "EC"):
-            print("%-6s %.1f kB for an idle connection" % (name, idle_bytes(nodes[name], options.idle) / 1e3))
 
 
 if __name__ == "__main__":

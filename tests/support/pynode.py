@@ -10,12 +10,14 @@ import random
 import shlex
 import signal
 import socket
+import ssl
 import subprocess
 import threading
 import time
 
 READY_LIMIT_S = 60
 POLL_PAUSE_S = 0.002
+KEYS = {"EC": "ec -pkeyopt ec_paramgen_curve:prime256v1", "RSA": "rsa:2048"}
 
 
 class Failed(Exception):
@@ -87,15 +89,23 @@ class Node:
     def start(self, limit_s=READY_LIMIT_S):
         """Starts the process. Returns the seconds until /readyz returned 200."""
         began = time.monotonic()
+        self.launch()
+        self.wait_until_ready(limit_s)
+        return time.monotonic() - began
+
+    def launch(self):
+        """Starts the process, and sends it no request."""
         with open(self.log, "ab") as log:
             self.proc = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        last = "no answer"
+
+    def wait_until_ready(self, limit_s=READY_LIMIT_S):
+        began, last = time.monotonic(), "no answer"
         while time.monotonic() < began + limit_s:
             client = Client(self.port, 2, self.tls)
             try:
                 status, body = client.call("GET", "/readyz")
                 if status == 200:
-                    return time.monotonic() - began
+                    return
                 last = "%d %r" % (status, body)
             except (OSError, http.client.HTTPException) as e:
                 last = repr(e)
@@ -121,9 +131,16 @@ class Node:
 
     def memory(self):
         """Returns (resident memory now, highest resident memory so far) in bytes."""
+        return self._sizes("VmRSS", "VmHWM")
+
+    def data_bytes(self):
+        """Returns the resident memory without the code and other files."""
+        return self._sizes("RssAnon")[0]
+
+    def _sizes(self, *names):
         with open("/proc/%d/status" % self.proc.pid) as f:
             fields = dict(line.split(":", 1) for line in f)
-        return tuple(int(fields[name].split()[0]) * 1024 for name in ("VmRSS", "VmHWM"))
+        return tuple(int(fields[name].split()[0]) * 1024 for name in names)
 
     def cpu_seconds(self):
         """Returns the processor time that the process has used."""
@@ -134,6 +151,14 @@ class Node:
     def tail(self, lines=15):
         with open(self.log, "rb") as f:
             return "\n".join("  | " + line for line in f.read().decode("utf-8", "replace").splitlines()[-lines:])
+
+
+def certificate(folder, kind):
+    """Returns the flags for a new certificate, and a context for clients. `kind` is one of KEYS. Needs `openssl`."""
+    paths = [os.path.join(folder, kind + end) for end in (".pem", ".key")]
+    subprocess.run(["openssl", "req", "-x509", "-nodes", "-days", "2", "-subj", "/CN=x", "-addext", "subjectAltName=DNS:localhost", "-out",
+                    paths[0], "-keyout", paths[1], "-newkey", *KEYS[kind].split()], check=True, capture_output=True)
+    return ["-http-cert", paths[0], "-http-key", paths[1]], ssl.create_default_context(cafile=paths[0])
 
 
 def bench(program, node, *flags):
