@@ -1,7 +1,12 @@
-//! Tells the compiler what the binary shall say of itself. Reads the environment only; no clock and
-//! no repository, so that equal sources give equal binaries.
+//! Tells the compiler what the binary shall say of itself, and the linker how to order its code.
+//! Reads no clock and no repository, so that equal sources give equal binaries.
 
+use std::path::PathBuf;
 use std::process::Command;
+
+/// The linker script that puts the code of every day side by side, so that a node needs less
+/// memory. `tests/bench/hot_code.py` writes it.
+const HOT_CODE: &str = ".cargo/hot-code.ld";
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
@@ -24,6 +29,37 @@ fn main() {
         "cargo:rustc-env=FERROLITE_TOOLCHAIN=rustc{}",
         rustc_version().as_deref().unwrap_or("-unknown")
     );
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+        order_code();
+    }
+}
+
+/// GNU ld and LLD understand the script. With another linker the program works without it.
+fn order_code() {
+    println!("cargo:rerun-if-changed={HOT_CODE}");
+    let root = std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
+    let argument = format!("-T{root}/{HOT_CODE}");
+    if links_with(&argument) == Some(true) {
+        println!("cargo:rustc-link-arg-bins={argument}");
+    } else {
+        println!("cargo:warning=the linker refuses {HOT_CODE}: a node will need 5 MB more memory");
+    }
+}
+
+/// Whether the linker of this build makes an empty program with this argument. `None`: it could not
+/// be tried.
+fn links_with(argument: &str) -> Option<bool> {
+    let var = |name| std::env::var(name).ok();
+    let dir = PathBuf::from(var("OUT_DIR")?);
+    let source = dir.join("empty.rs");
+    std::fs::write(&source, "fn main() {}").ok()?;
+    let output = Command::new(var("RUSTC")?)
+        .args(var("CARGO_ENCODED_RUSTFLAGS")?.split_terminator('\x1f'))
+        .args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
+        .args(["--target", &var("TARGET")?, &format!("-Clink-arg={argument}"), "--out-dir"])
+        .args([dir, source])
+        .output();
+    Some(output.ok()?.status.success())
 }
 
 /// The second word of `rustc --version`: `1.95.0` or `1.97.0-nightly`.

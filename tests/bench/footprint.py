@@ -1,0 +1,91 @@
+#!/usr/bin/env python3
+"""The size of the release build, and its idle memory after everyday requests: one node with HTTPS, then three with a cluster key.
+
+    footprint.py --server target/release/ferrolite
+
+Needs `openssl` and `curl`. Memory is the resident set, with the code. Fails if the single node needs more than its limit.
+"""
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+import time
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, os.path.join(HERE, "..", "support"))
+from pynode import READY_LIMIT_S, Failed, Node, certificate  # noqa: E402
+
+IDLE_MB_MAX = 12
+# So long a node gets no request. Its timers run meanwhile, and they need code too.
+IDLE_S = 3
+
+
+def three_nodes(server, folder):
+    """Returns encrypted nodes that are not started. The second and the third will join the first."""
+    key, nodes = os.path.join(folder, "cluster.key"), []
+    with open(key, "wb") as file:
+        subprocess.run([server, "key"], stdout=file, check=True)
+    certificates = {kind: certificate(folder, kind) for kind in ("EC", "RSA")}
+    for name, kind in (("n1", "EC"), ("n2", "RSA"), ("n3", "EC")):
+        flags, tls = certificates[kind]
+        join = ["-join", "127.0.0.1:%d" % nodes[0].raft_port] if nodes else []
+        nodes.append(Node(server, "serve", os.path.join(folder, name), ["-node-id", name, "-cluster-key", key, *flags, *join], tls))
+    return nodes
+
+
+def start(node):
+    """Starts a node and leaves it idle. It releases its code soon after the start, which would hide what earlier requests need."""
+    node.launch()
+    deadline = time.monotonic() + READY_LIMIT_S
+    while "HTTP API available" not in node.tail(100):
+        if time.monotonic() > deadline:
+            raise Failed("the node did not start\n" + node.tail())
+        time.sleep(0.05)
+    time.sleep(IDLE_S)
+
+
+def use(nodes):
+    """Sends to each node what an application and its monitoring send, and then leaves them idle."""
+    for node in nodes:
+        node.wait_until_ready()
+        client = node.client()
+        client.execute(["CREATE TABLE IF NOT EXISTS person(id INTEGER PRIMARY KEY, name TEXT NOT NULL, height REAL)",
+                        "CREATE INDEX IF NOT EXISTS by_name ON person(name)"])
+        for number in range(20):
+            client.execute([["INSERT INTO person(name, height) VALUES(?, ?)", "person %d" % number, 1.7]])
+        client.execute(["UPDATE person SET height = height + 0.1 WHERE id < 5", "DELETE FROM person WHERE id = 6"], "?transaction&timings")
+        for level in ("linearizable", "strong", "weak", "none"):
+            client.query("SELECT * FROM person WHERE id > ? ORDER BY name LIMIT 10", 3, level=level)
+        for path in ("/db/query?pretty&q=SELECT%20count(*)%20FROM%20person", "/readyz", "/status", "/nodes", "/metrics"):
+            subprocess.run(["curl", "-fsSk", "https://localhost:%d%s" % (node.port, path)], stdout=subprocess.DEVNULL, check=True)
+        client.close()
+    time.sleep(IDLE_S)
+
+
+def idle_mb(nodes):
+    use(nodes)
+    return [node.memory()[0] / 1e6 for node in nodes]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--server", required=True)
+    server = parser.parse_args().server
+    print("program      %.2f MB" % (os.path.getsize(server) / 1e6))
+    with tempfile.TemporaryDirectory() as folder:
+        nodes = three_nodes(server, folder)
+        start(nodes[0])
+        [alone] = idle_mb(nodes[:1])
+        print("one node     %.1f MB (limit %d)" % (alone, IDLE_MB_MAX))
+        for node in nodes[1:]:
+            start(node)
+        print("three nodes  %.1f MB the leader, %.1f and %.1f MB the followers" % tuple(idle_mb(nodes)))
+        for node in nodes:
+            node.kill()
+    if alone >= IDLE_MB_MAX:
+        sys.exit("The idle node needs too much memory. If functions or the compiler have changed, run tests/bench/hot_code.py.")
+
+
+if __name__ == "__main__":
+    main()
