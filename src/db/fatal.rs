@@ -107,6 +107,13 @@ impl Fatal {
                 .is_some_and(|code| CODES_OF_OTHER_PROCESSES.contains(&(code & 0xff)))
     }
 
+    /// Whether a disk had no room for a write. Call it on the thread that applied the entry.
+    pub fn is_of_full_disk(&self) -> bool {
+        // SQLite has the first code also for a table without free rowids.
+        disk_failed()
+            && matches!(self.sqlite_code, Some(code::SQLITE_FULL | code::SQLITE_IOERR_SHMSIZE))
+    }
+
     /// Whether a disk had no room for SQLite's temporary files. Call it on the thread that applied
     /// the entry.
     pub fn is_of_temporary_files(&self) -> bool {

@@ -11,7 +11,7 @@ use super::inbox::{Inbox, InboxSender, Quiet};
 use super::quarantine::Hash;
 use super::raft_peers::ArrivedCopy;
 use super::raft_thread::RaftInput;
-use super::spawn::{end_process, stop_for_temporary_files, stop_process};
+use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
 use super::state::NodeState;
 use super::verify;
 use crate::command::{Action, Command, Outcome};
@@ -525,6 +525,9 @@ impl ApplierThread {
         let why = format!("{fatal}; {}", fatal.advice());
         if fatal.is_of_temporary_files() {
             stop_for_temporary_files(&what, &why);
+        }
+        if fatal.is_of_full_disk() {
+            stop_for_full_disk(&what, &why);
         }
         if fatal.is_of_machine() {
             stop_process(&what, &why);

@@ -6,7 +6,7 @@
 //! the mark, the process ends. At the next start it reads the verdict again, and still knows its
 //! hash.
 
-use super::spawn::stop_process;
+use super::spawn::{stop_for_full_disk, stop_process};
 use crate::durable;
 use parking_lot::Mutex;
 use raft::Index;
@@ -61,6 +61,9 @@ impl Quarantine {
                 "{why}, and the mark {} cannot be written",
                 self.dir.join(MARK_FILE).display()
             );
+            if error.kind() == io::ErrorKind::StorageFull {
+                stop_for_full_disk(&what, &error);
+            }
             stop_process(&what, &error);
         }
     }

@@ -257,13 +257,18 @@ pub fn is_used_up() -> bool {
     DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes / 8))
 }
 
+/// Whether the disk has less room than a new start waits for.
+pub fn lacks_room() -> bool {
+    DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes))
+}
+
 /// Waits until a full disk has room, and starts the program again, in this process. For a thread
 /// that cannot go on, after an error that is in the log already. Returns if `ends` says so, or if
 /// the program cannot be started.
 pub fn start_again_with_room(ends: impl Fn(Duration) -> bool) {
     let Some(disk) = DISK.get() else { return };
     let mut pause = Duration::ZERO;
-    if is_used_up() {
+    if lacks_room() {
         log::error!(
             target: "ferrolite",
             "the disk of {} is full: when {} are free, this node starts again by itself",
@@ -278,7 +283,7 @@ pub fn start_again_with_room(ends: impl Fn(Duration) -> bool) {
         );
     }
     let began = Instant::now();
-    while began.elapsed() < pause || disk.free_bytes().is_some_and(|free| free < disk.min_bytes) {
+    while began.elapsed() < pause || lacks_room() {
         if ends(FULL_LOOK_INTERVAL) {
             return;
         }

@@ -34,6 +34,12 @@ pub fn stop_process(what: &str, why: &dyn std::fmt::Display) -> ! {
     stop(what, why, space::is_used_up())
 }
 
+/// The same after an error that says that the disk is full. It may not look full any more: the
+/// thread `disk` gives up the reserve at about the same moment.
+pub fn stop_for_full_disk(what: &str, why: &dyn std::fmt::Display) -> ! {
+    stop(what, why, space::lacks_room())
+}
+
 /// The same after SQLite's temporary files have filled a disk. They are gone now, but the next
 /// attempt may fill it again.
 pub fn stop_for_temporary_files(what: &str, why: &dyn std::fmt::Display) -> ! {

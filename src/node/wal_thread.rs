@@ -8,7 +8,7 @@
 use super::inbox::{Inbox, InboxSender, Quiet};
 use super::log_read::{LogPiece, LogReadDone, LogReadError};
 use super::raft_thread::RaftInput;
-use super::spawn::stop_process;
+use super::spawn::{stop_for_full_disk, stop_process};
 use crate::metrics;
 use raft::wal::{Batch, Wal, WalError};
 use raft::{Append, Index, LogId, LogRange, LogRead};
@@ -116,13 +116,13 @@ impl WalThread {
     fn idle(&mut self) {
         let done = self.wal.mark_durable().and_then(|()| self.wal.prepare_spare());
         if let Err(error) = done {
-            stop_process("the raft log cannot be written", &error);
+            stop("the raft log cannot be written", &error);
         }
     }
 
     fn append(&mut self, append: &Append) {
         if let Err(error) = self.try_append(append) {
-            stop_process("the raft log cannot be written", &error);
+            stop("the raft log cannot be written", &error);
         }
     }
 
@@ -148,7 +148,7 @@ impl WalThread {
     fn sync(&mut self, seq: u64, last: LogId) {
         match self.wal.sync() {
             Ok(durable) => assert_eq!(durable.last, last, "the log holds what the replica gave it"),
-            Err(error) => stop_process("the raft log cannot be made durable", &error),
+            Err(error) => stop("the raft log cannot be made durable", &error),
         }
         self.report(RaftInput::Durable { seq, last, log_bytes: self.wal.segments_bytes() });
     }
@@ -156,7 +156,7 @@ impl WalThread {
     fn read(&mut self, range: LogRange) {
         match self.wal.read(range.first..range.last.next(), READ_BYTES_MAX) {
             Ok(entries) => self.report(RaftInput::Entries(entries)),
-            Err(error) => stop_process("the raft log cannot be read", &error),
+            Err(error) => stop("the raft log cannot be read", &error),
         }
     }
 
@@ -170,7 +170,7 @@ impl WalThread {
         };
         match entries {
             Ok(entries) => self.report(RaftInput::PeerEntries { peer: read.peer, entries }),
-            Err(error) => stop_process("the raft log cannot be read", &error),
+            Err(error) => stop("the raft log cannot be read", &error),
         }
     }
 
@@ -198,7 +198,7 @@ impl WalThread {
             .and_then(|()| self.wal.purge_beyond(bytes_kept, needless.min(archived)))
             .and_then(|()| self.wal.purge_beyond(ARCHIVE_LOG_BYTES_MAX, needless));
         if let Err(error) = purged {
-            stop_process("old raft log segments cannot be dropped", &error);
+            stop("old raft log segments cannot be dropped", &error);
         }
         self.report(RaftInput::Purged {
             purged_to: self.wal.first(),
@@ -213,11 +213,18 @@ impl WalThread {
 
     fn close(self) {
         if let Err(error) = self.wal.close() {
-            stop_process("the raft log cannot be closed", &error);
+            stop("the raft log cannot be closed", &error);
         }
     }
 }
 
+fn stop(what: &str, error: &WalError) -> ! {
+    match error {
+        WalError::DiskFull { .. } => stop_for_full_disk(what, error),
+        _ => stop_process(what, error),
+    }
+}
+
 fn unreadable<T>(error: WalError) -> T {
-    stop_process("the raft log cannot be read", &error)
+    stop("the raft log cannot be read", &error)
 }

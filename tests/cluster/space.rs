@@ -2,7 +2,7 @@
 //! that stops because of one full disk; a lost write.
 
 use crate::group::{Group, LIMIT, execute_until_done, status};
-use crate::support::fault::SmallDisk;
+use crate::support::fault::{Fault, SmallDisk};
 use crate::support::ledger::{Load, Round, SCHEMA};
 use crate::support::{Launch, Node, Rng, TempDir, poll, seed};
 use std::fs::File;
@@ -170,6 +170,32 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
         group.nodes[0].as_mut().expect("it runs").try_exit().is_none(),
         "it is the same process"
     );
+}
+
+/// The node may give up its reserve between a write that fails and its look at the disk.
+#[test]
+fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
+    for path in ["/db.sqlite-wal", "/raft-wal/"] {
+        let dir = TempDir::new("space-freed");
+        let Some(disk) = SmallDisk::mount_at(&dir.path().join("n1"), 1 << 30) else {
+            return println!("left out: this user may not mount a small disk");
+        };
+        let fault = Fault { call: "write", path, errno: libc::ENOSPC, sticky: true, short: false };
+        let (launch, armed) = fault.add_to(Launch::new(disk.path(), &[FLAG]), dir.path(), 1, false);
+        let mut node = launch.start();
+        node.execute(SCHEMA);
+        node.execute(INSERT);
+        disk.resize(32 << 20);
+        armed.arm();
+        let _ = node.client().with_timeout(Duration::from_millis(200)).post("/db/execute", DELETE);
+        poll("the node to wait", LIMIT, || {
+            assert!(node.try_exit().is_none(), "it has ended after a write to {path}");
+            node.log().contains("this node starts again by itself").then_some(())
+        });
+        armed.disarm();
+        disk.resize(1 << 30);
+        poll("a write after the start", LIMIT, || accepts(&node, INSERT).then_some(()));
+    }
 }
 
 #[test]

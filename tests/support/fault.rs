@@ -64,6 +64,11 @@ impl Armed {
         std::fs::write(&self.arm, b"").expect("the scratch directory is writable");
     }
 
+    /// The next start of the program has no fault.
+    pub fn disarm(&self) {
+        std::fs::remove_file(&self.arm).expect("it was armed");
+    }
+
     /// Returns the path of the file that failed, or `None` before the fault.
     pub fn fired(&self) -> Option<PathBuf> {
         let text = std::fs::read_to_string(&self.report).ok()?;
