@@ -14,7 +14,7 @@ import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import READY_LIMIT_S, Failed, Node, certificate  # noqa: E402
+from pynode import READY_LIMIT_S, Failed, Node, certificate, cluster_key  # noqa: E402
 
 IDLE_MB_MAX = 12
 # So long a node gets no request. Its timers run meanwhile, and they need code too.
@@ -23,14 +23,12 @@ IDLE_S = 3
 
 def three_nodes(server, folder):
     """Returns encrypted nodes that are not started. The second and the third will join the first."""
-    key, nodes = os.path.join(folder, "cluster.key"), []
-    with open(key, "wb") as file:
-        subprocess.run([server, "key"], stdout=file, check=True)
+    key, nodes = cluster_key(server, folder), []
     certificates = {kind: certificate(folder, kind) for kind in ("EC", "RSA")}
     for name, kind in (("n1", "EC"), ("n2", "RSA"), ("n3", "EC")):
         flags, tls = certificates[kind]
         join = ["-join", "127.0.0.1:%d" % nodes[0].raft_port] if nodes else []
-        nodes.append(Node(server, "serve", os.path.join(folder, name), ["-node-id", name, "-cluster-key", key, *flags, *join], tls))
+        nodes.append(Node(server, "serve", os.path.join(folder, name), ["-node-id", name, *key, *flags, *join], tls))
     return nodes
 
 

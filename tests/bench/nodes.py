@@ -11,13 +11,12 @@ import argparse
 import json
 import os
 import statistics
-import subprocess
 import sys
 import tempfile
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import Failed, Node, bench  # noqa: E402
+from pynode import Failed, Node, bench, cluster_key  # noqa: E402
 
 
 LOADS = {"writes": ["-reads", "0"], **{level: ["-reads", "100", "-level", level] for level in ("weak", "linearizable", "none")}}
@@ -65,10 +64,8 @@ def main():
     parser.add_argument("--rounds", type=int, default=4)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        key = os.path.join(folder, "cluster.key")
-        with open(key, "wb") as file:
-            subprocess.run([options.server, "key"], stdout=file, check=True)
-        clusters = [Cluster(options.server, folder, "plain", []), Cluster(options.server, folder, "key", ["-cluster-key", key])]
+        key = cluster_key(options.server, folder)
+        clusters = [Cluster(options.server, folder, "plain", []), Cluster(options.server, folder, "key", key)]
         clusters[0].measure_all(options.seconds)
         for connections in (1, 64):
             for _ in range(options.rounds):

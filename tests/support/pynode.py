@@ -161,6 +161,14 @@ def certificate(folder, kind):
     return ["-http-cert", paths[0], "-http-key", paths[1]], ssl.create_default_context(cafile=paths[0])
 
 
+def cluster_key(program, folder):
+    """Returns the flags for a new cluster key."""
+    path = os.path.join(folder, "cluster.key")
+    with open(path, "wb") as file:
+        subprocess.run([program, "key"], stdout=file, check=True)
+    return ["-cluster-key", path]
+
+
 def bench(program, node, *flags):
     """Runs `ferrolite bench` against a node. Returns its JSON. Raises Failed if any request failed."""
     url = "%s://localhost:%d" % ("https" if node.tls else "http", node.port)
