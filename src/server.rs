@@ -27,7 +27,6 @@ use crate::http::front::{Api, Front};
 use crate::http::https::Https;
 use crate::http::json::DEFAULT_RESULT_BYTES_MAX;
 use crate::import::first_start;
-use crate::machine::memory;
 use crate::net::{Net, NetOptions};
 use crate::node::crash_note::blame_machine;
 use crate::node::foreign;
@@ -59,10 +58,6 @@ const ELECTION_WAIT_MIN: Duration = Duration::from_secs(10);
 /// Between two attempts to take a port. An earlier process may not have released it yet.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
-
-/// After the start, the new threads still run code that they need only once: for the election, and
-/// to open the database. After this time that code is released too.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// How long a stop may take after the requests have ended: for queued writes, the last entries and
 /// the files. The next start does what is left.
@@ -114,11 +109,7 @@ fn run_until_signal(config: &Config, launch: &Launch) -> Result<(), String> {
             started => started?,
         };
         let mut watch = place::Watch::new(config, &placed);
-        memory::release_code();
-        let event = events.rx.recv_timeout(SETTLE_TIME).unwrap_or_else(|_| {
-            memory::release_code();
-            events.wait(&mut watch)
-        });
+        let event = events.wait(&mut watch);
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
         }

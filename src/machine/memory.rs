@@ -24,8 +24,8 @@ pub fn release() {
 }
 
 /// Takes the code of the program and its libraries out of the memory of this process. What runs
-/// again comes back by itself, from the page cache, in pieces of 64 kB. To be called after the
-/// start, which uses a large part of the code for the only time.
+/// again comes back by itself, from the page cache, in pieces of 64 kB. The server does not
+/// call this; it is part of the released interface.
 pub fn release_code() {
     #[cfg(target_os = "linux")]
     {
