@@ -2,7 +2,7 @@
 //!
 //! # Modules, from the highest to the lowest
 //!
-//! A module names only modules below it. `tests/tidy.rs` checks this.
+//! A module names only modules below it. `tests/project/tidy.rs` checks this.
 //!
 //! | module | what it does |
 //! |---|---|

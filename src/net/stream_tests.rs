@@ -1,4 +1,4 @@
-//! Tests of encrypted connections on loopback. `tests/net_hazards.rs` has those of whole nodes.
+//! Tests of encrypted connections on loopback. `tests/network/hazards/mod.rs` has those of whole nodes.
 
 use super::*;
 use crate::tls::testing::Pki;

@@ -4,7 +4,7 @@
 //! Calls: round trips per second of a small call, with several calls in flight. Appends: messages
 //! and bytes per second in one direction. Snapshot: bytes per second.
 
-#[path = "../net_kit/mod.rs"]
+#[path = "../support/net_kit.rs"]
 mod net_kit;
 
 use ferrolite::net::{CallError, NetHandle};

@@ -4,8 +4,8 @@
 //! The test reads the database files of running nodes: each read is a snapshot of the state after
 //! some entry. Later the same entries are restored from the place.
 
-use crate::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::databases::load;
+use crate::support::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::rng::Rng;
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
 use crate::support::{TempDir, poll, seed};

@@ -1,7 +1,7 @@
 //! Credentials on real nodes: at the API, for joining nodes, and in requests that one node forwards
 //! to another.
 
-use crate::group::{Group, LIMIT, status};
+use crate::support::group::{Group, LIMIT, status};
 use crate::support::{Launch, Node, Reply, TempDir, poll};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,6 +1,6 @@
 //! Backups through any node: forwarded from the leader, or of the node's own copy.
 
-use crate::group::{Group, LIMIT};
+use crate::support::group::{Group, LIMIT};
 use crate::support::{Node, poll};
 use std::io::{Read, Write};
 use std::net::TcpStream;

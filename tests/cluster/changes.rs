@@ -1,7 +1,7 @@
 //! Who follows the changes of the database misses nothing and sees nothing twice, whatever happens
 //! to the nodes.
 
-use crate::group::{Group, applied, execute_until_done, query, status};
+use crate::support::group::{Group, applied, execute_until_done, query, status};
 use crate::support::{Node, poll};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, BufReader, Read, Write};

@@ -1,7 +1,7 @@
 //! Snapshots of the database for nodes that are far behind or whose copy has diverged.
 
-use crate::group::{Group, LIMIT, status};
 use crate::support::fault::Fault;
+use crate::support::group::{Group, LIMIT, status};
 use crate::support::poll;
 use serde_json::{Value, json};
 
@@ -87,7 +87,7 @@ fn a_diverged_copy_is_detected_and_replaced() {
         "{report}"
     );
     poll("the copy to be replaced", LIMIT, || {
-        let rows = crate::group::local_rows(group.node(victim), "t");
+        let rows = crate::support::group::local_rows(group.node(victim), "t");
         // The node serves no reads until then.
         let row = rows.as_array().and_then(|rows| rows.get(7));
         row.is_some_and(|row| row[1] == "value-number-0007").then_some(())
@@ -126,7 +126,7 @@ fn a_diverged_copy_is_never_served_even_if_the_marker_cannot_be_written() {
     // The node reads the result of the check again. It still knows the hash of its copy.
     group.launches[victim] = launch;
     group.restart(victim);
-    let rows = crate::group::local_rows(group.node(victim), "t");
+    let rows = crate::support::group::local_rows(group.node(victim), "t");
     assert_eq!(rows[7][1], "value-number-0007", "{}", group.node(victim).log());
     group.assert_equal_copies(&["t"]);
 }
@@ -175,7 +175,7 @@ fn a_leader_with_a_diverged_copy_acknowledges_nothing_and_transfers_leadership()
     // Whichever node leads now, all acknowledged writes are there.
     for n in 0..20 {
         let insert = format!("INSERT OR REPLACE INTO t VALUES({}, 'late')", 100 + n);
-        crate::group::execute_until_done(group.node(n % 3), &insert);
+        crate::support::group::execute_until_done(group.node(n % 3), &insert);
     }
     poll("another leader", LIMIT, || (group.leader() != victim).then_some(()));
     poll("the victim to serve again", LIMIT, || {
@@ -183,7 +183,7 @@ fn a_leader_with_a_diverged_copy_acknowledges_nothing_and_transfers_leadership()
         (reply.status == 200).then_some(())
     });
     group.assert_equal_copies(&["t"]);
-    let rows = crate::group::local_rows(group.node(victim), "t");
+    let rows = crate::support::group::local_rows(group.node(victim), "t");
     assert_eq!(
         (rows[7][1].as_str(), rows.as_array().map(Vec::len)),
         (Some("value-number-0007"), Some(40))

@@ -4,8 +4,8 @@
 //! Prevents: a cluster that stays down until an operator finds `-skip-entry`, and an entry that is
 //! skipped although other nodes have applied it.
 
-use crate::group::{Group, LIMIT, execute_until_done, local_rows, status};
 use crate::support::fault::make_deadly;
+use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, status};
 use crate::support::{Client, Node, poll};
 use serde_json::json;
 use std::time::Duration;

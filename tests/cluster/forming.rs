@@ -1,7 +1,7 @@
 //! Membership of a cluster: bootstrap, join, removal and return of nodes.
 
-use crate::group::{Group, LIMIT, execute_until_done, local_rows, query, status};
 use crate::support::fault::Fault;
+use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, query, status};
 use crate::support::{Launch, poll};
 use serde_json::json;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! A leader that hangs while its connections stay open. This is the hardest failure to detect,
 //! because no connection reports an error.
 
-use crate::group::{Group, LIMIT, local_rows};
+use crate::support::group::{Group, LIMIT, local_rows};
 use crate::support::poll;
 use serde_json::json;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Nodes that leave the cluster for good, at their stop or after they were unreachable for too
 //! long, and nodes that change their address.
 
-use crate::group::{Group, LIMIT, status};
+use crate::support::group::{Group, LIMIT, status};
 use crate::support::poll;
 use serde_json::json;
 

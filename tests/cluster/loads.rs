@@ -1,8 +1,8 @@
 //! Databases and SQL dumps are loaded through any node of a cluster while clients write.
 
 use crate::frozen::Frozen;
-use crate::group::{Group, LIMIT, local_rows, query, status};
 use crate::support::databases::{self, load};
+use crate::support::group::{Group, LIMIT, local_rows, query, status};
 use crate::support::{Node, poll};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -90,7 +90,7 @@ fn a_file_is_loaded_through_any_node_in_order_with_the_writes() {
         assert_eq!(reply.header("x-rqlite-served-by"), Some(served_by.as_str()));
         let goal = index + 20;
         poll("writes after it", LIMIT, || {
-            (crate::group::applied(group.node(leader)) > goal).then_some(())
+            (crate::support::group::applied(group.node(leader)) > goal).then_some(())
         });
     }
     stop.store(true, Ordering::Relaxed);
@@ -248,13 +248,13 @@ fn a_leader_crash_during_a_load_leaves_the_old_database_or_the_new_one() {
     let (leader, follower) = (group.leader(), group.follower());
     let port = group.launches[follower].http_port;
     let file = database("new", 60_000);
-    let before = crate::group::applied(group.node(follower));
+    let before = crate::support::group::applied(group.node(follower));
     let loading = std::thread::spawn(move || {
         let mut client = crate::support::Client::new(port).with_timeout(LIMIT);
         client.call("POST", "/db/load?timeout=30s", &[], &file)
     });
     poll("parts of it", LIMIT, || {
-        (crate::group::applied(group.node(follower)) > before + 5).then_some(())
+        (crate::support::group::applied(group.node(follower)) > before + 5).then_some(())
     });
     group.kill(leader);
     let reply = loading.join().expect("no panic").expect("the follower is running");

@@ -15,7 +15,6 @@ mod deadly;
 mod encryption;
 mod forming;
 mod frozen;
-mod group;
 mod leaving;
 mod loads;
 mod monitoring;

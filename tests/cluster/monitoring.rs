@@ -1,7 +1,7 @@
 //! What people see of a cluster in Prometheus and in the log. Prevents: a metric that Prometheus
 //! refuses, alerts and charts with names that do not exist, an alert that never fires.
 
-use crate::group::{Group, LIMIT};
+use crate::support::group::{Group, LIMIT};
 use crate::support::node::free_port;
 use crate::support::{Client, TempDir, poll};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! What becomes needless at the place of continuous backups is deleted, and nothing else.
 
 use crate::any_moment::{Seen, applied, compare, configure, look, place, wait_until_sent};
-use crate::group::{Group, LIMIT, status};
+use crate::support::group::{Group, LIMIT, status};
 use crate::support::{TempDir, poll};
 use ferrolite::archive::catalog::Catalog;
 use raft::Index;

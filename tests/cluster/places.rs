@@ -1,7 +1,7 @@
 //! A node that catches up reads old log entries about members, addresses and removals. It must not
 //! take them for the current state.
 
-use crate::group::{Group, LIMIT, execute_until_done, status};
+use crate::support::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::{Launch, poll};
 use serde_json::json;
 

@@ -6,7 +6,7 @@
 //! node. Each of them runs the changes in a plain SQLite database of its own.
 
 use crate::changes::{Listener, wait_for_list};
-use crate::group::{Group, LIMIT, applied, execute_until_done, local_rows};
+use crate::support::group::{Group, LIMIT, applied, execute_until_done, local_rows};
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
 use crate::support::{Client, POLL_PAUSE, Rng, TempDir, poll, seed};
 use rusqlite::Connection;

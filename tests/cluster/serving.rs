@@ -1,6 +1,6 @@
 //! Every node serves requests, and the guarantees hold when the leader fails.
 
-use crate::group::{Group, LIMIT, applied, execute_until_done, local_rows, query, status};
+use crate::support::group::{Group, LIMIT, applied, execute_until_done, local_rows, query, status};
 use crate::support::{Node, poll};
 use serde_json::json;
 use std::time::{Duration, Instant};

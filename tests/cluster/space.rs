@@ -1,8 +1,8 @@
 //! Full disks. Prevents: a node that ends, again and again, because its disk is full; a cluster
 //! that stops because of one full disk; a lost write.
 
-use crate::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::fault::{Fault, SmallDisk};
+use crate::support::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::ledger::{Load, Round, SCHEMA};
 use crate::support::{Launch, Node, Rng, TempDir, poll, seed};
 use std::fs::File;

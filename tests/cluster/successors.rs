@@ -2,7 +2,7 @@
 //! missing between them.
 
 use crate::any_moment::{Seen, applied, compare, configure, look, place, wait_until_sent};
-use crate::group::{Group, LIMIT, status};
+use crate::support::group::{Group, LIMIT, status};
 use crate::support::{TempDir, poll};
 use ferrolite::archive::catalog::Catalog;
 use raft::Index;

@@ -1,6 +1,6 @@
 //! Copies of a data directory that are started with the node ID of the original.
 
-use crate::group::{Group, LIMIT, execute_until_done, status};
+use crate::support::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::{Launch, poll};
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Nothing reads the log output of the nodes. This happens when a container's log driver hangs or a
 //! terminal is paused with Ctrl-S.
 
-use crate::group::{Group, execute_until_done, local_rows};
+use crate::support::group::{Group, execute_until_done, local_rows};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, PipeReader, Write};

@@ -1,7 +1,7 @@
 //! Maintenance that operators do on a cluster. Each test has the shortest steps that once caused a
 //! failure.
 
-use crate::group::{Group, LIMIT, execute_until_done, local_rows, status};
+use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, status};
 use crate::support::{Client, poll};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

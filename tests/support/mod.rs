@@ -10,8 +10,10 @@
 pub mod databases;
 pub mod extension;
 pub mod fault;
+pub mod group;
 pub mod http;
 pub mod ledger;
+pub mod net_kit;
 pub mod node;
 pub mod pki;
 pub mod procfs;

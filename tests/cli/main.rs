@@ -1,0 +1,8 @@
+//! The command line: flags, the shell, and the import of an rqlite node.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod flags;
+mod import;
+mod shell;

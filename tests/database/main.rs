@@ -1,0 +1,13 @@
+//! SQLite in a node: reads, extensions, maintenance, and equal results on every replica.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod determinism;
+mod extensions;
+mod maintenance;
+mod poison;
+mod read_costs;
+mod reads;
+mod replay;
+mod wal_growth;

@@ -1,0 +1,10 @@
+//! What keeps data safe on one node: crashes, failing disks, loads, backups and restores.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod backups;
+mod crash;
+mod disk_faults;
+mod loads;
+mod restore;

@@ -1,0 +1,217 @@
+//! Which certificates work, and what a node says about those that do not.
+
+use super::tool::{LIMIT, Server, client, curl, get, run};
+use crate::support::pki::{EC, Pair, Pki, RSA};
+use crate::support::{needs, poll};
+use ferrolite::client::{Client, ClientSettings, Proxies, TlsSettings};
+use std::time::Duration;
+
+/// A client that accepts any certificate.
+fn trusting() -> Client {
+    let tls = TlsSettings { accepts_any: true, ..TlsSettings::default() };
+    let settings = ClientSettings { tls, proxies: Proxies::none(), ..ClientSettings::default() };
+    Client::new(settings).expect("valid settings")
+}
+
+#[test]
+fn every_usual_kind_of_certificate_works() {
+    needs!("openssl", "curl");
+    let pki = Pki::new();
+    let plain = pki.self_signed("plain", RSA, "");
+    let no_authority = pki.self_signed("leaf", EC, "-addext basicConstraints=critical,CA:FALSE");
+    // The two older forms of key files, as `openssl genrsa` and `openssl ecparam` made them.
+    pki.openssl("rsa -in plain.key -traditional -out pkcs1.key");
+    let pkcs1 = Pair { key: pki.path("pkcs1.key"), ..plain.clone() };
+    pki.openssl("ec -in leaf.key -out sec1.key");
+    let sec1 = Pair { key: pki.path("sec1.key"), ..no_authority.clone() };
+    let is_authority = "basicConstraints=critical,CA:TRUE\nkeyUsage=keyCertSign";
+    pki.issue("between", "ca", EC, 30, is_authority);
+    let mut chained = pki.issue("chained", "between", RSA, 30, "subjectAltName=DNS:localhost");
+    let chain = [pki.read("chained.pem"), pki.read("between.pem")].concat();
+    std::fs::write(pki.path("chain.pem"), chain).expect("writable");
+    chained.certificate = pki.path("chain.pem");
+    for (pair, trusted) in [
+        (&plain, "plain.pem"),
+        (&pkcs1, "plain.pem"),
+        (&no_authority, "leaf.pem"),
+        (&sec1, "leaf.pem"),
+        (&chained, "ca.pem"),
+    ] {
+        let server = Server::start(&pair.flags(), &trusting());
+        let (code, text) = curl(&["--cacert", &pki.path(trusted), &server.url("/readyz")]);
+        assert_eq!(code, 0, "{pair:?}: {text}");
+        let line = format!(
+            "[http] secure HTTPS server enabled with cert {}, key {}, mutual TLS disabled",
+            pair.certificate, pair.key
+        );
+        let log = server.node.log();
+        let line = line.split_once("] ").expect("a component").1;
+        assert!(log.contains(line), "{line}\n{log}");
+        assert!(log.contains(&format!(
+            "node HTTP API available at https://127.0.0.1:{}",
+            server.node.port()
+        )));
+    }
+}
+
+#[test]
+fn unusable_files_stop_the_start_and_are_named() {
+    needs!("openssl");
+    let pki = Pki::new();
+    pki.server("good");
+    let other = pki.server("other");
+    pki.openssl("ec -in good.key -aes256 -passout pass:secret -out locked.key");
+    std::fs::write(pki.path("empty.pem"), "").expect("writable");
+    let with = |certificate: &str, key: &str| Pair {
+        certificate: pki.path(certificate),
+        key: pki.path(key),
+    };
+    for (pair, expected) in [
+        (with("good.pem", "locked.key"), "locked.key: the private key is locked with a passphrase"),
+        (
+            with("good.pem", "other.key"),
+            "other.key: this private key does not belong to the certificate in",
+        ),
+        (with("none.pem", "good.key"), "none.pem: No such file or directory"),
+        (with("empty.pem", "good.key"), "empty.pem: no certificate in PEM form"),
+        (with("good.key", "good.pem"), "good.key: no certificate in PEM form"),
+        (with("good.pem", "good.pem"), "good.pem: no private key in PEM form"),
+    ] {
+        let mut server = Server::spawn(&pair.flags());
+        let exit = server.node.wait_exit();
+        assert_eq!(exit.code, Some(1), "{pair:?}");
+        let start = "failed to start HTTP server: ";
+        assert!(exit.log.contains(start) && exit.log.contains(expected), "{}", exit.log);
+        assert!(
+            !exit.log.contains("listening") && !exit.log.contains("mux serving"),
+            "{}",
+            exit.log
+        );
+    }
+    // Also the authorities are read at the start, whether they are used or not.
+    for verify in ["-http-verify-client", "-http-verify-client=false"] {
+        let missing = pki.path("none.pem");
+        let flags = [&other.flags()[..], &["-http-ca-cert", &missing, verify]].concat();
+        let exit = Server::spawn(&flags).node.wait_exit();
+        assert!(exit.log.contains("none.pem: No such file"), "{}", exit.log);
+    }
+}
+
+#[test]
+fn an_old_certificate_is_served_with_an_alarm() {
+    needs!("openssl", "curl");
+    let pki = Pki::new();
+    let names = "subjectAltName=DNS:localhost";
+    let soon = pki.issue("soon", "ca", EC, 13, names);
+    let expired = pki.issue("expired", "ca", EC, -1, names);
+    let misnamed = pki.issue("misnamed", "ca", EC, 30, "subjectAltName=DNS:elsewhere");
+    for (pair, code, days, line) in [
+        (&soon, 0, 12, "days: replace the file"),
+        (&expired, 60, -2, "expired.pem has expired, clients refuse it: replace the file"),
+        (&misnamed, 60, 29, "mutual TLS disabled"),
+    ] {
+        let server = Server::start(&pair.flags(), &trusting());
+        let answer = curl(&["--cacert", &pki.path("ca.pem"), &server.url("/readyz")]);
+        assert_eq!(answer.0, code, "{answer:?}");
+        assert!(server.node.log().contains(line), "{}", server.node.log());
+        let status = get(&trusting(), &server.url("/status?key=http.tls"));
+        let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+        let left = status["cert_days_left"].as_i64().expect("a number");
+        assert!(left == days || left == days + 1, "{status}");
+        assert_eq!(status["enabled"], "true");
+        assert_eq!(status["cert_file"], pair.certificate);
+    }
+}
+
+#[test]
+fn versions_protocols_and_resumption_are_those_of_today() {
+    needs!("openssl");
+    let pki = Pki::new();
+    let server = Server::start(&pki.server("server").flags(), &client(&pki, None));
+    let address = format!("localhost:{}", server.node.port());
+    let (ca, session) = (pki.path("ca.pem"), pki.path("session"));
+    let call = |more: &[&str]| {
+        let words = ["s_client", "-connect", &address, "-CAfile", &ca, "-servername", "localhost"];
+        run("openssl", &[&words, more].concat())
+    };
+    for version in ["-tls1_2", "-tls1_3"] {
+        let (code, text) = call(&[version, "-alpn", "h2,http/1.1"]);
+        assert!(code == 0 && text.contains("ALPN protocol: http/1.1"), "{text}");
+        assert!(text.contains("Verify return code: 0 (ok)"), "{text}");
+    }
+    let (_, text) = call(&["-tls1_1", "-cipher", "ALL:@SECLEVEL=0"]);
+    assert!(text.contains("alert protocol version"), "{text}");
+    let (_, text) = call(&["-alpn", "http/1.1", "-cipher", "DHE-RSA-AES128-GCM-SHA256", "-tls1_2"]);
+    assert!(text.contains("handshake failure"), "{text}");
+    // With TLS 1.2, -reconnect uses the session again five times.
+    let (_, text) = call(&["-tls1_2", "-reconnect"]);
+    assert_eq!(text.matches("\nReused, TLSv1.2").count(), 5, "{text}");
+    // With TLS 1.3, the ticket comes after the handshake, so that there must be some traffic.
+    let request = pki.path("request");
+    let text = "GET /readyz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+    std::fs::write(&request, text).expect("writable");
+    let talk = |more: &str| {
+        let line = format!(
+            "openssl s_client -connect {address} -CAfile {ca} -tls1_3 -ign_eof {more} < {request} 2>&1"
+        );
+        run("sh", &["-c", &line]).1
+    };
+    let text = talk(&format!("-sess_out {session}"));
+    assert!(text.contains("HTTP/1.1 200 OK") && text.contains("\nNew, TLSv1.3"), "{text}");
+    let text = talk(&format!("-sess_in {session}"));
+    assert!(text.contains("HTTP/1.1 200 OK") && text.contains("\nReused, TLSv1.3"), "{text}");
+}
+
+#[test]
+fn changed_files_are_used_without_a_failed_request() {
+    needs!("openssl");
+    let pki = Pki::new();
+    let used = pki.server("used");
+    let next = pki.server("next");
+    let server = Server::start(&used.flags(), &client(&pki, None));
+    let serial = || {
+        let line = format!(
+            "openssl s_client -connect localhost:{} </dev/null 2>/dev/null | openssl x509 -noout -serial",
+            server.node.port()
+        );
+        run("sh", &["-c", &line]).1
+    };
+    let before = serial();
+    let stop = std::sync::atomic::AtomicBool::new(false);
+    let count = std::thread::scope(|scope| {
+        let load = scope.spawn(|| {
+            let mut count = 0;
+            while !stop.load(std::sync::atomic::Ordering::Relaxed) {
+                // Each client makes a handshake, and then uses the connection again.
+                let client = client(&pki, None);
+                for _ in 0..3 {
+                    get(&client, &server.url("/readyz"));
+                    count += 1;
+                }
+            }
+            count
+        });
+        // Half of a change is an error, and the old pair stays in use.
+        std::fs::copy(&next.certificate, &used.certificate).expect("writable");
+        server.node.signal(libc::SIGHUP);
+        let problem = poll("an alarm in /status", LIMIT, || {
+            let text = get(&client(&pki, None), &server.url("/status?key=reload"));
+            text.contains("does not belong to the certificate").then_some(text)
+        });
+        assert!(problem.contains("used.key"), "{problem}");
+        assert!(server.node.log().contains("does not belong to the certificate"));
+        assert_eq!(serial(), before);
+        // The other half is found without a signal.
+        std::fs::copy(&next.key, &used.key).expect("writable");
+        poll("the new certificate", LIMIT, || (serial() != before).then_some(()));
+        poll("no alarm any more", LIMIT, || {
+            let text = get(&client(&pki, None), &server.url("/status?key=reload"));
+            (!text.contains("does not belong")).then_some(())
+        });
+        std::thread::sleep(Duration::from_millis(50));
+        stop.store(true, std::sync::atomic::Ordering::Relaxed);
+        load.join().expect("no request failed")
+    });
+    assert!(count > 10, "{count}");
+    assert!(server.node.log().contains("reloading certificate at"));
+}

@@ -1,0 +1,9 @@
+//! The public port: the API, HTTPS, and clients that misbehave.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod api;
+mod hazards;
+mod hostile;
+mod https;

@@ -1,0 +1,183 @@
+//! `-disco-mode=lan`: nodes on a network of their own, whose addresses nobody gives.
+
+use super::tool::Tool;
+use crate::support::group::LIMIT;
+use crate::support::tools::ROOT;
+use crate::support::{Client, TempDir, needs, poll};
+use ferrolite::tls::ClusterKey;
+use serde_json::Value;
+use std::fs::File;
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
+use std::process::Command;
+
+/// Machines that are joined by a switch. Each is a network namespace with an interface `eth0`.
+struct Network {
+    name: String,
+    machines: usize,
+}
+
+fn ip(words: &str) {
+    let output = Command::new("ip").args(words.split(' ')).output();
+    let output = output.expect("it is installed");
+    assert!(output.status.success(), "ip {words}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+impl Network {
+    fn new(name: &str, machines: usize) -> Network {
+        let network = Network { name: format!("fl{}{name}", std::process::id()), machines };
+        let switch = network.machine(0);
+        ip(&format!("netns add {switch}"));
+        ip(&format!("-n {switch} link add switch type bridge"));
+        ip(&format!("-n {switch} link set switch up"));
+        for number in 1..=machines {
+            let machine = network.machine(number);
+            ip(&format!("netns add {machine}"));
+            ip(&format!("-n {machine} link set lo up"));
+            ip(&format!(
+                "-n {switch} link add port{number} type veth peer name eth0 netns {machine}"
+            ));
+            ip(&format!("-n {switch} link set port{number} master switch up"));
+            ip(&format!("-n {machine} link set eth0 up"));
+        }
+        network
+    }
+
+    fn machine(&self, number: usize) -> String {
+        format!("{}-{number}", self.name)
+    }
+
+    fn give_address(&self, number: usize, address: &str) {
+        ip(&format!("-n {} address add {address} dev eth0", self.machine(number)));
+    }
+
+    fn take_address(&self, number: usize, address: &str) {
+        ip(&format!("-n {} address del {address} dev eth0", self.machine(number)));
+    }
+
+    /// Starts a node with the same command as on every other machine.
+    fn start(&self, number: usize, dir: &TempDir, key: &str, expect: usize) -> Tool {
+        let path = |kind: &str| dir.path().join(format!("{number}.{kind}"));
+        let log = File::options().create(true).append(true).open(path("log")).expect("writable");
+        let mut command = Command::new("ip");
+        command
+            .args([
+                "netns",
+                "exec",
+                &self.machine(number),
+                env!("CARGO_BIN_EXE_ferrolite"),
+                "serve",
+            ])
+            .args(["-disco-mode", "lan", "-cluster-key"])
+            .arg(dir.path().join(key))
+            .args(["-bootstrap-expect", &expect.to_string()])
+            .arg(path("data"))
+            .stdout(log.try_clone().expect("a descriptor is free"))
+            .stderr(log);
+        Tool::start(&mut command)
+    }
+
+    /// Sends a request from the machine to itself. `None`: no answer.
+    fn ask(&self, number: usize, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
+        let space =
+            File::open(format!("/run/netns/{}", self.machine(number))).expect("it is there");
+        let ask = move || {
+            // SAFETY: a plain system call with an open descriptor. It moves only this thread.
+            let moved = unsafe { libc::setns(space.as_raw_fd(), libc::CLONE_NEWNET) };
+            assert_eq!(moved, 0, "a thread can enter a network namespace");
+            let mut client = Client::of(SocketAddr::from(([127, 0, 0, 1], 4001)));
+            let reply = client.call(method, path, &[], body.as_bytes()).ok()?;
+            Some((reply.status, reply.text()))
+        };
+        std::thread::scope(|scope| scope.spawn(ask).join().expect("it does not panic"))
+    }
+
+    fn write(&self, number: usize, statement: &str) {
+        poll("a write", LIMIT, || {
+            let body = serde_json::json!([statement]).to_string();
+            let (status, text) = self.ask(number, "POST", "/db/execute", &body)?;
+            (status == 200 && !text.contains("error")).then_some(())
+        });
+    }
+
+    /// The Raft addresses of all reachable members, sorted, once there are `count`.
+    fn members(&self, number: usize, count: usize) -> Vec<String> {
+        poll(&format!("{count} members at machine {number}"), LIMIT, || {
+            let (_, text) = self.ask(number, "GET", "/nodes", "")?;
+            let nodes: Value = serde_json::from_str(&text).ok()?;
+            let nodes = nodes.as_object()?.values();
+            let reachable = nodes.filter(|node| node["reachable"] == true);
+            let mut found: Vec<String> =
+                reachable.filter_map(|node| Some(node["addr"].as_str()?.to_owned())).collect();
+            found.sort();
+            (found.len() == count).then_some(found)
+        })
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        for number in 0..=self.machines {
+            let _ = Command::new("ip").args(["netns", "del", &self.machine(number)]).status();
+        }
+    }
+}
+
+fn write_key(dir: &TempDir, name: &str) {
+    let key = ClusterKey::generate().expect("the system has random numbers");
+    std::fs::write(dir.path().join(name), key.to_line()).expect("writable");
+}
+
+#[test]
+fn a_node_with_only_the_new_key_finds_a_cluster_that_was_started_with_the_old_one() {
+    needs!("ip", ROOT);
+    let (network, dir) = (Network::new("k", 3), TempDir::new("lan-keys"));
+    for number in 1..=3 {
+        network.give_address(number, &format!("10.7.1.{number}/24"));
+    }
+    write_key(&dir, "ours");
+    write_key(&dir, "new");
+    let old: Vec<Tool> = (1..=2).map(|number| network.start(number, &dir, "ours", 2)).collect();
+    network.members(1, 2);
+    std::fs::copy(dir.path().join("new"), dir.path().join("ours")).expect("writable");
+    for (tool, number) in old.iter().zip(1..) {
+        tool.signal(libc::SIGHUP);
+        let log = || std::fs::read_to_string(dir.path().join(format!("{number}.log"))).ok();
+        poll("the new key", LIMIT, || log()?.contains("cluster key read again").then_some(()));
+    }
+    let _new = network.start(3, &dir, "new", 2);
+    network.members(3, 3);
+}
+
+#[test]
+fn nodes_with_one_key_find_each_other_and_no_others() {
+    needs!("ip", ROOT);
+    let (network, dir) = (Network::new("a", 5), TempDir::new("lan"));
+    write_key(&dir, "ours");
+    write_key(&dir, "theirs");
+    // Addresses that machines give themselves when there is no DHCP.
+    for number in [1, 2, 4, 5] {
+        network.give_address(number, &format!("169.254.7.{number}/16"));
+    }
+    let _ours: Vec<Tool> = (1..=3).map(|number| network.start(number, &dir, "ours", 3)).collect();
+    let _theirs: Vec<Tool> =
+        (4..=5).map(|number| network.start(number, &dir, "theirs", 2)).collect();
+    assert_eq!(network.members(4, 2), ["169.254.7.4:4002", "169.254.7.5:4002"]);
+    // The third machine gets its network after the start.
+    let log = || std::fs::read_to_string(dir.path().join("3.log")).unwrap_or_default();
+    poll("the third node to wait", LIMIT, || log().contains("has no network yet").then_some(()));
+    network.give_address(3, "169.254.7.3/16");
+    let all = ["169.254.7.1:4002", "169.254.7.2:4002", "169.254.7.3:4002"];
+    assert_eq!(network.members(1, 3), all);
+    network.write(2, "CREATE TABLE t(x)");
+
+    // All get other addresses, as from a new router.
+    for number in 1..=3 {
+        network.give_address(number, &format!("10.7.0.{number}/24"));
+        network.take_address(number, &format!("169.254.7.{number}/16"));
+    }
+    poll("the members at their new addresses", LIMIT, || {
+        (network.members(3, 3) == ["10.7.0.1:4002", "10.7.0.2:4002", "10.7.0.3:4002"]).then_some(())
+    });
+    network.write(3, "INSERT INTO t VALUES(1)");
+}

@@ -1,0 +1,12 @@
+//! Nodes that find each other without `-join`, with the real services that tell them where the
+//! others are.
+//!
+//! Some need root, for networks and name servers of their own, and the programs `dnsmasq`, `etcd`
+//! and `ip`. See `support::tools`.
+
+mod consul;
+mod dns;
+mod etcd;
+mod lan;
+mod registry;
+mod tool;

@@ -1,0 +1,101 @@
+//! What both key-value services must give.
+
+use super::tool::wait_for_line;
+use crate::support::group::{Group, LIMIT, status};
+use crate::support::{Launch, TempDir, poll};
+use serde_json::{Value, json};
+
+/// A service, as an operator sees it.
+pub trait Service {
+    /// The value of a key.
+    fn read(&self, key: &str) -> Option<String>;
+}
+
+/// Starts three nodes at once, loses the leader and the service, and adds nodes.
+pub fn forms_and_follows_its_leader(service: &dyn Service, mode: &str, config: &str) {
+    let mut group = Group::plan(mode);
+    for at in 0..5 {
+        let id = format!("-node-id=n{}", at + 1);
+        let (mode, config) = (format!("-disco-mode={mode}"), format!("-disco-config={config}"));
+        let mut flags = vec![id.as_str(), &mode, &config, "-disco-key=my db/1"];
+        if at == 4 {
+            flags.push("-raft-non-voter");
+        }
+        group.launches.push(Launch::new(&group.data(at), &flags));
+        group.nodes.push(None);
+    }
+    for at in 0..3 {
+        group.spawn(at);
+    }
+    for node in group.nodes.iter_mut().flatten() {
+        node.wait_ready();
+    }
+    group.wait_voters(3);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
+    group.assert_equal_copies(&["t"]);
+
+    let named = |group: &Group| {
+        let leader = group.leader();
+        let expected = json!({
+            "id": format!("n{}", leader + 1),
+            "api_addr": format!("http://127.0.0.1:{}", group.launches[leader].http_port),
+            "addr": group.raft_address(leader),
+        });
+        poll("the key to name the leader", LIMIT, || {
+            let value: Value = serde_json::from_str(&service.read("my db/1/leader")?).ok()?;
+            (value == expected).then_some(())
+        });
+        leader
+    };
+    let first = named(&group);
+    wait_for_line(group.node(first), "[disco] ");
+    wait_for_line(group.node(first), "no preexisting nodes, registering with discovery service");
+    wait_for_line(group.node(first), "updated Leader API address to http://127.0.0.1:");
+    let disco = status(group.node(first), "disco");
+    assert_eq!(disco["mode"], mode);
+    assert_eq!(disco["register_interval"], json!(3_000_000_000u64));
+    assert_eq!(disco["report_interval"], json!(10_000_000_000u64));
+    assert!(disco["last_contact"].as_str().is_some_and(|time| time.starts_with("20")));
+
+    group.kill(first);
+    assert_ne!(named(&group), first);
+    group.restart(first);
+    wait_for_line(group.node(first), "preexisting node configuration detected, not registering");
+    for at in 3..5 {
+        group.restart(at);
+    }
+    group.wait_voters(4);
+    group.assert_equal_copies(&["t"]);
+    wait_for_line(group.node(4), "discovery service returned 127.0.0.1:");
+}
+
+#[test]
+fn a_wrong_configuration_stops_the_start_and_is_explained() {
+    let dir = TempDir::new("disco-mistakes");
+    for (mode, config, text) in [
+        ("dns", "{", "clustering failure: error reading DNS configuration: "),
+        ("dns-srv", r#"{"name":5}"#, "error reading DNS configuration: \"name\" must be a text"),
+        (
+            "consul-kv",
+            r#"{"address":"http://c:1","token":"s3cret"}"#,
+            "failed to start discovery service: create Consul config: address should not contain HTTP or HTTPS",
+        ),
+        (
+            "etcd-kv",
+            r#"{"endpoints":"e:1"}"#,
+            "failed to start discovery service: create etcd config: \"endpoints\" must be a list of texts",
+        ),
+    ] {
+        // Voters that use DNS must say how many they are.
+        let expected = if mode.starts_with("dns") { 3 } else { 0 };
+        let flags = [
+            format!("-disco-mode={mode}"),
+            format!("-disco-config={config}"),
+            format!("-bootstrap-expect={expected}"),
+        ];
+        let flags = flags.each_ref().map(String::as_str);
+        let exit = Launch::new(&dir.path().join("n1"), &flags).spawn().wait_exit();
+        assert_eq!(exit.code, Some(1), "{config}");
+        assert!(exit.log.contains(text) && !exit.log.contains("s3cret"), "{}", exit.log);
+    }
+}

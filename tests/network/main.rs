@@ -1,0 +1,7 @@
+//! Between nodes: how they find each other, and connections that fail.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod discovery;
+mod hazards;

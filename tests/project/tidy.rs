@@ -1,0 +1,484 @@
+//! The house rules as a test. It reads the sources as text and reports for each breach how to fix
+//! it. It must never need a tool or the network, so that it runs wherever the tests run.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The longest source file in lines. A longer one is easier to read as two files.
+const FILE_LINES_MAX: usize = 1000;
+/// Longest line in characters. rustfmt breaks code at 100 but does not change comments and strings.
+const LINE_CHARS_MAX: usize = 160;
+/// Longest line of prose in a comment. Tables, byte layouts and examples may be wider.
+const PROSE_CHARS_MAX: usize = 100;
+
+/// Banned in `src/` and `raft/src/`, outside tests.
+const BANNED: &[(&str, &str)] = &[
+    (".unwrap()", "say the invariant: .expect(\"<why this cannot fail>\"), or handle the error"),
+    ("todo!(", "build it, or leave it out and say so in the documentation"),
+    ("unimplemented!(", "build it, or leave it out and say so in the documentation"),
+    ("dbg!(", "log with a target, at debug level"),
+    ("unbounded(", "name a capacity and its policy: crossbeam_channel::bounded(LIMIT)"),
+    ("unbounded::<", "name a capacity and its policy: crossbeam_channel::bounded(LIMIT)"),
+    ("mpsc::channel(", "use crossbeam_channel::bounded(LIMIT)"),
+    ("eprintln!", "it panics when stderr is closed: use log, or logging::complain"),
+    ("eprint!", "it panics when stderr is closed: use log, or logging::complain"),
+    ("println!", "it panics when stdout is closed: write and look at the result"),
+    ("print!", "it panics when stdout is closed: write and look at the result"),
+];
+
+/// Banned in `raft/src/`: the core is a function of its inputs, so that the simulator can run the
+/// same code.
+const BANNED_IN_RAFT: &[(&str, &str)] = &[
+    ("Instant::now", "take time as a value from the caller (ticks)"),
+    ("SystemTime", "take time as a value from the caller (ticks)"),
+    ("rand::", "take a seed as a value from the caller"),
+    ("getrandom", "take a seed as a value from the caller"),
+    ("std::net", "hand messages to the caller as effects"),
+    ("std::thread", "leave threads to the server; do the work in the step"),
+];
+
+/// Words that only these parts of the server may name, so that the library can be replaced.
+const CONFINED: &[(&str, &[&str], &str)] = &[
+    ("rusqlite", &["src/db"], "go through the types of src/db"),
+    ("libsqlite3_sys", &["src/db"], "go through the types of src/db"),
+    ("httparse", &["src/http/engine"], "go through the interface of src/http/engine"),
+    ("epoll", &["src/http/engine"], "go through the interface of src/http/engine"),
+    ("polling::", &["src/http/engine"], "go through the interface of src/http/engine"),
+    ("ureq::", &["src/client"], "go through the interface of src/client"),
+    ("tiny_http", &["src/http/engine"], "go through the interface of src/http/engine"),
+    ("simple_dns", &["src/disco"], "go through the interface of src/disco"),
+    ("mdns_sd", &["src/disco"], "go through the interface of src/disco"),
+    ("rustyline", &["src/shell/editor"], "go through the types of src/shell/editor"),
+    ("comfy_table", &["src/shell/format"], "go through the interface of src/shell/format"),
+    ("openssl::", &["src/tls"], "go through the types of src/tls"),
+];
+
+/// The modules directly below `src/`, from the lowest to the highest. A module may name only those
+/// before it, so that a reader can understand it without the ones behind it.
+const LAYERS: &[&str] = &[
+    "random",
+    "cancel",
+    "reload",
+    "text",
+    "vars",
+    "metrics",
+    "durable",
+    "machine",
+    "admission",
+    "logging",
+    "command_line",
+    "tls",
+    "config",
+    "command",
+    "auth",
+    "net",
+    "client",
+    "otlp",
+    "storage",
+    "db",
+    "node",
+    "changes",
+    "coordinator",
+    "backup",
+    "archive",
+    "shell",
+    "queue",
+    "disco",
+    "cluster",
+    "import",
+    "http",
+    "bench",
+    "cdc",
+    "opening",
+    "server",
+];
+
+struct Source {
+    /// Path from the root of the project, with slashes.
+    path: String,
+    text: String,
+}
+
+impl Source {
+    /// Returns the lines that are neither comments nor tests, each with its number.
+    fn code(&self) -> Vec<(usize, &str)> {
+        if is_test_file(&self.path) { Vec::new() } else { without_tests(&self.text) }
+    }
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Returns all Rust sources below the given directories, sorted by path.
+fn sources(dirs: &[&str]) -> Vec<Source> {
+    let mut paths = Vec::new();
+    for dir in dirs {
+        collect(&root().join(dir), &mut paths);
+    }
+    paths.sort();
+    let source = |path: PathBuf| {
+        let text =
+            fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let below = path.strip_prefix(root()).expect("the path lies below the root");
+        Source { path: below.to_string_lossy().replace('\\', "/"), text }
+    };
+    paths.into_iter().map(source).collect()
+}
+
+fn collect(dir: &Path, paths: &mut Vec<PathBuf>) {
+    let Ok(entries) = fs::read_dir(dir) else { return };
+    for entry in entries {
+        let path = entry.expect("the directory can be read").path();
+        if path.is_dir() {
+            if path.file_name().is_some_and(|name| name != "target") {
+                collect(&path, paths);
+            }
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            paths.push(path);
+        }
+    }
+}
+
+/// A file that is compiled for tests only: `tests.rs`, `foo_tests.rs`, or anything in a directory
+/// `tests`.
+fn is_test_file(path: &str) -> bool {
+    path.ends_with("/tests.rs") || path.ends_with("_tests.rs") || path.contains("/tests/")
+}
+
+/// Leaves out comment lines and every item behind `#[cfg(test)]` or `#[test]`. It relies on
+/// rustfmt: the item ends at the first line of the attribute's own indentation that closes it.
+fn without_tests(text: &str) -> Vec<(usize, &str)> {
+    let mut code = Vec::new();
+    let mut lines = text.lines().enumerate();
+    while let Some((number, line)) = lines.next() {
+        let bare = line.trim_start();
+        if bare.starts_with("#[cfg(test)]")
+            || bare.starts_with("#[cfg(all(test")
+            || bare.starts_with("#[test]")
+        {
+            let indent = &line[..line.len() - bare.len()];
+            for (_, line) in lines.by_ref() {
+                let Some(rest) = line.strip_prefix(indent).filter(|rest| !rest.starts_with(' '))
+                else {
+                    continue;
+                };
+                let is_end = rest.starts_with('}')
+                    || rest.ends_with(';')
+                    || rest.ends_with(',')
+                    || rest.ends_with("{}");
+                if is_end && !rest.starts_with("#[") && !rest.starts_with("//") {
+                    break;
+                }
+            }
+            continue;
+        }
+        if !bare.starts_with("//") {
+            code.push((number + 1, line.split(" // ").next().expect("a line has a first part")));
+        }
+    }
+    code
+}
+
+/// True if `word` occurs in `line` as a whole word: no letter, digit or underscore directly before
+/// it or, if the word ends in one, directly after it.
+fn names(line: &str, word: &str) -> bool {
+    line.match_indices(word).any(|(at, _)| {
+        let open_before = word.starts_with(is_word) && line[..at].ends_with(is_word);
+        let open_behind = word.ends_with(is_word) && line[at + word.len()..].starts_with(is_word);
+        !open_before && !open_behind
+    })
+}
+
+/// Fails and lists all breaches.
+fn report(breaches: &[String]) {
+    assert!(
+        breaches.is_empty(),
+        "{} breaches of the house rules:\n  {}",
+        breaches.len(),
+        breaches.join("\n  ")
+    );
+}
+
+#[test]
+fn every_file_starts_with_a_module_comment() {
+    let mut breaches = Vec::new();
+    for source in sources(&["src", "raft/src", "tests", "raft/tests"]) {
+        if !source.text.starts_with("//! ") {
+            breaches.push(format!(
+                "{}: start with a //! comment: what the file is, which thread runs it, what it must never do",
+                source.path
+            ));
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn no_file_exceeds_the_line_limit() {
+    let mut breaches = Vec::new();
+    for source in sources(&["src", "raft/src", "tests", "raft/tests"]) {
+        let lines = source.text.lines().count();
+        if lines > FILE_LINES_MAX {
+            breaches.push(format!(
+                "{}: {lines} lines, at most {FILE_LINES_MAX}: split it by topic, or move its tests to a tests.rs",
+                source.path
+            ));
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn banned_words_do_not_occur() {
+    let mut breaches = Vec::new();
+    for source in sources(&["src", "raft/src"]) {
+        for (number, line) in source.code() {
+            for (word, instead) in BANNED {
+                if names(line, word) {
+                    breaches.push(format!("{}:{number}: `{word}`: {instead}", source.path));
+                }
+            }
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn no_test_is_ignored() {
+    let word = concat!("#[igno", "re");
+    let mut breaches = Vec::new();
+    for source in sources(&["src", "raft/src", "tests", "raft/tests"]) {
+        for (number, line) in source.text.lines().enumerate() {
+            if line.contains(word) {
+                breaches.push(format!(
+                    "{}:{}: `{word}]`: fix the test, delete it, or make it fast enough to run always",
+                    source.path,
+                    number + 1
+                ));
+            }
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn the_raft_core_uses_no_clock_randomness_socket_or_thread() {
+    let mut breaches = Vec::new();
+    for source in sources(&["raft/src"]) {
+        // The simulator and the benchmarks are not part of the core.
+        if ["raft/src/sim", "raft/src/bench", "raft/src/bin"]
+            .iter()
+            .any(|dir| source.path.starts_with(dir))
+        {
+            continue;
+        }
+        for (number, line) in source.code() {
+            for (word, instead) in BANNED_IN_RAFT {
+                if names(line, word) {
+                    breaches.push(format!("{}:{number}: `{word}`: {instead}", source.path));
+                }
+            }
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn each_library_is_used_in_one_place_only() {
+    let mut breaches = Vec::new();
+    for source in sources(&["src", "raft/src"]) {
+        for (number, line) in source.code() {
+            for (word, homes, instead) in CONFINED {
+                if names(line, word) && !homes.iter().any(|home| lives_in(&source.path, home)) {
+                    breaches.push(format!(
+                        "{}:{number}: `{word}` belongs to {}: {instead}",
+                        source.path,
+                        homes.join(", ")
+                    ));
+                }
+            }
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn no_module_uses_a_module_of_a_higher_layer() {
+    let rank = |module: &str| LAYERS.iter().position(|layer| *layer == module);
+    let mut breaches = Vec::new();
+    for source in sources(&["src"]) {
+        let module = top_module(&source.path);
+        if ["lib", "main"].contains(&module) {
+            continue;
+        }
+        let Some(own) = rank(module) else {
+            breaches.push(format!(
+                "{}: add `{module}` to LAYERS in tests/project/tidy.rs, after every module that it names",
+                source.path
+            ));
+            continue;
+        };
+        for (number, named) in modules_named(&source.code()) {
+            if rank(named).is_none_or(|other| other > own) {
+                breaches.push(format!(
+                    "{}:{number}: `{module}` names `{named}`, which is above it. Move what both need to `{module}` or below; \
+                     or let `{named}` hand it over as a value, a closure, or a trait that `{module}` declares",
+                    source.path
+                ));
+            }
+        }
+    }
+    report(&breaches);
+}
+
+/// `node` for `src/node/open.rs` and for `src/node.rs`.
+fn top_module(path: &str) -> &str {
+    let below = path.strip_prefix("src/").unwrap_or(path);
+    below.split(['/', '.']).next().unwrap_or(below)
+}
+
+/// The modules directly below the root that the code names, with the line: `a` and `c` for
+/// `crate::a::b` and for `crate::{a::b, c}`.
+fn modules_named<'a>(code: &[(usize, &'a str)]) -> Vec<(usize, &'a str)> {
+    let mut found = Vec::new();
+    // The last three tokens, and the number of open braces in a group after `crate::`.
+    let (mut last, mut depth) = (["", "", ""], 0);
+    for (number, line) in code {
+        for token in tokens(line) {
+            let is_after_crate = last == ["crate", ":", ":"];
+            let is_first_in_group = depth == 1 && ["{", ","].contains(&last[2]);
+            match token {
+                "{" if is_after_crate => depth = 1,
+                "{" if depth > 0 => depth += 1,
+                "}" if depth > 0 => depth -= 1,
+                word if word.starts_with(is_word) && (is_after_crate || is_first_in_group) => {
+                    found.push((*number, word));
+                }
+                _ => {}
+            }
+            last = [last[1], last[2], token];
+        }
+    }
+    found
+}
+
+fn is_word(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// Splits a line into words and single characters, without blanks.
+fn tokens(line: &str) -> impl Iterator<Item = &str> {
+    let mut rest = line.trim_start();
+    std::iter::from_fn(move || {
+        let first = rest.chars().next()?;
+        let end = match is_word(first) {
+            true => rest.find(|c| !is_word(c)).unwrap_or(rest.len()),
+            false => first.len_utf8(),
+        };
+        let (token, after) = rest.split_at(end);
+        rest = after.trim_start();
+        Some(token)
+    })
+}
+
+/// True for files below the directory `home` and for the file `home.rs`.
+fn lives_in(path: &str, home: &str) -> bool {
+    path.strip_prefix(home).is_some_and(|rest| rest.starts_with('/') || rest == ".rs")
+}
+
+#[test]
+fn no_tabs_trailing_blanks_or_overlong_lines() {
+    let mut breaches = Vec::new();
+    for source in sources(&["src", "raft/src", "tests", "raft/tests"]) {
+        for (number, line) in source.text.lines().enumerate() {
+            let at = format!("{}:{}", source.path, number + 1);
+            if line.contains('\t') {
+                breaches.push(format!("{at}: a tab: indent with four blanks, write \\t in texts"));
+            }
+            if line.ends_with([' ', '\r']) {
+                breaches
+                    .push(format!("{at}: blanks at the end of the line: delete them (cargo fmt)"));
+            }
+            let chars = line.chars().count();
+            if chars > LINE_CHARS_MAX {
+                breaches.push(format!(
+                    "{at}: {chars} characters, at most {LINE_CHARS_MAX}: break the line"
+                ));
+            }
+            let text = line.trim_start();
+            let is_prose =
+                text.starts_with("//") && !text.contains(['|', '{', '=']) && !text.contains("  ");
+            if is_prose && chars > PROSE_CHARS_MAX {
+                breaches.push(format!(
+                    "{at}: {chars} characters in a comment, at most {PROSE_CHARS_MAX}: wrap it"
+                ));
+            }
+        }
+        if !source.text.ends_with('\n') || source.text.ends_with("\n\n") {
+            breaches.push(format!("{}: end the file with exactly one newline", source.path));
+        }
+    }
+    report(&breaches);
+}
+
+// ---- Tests of the rules themselves, with short texts.
+
+#[test]
+fn tests_and_comments_are_left_out() {
+    let text = "//! Doc.\nfn a() {\n    b(); // why\n}\n\n#[cfg(test)]\nmod tests {\n    fn c() {\n    }\n}\nfn d() {}\n";
+    let code: Vec<_> =
+        without_tests(text).into_iter().filter(|(_, line)| !line.is_empty()).collect();
+    assert_eq!(code, [(2, "fn a() {"), (3, "    b();"), (4, "}"), (11, "fn d() {}")]);
+    let text = "#[cfg(test)]\nmod tests;\nuse a;\nimpl A {\n    #[cfg(test)]\n    fn b() {\n        c();\n    }\n    d\n}\n";
+    let code: Vec<_> = without_tests(text).into_iter().map(|(number, _)| number).collect();
+    assert_eq!(code, [3, 4, 9, 10]);
+    let text = "#[cfg(test)]\n#[derive(Debug)]\nstruct A {\n    b: C,\n}\nfn d() {}\n";
+    assert_eq!(without_tests(text), [(6, "fn d() {}")]);
+}
+
+#[test]
+fn words_are_matched_as_words() {
+    for (line, word, expected) in [
+        ("use rusqlite::Connection;", "rusqlite", true),
+        ("let my_rusqlite = 1;", "rusqlite", false),
+        ("rusqlite_helper()", "rusqlite", false),
+        ("x.unwrap_or(1)", ".unwrap()", false),
+        ("x.unwrap()", ".unwrap()", true),
+        ("eprintln!(\"x\")", "println!", false),
+        ("channel::unbounded()", "unbounded(", true),
+        ("operand::x", "rand::", false),
+    ] {
+        assert_eq!(names(line, word), expected, "{line}");
+    }
+    assert!(lives_in("src/db/mod.rs", "src/db") && lives_in("src/db.rs", "src/db"));
+    assert!(!lives_in("src/dbx/mod.rs", "src/db"));
+    assert!(is_test_file("raft/src/wal/tests.rs") && is_test_file("src/http/tests/a.rs"));
+    assert!(!is_test_file("src/latests.rs"));
+}
+
+#[test]
+fn modules_are_found_in_paths_and_in_groups() {
+    let code = [
+        (1, "use crate::net::{Call, Reply};"),
+        (2, "use crate::{db, http::json};"),
+        (3, "use crate::{"),
+        (4, "    auth::{Callers, Credentials}, vars,"),
+        (5, "    queue::{self},"),
+        (6, "};"),
+        (7, "pub(in crate::text) fn a(b: node::B) { crate::random::u64() }"),
+    ];
+    let found = modules_named(&code);
+    let expected = [
+        (1, "net"),
+        (2, "db"),
+        (2, "http"),
+        (4, "auth"),
+        (4, "vars"),
+        (5, "queue"),
+        (7, "text"),
+        (7, "random"),
+    ];
+    assert_eq!(found, expected);
+    assert_eq!((top_module("src/node/open.rs"), top_module("src/node.rs")), ("node", "node"));
+}
