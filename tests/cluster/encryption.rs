@@ -1,7 +1,7 @@
 //! Encrypted traffic between nodes: with a cluster key, and with certificates that the `openssl`
 //! command makes, as operators do.
 
-use super::group::{Group, LIMIT, execute_until_done, query, status};
+use crate::support::group::{Group, LIMIT, execute_until_done, query, status};
 use crate::support::node::free_port;
 use crate::support::pki::{EC, Pair, Pki};
 use crate::support::{Launch, Node, TempDir, needs, poll};

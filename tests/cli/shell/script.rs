@@ -233,7 +233,7 @@ fn a_result_may_be_larger_than_an_answer_of_the_api() {
 #[test]
 fn another_node_is_asked_if_the_first_is_away() {
     let place = Place::new();
-    let dead = super::support::node::free_port().to_string();
+    let dead = crate::support::node::free_port().to_string();
     let binary = Path::new(env!("CARGO_BIN_EXE_ferrolite"));
     let alternative = format!("localhost:{}", place.node.port());
     let words = ["shell", "-H", "localhost", "-p", &dead, "-csv", "SELECT 1 AS a"];

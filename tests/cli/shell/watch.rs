@@ -1,8 +1,8 @@
 //! `.changes` shows what happens, in a terminal and in a pipe.
 
 use super::Place;
-use super::support::{Node, poll};
 use super::terminal::Terminal;
+use crate::support::{Node, poll};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;

@@ -846,7 +846,7 @@ fn a_silent_process_is_replaced_by_a_copy_and_an_active_one_is_not() {
 
 /// The same with a cluster key: encryption must not change what is known about a message.
 mod encrypted {
-    use super::net_kit::with_key;
+    use crate::support::net_kit::with_key;
 
     #[test]
     fn messages_calls_and_snapshots_are_delivered() {
