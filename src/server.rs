@@ -27,6 +27,7 @@ use crate::http::front::{Api, Front};
 use crate::http::https::Https;
 use crate::http::json::DEFAULT_RESULT_BYTES_MAX;
 use crate::import::first_start;
+use crate::machine::systemd;
 use crate::net::{Net, NetOptions};
 use crate::node::crash_note::blame_machine;
 use crate::node::foreign;
@@ -95,6 +96,7 @@ fn run_until_signal(config: &Config, launch: &Launch) -> Result<(), String> {
         Events::watch(signals, reloader.clone()).map_err(context("failed to watch for signals"))?;
     space::watch_for_end(Disk::new(&config.data_dir, config.disk_free_min));
     loop {
+        systemd::starting();
         let waiting = Cancel::default();
         events.cancel_also(waiting.clone());
         let placed = place::find(config, &waiting)?.ok_or("clustering failure: boot canceled")?;
@@ -108,10 +110,12 @@ fn run_until_signal(config: &Config, launch: &Launch) -> Result<(), String> {
             }
             started => started?,
         };
+        systemd::ready(&placed.http.url());
         let mut watch = place::Watch::new(config, &placed);
         let event = events.wait(&mut watch);
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
+            systemd::stopping();
         }
         server.stop(&placed);
         if matches!(event, Event::Signal(_)) {

@@ -5,6 +5,7 @@
 pub mod disk;
 pub mod memory;
 pub mod process;
+pub(crate) mod systemd;
 pub mod threads;
 pub mod unnamed;
 pub mod writeback;

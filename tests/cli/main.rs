@@ -6,3 +6,4 @@ mod support;
 mod flags;
 mod import;
 mod shell;
+mod systemd;
