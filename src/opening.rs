@@ -10,11 +10,13 @@ use crate::cluster::{
 };
 use crate::config::Config;
 use crate::coordinator::Coordinator;
+use crate::coordinator::upgrade::UpgradeReport;
 use crate::import::first_start;
 use crate::net::{Claimant, Net};
 use crate::node::extensions;
 use crate::node::open::Lock;
 use crate::node::quarantine::Quarantine;
+use crate::node::upgrade::Upgrade;
 use crate::node::{Node, NodeOptions, OpenError, Origin, Store, known_incarnation, set_aside};
 use crate::vars;
 use raft::{Index, Member, NodeId, Suffrage};
@@ -81,8 +83,16 @@ impl Opening<'_> {
             // The cluster was formed just before a crash.
             formation.origin = Origin::Existing;
         }
+        let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config.cluster.level_max)
+            .map_err(failed)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
         self.cluster.refuse_to_join_elsewhere(&node.handle(), &formation).map_err(unplaced)?;
+        upgrade.start(node.handle()).map_err(failed)?;
+        self.coordinator.attach_service(Arc::new(UpgradeReport {
+            node: node.handle(),
+            net: self.net.handle(),
+            own_id: self.config.node_id.clone(),
+        }));
         extensions::agree(node.handle(), self.net.handle(), self.config.node_id.clone())
             .map_err(failed)?;
         // Do this before anybody can write: the imported data replace everything that is there.

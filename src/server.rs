@@ -30,11 +30,11 @@ use crate::import::first_start;
 use crate::machine::systemd;
 use crate::net::{Net, NetOptions};
 use crate::node::crash_note::blame_machine;
-use crate::node::foreign;
 use crate::node::slow_log::SlowLog;
 use crate::node::space::{self, Disk};
 use crate::node::verify::Verifier;
 use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
+use crate::node::{foreign, upgrade};
 use crate::opening::{Opening, READ_TIMEOUT_NONE};
 use crate::otlp::{Otlp, OtlpSettings};
 use crate::queue::{QueueHandle, QueueOptions};
@@ -222,6 +222,7 @@ fn start(
         credentials(config, reloader).map_err(context("failed to get credential store"))?;
     let https = https(config, reloader).map_err(context("failed to start HTTP server"))?;
     let refusal = foreign::refusal(&config.data_dir).or_else(|| archive::refusal(&config.data_dir));
+    let refusal = refusal.or_else(|| upgrade::refusal(&config.data_dir));
     if let Some(text) = refusal.or_else(|| first_start::refusal(config)) {
         return Err(text);
     }
@@ -641,7 +642,7 @@ fn net_options(config: &Config, tls: Option<Arc<NodeTls>>) -> Result<NetOptions,
     Ok(NetOptions {
         connect_timeout: config.cluster.connect_timeout,
         compress_snapshots: config.cluster.compress_snapshots,
-        fingerprint: build::fingerprint_of_program().map_err(context("failed to open store"))?,
+        fingerprint: build::fingerprint_for_peers(),
         advertised: config.raft.adv_addr.clone(),
         node_id: config.node_id.clone(),
         tls,

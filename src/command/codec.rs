@@ -16,6 +16,7 @@
 //! - load chunk: load u128, number u32, bytes to the end; load commit: load u128, chunks u32, bytes
 //!   u64, hash 32 bytes; keep changes: bytes_max u64, age_max u32;
 //!   changes sent: index u64; use extensions: see [`Extensions`]
+//! - since feature level 2, configure: level u8, foreign keys u8
 //!
 //! Version 1 has no flags and no request ids. It is still read, but never written.
 
@@ -24,7 +25,7 @@ use super::bytes::{
 };
 use super::{
     Action, Command, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Parameter,
-    Request, RequestId, Statement, Value,
+    Request, RequestId, Settings, Statement, Value,
 };
 use raft::{Index, LogId, Term};
 use std::fmt;
@@ -46,6 +47,7 @@ const ACTION_SKIP: u8 = 11;
 const ACTION_KEEP_CHANGES: u8 = 12;
 const ACTION_CHANGES_SENT: u8 = 13;
 const ACTION_USE_EXTENSIONS: u8 = 14;
+const ACTION_CONFIGURE: u8 = 15;
 
 /// A request id follows.
 const FLAG_ID: u8 = 1;
@@ -107,14 +109,22 @@ pub fn stamp(bytes: &mut [u8], unix_time_us: i64, seed: u64) {
     bytes[SEED_RANGE].copy_from_slice(&seed.to_le_bytes());
 }
 
-/// The time in an encoded command. `None`: the bytes are too short for a command.
+/// The time in an encoded command. `None`: it has none, or the bytes are too short for a command.
 pub fn unix_time_us(bytes: &[u8]) -> Option<i64> {
+    if is_configure(bytes) {
+        return None;
+    }
     Some(i64::from_le_bytes(bytes.get(TIME_RANGE)?.try_into().ok()?))
 }
 
 /// Whether the bytes are a command with SQL. Only the tag is checked.
 pub fn has_sql(bytes: &[u8]) -> bool {
     matches!(bytes, [_, ACTION_EXECUTE | ACTION_REQUEST | ACTION_SCRIPT, ..])
+}
+
+/// Whether the bytes are an [`Action::Configure`]. Only the tag is checked.
+pub(crate) fn is_configure(bytes: &[u8]) -> bool {
+    matches!(bytes, [_, ACTION_CONFIGURE, ..])
 }
 
 /// Whether the bytes are the last command of a load. Only the tag is checked.
@@ -228,6 +238,7 @@ fn tag(action: &Action) -> u8 {
         Action::KeepChanges(_) => ACTION_KEEP_CHANGES,
         Action::ChangesSent(_) => ACTION_CHANGES_SENT,
         Action::UseExtensions(_) => ACTION_USE_EXTENSIONS,
+        Action::Configure(_) => ACTION_CONFIGURE,
     }
 }
 
@@ -248,6 +259,7 @@ fn encode_action(out: &mut Vec<u8>, action: &Action) {
         }
         Action::ChangesSent(index) => out.extend_from_slice(&index.0.to_le_bytes()),
         Action::UseExtensions(extensions) => extensions.encode_into(out),
+        Action::Configure(settings) => out.extend_from_slice(&settings.encode()),
         Action::KeepChanges(KeepChanges { bytes_max, age_max }) => {
             out.extend_from_slice(&bytes_max.to_le_bytes());
             out.extend_from_slice(&age_max.to_le_bytes());
@@ -280,6 +292,7 @@ fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> 
         }
         ACTION_CHANGES_SENT => Action::ChangesSent(Index(input.u64()?)),
         ACTION_USE_EXTENSIONS => Action::UseExtensions(Extensions::decode_from(input)?),
+        ACTION_CONFIGURE => Action::Configure(Settings::decode(input.rest())?),
         ACTION_KEEP_CHANGES => {
             Action::KeepChanges(KeepChanges { bytes_max: input.u64()?, age_max: input.u32()? })
         }

@@ -12,6 +12,7 @@ pub mod extensions;
 pub mod outcome;
 pub mod request_id;
 pub mod result;
+mod settings;
 pub mod statement;
 pub mod value;
 
@@ -20,6 +21,8 @@ pub use extensions::{Extension, Extensions};
 pub use outcome::{Outcome, Repeat};
 pub use request_id::{KeyError, RequestId};
 pub use result::{Column, ResultSink, SinkFull, StatementResult};
+pub(crate) use settings::Level;
+pub use settings::Settings;
 pub use statement::{
     Action, Command, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Parameter, Request,
     Statement,

@@ -1,6 +1,6 @@
 //! SQL statements with their parameters, and the actions that log entries contain.
 
-use super::{Extensions, RequestId, Value};
+use super::{Extensions, RequestId, Settings, Value};
 use raft::{Index, LogId};
 
 /// A value for a placeholder in SQL. With a name, it is for `:name`, `@name` and `$name`. Without a
@@ -93,6 +93,8 @@ pub enum Action {
     ChangesSent(Index),
     /// From the next entry on, all nodes use exactly these extensions of SQLite.
     UseExtensions(Extensions),
+    /// From the next entry on, these settings are in force. The entry has no time.
+    Configure(Settings),
 }
 
 impl Action {
@@ -146,9 +148,9 @@ pub const LOAD_CHUNK_BYTES: usize = 1024 * 1024;
 
 impl Action {
     /// Whether the entry must be the last of its batch: the database is needed exactly as it is
-    /// after this entry, or the later ones need other extensions.
+    /// after this entry, or the later ones need other extensions or settings.
     pub fn ends_batch(&self) -> bool {
-        matches!(self, Action::Hash | Action::UseExtensions(_))
+        matches!(self, Action::Hash | Action::UseExtensions(_) | Action::Configure(_))
     }
 }
 

@@ -119,6 +119,8 @@ pub struct ClusterConfig {
     /// Time between two comparisons of all copies of the data, which the leader makes. `None`:
     /// never.
     pub verify_interval: Option<Duration>,
+    /// `-feature-level-max`. `None`: the level is not held.
+    pub level_max: Option<u64>,
 }
 
 /// What protects the traffic between nodes. The files are not read yet.
@@ -494,6 +496,7 @@ impl ClusterConfig {
             compress_snapshots: raw.bool("compress-snap-transport"),
             protection: NodeProtection::from_flags(raw),
             verify_interval: interval(raw, "verify-int"),
+            level_max: unless_zero(raw.uint("feature-level-max")),
         }
     }
 }

@@ -67,6 +67,7 @@ pub(super) fn of_action(action: &Action) -> Option<Operation> {
         | Action::Skip { .. }
         | Action::KeepChanges(_)
         | Action::UseExtensions(_)
+        | Action::Configure(_)
         | Action::ChangesSent(_) => None,
     }
 }

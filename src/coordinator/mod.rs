@@ -23,6 +23,7 @@ pub mod space;
 pub mod status;
 mod submit;
 pub mod timer;
+pub(crate) mod upgrade;
 pub mod verify;
 pub mod write;
 

@@ -133,6 +133,10 @@ impl ReportStatus for Coordinator {
             false => Some(state.leader_heard()),
         };
         raft.fsm_pending = raft.commit_index.saturating_sub(raft.applied_index);
+        let mut pragmas_rw = state.facts.pragmas_rw.clone();
+        if let Some((_, value)) = pragmas_rw.iter_mut().find(|(name, _)| name == "foreign_keys") {
+            *value = u8::from(node.settings().foreign_keys).to_string();
+        }
         Some(StoreStatus {
             dir: self.settings.data_dir.clone(),
             dir_bytes: directory_bytes(&self.settings.data_dir),
@@ -156,7 +160,7 @@ impl ReportStatus for Coordinator {
                 min_bytes: state.space.disk().min_bytes(),
                 is_short: state.space.level() >= Level::Low,
             },
-            db: node.readers().database_status(state.facts.pragmas_rw.clone()).unwrap_or_default(),
+            db: node.readers().database_status(pragmas_rw).unwrap_or_default(),
             extensions: ExtensionsStatus {
                 used: node.readers().extensions(),
                 since: state.applier.extensions.lock().since,
@@ -217,6 +221,7 @@ impl ReportStatus for Coordinator {
         let Some(node) = self.node.get() else { return false };
         self.leader().is_some()
             && !node.is_quarantined()
+            && !node.state().upgrade.is_founding()
             && node.state().applier.caught_up.load(Ordering::Acquire)
             && !node.state().applier.extensions_pending.load(Ordering::Acquire)
     }

@@ -1,11 +1,18 @@
 //! Checks that the SQLite of this build is suitable for the state machine.
 //!
 //! This is checked when a database is opened for writing, so that a wrong build never applies an
-//! entry. Nodes compare their `fingerprint` before they exchange anything.
+//! entry. Fingerprints tell other nodes and backups which SQLite it is.
 
-use crate::config::build_info;
 use crate::db::sqlite::{Access, Connection};
 use std::path::Path;
+
+/// The parts of the fingerprint of release 0.1.0. They never change.
+const FIRST_PROGRAM: &str = "ferrolite v10.3.0+ferrolite.0.1.0";
+const FIRST_SQLITE: &str = "sqlite 3.54.1 2ade5be7ea2dd75f";
+const FIRST_LIBM: &str = "0.2.16";
+
+/// The version of the crate that computes SQL's mathematical functions.
+const LIBM: &str = "0.2.16";
 
 /// Older ones can lose committed pages when the WAL restarts during a checkpoint.
 const SQLITE_VERSION_MIN: i32 = 3_051_003;
@@ -69,23 +76,42 @@ pub fn fingerprint() -> Result<String, String> {
     Ok(format!("{} {}", rusqlite::version(), options.join(" ")))
 }
 
-/// The same for the whole program: two nodes compute the same results if this is equal.
+/// What computes results besides our own code, which the feature level covers: SQLite with its
+/// options, and libm. Replicas with different engines are compared (`node::upgrade`).
+pub(crate) fn engine() -> Result<String, String> {
+    let digest = blake3::hash(fingerprint()?.as_bytes()).to_hex();
+    let libm = if LIBM == FIRST_LIBM { String::new() } else { format!(" libm {LIBM}") };
+    Ok(format!("sqlite {} {} {}-bit{libm}", rusqlite::version(), &digest[..16], usize::BITS))
+}
+
+/// The [`engine`] of release 0.1.0.
+pub(crate) fn first_engine() -> String {
+    format!("{FIRST_SQLITE} {}-bit", usize::BITS)
+}
+
+/// What every build says in a handshake, because release 0.1.0 accepts nothing else. It still keeps
+/// 32-bit and 64-bit nodes apart.
+pub(crate) fn fingerprint_for_peers() -> String {
+    format!("{FIRST_PROGRAM} {}", first_engine())
+}
+
+/// The same for the whole program: at one feature level, two nodes compute the same results if this
+/// is equal. It does not change with the version, so release 0.1.0 can restore backups of level 1.
 ///
 /// # Errors
 /// The errors of [`compile_options`].
 pub fn fingerprint_of_program() -> Result<String, String> {
-    let digest = blake3::hash(fingerprint()?.as_bytes()).to_hex();
-    Ok(format!(
-        "ferrolite {} sqlite {} {} {}-bit",
-        build_info::VERSION,
-        rusqlite::version(),
-        &digest[..16],
-        usize::BITS
-    ))
+    Ok(format!("{FIRST_PROGRAM} {}", engine()?))
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_engine_names_the_libm_of_this_build() {
+        let pinned = format!("version = \"={}\"", super::LIBM);
+        assert!(include_str!("../../Cargo.toml").contains(&pinned));
+    }
+
     #[test]
     fn this_build_fits() {
         assert_eq!(super::check(), Ok(()));

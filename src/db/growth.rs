@@ -27,6 +27,7 @@ pub fn may_grow(action: &Action) -> bool {
         | Action::Skip { .. }
         | Action::KeepChanges(_)
         | Action::UseExtensions(_)
+        | Action::Configure(_)
         | Action::ChangesSent(_) => false,
     }
 }

@@ -31,6 +31,10 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// Rows between two checks of the clock and of the request to stop.
 const ROWS_PER_LOOK: u64 = 32;
 
+/// The version of what is hashed, and how. Nodes compare hashes, so only a feature level can bring
+/// another one.
+pub(crate) const FORMAT: u64 = 1;
+
 /// The size of a hash.
 pub type LogicalHash = [u8; 32];
 

@@ -3,7 +3,7 @@
 //! The applier thread owns it. Before there are threads, the code that opens the database does. It
 //! must never be interrupted, and no other connection of any process may write to its file.
 
-use crate::command::{Command, Outcome};
+use crate::command::{Command, Outcome, Settings};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
 use crate::db::apply::item::Item;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// How to open. Equal on all nodes of a cluster.
 #[derive(Clone, Debug)]
 pub struct WriterOptions {
-    /// Enforce foreign keys (`-fk`).
+    /// Enforce foreign keys (`-fk`), until the log has settings for the whole cluster.
     pub foreign_keys: bool,
     /// A database of another cluster is refused. A new one is marked with this id.
     pub cluster: ClusterId,
@@ -175,7 +175,7 @@ impl Writer {
     /// can tell what the database holds.
     pub fn apply_batch(&mut self, entries: &[(LogId, Item)]) -> Result<Vec<Outcome>, Fatal> {
         let mut outcomes = Vec::new();
-        for part in entries.split_inclusive(|(_, item)| item.changes_extensions()) {
+        for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
             if let (Some(lack), Some(entry)) = (&self.lack, needy(part)) {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
             }
@@ -184,16 +184,16 @@ impl Writer {
                 true => outcomes = applied,
                 false => outcomes.append(&mut applied),
             }
-            if part.last().is_some_and(|(_, item)| item.changes_extensions()) {
-                self.load_extensions()?;
+            if part.last().is_some_and(|(_, item)| item.reconnects()) {
+                self.reconnect()?;
             }
         }
         Ok(outcomes)
     }
 
-    /// Opens the connection anew, with the extensions that are now in force. SQLite cannot unload
-    /// any.
-    fn load_extensions(&mut self) -> Result<(), Fatal> {
+    /// Opens the connection anew, with the settings and extensions that are now in force. SQLite
+    /// cannot unload an extension.
+    fn reconnect(&mut self) -> Result<(), Fatal> {
         let within = |fatal: Fatal| fatal.within(&self.path);
         let (cluster, readers) = (self.applier.record.cluster, self.readers());
         let connection = connect(&self.path).map_err(within)?;
@@ -205,6 +205,12 @@ impl Writer {
             self.attach_readers(readers);
         }
         Ok(())
+    }
+
+    /// The settings by which the next entry is applied.
+    pub(crate) fn settings(&self) -> Settings {
+        let Applier { record, pragmas, .. } = &self.applier;
+        Settings { level: record.level, foreign_keys: pragmas.foreign_keys_usually }
     }
 
     /// The extensions of SQLite that are in force.
@@ -278,6 +284,7 @@ impl Writer {
             true => extensions::offered(),
             false => Arc::new(in_force.clone()),
         });
+        readers.use_foreign_keys(self.settings().foreign_keys);
         self.applier.observers.schema.attach_readers(Arc::clone(&readers));
         self.applier.observers.written.attach_readers(Arc::clone(&readers));
         self.applier.observers.checkpoints.attach_readers(readers);

@@ -1,12 +1,15 @@
 //! The interface of the transport: starting it, telling it this node's cluster and peers, sending,
 //! and stopping it.
 
+use super::builds::{Builds, Profile};
 use super::call::{CallAnswer, CallWithCredentials};
 use super::codec::encode_fetch;
 use super::fetch_out::{self, Fetched};
+use super::handshake::Lane;
 use super::incoming::NetAcceptor;
 use super::limits::STOP_MAX;
 use super::links::{self, Continuation};
+use super::outgoing::connect;
 use super::peer::PeerLanes;
 use super::service::{CallError, NetError, NetIdentity, NetOptions, PeerLink, Service};
 use super::shared::NetState;
@@ -202,6 +205,24 @@ impl NetHandle {
         let request =
             encode_fetch(callers, wanted).map_err(|error| NetError::Failed(error.to_string()))?;
         fetch_out::open(&self.shared, address, &request, timeout)
+    }
+
+    pub(crate) fn builds(&self) -> &Builds {
+        &self.shared.builds
+    }
+
+    /// Connects to a member only to hear its profile.
+    pub(crate) fn ask_profile(
+        &self,
+        id: &NodeId,
+        address: &str,
+        timeout: Duration,
+    ) -> Option<Profile> {
+        let (shared, deadline) = (&*self.shared, Instant::now() + timeout);
+        let found =
+            connect(shared, address, Lane::Probe, Some(id), deadline, &|| shared.is_stopping())
+                .ok()?;
+        shared.builds.of(id).filter(|profile| profile.run == found.run)
     }
 
     /// The outgoing connections of this node.

@@ -3,6 +3,7 @@
 //! connection.
 
 use super::answers::AnswerQueue;
+use super::builds::LEVEL_BITS;
 use super::call::{Call, CallAnswer, CallFailure, FailureKind};
 use super::codec::decode_call;
 use super::fetch_in;
@@ -290,6 +291,10 @@ impl Connection {
         let verdict = match &hello {
             Ok(hello) => hello
                 .judge(cluster, &self.shared.own, own_cluster)
+                .and_then(|()| match hello.lane.is_for_members() {
+                    true => self.shared.builds.judge(&hello.node_id, hello.features),
+                    false => Ok(()),
+                })
                 .and_then(|()| self.name(hello, cluster.is_some() && cluster == own_cluster)),
             Err(HelloError::Protocol(_)) => {
                 Err(hello.as_ref().map(|_| ()).expect_err("it is an error").to_string())
@@ -300,10 +305,11 @@ impl Connection {
         let at = frame::begin(&mut out);
         match (hello, verdict) {
             (Ok(hello), Ok(())) => {
-                let (node_id, fingerprint) =
-                    (self.shared.own.node_id.clone(), self.shared.own.fingerprint.clone());
+                let node_id = self.shared.own.node_id.clone();
+                let fingerprint = self.shared.builds.present(&self.shared.own.fingerprint, &hello);
                 let (incarnation, run) = (self.shared.incarnation(), self.shared.run);
-                let welcome = Welcome { features: 0, incarnation, run, node_id, fingerprint };
+                let welcome =
+                    Welcome { features: LEVEL_BITS, incarnation, run, node_id, fingerprint };
                 welcome.encode(&mut out);
                 frame::finish(&mut out, at, FrameKind::Welcome, own_cluster, 0);
                 self.stream.write_all(&[&out], WRITE_STALL_MAX).map_err(|_| None)?;
@@ -528,7 +534,9 @@ impl Connection {
             // Refuse another build here, where the operators of both nodes see the reason. If the
             // node became a member, it would only find that all its connections are refused.
             if is_joining(&call.call)
-                && let Err(text) = hello.judge_build(&shared.own)
+                && let Err(text) = hello
+                    .judge_build(&shared.own)
+                    .and_then(|()| shared.builds.judge(&hello.node_id, hello.features))
             {
                 shared.problems.warn(&hello.node_id.0, &format!("not let in: {text}"));
                 reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text }));

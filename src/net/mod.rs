@@ -32,6 +32,7 @@
 
 mod answers;
 mod batch_queue;
+mod builds;
 pub mod call;
 mod clock;
 pub mod codec;
@@ -56,6 +57,7 @@ mod snapshot_out;
 mod stream;
 mod transfer;
 
+pub(crate) use builds::Profile;
 pub use call::{Call, CallAnswer, CallWithCredentials};
 pub use fetch_out::Fetched;
 pub use handle::{Net, NetHandle};

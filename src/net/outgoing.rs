@@ -1,6 +1,7 @@
 //! Connects to another node and does the handshake. The threads that own outgoing connections run
 //! this.
 
+use super::builds::LEVEL_BITS;
 use super::frame::{self, FrameError, FrameKind, FrameReader};
 use super::handshake::{Hello, Lane, Welcome, refusal, two_copies_text};
 use super::limits::{HANDSHAKE_MAX, HELLO_BYTES_MAX, RIVAL_LOOK_MAX, WRITE_STALL_MAX};
@@ -64,7 +65,7 @@ pub fn connect(
     let cluster = shared.cluster();
     let hello = Hello {
         lane,
-        features: 0,
+        features: LEVEL_BITS,
         incarnation: shared.incarnation(),
         run: shared.run,
         node_id: shared.own.node_id.clone(),
@@ -119,6 +120,12 @@ pub fn connect(
         let text = two_copies_text(&welcome.node_id, &shared.own.address, address);
         shared.problems.error(&welcome.node_id.0, &text);
         return refused(text);
+    }
+    if expected.is_some() && frame.cluster == cluster {
+        shared.builds.hear(&welcome);
+    }
+    if lane.is_for_members() {
+        shared.builds.judge(&welcome.node_id, welcome.features).map_err(DialError::Refused)?;
     }
     Ok(Connected { stream, reader, run, incarnation: welcome.incarnation })
 }

@@ -1,6 +1,7 @@
 //! The state that all threads of the transport share: this node's identity, the open connections,
 //! the threads and the peers.
 
+use super::builds::Builds;
 use super::clock::Clock;
 use super::frame::IncomingBytes;
 use super::handshake::Own;
@@ -24,6 +25,7 @@ use std::time::Instant;
 pub struct NetState {
     pub options: NetOptions,
     pub own: Own,
+    pub(super) builds: Builds,
     /// The random number of this process. It distinguishes it from all other processes on this
     /// directory or its copies.
     pub run: u64,
@@ -55,6 +57,7 @@ impl NetState {
         Ok(NetState {
             options,
             own,
+            builds: Builds::default(),
             run: random::u64()?,
             identity: RwLock::default(),
             is_stopping: AtomicBool::new(false),

@@ -1,4 +1,5 @@
-//! Tests of encrypted connections on loopback. `tests/network/hazards/mod.rs` has those of whole nodes.
+//! Tests of encrypted connections on loopback. `tests/network/hazards/mod.rs` has those of whole
+//! nodes.
 
 use super::*;
 use crate::tls::testing::Pki;

@@ -14,11 +14,11 @@ use super::raft_thread::RaftInput;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
 use super::state::NodeState;
 use super::verify;
-use crate::command::{Action, Command, Outcome};
+use crate::command::{Action, Command, Level, Outcome, Settings};
 use crate::db::{Fatal, HashSource, Incoming, Item, Readers, pace};
 use crate::metrics;
 use crate::vars;
-use raft::{Entry, Index, LogId};
+use raft::{Entry, Index, LogId, Suffrage};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -264,6 +264,9 @@ impl ApplierThread {
                 Some((_, Item::Command(Command { action: Action::Skip { entry }, .. }))) => {
                     self.hear_skip(*entry)
                 }
+                Some((_, Item::Command(Command { action: Action::Configure(settings), .. }))) => {
+                    self.hear_settings(*settings, &items)
+                }
                 _ => {}
             }
             self.apply_items(&items, waiters);
@@ -312,6 +315,27 @@ impl ApplierThread {
         }
     }
 
+    /// At level 1 this node applies the log by its own `-fk`. If the cluster turns out to have the
+    /// other value, the results may be wrong. Call it before the settings are applied.
+    fn hear_settings(&self, agreed: Settings, batch: &[(LogId, Item)]) {
+        let (own, raft) = (self.writer.settings(), &self.state.raft);
+        let Settings { level, foreign_keys } = agreed;
+        log::info!(target: "store", "the cluster is at feature level {level}, with -fk={foreign_keys}");
+        let has_data = self.writer.applied().changed > Index(0)
+            || batch.iter().any(|(_, item)| item.has_sql());
+        // The only voter could get a snapshot from nobody.
+        let voters = raft.members.lock().iter().filter(|it| it.suffrage == Suffrage::Voter).count();
+        let is_sole_voter =
+            voters <= 1 && (raft.status.lock().voter || raft.is_leader.load(Ordering::Acquire));
+        if own.level == Level::FIRST
+            && own.foreign_keys != foreign_keys
+            && has_data
+            && !is_sole_voter
+        {
+            self.distrust("writes were applied here with another value of -fk than the cluster's");
+        }
+    }
+
     /// These entries need extensions of SQLite that this node does not have, for example earlier
     /// versions. Their result is in the leader's database.
     fn take_copy_for(&mut self, lack: &str) {
@@ -322,9 +346,10 @@ impl ApplierThread {
         self.writer.ignore_lack();
     }
 
-    fn show_extensions(&self) {
+    fn show_setup(&self) {
         *self.state.applier.extensions.lock() = self.writer.extensions().clone();
         self.state.applier.extensions_changed.notify_all();
+        self.state.upgrade.show(self.writer.settings());
     }
 
     fn distrust(&self, why: &str) {
@@ -393,7 +418,7 @@ impl ApplierThread {
         self.readers.reopen();
         self.state.copy.pins.allow();
         self.show_skipped();
-        self.show_extensions();
+        self.show_setup();
         let applied = self.writer.applied().id;
         self.durable = applied;
         self.bytes_since_durable = 0;
@@ -436,8 +461,8 @@ impl ApplierThread {
         assert_eq!(outcomes.len(), items.len(), "an outcome for each entry");
         let (last, item) = items.last().expect("never called with nothing");
         let last = *last;
-        if item.changes_extensions() {
-            self.show_extensions();
+        if item.reconnects() {
+            self.show_setup();
         }
         self.publish(last);
         metrics::APPLY_ENTRIES.record(items.len() as u64);

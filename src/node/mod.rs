@@ -39,6 +39,7 @@ pub mod status;
 #[cfg(test)]
 mod stop_tests;
 pub mod suspect;
+pub(crate) mod upgrade;
 pub mod verify;
 pub mod wal_thread;
 

@@ -20,6 +20,7 @@ use super::state::{
 };
 use super::status::RaftStatus;
 use super::suspect;
+use super::upgrade::UpgradeState;
 use super::wal_thread::{WAL_INBOX_MAX, WalThread};
 use crate::config::{RaftTiming, SnapshotConfig};
 use crate::db::{ReaderOptions, Readers, Writer};
@@ -148,6 +149,7 @@ impl Node {
         // The thread `extensions` has the lock while it looks at the flag and begins to wait.
         drop(state.applier.extensions.lock());
         state.applier.extensions_changed.notify_all();
+        state.upgrade.wake();
         state.copy.pins.cancel();
         let _ = self.handle.raft_tx.send(RaftInput::Stop);
         for thread in self.threads {
@@ -363,6 +365,7 @@ fn node_state(
         },
         callers: CallerState::default(),
         signals: Signals::default(),
+        upgrade: UpgradeState::new(writer.settings()),
         space: Space::new(Disk::new(&options.data_dir, options.disk_free_min)),
         // Nothing is dropped until the copy elsewhere says what it has.
         archive_needs_from: AtomicU64::new(u64::from(options.is_archived)),

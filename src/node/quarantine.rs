@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The mark of a copy that differs. The file says why.
 const MARK_FILE: &str = "quarantine";
+/// The end of that file. Without it, the format is 1 too. A mark counts whatever its format.
+const MARK_FORMAT: &str = "\n(format 1)";
 /// The last hash of this node's copy.
 const HASH_FILE: &str = "database-hash";
 /// This program writes no larger file.
@@ -37,6 +39,7 @@ impl Quarantine {
     /// The mark is there and cannot be read: this copy must not be trusted.
     pub fn open(data_dir: &Path) -> io::Result<Quarantine> {
         let why = durable::read(data_dir, MARK_FILE, FILE_BYTES_MAX)?;
+        let why = why.map(|text| text.trim_end_matches(MARK_FORMAT).to_owned());
         let on = AtomicBool::new(why.is_some());
         Ok(Quarantine { dir: data_dir.to_owned(), on, why: Mutex::new(why.unwrap_or_default()) })
     }
@@ -56,7 +59,8 @@ impl Quarantine {
         log::error!(target: "store", "{why}: this node serves nothing until it has a fresh copy from the leader");
         why.clone_into(&mut self.why.lock());
         self.on.store(true, Ordering::Release);
-        if let Err(error) = durable::replace(&self.dir, MARK_FILE, why.as_bytes()) {
+        let mark = format!("{why}{MARK_FORMAT}");
+        if let Err(error) = durable::replace(&self.dir, MARK_FILE, mark.as_bytes()) {
             let what = format!(
                 "{why}, and the mark {} cannot be written",
                 self.dir.join(MARK_FILE).display()

@@ -100,9 +100,10 @@ impl RaftThread {
         if self.proposals.held.len() >= HELD_MAX {
             return done(Err(NodeError::EnqueueTimeout));
         }
-        let is_skip = codec::skipped(&payload).is_some();
+        let goes_first = codec::skipped(&payload).is_some()
+            || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: Instant::now() };
-        match is_skip {
+        match goes_first {
             true => self.proposals.held.push_front(held),
             false => self.proposals.held.push_back(held),
         }
@@ -141,7 +142,11 @@ impl RaftThread {
         while let Some(held) = self.proposals.held.pop_front() {
             // While an entry is withheld, the replica soon has no room for more. The entry that
             // decides about the withheld one must still find room.
-            if self.skips.is_waiting() && codec::skipped(&held.payload).is_none() {
+            let waits_for_skip = self.skips.is_waiting() && codec::skipped(&held.payload).is_none();
+            let waits_for_settings = self.state.upgrade.is_founding()
+                && self.replica.is_leader()
+                && !codec::is_configure(&held.payload);
+            if waits_for_skip || waits_for_settings {
                 self.proposals.held.push_front(held);
                 break;
             }

@@ -10,6 +10,7 @@ use super::pins::Pins;
 use super::quarantine::Quarantine;
 use super::space::Space;
 use super::status::{PeerContact, RaftStatus};
+use super::upgrade::UpgradeState;
 use super::verify::Hashes;
 use crate::admission::Room;
 use crate::db::InForce;
@@ -29,6 +30,7 @@ pub struct NodeState {
     pub copy: CopyState,
     pub signals: Signals,
     pub space: Space,
+    pub(crate) upgrade: UpgradeState,
     /// Continuous backups still need the log from this index on; 0: there are none. Their thread
     /// writes it.
     pub archive_needs_from: AtomicU64,

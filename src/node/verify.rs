@@ -9,13 +9,14 @@ use super::NodeHandle;
 use super::pins::Pin;
 use super::quarantine::Hash;
 use super::state::NodeState;
-use crate::command::Action;
+use super::upgrade::{Roster, Transition};
+use crate::command::{Action, Level};
 use crate::db::HashSource;
-use crate::net::NetHandle;
 use crate::net::call::{Call, CallAnswer, FailureKind};
+use crate::net::{NetHandle, Profile};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::{Condvar, Mutex};
-use raft::{Index, LogId, Suffrage};
+use raft::{Index, LogId, NodeId, Suffrage};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -161,7 +162,8 @@ pub struct Report {
     pub index: Index,
     /// Hash by node id; `None`: the node did not answer in time.
     pub hashes: BTreeMap<String, Option<Hash>>,
-    /// The hash of the majority of the nodes that answered; `None`: there is no majority.
+    /// The hash of the majority of the nodes that answered; `None`: there is no majority. While
+    /// SQLite is upgraded, the leader can outrank the majority.
     pub majority: Option<Hash>,
 }
 
@@ -200,6 +202,7 @@ fn check(
     node: &NodeHandle,
     net: &NetHandle,
     own_id: &str,
+    transition: &mut Transition,
     deadline: Instant,
 ) -> Result<Report, String> {
     if node.state().copy.quarantine.is_on() {
@@ -210,19 +213,77 @@ fn check(
     if Instant::now() >= deadline {
         return Err(BUSY.to_owned());
     }
+    let (roster, term) = (look(node, net, own_id, transition), node.term());
     let index = propose(node, Action::Hash, deadline)?.index;
     let own = node.state().copy.hashes.wait(index, deadline, node.state());
     let mut hashes = ask_others(node, net, own_id, index, deadline);
     hashes.insert(own_id.to_owned(), own);
     let majority = majority(hashes.values().flatten());
+    let mut report = Report { index, hashes, majority };
+    report.majority = transition.reference(&roster, &report, term);
+    if transition.is_open() && report.equal() == Some(false) {
+        let repair = match report.majority {
+            Some(_) => {
+                format!("Those of {} are replaced by a snapshot", report.diverged().join(", "))
+            }
+            None => "No majority of them is equal".to_owned(),
+        };
+        let text = format!(
+            "replicas differed at index {index}, after nodes had run with different SQLite versions or flags. {repair}. Check the writes of that period"
+        );
+        *node.state().upgrade.finding.lock() = Some((text, Instant::now()));
+    }
     // The only voter could get a new copy from nobody, so there is no verdict against it. The
     // report still says that its read replicas differ.
     let voters = node.members().into_iter().filter(|member| member.suffrage == Suffrage::Voter);
     let sole_voter = voters.count() <= 1;
-    if let Some(hash) = majority.filter(|hash| !sole_voter || own == Some(*hash)) {
+    if let Some(hash) = report.majority.filter(|hash| !sole_voter || own == Some(*hash)) {
         propose(node, Action::Verdict { index, hash }, deadline.max(Instant::now() + ASK_TIMEOUT))?;
     }
-    Ok(Report { index, hashes, majority })
+    transition.note(&roster, &report, term);
+    Ok(report)
+}
+
+fn look(node: &NodeHandle, net: &NetHandle, own_id: &str, transition: &mut Transition) -> Roster {
+    let roster = Roster::read(node, net, own_id);
+    let changed = Index(node.state().applier.changed_index.load(Ordering::Relaxed));
+    transition.look(&roster, changed, node.is_leader().then(|| node.term()));
+    roster
+}
+
+/// A leader of release 0.1.0 does not know that this node has another SQLite.
+fn prompt_old_leader(
+    node: &NodeHandle,
+    net: &NetHandle,
+    roster: &Roster,
+    transition: &mut Transition,
+) {
+    let Some((id, address)) = node.known_leader() else { return };
+    let is_old = |leader: Profile| leader.level_newest == Level::FIRST;
+    if !roster.has_mixed_engines()
+        || !net.builds().of(&NodeId(id.into())).is_some_and(is_old)
+        || !transition.is_due(roster, |_| false)
+    {
+        return;
+    }
+    let began = Instant::now();
+    let (answer_tx, answer_rx) = bounded(1);
+    let told = Box::new(move |answer| drop(answer_tx.send(answer)));
+    net.call(&address, Call::Verify { timeout: CHECK_TIMEOUT }, CHECK_TIMEOUT, told);
+    let is_running = |_: &u64| !node.state().signals.stopping.load(Ordering::Acquire);
+    let mut waits = (0..CHECK_TIMEOUT.as_secs()).take_while(is_running);
+    let answer = waits.find_map(|_| answer_rx.recv_timeout(LOOK_INTERVAL).ok());
+    transition.pause(began.elapsed());
+    let text = match answer {
+        Some(Ok(CallAnswer::Verified { report })) if report.contains("\"equal\":false") => {
+            "replicas differed while nodes ran with different SQLite versions: see the log of the leader"
+        }
+        Some(Ok(CallAnswer::Failed(failure))) if failure.kind == FailureKind::Unauthorized => {
+            "this node has another SQLite than a leader of release 0.1.0, and may not ask it to compare the replicas: call POST /verify"
+        }
+        _ => return,
+    };
+    *node.state().upgrade.finding.lock() = Some((text.to_owned(), Instant::now()));
 }
 
 /// A member whose hash is not there yet.
@@ -296,7 +357,7 @@ fn ask_others(
 
 /// The hash of more than half of the nodes that answered, and of two at least: one node alone
 /// proves nothing.
-fn majority<'a>(hashes: impl Iterator<Item = &'a Hash>) -> Option<Hash> {
+pub(super) fn majority<'a>(hashes: impl Iterator<Item = &'a Hash>) -> Option<Hash> {
     let mut counts: BTreeMap<Hash, usize> = BTreeMap::new();
     let mut total = 0;
     for hash in hashes {
@@ -306,7 +367,11 @@ fn majority<'a>(hashes: impl Iterator<Item = &'a Hash>) -> Option<Hash> {
     counts.into_iter().find(|(_, count)| *count >= 2 && 2 * count > total).map(|(hash, _)| hash)
 }
 
-fn propose(node: &NodeHandle, action: Action, deadline: Instant) -> Result<LogId, String> {
+pub(super) fn propose(
+    node: &NodeHandle,
+    action: Action,
+    deadline: Instant,
+) -> Result<LogId, String> {
     let (done_tx, done_rx) = bounded(1);
     let done = Box::new(move |applied: Result<super::handle::AppliedEntry, super::NodeError>| {
         let _ = done_tx.send(applied.map(|applied| applied.id));
@@ -399,6 +464,7 @@ fn run(
 ) {
     let mut led_since: Option<Instant> = None;
     let mut heal_next = Instant::now();
+    let mut transition = Transition::default();
     loop {
         let asked = match rx.recv_timeout(LOOK_INTERVAL) {
             Ok(VerifyInput::Check { deadline, done }) => Some((deadline, done)),
@@ -407,13 +473,15 @@ fn run(
         };
         let now = Instant::now();
         if let Some((deadline, done)) = asked {
-            done(check(node, net, own_id, deadline).inspect(tell));
+            done(check(node, net, own_id, &mut transition, deadline).inspect(tell));
             led_since = node.is_leader().then_some(now);
         }
         if node.state().copy.quarantine.is_on() && now >= heal_next {
             heal_next = now + HEAL_INTERVAL;
             heal(node, net, own_id);
         }
+        let roster = look(node, net, own_id, &mut transition);
+        prompt_old_leader(node, net, &roster, &mut transition);
         if !node.is_leader() || node.state().raft.members.lock().len() < 2 {
             led_since = None;
             continue;
@@ -421,14 +489,26 @@ fn run(
         // A new leader begins a new interval, so that frequent elections do not cause frequent
         // checks.
         let since = *led_since.get_or_insert(now);
-        let soon = node.state().signals.verify_wanted.swap(false, Ordering::AcqRel);
+        let is_reachable = |id: &str| {
+            let peers = node.state().raft.peers.lock();
+            peers.iter().any(|peer| {
+                peer.id == id && Duration::from_millis(peer.last_contact_ms) < SILENCE_MAX
+            })
+        };
+        // While builds are mixed, each repair would otherwise start the next check at once.
+        let is_wanted = !roster.has_mixed_engines()
+            && node.state().signals.verify_wanted.swap(false, Ordering::AcqRel);
+        let soon = is_wanted || transition.is_due(&roster, is_reachable);
         if !soon && interval.is_none_or(|interval| now.duration_since(since) < interval) {
             continue;
         }
         led_since = Some(now);
-        if let Err(error) = check(node, net, own_id, now + CHECK_TIMEOUT).inspect(tell) {
+        if let Err(error) =
+            check(node, net, own_id, &mut transition, now + CHECK_TIMEOUT).inspect(tell)
+        {
             log::warn!(target: "store", "the divergence check was not made: {error}");
         }
+        transition.pause(now.elapsed());
     }
 }
 

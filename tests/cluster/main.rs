@@ -26,5 +26,6 @@ mod space;
 mod successors;
 mod twins;
 mod unread;
+mod upgrades;
 mod upkeep;
 mod users;

@@ -41,7 +41,8 @@ fn headers() -> &'static Path {
     })
 }
 
-/// Compiles `tests/database/extensions/sample.c` with these definitions into `dir`, under this name.
+/// Compiles `tests/database/extensions/sample.c` with these definitions into `dir`, under this
+/// name.
 pub fn compile(dir: &Path, name: &str, definitions: &[&str]) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/database/extensions/sample.c");
     let library = dir.join(name);

@@ -155,6 +155,8 @@ impl Applier {
                 record
             }
         };
+        let agreed = own_table::settings::read(&connection)?;
+        let foreign_keys = agreed.map_or(foreign_keys, |agreed| agreed.foreign_keys);
         // Prepared before foreign keys are enforced. With them, SQLite may refuse to compile it.
         let statements = TransactionStatements::prepare(&connection)?;
         let request_ids = RequestIds::open(&connection)?;

@@ -11,9 +11,9 @@ use crate::db::apply::statement::TEXT_FOREIGN_KEY;
 use crate::db::apply::steps::Bytes;
 use crate::db::apply::trail::{self, Lost, Within};
 use crate::db::fatal::Fatal;
-use crate::db::own_table::catalogue;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, EntryProgress};
+use crate::db::own_table::{catalogue, settings};
 use crate::db::rules::context;
 use crate::db::rules::settings::PragmaSettings;
 use crate::db::slow;
@@ -61,7 +61,10 @@ impl Applier {
         id: LogId,
         command: &Command,
     ) -> Result<Option<Outcome>, Fatal> {
-        self.begin_entry(id.index, command, EntryProgress::default(), false)?;
+        // A cluster that has only its settings has not been written to, and has no time yet.
+        if !matches!(command.action, Action::Configure(_)) {
+            self.begin_entry(id.index, command, EntryProgress::default(), false)?;
+        }
         match &command.action {
             Action::Barrier | Action::Hash | Action::Verdict { .. } | Action::Skip { .. } => {
                 Ok(Some(Outcome::default()))
@@ -88,6 +91,16 @@ impl Applier {
             }
             Action::KeepChanges(wanted) => {
                 self.keep_changes(id.index, *wanted)?;
+                Ok(Some(Outcome::default()))
+            }
+            Action::Configure(wanted) => {
+                // The writer opens its connection anew when this entry is committed.
+                if wanted.level >= self.record.level {
+                    self.record.level = wanted.level;
+                    self.with_foreign_keys_off(|applier| {
+                        settings::write(&applier.connection, *wanted)
+                    })?;
+                }
                 Ok(Some(Outcome::default()))
             }
             Action::UseExtensions(extensions) => {
@@ -321,6 +334,7 @@ impl Applier {
             | Action::LoadCommit(_)
             | Action::KeepChanges(_)
             | Action::UseExtensions(_)
+            | Action::Configure(_)
             | Action::ChangesSent(_) => {
                 return Err(Fatal::new(format!(
                     "entry {id} could not be applied in a transaction"

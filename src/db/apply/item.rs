@@ -80,6 +80,12 @@ impl Item {
         matches!(self, Item::Command(Command { action: Action::UseExtensions(_), .. }))
     }
 
+    /// The entries after this one need a connection with other extensions or settings.
+    pub(crate) fn reconnects(&self) -> bool {
+        self.changes_extensions()
+            || matches!(self, Item::Command(Command { action: Action::Configure(_), .. }))
+    }
+
     /// The result of the entry may depend on extensions of SQLite.
     pub fn needs_extensions(&self) -> bool {
         let rebuilds = |action: &Action| matches!(action, Action::Vacuum | Action::Optimize { .. });

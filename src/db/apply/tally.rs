@@ -43,6 +43,7 @@ impl Tally {
             | Action::LoadCommit(_)
             | Action::KeepChanges(_)
             | Action::UseExtensions(_)
+            | Action::Configure(_)
             | Action::ChangesSent(_) => return,
         };
         *statements +=

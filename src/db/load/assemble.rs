@@ -10,7 +10,7 @@ use crate::db::copy::target::Incoming;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record::{self, EntryProgress, Record};
 use crate::db::sqlite::{Access, Connection};
-use crate::db::{Item, Writer};
+use crate::db::{Item, Writer, own_table};
 use raft::LogId;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -133,6 +133,7 @@ impl Writer {
             time_us,
         )?;
         self.applier.extensions.in_force.write(&connection)?;
+        own_table::settings::write(&connection, self.settings())?;
         for skipped in record::read_skipped(self.connection())? {
             record::write_skipped(&connection, skipped)?;
         }

@@ -7,6 +7,7 @@ pub mod catalogue;
 pub mod changes;
 pub mod extensions;
 pub mod record;
+pub mod settings;
 #[cfg(test)]
 mod tests;
 

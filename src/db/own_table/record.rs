@@ -13,8 +13,9 @@
 //! - 5 and the rows from 1024 on: see `apply::request_ids`. 8 and the rows from 2^61 on: see
 //!   `own_table::changes`. 9: see `own_table::extensions`. 6 and the rows from 2^62 on: see `apply::load_parts`. Rows below 0: see
 //!   `apply::trail`.
+//! - 10: see `own_table::settings`.
 
-use crate::command::ValueRef;
+use crate::command::{Level, ValueRef};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
 use crate::db::rules::authorizer::RESERVED_TABLE;
@@ -23,8 +24,8 @@ use crate::db::sqlite::Connection;
 use raft::{ClusterId, Index, LogId, Term};
 
 /// Format 1 had only rows 1 and 2. A program that knows only these would ignore request ids, so it
-/// must refuse the database.
-const FORMAT: u32 = 2;
+/// must refuse the database. Each later format is the feature level plus 1, for the same reason.
+const FORMAT: u32 = Level::NEWEST.0 as u32 + 1;
 const FORMAT_MIN: u32 = 1;
 const RECORD_BYTES: usize = 128;
 const ROW_RECORD: i64 = 1;
@@ -49,6 +50,8 @@ const ADVICE_FORMAT: &str =
 /// The content of row 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
+    /// The feature level for the next entry.
+    pub(crate) level: Level,
     pub cluster: ClusterId,
     pub applied: LogId,
     /// The highest time of all applied entries: microseconds since the Unix epoch.
@@ -115,7 +118,7 @@ impl Record {
             bytes[at..at + field.len()].copy_from_slice(field);
             at += field.len();
         };
-        put(&FORMAT.to_le_bytes());
+        put(&(u32::from(self.level.0) + 1).to_le_bytes());
         put(&self.cluster.0.to_le_bytes());
         put(&self.applied.index.0.to_le_bytes());
         put(&self.applied.term.0.to_le_bytes());
@@ -144,6 +147,7 @@ impl Record {
             return Err(Fatal::new(text).with_advice(ADVICE_FORMAT));
         }
         Ok(Record {
+            level: Level((format - 1) as u8).max(Level::FIRST),
             cluster: ClusterId(u128::from_le_bytes(take(&mut rest))),
             applied: {
                 let index = Index(u64::from_le_bytes(take(&mut rest)));
@@ -218,6 +222,7 @@ impl Record {
     /// The record of an empty database.
     pub fn new(cluster: ClusterId) -> Record {
         Record {
+            level: Level::FIRST,
             cluster,
             applied: LogId::default(),
             time_us: 0,
@@ -379,6 +384,7 @@ mod tests {
     #[test]
     fn the_record_is_read_as_it_was_written() {
         let record = Record {
+            level: Level::NEWEST,
             cluster: ClusterId(7),
             applied: LogId { term: Term(2), index: Index(9) },
             time_us: -1,

@@ -106,6 +106,7 @@ pub struct Readers {
     connection_options: ConnectionOptions,
     /// What new connections are extended with.
     extensions: Mutex<Arc<Extensions>>,
+    foreign_keys: AtomicBool,
     pool: Mutex<Pool>,
     /// Notified when a connection is returned or closed.
     freed: Condvar,
@@ -131,7 +132,7 @@ struct Pool {
     /// New reads wait for a moment; see [`Readers::hold_off`].
     is_held_off: bool,
     last_id: u64,
-    /// Connections up to this one have other extensions. They are not used again.
+    /// Connections up to this one have other extensions or settings. They are not used again.
     outdated: u64,
     is_closed: bool,
     /// Reads wait, because the database is being replaced.
@@ -159,6 +160,7 @@ impl Readers {
         let pool = Mutex::new(Pool::default());
         Readers {
             path: path.to_owned(),
+            foreign_keys: AtomicBool::new(options.foreign_keys),
             options,
             connection_options,
             extensions: Mutex::default(),
@@ -269,9 +271,19 @@ impl Readers {
     /// From now on, reads use these extensions of SQLite. Those under way end with the ones before.
     pub fn use_extensions(&self, extensions: Arc<Extensions>) {
         let before = std::mem::replace(&mut *self.extensions.lock(), Arc::clone(&extensions));
-        if before == extensions {
-            return;
+        if before != extensions {
+            self.renew_connections();
         }
+    }
+
+    /// From now on, `PRAGMA foreign_keys` reads as this.
+    pub(crate) fn use_foreign_keys(&self, on: bool) {
+        if self.foreign_keys.swap(on, Ordering::AcqRel) != on {
+            self.renew_connections();
+        }
+    }
+
+    fn renew_connections(&self) {
         let mut pool = self.pool.lock();
         pool.outdated = pool.last_id;
         let idle = pool.take_idle();
@@ -458,8 +470,11 @@ impl Readers {
         let mut lease = Lease { readers: self, id, reader: None, is_kept: true };
         // Read before the database is opened, so that a change in between is noticed later.
         let statistics = self.statistics.load(Ordering::Acquire);
-        let options =
-            ConnectionOptions { extensions: self.extensions(), ..self.connection_options.clone() };
+        let options = ConnectionOptions {
+            extensions: self.extensions(),
+            foreign_keys: self.foreign_keys.load(Ordering::Acquire),
+            ..self.connection_options.clone()
+        };
         let mut reader = Reader::open(&self.path, &options).map_err(ReadError::Open)?;
         reader.statistics = statistics;
         self.pool.lock().interrupters.push((id, reader.interrupter()));

@@ -50,6 +50,7 @@ const MODULES: &[(&str, &str)] = modules![
     "export",
     "chart",
     "transfer",
+    "builds",
     "cluster",
     "structure",
     "editor",

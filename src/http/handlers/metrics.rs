@@ -25,6 +25,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     requests(&mut text);
     writes(&mut text);
     services(&mut text, &call.api);
+    upgrade(&mut text, &call.api);
     if let Some(status) = call.api.backend.store_status() {
         raft(&mut text, &status);
         peers(&mut text, &status);
@@ -155,6 +156,29 @@ fn services(text: &mut Text, api: &Api) {
         if let Some(days) = days {
             text.sample(name, &[("port", port)], days * DAY_SECONDS);
         }
+    }
+}
+
+fn upgrade(text: &mut Text, api: &Api) {
+    let services = api.backend.services();
+    let Some((_, status)) = services.iter().find(|(name, _)| *name == "upgrade") else { return };
+    let level = |key: &str| status[key].as_u64().unwrap_or(0);
+    text.gauge("ferrolite_feature_level", "The feature level in force.", level("level"));
+    text.gauge(
+        "ferrolite_feature_level_newest",
+        "The newest feature level of this build.",
+        level("level_newest"),
+    );
+    let name = "ferrolite_feature_level_held";
+    text.family(name, "gauge", "What keeps the feature level from rising; always 1.");
+    for reason in status["held_by"].as_array().into_iter().flatten() {
+        text.sample(name, &[("reason", reason.as_str().unwrap_or_default())], 1);
+    }
+    let name = "ferrolite_member_build_info";
+    text.family(name, "gauge", "The build of each member, as this node last heard it; always 1.");
+    for (id, build) in status["nodes"].as_object().into_iter().flatten() {
+        let label = |key: &'static str| (key, build[key].as_str().unwrap_or("unknown"));
+        text.sample(name, &[("member", id), label("version"), label("commit"), label("engine")], 1);
     }
 }
 

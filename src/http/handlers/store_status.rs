@@ -23,7 +23,7 @@ const PROTOCOL_VERSION: u64 = 3;
 /// The JSON object for an open store.
 pub fn store(api: &Api, status: &StoreStatus) -> Value {
     let mut store = summary(api, status);
-    let mut more = settings(api);
+    let mut more = settings(api, status);
     let members = store.as_object_mut().expect("a document is an object");
     members.append(more.as_object_mut().expect("a document is an object"));
     members.insert("raft".to_owned(), raft(api, status));
@@ -79,12 +79,14 @@ fn summary(api: &Api, status: &StoreStatus) -> Value {
     })
 }
 
-fn settings(api: &Api) -> Value {
+fn settings(api: &Api, status: &StoreStatus) -> Value {
+    let in_force = status.db.pragmas_rw.iter().find(|(name, _)| name == "foreign_keys");
+    let foreign_keys = in_force.map_or(api.config.db.foreign_keys, |(_, value)| value == "1");
     let (config, timing) = (&api.config, &api.config.timing);
     json!({
         "apply_timeout": duration::format(config.raft.apply_timeout),
         "commit_timeout": duration::format(timing.commit_timeout),
-        "db_conf": {"fk_constraints": config.db.foreign_keys},
+        "db_conf": {"fk_constraints": foreign_keys},
         "election_timeout": duration::format(timing.election_timeout),
         "heartbeat_timeout": duration::format(timing.heartbeat_timeout),
         "no_freelist_sync": false,

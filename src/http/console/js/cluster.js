@@ -2,6 +2,7 @@
 // done in the last minutes.
 
 import { json } from "./api.js";
+import { buildFacts } from "./builds.js";
 import { failure, h, svg } from "./dom.js";
 import { bytes, count, duration } from "./values.js";
 import { PERIOD_MS, SAMPLES_MAX, lastStatus, look, samples, whenWatched } from "./watch.js";
@@ -21,6 +22,7 @@ export async function showCluster(place) {
     h("section", { class: "card" }, h("h2", {}, measure.label)),
   );
   const facts = h("dl", { class: "facts" });
+  const builds = h("dl", { class: "facts builds" });
   const whole = h(
     "details",
     {},
@@ -43,6 +45,7 @@ export async function showCluster(place) {
       h("h2", { class: "over" }, "This node, in the last minutes"),
       h("div", { class: "cards" }, cards),
       facts,
+      builds,
       whole,
     ),
   );
@@ -58,6 +61,10 @@ export async function showCluster(place) {
     try {
       const { nodes } = await look("nodes?ver=2&nonvoters&raft_index&timeout=2s");
       picture.replaceChildren(nodePicture(nodes, lastStatus()?.node_id));
+      const pairs = buildFacts(await look("status?key=upgrade"));
+      builds.replaceChildren(
+        ...pairs.flatMap(([label, value]) => [h("dt", {}, label), h("dd", {}, value)]),
+      );
     } catch (error) {
       picture.replaceChildren(failure(error));
       if (error.status === 401) return;

@@ -1,0 +1,170 @@
+//! What nodes tell each other about their builds when they meet. Any thread.
+//!
+//! Release 0.1.0 demands its own fingerprint in a hello, and ignores all feature bits and the
+//! fingerprint of a welcome. So the high byte of the features holds the newest feature level of
+//! the sender, and a welcome has a [`Profile`] as a second line of its fingerprint.
+
+use super::handshake::{Hello, Welcome, printable};
+use crate::command::Level;
+use parking_lot::Mutex;
+use raft::NodeId;
+use serde_json::{Value, json};
+use std::collections::HashMap;
+
+const LEVEL_SHIFT: u32 = 24;
+/// For the features of each hello and welcome.
+pub(super) const LEVEL_BITS: u32 = (Level::NEWEST.0 as u32) << LEVEL_SHIFT;
+
+/// The build of one process, and those of its flags that concern the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Profile {
+    pub version: String,
+    pub commit: String,
+    /// See `db::build::engine`.
+    pub engine: String,
+    pub level_newest: Level,
+    /// The newest level that `-feature-level-max` allows.
+    pub level_allowed: Level,
+    /// `-fk`. Release 0.1.0 does not tell it.
+    pub foreign_keys: Option<bool>,
+    /// Another engine has applied a part of the log that may still be replayed or compared.
+    pub has_new_engine: bool,
+    /// `-skip-entry`, which the other nodes may lack.
+    pub skips_entry: bool,
+    /// Differs for each process.
+    pub run: u64,
+}
+
+impl Profile {
+    /// Readers ignore keys that they do not know.
+    pub fn to_json(&self) -> Value {
+        json!({
+            "version": self.version,
+            "commit": self.commit,
+            "engine": self.engine,
+            "level_newest": self.level_newest.0,
+            "level_allowed": self.level_allowed.0,
+            "foreign_keys": self.foreign_keys,
+            "new_engine": self.has_new_engine,
+            "skips_entry": self.skips_entry,
+        })
+    }
+
+    /// `None`: the node has not opened its data directory yet.
+    fn of(welcome: &Welcome) -> Option<Profile> {
+        let (level_newest, run) = (newest_level(welcome.features), welcome.run);
+        if level_newest == Level::FIRST {
+            let engine = printable(welcome.fingerprint.splitn(3, ' ').last()?);
+            let (version, commit) = ("0.1.0".to_owned(), "unknown".to_owned());
+            return Some(Profile { version, commit, engine, run, ..Profile::default() });
+        }
+        let told: Value = serde_json::from_str(welcome.fingerprint.split_once('\n')?.1).ok()?;
+        let text = |key: &str| told[key].as_str().map(printable);
+        Some(Profile {
+            version: text("version")?,
+            commit: text("commit")?,
+            engine: text("engine")?,
+            level_newest,
+            level_allowed: Level(told["level_allowed"].as_u64()?.try_into().ok()?),
+            foreign_keys: told["foreign_keys"].as_bool(),
+            has_new_engine: told["new_engine"] == true,
+            skips_entry: told["skips_entry"] == true,
+            run,
+        })
+    }
+}
+
+fn newest_level(features: u32) -> Level {
+    Level((features >> LEVEL_SHIFT) as u8).max(Level::FIRST)
+}
+
+/// The profiles of this node and of the members that it has connected to.
+#[derive(Default)]
+pub(crate) struct Builds {
+    own: Mutex<Option<Profile>>,
+    others: Mutex<HashMap<NodeId, Profile>>,
+    in_force: Mutex<Level>,
+}
+
+impl Builds {
+    pub fn introduce(&self, own: Profile) {
+        *self.own.lock() = Some(own);
+    }
+
+    /// From now on, builds that do not know this level are refused.
+    pub fn require(&self, level: Level) {
+        *self.in_force.lock() = level;
+    }
+
+    pub fn own(&self) -> Option<Profile> {
+        self.own.lock().clone()
+    }
+
+    /// What the node said when this one last connected to it.
+    pub fn of(&self, id: &NodeId) -> Option<Profile> {
+        self.others.lock().get(id).cloned()
+    }
+
+    pub fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
+        self.others.lock().retain(|id, _| is_member(id));
+    }
+
+    /// The fingerprint for the welcome that answers `hello`.
+    pub(super) fn present(&self, fingerprint: &str, hello: &Hello) -> String {
+        match self.own().filter(|_| newest_level(hello.features) > Level::FIRST) {
+            Some(own) => format!("{fingerprint}\n{}", own.to_json()),
+            None => fingerprint.to_owned(),
+        }
+    }
+
+    pub(super) fn hear(&self, welcome: &Welcome) {
+        match Profile::of(welcome) {
+            Some(profile) => self.others.lock().insert(welcome.node_id.clone(), profile),
+            None => self.others.lock().remove(&welcome.node_id),
+        };
+    }
+
+    /// Refuses a node that could not apply the log.
+    pub(super) fn judge(&self, id: &NodeId, features: u32) -> Result<(), String> {
+        let (theirs, in_force) = (newest_level(features), *self.in_force.lock());
+        if theirs >= in_force {
+            return Ok(());
+        }
+        Err(format!(
+            "the cluster is at feature level {in_force}, and the build of node {} knows only level {theirs}: upgrade that node to Ferrolite {}",
+            printable(&id.0),
+            env!("CARGO_PKG_VERSION")
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft::Incarnation;
+
+    fn heard(features: u32, fingerprint: String) -> Option<Profile> {
+        let (incarnation, node_id) = (Incarnation(1), NodeId("a".into()));
+        Profile::of(&Welcome { features, incarnation, run: 0, node_id, fingerprint })
+    }
+
+    #[test]
+    fn profiles_of_both_releases_are_read() {
+        let old = heard(0, "ferrolite v10 sqlite 3.1 ab 64-bit".to_owned()).unwrap();
+        assert_eq!((old.engine.as_str(), old.level_allowed), ("sqlite 3.1 ab 64-bit", Level(1)));
+        let new = Profile { level_newest: Level::NEWEST, foreign_keys: Some(true), ..old };
+        assert_eq!(heard(LEVEL_BITS, format!("x\n{}", new.to_json())), Some(new));
+        for starting_or_broken in ["x", "x\n[1]", "x\n{"] {
+            assert_eq!(heard(LEVEL_BITS, starting_or_broken.to_owned()), None);
+        }
+    }
+
+    #[test]
+    fn an_old_build_is_refused_once_the_level_has_risen() {
+        let (builds, id) = (Builds::default(), NodeId("a".into()));
+        assert_eq!(builds.judge(&id, 0), Ok(()));
+        builds.require(Level::SECOND);
+        assert!(builds.judge(&id, 0).unwrap_err().contains("upgrade that node"));
+        assert_eq!(builds.judge(&id, LEVEL_BITS), Ok(()));
+    }
+}

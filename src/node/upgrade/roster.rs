@@ -1,0 +1,164 @@
+//! The members with their builds, and the settings that follow from them. Pure functions, apart
+//! from [`Roster::read`].
+
+use crate::command::{Level, Settings};
+use crate::net::{NetHandle, Profile};
+use crate::node::NodeHandle;
+use raft::{Member, Suffrage};
+
+pub(crate) struct Seat {
+    pub member: Member,
+    pub is_own: bool,
+    /// `None`: it has not answered since this process started.
+    pub profile: Option<Profile>,
+}
+
+impl Seat {
+    pub fn votes(&self) -> bool {
+        self.member.suffrage == Suffrage::Voter
+    }
+
+    fn foreign_keys(&self) -> Option<bool> {
+        self.profile.as_ref()?.foreign_keys
+    }
+}
+
+pub(crate) struct Roster {
+    pub seats: Vec<Seat>,
+    pub in_force: Settings,
+}
+
+impl Roster {
+    pub fn read(node: &NodeHandle, net: &NetHandle, own_id: &str) -> Roster {
+        let seat = |member: Member| {
+            let is_own = *member.id.0 == *own_id;
+            let profile = if is_own { net.builds().own() } else { net.builds().of(&member.id) };
+            Seat { member, is_own, profile }
+        };
+        Roster { seats: node.members().into_iter().map(seat).collect(), in_force: node.settings() }
+    }
+
+    pub fn profiles(&self) -> impl Iterator<Item = &Profile> {
+        self.seats.iter().filter_map(|seat| seat.profile.as_ref())
+    }
+
+    pub fn own(&self) -> Option<&Profile> {
+        self.seats.iter().find(|seat| seat.is_own)?.profile.as_ref()
+    }
+
+    /// The change that the known builds and flags ask for. Every member must confirm its profile
+    /// before it is proposed.
+    pub fn change(&self) -> Option<Settings> {
+        let allowed = self.profiles().map(|profile| profile.level_allowed).min()?;
+        let level = allowed.max(self.in_force.level);
+        let current = self.in_force.foreign_keys;
+        let is_against = |seat: &&Seat| seat.foreign_keys() == Some(!current);
+        let flips = if self.in_force.level == Level::FIRST {
+            // No value is agreed yet. In a tie this node's flag stays.
+            let voters = || self.seats.iter().filter(|seat| seat.votes());
+            2 * voters().filter(is_against).count() > voters().count()
+        } else {
+            self.seats.iter().filter(is_against).count() == self.profiles().count()
+        };
+        let wanted = Settings { level, foreign_keys: current != flips };
+        (level > Level::FIRST && wanted != self.in_force).then_some(wanted)
+    }
+
+    /// Why the level is below the newest one of this build. `silent`: who did not confirm.
+    pub fn holds(&self, silent: Option<&str>) -> Vec<String> {
+        let level = self.in_force.level;
+        let hold = |seat: &Seat| {
+            let why = match &seat.profile {
+                Some(profile) if profile.level_newest <= level => {
+                    format!("runs Ferrolite {}", profile.version)
+                }
+                Some(profile) if profile.level_allowed <= level => {
+                    format!("has -feature-level-max {}", profile.level_allowed)
+                }
+                Some(_) if silent != Some(&*seat.member.id.0) => return None,
+                _ => "has not answered".to_owned(),
+            };
+            Some(format!("node {} {why}", seat.member.id))
+        };
+        self.seats.iter().filter(|_| level < Level::NEWEST).filter_map(hold).collect()
+    }
+
+    pub fn has_mixed_engines(&self) -> bool {
+        self.own().is_some_and(|own| self.profiles().any(|other| other.engine != own.engine))
+    }
+
+    /// Members apply the log with different values of `-fk`. Only level 1 lets them.
+    pub fn has_mixed_flags(&self) -> bool {
+        let differs = |seat: &Seat| seat.foreign_keys() == Some(!self.in_force.foreign_keys);
+        self.in_force.level == Level::FIRST && self.seats.iter().any(differs)
+    }
+
+    /// What the operator of this node must know about `-fk`.
+    pub fn flag_warning(&self) -> Option<String> {
+        if self.has_mixed_flags() {
+            return Some(
+                "the nodes were started with different values of -fk, and their replicas can diverge: give all the same value. \
+                 A cluster-wide -fk needs feature level 2"
+                    .to_owned(),
+            );
+        }
+        let (own, in_force) = (self.own()?.foreign_keys?, self.in_force.foreign_keys);
+        (own != in_force).then(|| {
+            format!(
+                "this node was started with -fk={own}, but follows the cluster's -fk={in_force}. The setting changes when all members \
+                 run with the new value"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use raft::{Incarnation, NodeId};
+
+    /// Voters `0`, `1`, ... with allowed level and `-fk`. The first is this node.
+    pub fn roster(level: u8, foreign_keys: bool, members: &[(u8, bool)]) -> Roster {
+        let seat = |(at, (allowed, foreign_keys)): (usize, &(u8, bool))| Seat {
+            member: Member {
+                id: NodeId(at.to_string().into()),
+                incarnation: Incarnation(1),
+                suffrage: Suffrage::Voter,
+                address: "".into(),
+            },
+            is_own: at == 0,
+            profile: Some(Profile {
+                level_newest: Level::NEWEST,
+                level_allowed: Level(*allowed),
+                foreign_keys: Some(*foreign_keys),
+                run: at as u64,
+                ..Profile::default()
+            }),
+        };
+        let seats = members.iter().enumerate().map(seat).collect();
+        Roster { seats, in_force: Settings { level: Level(level), foreign_keys } }
+    }
+
+    #[test]
+    fn the_level_rises_with_the_last_member_and_never_falls() {
+        let held = roster(1, false, &[(2, false), (1, false)]);
+        assert_eq!(held.change(), None);
+        assert_eq!(held.holds(None), ["node 1 has -feature-level-max 1"]);
+        let free = roster(1, false, &[(2, false), (3, false)]);
+        assert_eq!(free.change().unwrap().level, Level(2));
+        assert_eq!(free.holds(Some("1")), ["node 1 has not answered"]);
+        assert_eq!(roster(2, false, &[(1, false), (1, false)]).change(), None);
+    }
+
+    #[test]
+    fn most_voters_choose_the_first_value_and_all_members_a_later_one() {
+        let chosen = |level, flags: &[bool]| {
+            let members: Vec<_> = flags.iter().map(|flag| (2, *flag)).collect();
+            roster(level, false, &members).change().map(|settings| settings.foreign_keys)
+        };
+        assert_eq!(chosen(1, &[false, true, true]), Some(true));
+        assert_eq!(chosen(1, &[false, true]), Some(false));
+        assert_eq!(chosen(2, &[true, true, false]), None);
+        assert_eq!(chosen(2, &[true, true, true]), Some(true));
+    }
+}

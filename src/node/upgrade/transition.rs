@@ -1,0 +1,157 @@
+//! Extra divergence checks while replicas may compute different results, and once afterwards.
+//! Belongs to the thread `verify`.
+
+use super::Roster;
+use super::roster::Seat;
+use crate::command::Level;
+use crate::node::quarantine::Hash;
+use crate::node::verify::{Report, majority};
+use raft::{Index, Term};
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+/// Between two checks. A large database gets this multiple of the time that its check took.
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+const PAUSE_FACTOR: u32 = 4;
+
+#[derive(Default)]
+pub(crate) struct Transition {
+    /// Some replica is still to be compared.
+    is_open: bool,
+    /// Different engines are the reason.
+    is_of_engines: bool,
+    was_mixed: bool,
+    /// At the last look: the level, and the last entry that could change data.
+    seen: Option<(Level, Index)>,
+    /// The processes that were compared after the last doubtful write.
+    compared: HashSet<u64>,
+    /// While this node leads in this term, it has answered every write that is not compared yet.
+    answered_in: Option<Term>,
+    pause_until: Option<Instant>,
+}
+
+impl Transition {
+    /// To be called regularly. `leads_in` is `None` on a follower.
+    pub fn look(&mut self, roster: &Roster, changed: Index, leads_in: Option<Term>) {
+        let is_mixed = roster.has_mixed_engines() || roster.has_mixed_flags();
+        let level = roster.in_force.level;
+        let (old_level, old_changed) =
+            self.seen.replace((level, changed)).unwrap_or((level, changed));
+        // Nobody knows whether the flags were equal before the level rose.
+        let has_risen = leads_in.is_some() && level > old_level && old_changed > Index(0);
+        let is_doubtful = (is_mixed || self.was_mixed) && changed != old_changed;
+        if is_doubtful || has_risen {
+            self.compared.clear();
+        }
+        self.was_mixed = is_mixed;
+        let of_engines = roster.has_mixed_engines() || roster.profiles().any(|p| p.has_new_engine);
+        let skips = roster.profiles().any(|profile| profile.skips_entry);
+        let is_wanted = self.is_open || is_doubtful || has_risen || of_engines || skips;
+        self.is_open = is_mixed || (is_wanted && self.uncompared(roster).next().is_some());
+        self.is_of_engines = self.is_open && (self.is_of_engines || of_engines);
+        if !self.is_open {
+            self.answered_in = leads_in;
+        }
+    }
+
+    fn uncompared<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a Seat> {
+        let is_left =
+            |seat: &&Seat| seat.profile.as_ref().is_none_or(|p| !self.compared.contains(&p.run));
+        roster.seats.iter().filter(is_left)
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// A member that is away is compared when it is back.
+    pub fn is_due(&self, roster: &Roster, is_reachable: impl Fn(&str) -> bool) -> bool {
+        self.is_open
+            && self.pause_until.is_none_or(|until| Instant::now() >= until)
+            && self.uncompared(roster).any(|seat| seat.is_own || is_reachable(&seat.member.id.0))
+    }
+
+    /// The hash that all replicas must have. Between two engines a majority proves nothing: the
+    /// right results are those that clients were told, and the leader told them.
+    pub fn reference(&self, roster: &Roster, report: &Report, term: Term) -> Option<Hash> {
+        let Some(own) = roster.own().filter(|_| self.is_of_engines) else { return report.majority };
+        let hash = |seat: &Seat| report.hashes.get(&*seat.member.id.0)?.as_ref();
+        let is_alike = |seat: &&Seat| seat.profile.as_ref().is_some_and(|p| p.engine == own.engine);
+        let voted = match self.answered_in == Some(term) && roster.has_mixed_engines() {
+            true => majority(roster.seats.iter().filter(is_alike).filter_map(hash)),
+            false => report.majority,
+        };
+        voted.or_else(|| hash(roster.seats.iter().find(|seat| seat.is_own)?).copied())
+    }
+
+    /// A check has ended. `roster` is from before it.
+    pub fn note(&mut self, roster: &Roster, report: &Report, term: Term) {
+        let missing = report.missing();
+        let answered = roster.seats.iter().filter(|seat| !missing.contains(&&*seat.member.id.0));
+        self.compared.extend(answered.filter_map(|seat| Some(seat.profile.as_ref()?.run)));
+        self.compared.retain(|run| roster.profiles().any(|profile| profile.run == *run));
+        self.answered_in = Some(term);
+    }
+
+    pub fn pause(&mut self, check_took: Duration) {
+        self.pause_until = Some(Instant::now() + PAUSE_MIN.max(PAUSE_FACTOR * check_took));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::roster::tests::roster;
+    use super::*;
+
+    fn with_engines(engines: &str) -> Roster {
+        let mut roster = roster(2, false, &vec![(2, false); engines.len()]);
+        for (seat, engine) in roster.seats.iter_mut().zip(engines.chars()) {
+            let profile = seat.profile.as_mut().unwrap();
+            (profile.engine, profile.has_new_engine) = (engine.to_string(), engine == 'n');
+            profile.run += 10 * u64::from(engine);
+        }
+        roster
+    }
+
+    fn report(hashes: &[u8]) -> Report {
+        let named = hashes.iter().enumerate().map(|(at, h)| (at.to_string(), Some([*h; 32])));
+        let mut report = Report { index: Index(1), hashes: named.collect(), majority: None };
+        report.majority = majority(report.hashes.values().flatten());
+        report
+    }
+
+    #[test]
+    fn replicas_are_compared_after_each_write_of_the_mixed_period_and_once_after_it() {
+        let mut transition = Transition::default();
+        for (engines, changed, is_due) in [
+            ("ooo", 1, false),
+            ("ooo", 2, false),
+            ("oon", 2, true),
+            ("oon", 2, false),
+            ("oon", 3, true),
+            ("nnn", 3, true),
+            ("nnn", 4, false),
+        ] {
+            let roster = with_engines(engines);
+            transition.look(&roster, Index(changed), Some(Term(1)));
+            assert_eq!(transition.is_due(&roster, |_| true), is_due, "{engines} {changed}");
+            transition.note(&roster, &report(&[1, 1, 1]), Term(1));
+        }
+    }
+
+    #[test]
+    fn the_results_that_clients_were_told_outrank_a_majority_with_another_engine() {
+        let reference = |engines: &str, hashes: &[u8], term| {
+            let mut transition = Transition::default();
+            transition.look(&with_engines("oo"), Index(1), Some(Term(1)));
+            let roster = with_engines(engines);
+            transition.look(&roster, Index(2), Some(Term(term)));
+            transition.reference(&roster, &report(hashes), Term(term)).map(|hash| hash[0])
+        };
+        assert_eq!(reference("onn", &[1, 2, 2], 1), Some(1));
+        assert_eq!(reference("noo", &[1, 2, 2], 2), Some(2), "another leader has answered");
+        assert_eq!(reference("ooon", &[1, 2, 2, 3], 1), Some(2), "the leader is damaged");
+        assert_eq!(reference("nn", &[1, 2], 2), Some(1));
+        assert_eq!(reference("oo", &[1, 2], 1), None, "no upgrade explains it");
+    }
+}
