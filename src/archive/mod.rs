@@ -14,6 +14,7 @@ mod archivist;
 mod base;
 mod calls;
 pub mod catalog;
+mod checks;
 mod command;
 mod name;
 mod old;

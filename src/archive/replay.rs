@@ -6,14 +6,15 @@
 
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{Moment, Plan};
+use super::checks::{Checks, foreign_engine};
 use super::name::EntryHash;
 use super::place::{Place, Trouble};
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
-use crate::command::Command;
+use crate::command::{Action, Command, codec};
 use crate::db::{CopyTarget, Fatal, Item, Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::open::DATABASE_FILE;
-use raft::{Entry, LogId};
+use raft::{Entry, EntryKind, LogId};
 use std::io;
 use std::path::Path;
 
@@ -27,6 +28,7 @@ pub type Progress<'a> = &'a mut dyn FnMut(u64);
 /// A database that is being put together.
 pub struct Replay {
     pub database: Database,
+    pub(crate) checks: Checks,
     /// The last entry in it, and its hash if it was in an object of the log.
     at: LogId,
     hash: Option<EntryHash>,
@@ -119,7 +121,14 @@ impl Replay {
         let options =
             WriterOptions { foreign_keys: description.rules.foreign_keys, cluster: name.cluster };
         let writer = Writer::open(&path, &options).map_err(fatal)?;
+        let mut checks = Checks::from_base(name.applied.index);
+        // With the same SQLite, the checksum of the pages says as much.
+        if foreign_engine(&description.rules).is_some() {
+            checks.compute(&writer).map_err(fatal)?;
+            checks.compare(name.applied.index, &description.content);
+        }
         Ok(Replay {
+            checks,
             at: writer.applied().id,
             time_us: writer.applied().time_us,
             database: Database::new(writer, options),
@@ -129,7 +138,7 @@ impl Replay {
         })
     }
 
-    /// A node decides this at its start.
+    /// At feature level 1 a node decides this at its start. Later the database says it.
     fn set_foreign_keys(&mut self, foreign_keys: bool) -> Result<(), Trouble> {
         if self.database.options().foreign_keys == foreign_keys {
             return Ok(());
@@ -141,6 +150,7 @@ impl Replay {
     /// Applies what follows in this object, up to the moment. True: the moment is reached.
     fn apply(&mut self, segment: &Segment, moment: Moment) -> Result<bool, ApplyError> {
         let head = &segment.head;
+        let foreign = foreign_engine(&head.rules);
         let differs = |at: LogId| {
             Err(ApplyError::Bad(format!("it does not continue the log after entry {at}")))
         };
@@ -172,6 +182,11 @@ impl Replay {
             }
             self.time_us = time_us;
             (self.at, self.hash) = (entry.id, Some(EntryHash::of(&entry)));
+            if let Some(engine) = foreign
+                .filter(|_| entry.kind == EntryKind::Command && codec::has_sql(&entry.payload))
+            {
+                self.checks.note_foreign(entry.id.index, engine);
+            }
             self.add(&entry, head.skipped.contains(&entry.id))?;
         }
         Ok(false)
@@ -184,13 +199,22 @@ impl Replay {
             return self.database.skip(entry.id, command.as_ref()).map(drop).map_err(fatal);
         }
         let item = Item::decode(entry).map_err(|error| {
-            Trouble::Failed(format!("log entry {} cannot be read: {error}", entry.id))
+            Trouble::Failed(format!("log entry {} cannot be read: {error}. Restore with the release that made the backup, or a later one", entry.id))
         })?;
         if item.may_exchange() {
             self.flush()?;
             return self.database.apply(entry.id, item).map_err(fatal);
         }
+        let action = item.command().map(|command| &command.action);
+        if let Some(Action::Verdict { index, hash }) = action {
+            self.checks.compare(*index, hash);
+        }
+        let is_hashed = matches!(action, Some(Action::Hash));
         self.batch.push((entry.id, item));
+        if is_hashed {
+            self.flush()?;
+            return self.checks.compute(&self.database).map_err(fatal);
+        }
         self.batch_bytes += entry.payload.len();
         if self.batch.len() >= BATCH_ENTRIES_MAX || self.batch_bytes >= BATCH_BYTES_MAX {
             self.flush()?;

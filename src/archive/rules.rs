@@ -1,5 +1,5 @@
-//! The rules by which entries are applied: the build, and the settings that change results. Entries
-//! must be replayed by the rules by which they were applied.
+//! The rules by which entries are applied: the build, and the settings that change results. A
+//! restore takes `-fk` from them at feature level 1, and reports entries of another SQLite.
 //!
 //! A node remembers in a small file which rules it has used for which entries. So entries that an
 //! earlier build has applied are marked as such, although this build copies them.
@@ -14,6 +14,8 @@ use std::path::Path;
 
 /// The file, in the data directory.
 const FILE: &str = "archive-rules";
+/// Of each line. A line without a format has format 1.
+const FORMAT: u64 = 1;
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Older ones are forgotten. The log does not reach back that far.
 const KEPT_MAX: usize = 16;
@@ -96,7 +98,8 @@ impl History {
             parts.push((applied, now.clone()));
             parts.drain(..parts.len().saturating_sub(KEPT_MAX));
             let line = |(index, rules): &(Index, Rules)| {
-                json!({ "after": index.0, "rules": rules.to_json() }).to_string() + "\n"
+                json!({ "format": FORMAT, "after": index.0, "rules": rules.to_json() }).to_string()
+                    + "\n"
             };
             durable::replace(dir, FILE, parts.iter().map(line).collect::<String>().as_bytes())?;
         }
@@ -126,10 +129,13 @@ impl History {
     }
 }
 
-/// A damaged file is like none: then it is not known which rules were used.
+/// A damaged file, or one of a later format, is like none: the rules are not known then.
 fn parse(text: &str) -> Vec<(Index, Rules)> {
     let line = |line: &str| {
         let value: Value = serde_json::from_str(line).ok()?;
+        if value.get("format").is_some_and(|format| *format != FORMAT) {
+            return None;
+        }
         Some((Index(value.get("after")?.as_u64()?), Rules::from_json(value.get("rules")?)?))
     };
     text.lines().map(line).collect::<Option<_>>().unwrap_or_default()

@@ -1,0 +1,110 @@
+//! Compares a database that is being restored with the content hashes in its backup: that of the
+//! base backup, and the verdicts of divergence checks in the log.
+
+use super::rules::Rules;
+use crate::db::{Fatal, HashSource, LogicalHash, Writer, build};
+use raft::Index;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    /// Hashes of the restored database that wait for their verdicts.
+    computed: BTreeMap<Index, LogicalHash>,
+    matches: usize,
+    /// The last index at which the content is known to be right.
+    right_at: Index,
+    /// The first mismatch after it.
+    wrong_at: Option<Index>,
+    /// The first and last write that the cluster applied with another engine, and that engine.
+    foreign: Option<(Index, Index, String)>,
+}
+
+/// The engine of these rules, unless it is the one of this build.
+pub(super) fn foreign_engine(rules: &Rules) -> Option<&str> {
+    let engine = rules.build.splitn(3, ' ').last()?;
+    (!build::engine().is_ok_and(|own| own == engine)).then_some(engine)
+}
+
+impl Checks {
+    pub fn from_base(index: Index) -> Checks {
+        Checks { right_at: index, ..Checks::default() }
+    }
+
+    /// Hashes the database at its applied index.
+    pub fn compute(&mut self, database: &Writer) -> Result<(), Fatal> {
+        let source = HashSource::pin(database.path())?.without_pauses();
+        let index = source.applied().index;
+        self.computed.extend(source.hash(&AtomicBool::new(false))?.map(|hash| (index, hash)));
+        Ok(())
+    }
+
+    /// The cluster had this hash at this index.
+    pub fn compare(&mut self, index: Index, expected: &LogicalHash) {
+        match self.computed.get(&index) {
+            None => {}
+            Some(hash) if hash == expected => {
+                self.matches += 1;
+                self.right_at = self.right_at.max(index);
+                self.wrong_at.take_if(|wrong_at| *wrong_at < index);
+            }
+            Some(_) => self.wrong_at = self.wrong_at.or(Some(index)),
+        }
+    }
+
+    /// The cluster applied this write with another engine.
+    pub fn note_foreign(&mut self, index: Index, engine: &str) {
+        self.foreign.get_or_insert_with(|| (index, index, engine.to_owned())).1 = index;
+    }
+
+    /// What was checked and what could not be, for the operator.
+    pub fn summary(&self) -> Vec<String> {
+        let Checks { matches, right_at, .. } = self;
+        let checked = (*matches > 0).then(|| {
+            format!("Content hashes that match: {matches}, the last at entry {right_at}.")
+        });
+        let foreign = self.foreign.as_ref().filter(|(_, last, _)| last > right_at);
+        let unchecked = foreign.map(|(first, last, engine)| {
+            format!(
+                "Not checked: entries {} to {last}. The cluster applied them with another SQLite ({engine}), and no content hash in the \
+                 backup confirms their results.",
+                right_at.next().max(*first)
+            )
+        });
+        checked.into_iter().chain(unchecked).collect()
+    }
+
+    /// Why the restored database is not the one that the cluster had.
+    pub fn difference(&self) -> Option<String> {
+        let (wrong_at, right_at) = (self.wrong_at?, self.right_at);
+        let mut text =
+            format!("At entry {wrong_at} the restored content differs from what the cluster had.");
+        if let Some((_, _, engine)) = &self.foreign {
+            text += &format!(" For the exact results, restore with the build that has {engine}.");
+        }
+        if right_at < wrong_at {
+            text += &format!(" The last state that is known to be exact is -to-index {right_at}.");
+        }
+        Some(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_of_another_engine_are_confirmed_refuted_or_named() {
+        let mut checks = Checks::from_base(Index(3));
+        checks.computed.extend([(Index(5), [5; 32]), (Index(9), [9; 32])]);
+        checks.note_foreign(Index(4), "sqlite 3.0");
+        checks.compare(Index(5), &[5; 32]);
+        assert_eq!(checks.summary(), ["Content hashes that match: 1, the last at entry 5."]);
+        checks.note_foreign(Index(8), "sqlite 3.0");
+        assert!(checks.summary()[1].starts_with("Not checked: entries 6 to 8."));
+        assert_eq!(checks.difference(), None);
+        checks.compare(Index(9), &[0; 32]);
+        let text = checks.difference().unwrap();
+        assert!(["entry 9", "sqlite 3.0", "-to-index 5"].iter().all(|it| text.contains(it)));
+    }
+}
