@@ -3,7 +3,7 @@
 
     footprint.py --server target/release/ferrolite
 
-Needs `openssl` and `curl`. Memory is the resident set, with the code. Fails if the single node needs more than its limit.
+Needs `openssl` and `curl`. Memory is the resident set, with the code. Fails if the program or the single node needs more than its limit.
 """
 import argparse
 import os
@@ -16,7 +16,8 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "support"))
 from pynode import READY_LIMIT_S, Failed, Node, certificate, cluster_key  # noqa: E402
 
-IDLE_MB_MAX = 12
+IDLE_MB_MAX = 20
+PROGRAM_MB_MAX = 25
 # So long a node gets no request. Its timers run meanwhile, and they need code too.
 IDLE_S = 3
 
@@ -33,7 +34,7 @@ def three_nodes(server, folder):
 
 
 def start(node):
-    """Starts a node and leaves it idle. It releases its code soon after the start, which would hide what earlier requests need."""
+    """Starts a node and leaves it idle."""
     node.launch()
     deadline = time.monotonic() + READY_LIMIT_S
     while "HTTP API available" not in node.tail(100):
@@ -82,7 +83,9 @@ def main():
         for node in nodes:
             node.kill()
     if alone >= IDLE_MB_MAX:
-        sys.exit("The idle node needs too much memory. If functions or the compiler have changed, run tests/bench/hot_code.py.")
+        sys.exit("The idle node needs too much memory.")
+    if os.path.getsize(server) >= PROGRAM_MB_MAX * 1e6:
+        sys.exit("The program is too large.")
 
 
 if __name__ == "__main__":

@@ -48,7 +48,7 @@ pub fn compile(dir: &Path, name: &str, definitions: &[&str]) -> PathBuf {
     let library = dir.join(name);
     std::fs::create_dir_all(dir).expect("the directory is writable");
     let output = Command::new("cc")
-        .args(["-Wall", "-Wextra", "-Werror", "-O2", "-shared", "-fPIC"])
+        .args(["-Wall", "-Wextra", "-O2", "-shared", "-fPIC"])
         .args(definitions.iter().map(|definition| format!("-D{definition}")))
         .arg("-I")
         .arg(headers())

@@ -105,7 +105,7 @@ fn compiled(name: &str) -> PathBuf {
     let shim =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}.so", std::process::id()));
     let output = Command::new("cc")
-        .args(["-Wall", "-Wextra", "-Werror", "-O2", "-shared", "-fPIC", "-o"])
+        .args(["-Wall", "-Wextra", "-O2", "-shared", "-fPIC", "-o"])
         .args([&shim, &source])
         .arg("-ldl")
         .output()

@@ -4,6 +4,8 @@ use super::tool::{LIMIT, Server, client, curl, get, run};
 use crate::support::pki::{EC, Pair, Pki, RSA};
 use crate::support::{needs, poll};
 use ferrolite::client::{Client, ClientSettings, Proxies, TlsSettings};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 /// A client that accepts any certificate.
@@ -123,6 +125,22 @@ fn an_old_certificate_is_served_with_an_alarm() {
     }
 }
 
+/// The fatal alert that answers a ClientHello with this minor version and one cipher suite (RFC
+/// 5246, 7.4.1.2). The host's `openssl` may be unable to offer what is obsolete.
+fn alert(address: &str, minor: u8, suite: [u8; 2]) -> u8 {
+    let (record, handshake) = ([22, 3, 1, 0, 55], [1, 0, 0, 51, 3, minor]);
+    let signs_with_rsa_sha256 = [0, 8, 0, 13, 0, 4, 0, 2, 4, 1];
+    let hello =
+        [&record[..], &handshake, &[7; 32], &[0, 0, 2], &suite, &[1, 0], &signs_with_rsa_sha256];
+    let mut stream = TcpStream::connect(address).expect("the node listens");
+    stream.set_read_timeout(Some(LIMIT)).expect("the socket is open");
+    stream.write_all(&hello.concat()).expect("the node reads");
+    let mut answer = [0; 7];
+    stream.read_exact(&mut answer).expect("the node answers");
+    let [21, 3, _, 0, 2, 2, description] = answer else { panic!("no fatal alert: {answer:?}") };
+    description
+}
+
 #[test]
 fn versions_protocols_and_resumption_are_those_of_today() {
     needs!("openssl");
@@ -139,10 +157,10 @@ fn versions_protocols_and_resumption_are_those_of_today() {
         assert!(code == 0 && text.contains("ALPN protocol: http/1.1"), "{text}");
         assert!(text.contains("Verify return code: 0 (ok)"), "{text}");
     }
-    let (_, text) = call(&["-tls1_1", "-cipher", "ALL:@SECLEVEL=0"]);
-    assert!(text.contains("alert protocol version"), "{text}");
-    let (_, text) = call(&["-alpn", "http/1.1", "-cipher", "DHE-RSA-AES128-GCM-SHA256", "-tls1_2"]);
-    assert!(text.contains("handshake failure"), "{text}");
+    let (tls_1_1, ecdhe_ecdsa_aes128_sha, protocol_version) = (2, [0xc0, 0x09], 70);
+    assert_eq!(alert(&address, tls_1_1, ecdhe_ecdsa_aes128_sha), protocol_version);
+    let (tls_1_2, dhe_rsa_aes128_gcm_sha256, handshake_failure) = (3, [0x00, 0x9e], 40);
+    assert_eq!(alert(&address, tls_1_2, dhe_rsa_aes128_gcm_sha256), handshake_failure);
     // With TLS 1.2, -reconnect uses the session again five times.
     let (_, text) = call(&["-tls1_2", "-reconnect"]);
     assert_eq!(text.matches("\nReused, TLSv1.2").count(), 5, "{text}");

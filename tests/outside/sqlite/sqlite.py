@@ -10,12 +10,7 @@ import subprocess
 
 ROW, DONE = 100, 101
 DBCONFIG = {1002: 0, 1010: 1, 1013: 1, 1014: 0}   # foreign keys (see open), defensive, "text" as a string in DML, in DDL
-LIMITS = {0: 16 << 20, 1: 16 << 20, 6: 1000, 7: 1, 8: 5000}   # as src/db/limits.rs
-MODE_OPTIONS = ["-DSQLITE_CORE", "-DSQLITE_ENABLE_API_ARMOR", "-DSQLITE_ENABLE_COLUMN_METADATA", "-DSQLITE_ENABLE_DBSTAT_VTAB",
-                "-DSQLITE_ENABLE_FTS3", "-DSQLITE_ENABLE_FTS3_PARENTHESIS", "-DSQLITE_ENABLE_FTS5", "-DSQLITE_ENABLE_RTREE",
-                "-DSQLITE_ENABLE_LOAD_EXTENSION=1", "-DSQLITE_ENABLE_STAT4", "-DSQLITE_SOUNDEX", "-DSQLITE_THREADSAFE=1",
-                "-DSQLITE_USE_URI", "-DHAVE_USLEEP=1", "-DHAVE_ISNAN", "-DHAVE_LOCALTIME_R"]
-
+LIMITS = {0: 16 << 20, 1: 16 << 20, 6: 1000, 7: 1, 8: 5000}   
 
 def build(folder, root):
     """Compiles the bundled amalgamation once. Returns the path of the library."""
@@ -26,9 +21,9 @@ def build(folder, root):
     sources = sorted(glob.glob(home + "/registry/src/*/libsqlite3-sys-*/sqlite3/sqlite3.c"))
     if not sources:
         raise SystemExit("the bundled sqlite3.c is not there: build Ferrolite first")
-    with open(os.path.join(root, ".cargo", "config.toml")) as f:
-        options = re.findall(r"-[DU]\w+(?:=\w+)?", f.read())
-    command = ["cc", "-O1", "-g", "-w", "-shared", "-fPIC", "-ffp-contract=off", *MODE_OPTIONS, *options,
+    with open(os.path.join(root, "build.rs")) as f:
+        options = re.findall(r'(?m)^ +"(-D\w+(?:=\w+)?)",$', f.read())
+    command = ["cc", "-O1", "-g", "-w", "-shared", "-fPIC", "-ffp-contract=off", *options,
                "-I" + os.path.dirname(sources[-1]), sources[-1], "-o", path, "-lm", "-ldl", "-lpthread"]
     subprocess.run(command, check=True)
     return path
