@@ -9,6 +9,7 @@ use super::database::Database;
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::skips::Skips;
 use crate::command::Command;
+use crate::db::sqlite::keep_temporary_files_in;
 use crate::db::{Fatal, Item, Writer, WriterOptions};
 use crate::random;
 use raft::wal::{Batch, Wal, WalError, WalOptions};
@@ -132,6 +133,7 @@ impl Store {
     /// See [`OpenError`]. Then nothing was changed, except that a torn end of the log was
     /// cut off.
     pub fn open(lock: Lock, options: NodeOptions, origin: Origin) -> Result<Store, OpenError> {
+        keep_temporary_files_in(&options.data_dir);
         let path = options.data_dir.join(DATABASE_FILE);
         let (mut wal, found) = open_wal(lock, &options, &origin, path.exists())?;
         let writer_options =

@@ -15,6 +15,7 @@ mod math;
 pub mod memory;
 pub mod overlay;
 mod statement;
+mod temporary;
 mod vfs;
 mod writeback;
 
@@ -25,6 +26,7 @@ pub use error::SqliteError;
 pub use extension::{Function, Library, replaced_collations};
 pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Volatility};
 pub use statement::{PreparedStatement, Step};
+pub(crate) use temporary::keep_temporary_files_in;
 pub use vfs::{
     bytes_written, disk_failed, forget_disk_failure, localtime_is_utc, register_clock_vfs,
     temporary_files_fill_disk,
