@@ -9,6 +9,7 @@ use crate::durable;
 use flate2::bufread::DeflateDecoder;
 use flate2::read::GzDecoder;
 use rawzip::{CompressionMethod, ZipArchive};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -27,11 +28,24 @@ const KEPT_MAX: usize = 32;
 const MAGIC_ZIP: &[u8] = b"PK";
 const MAGIC_GZIP: &[u8] = &[0x1f, 0x8b];
 
+/// For each file, the path of the flag that it came from.
+#[derive(Default)]
+pub struct Origins(BTreeMap<String, PathBuf>);
+
+impl Origins {
+    /// Whether a word of `-extensions-trust` means this file: by its name, or by its archive or
+    /// directory. A word without a dot or a slash is the name of a function.
+    pub fn names(&self, word: &str, file: &str) -> bool {
+        let is_origin = || self.0.get(file).is_some_and(|origin| origin.ends_with(word));
+        word.contains(['.', '/']) && (word == file || is_origin())
+    }
+}
+
 /// Makes the directory of extensions anew, and gives the names and hashes of what is in it.
 ///
 /// # Errors
 /// What is wrong with which path.
-pub fn gather(data_dir: &Path, paths: &[PathBuf]) -> Result<Vec<Extension>, String> {
+pub fn gather(data_dir: &Path, paths: &[PathBuf]) -> Result<(Vec<Extension>, Origins), String> {
     let dir = data_dir.join(DIR);
     let failed = |error: io::Error| format!("failed to create extension store: {error}");
     if let Some(path) = paths.iter().find(|path| is_in(path, &dir)) {
@@ -46,15 +60,14 @@ pub fn gather(data_dir: &Path, paths: &[PathBuf]) -> Result<Vec<Extension>, Stri
         _ => {}
     }
     if paths.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Default::default());
     }
     fs::create_dir_all(&dir).map_err(failed)?;
-    if let Err(error) = take_all(paths, &dir) {
+    let origins = take_all(paths, &dir).inspect_err(|_| {
         // It may be large.
         let _ = fs::remove_dir_all(&dir);
-        return Err(error);
-    }
-    keep_all(&dir, &data_dir.join(KEPT_DIR)).map_err(failed)
+    })?;
+    Ok((keep_all(&dir, &data_dir.join(KEPT_DIR)).map_err(failed)?, origins))
 }
 
 fn is_in(path: &Path, dir: &Path) -> bool {
@@ -62,7 +75,8 @@ fn is_in(path: &Path, dir: &Path) -> bool {
     dir.is_ok_and(|dir| path.canonicalize().is_ok_and(|path| path.starts_with(dir)))
 }
 
-fn take_all(paths: &[PathBuf], dir: &Path) -> Result<(), String> {
+fn take_all(paths: &[PathBuf], dir: &Path) -> Result<Origins, String> {
+    let mut origins = Origins::default();
     for path in paths {
         let (kind, taken) = match Kind::of(path) {
             Ok(Kind::Directory) => ("extensions from directory", take_directory(path, dir)),
@@ -72,8 +86,12 @@ fn take_all(paths: &[PathBuf], dir: &Path) -> Result<(), String> {
             Err(error) => ("extension from file", Err(error.to_string())),
         };
         taken.map_err(|error| format!("failed to load {kind}: {}: {error}", path.display()))?;
+        for file in fs::read_dir(dir).map_err(|error| error.to_string())?.flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            origins.0.entry(name).or_insert_with(|| path.clone());
+        }
     }
-    Ok(())
+    Ok(origins)
 }
 
 /// The copy of the library with this hash, if it is there and sound.

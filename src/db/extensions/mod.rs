@@ -7,8 +7,8 @@
 //! the same files (`node::extensions`). Until then the nodes go on with the files before, of which
 //! each keeps a copy.
 //!
-//! `files` finds the libraries that the flag names. This file holds the libraries of the process,
-//! and adds them to connections. Any thread.
+//! `files` finds the libraries that the flag names. `loaded` and `linker` bring them into the
+//! process. This file adds them to connections. Any thread.
 //!
 //! # What goes through the log
 //!
@@ -18,6 +18,8 @@
 //! it counts as one that is not deterministic. Reads may use everything.
 
 mod files;
+mod linker;
+mod loaded;
 
 use crate::command::{Extension, Extensions};
 use crate::config::ExtensionsConfig;
@@ -27,42 +29,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use files::KEPT_DIR;
+use loaded::{Loaded, LoadedSet};
 
 /// The libraries of this process.
 static LIBRARIES: Mutex<Libraries> =
-    Mutex::new(Libraries { kept_dir: None, loaded: Vec::new(), offered: None });
+    Mutex::new(Libraries { kept_dir: None, loaded: Loaded::new(), offered: None });
 
 struct Libraries {
     /// Where copies of all libraries are that this node has ever offered.
     kept_dir: Option<PathBuf>,
-    /// By the hash of the file.
-    loaded: Vec<([u8; 32], Library)>,
+    loaded: Loaded,
     offered: Option<Arc<Extensions>>,
 }
 
 impl Libraries {
-    fn loaded(&self, hash: &[u8; 32]) -> Option<Library> {
-        self.loaded.iter().find(|(loaded, _)| loaded == hash).map(|(_, library)| *library)
-    }
-
-    /// Loads a library that is not loaded yet from its copy at `path`.
-    fn load(&mut self, path: &Path, wanted: &Extension) -> Result<Library, String> {
-        let library = Library::load(path, &wanted.name)?;
-        self.loaded.push((wanted.hash, library));
-        Ok(library)
-    }
-
-    /// Gives a library, and loads it if necessary. `None`: this node does not have it.
-    fn find(&mut self, wanted: &Extension) -> Option<Library> {
-        if let Some(library) = self.loaded(&wanted.hash) {
-            return Some(library);
-        }
-        let path = files::kept(self.kept_dir.as_deref()?, &wanted.hash)?;
-        let loaded = self.load(&path, wanted);
-        if let Err(error) = &loaded {
-            log::error!(target: "store", "the copy {} of the extension {} cannot be loaded: {error}", path.display(), wanted.name);
-        }
-        loaded.ok()
+    fn find(&mut self, wanted: &[Extension]) -> LoadedSet {
+        self.loaded.set(self.kept_dir.as_deref(), wanted)
     }
 }
 
@@ -101,6 +83,13 @@ impl Brought {
         tables.retain(|module| !modules.contains(module) && is_table(module));
         Ok(Brought { functions: brought, replaced, tables })
     }
+
+    /// What writes may use only if the operator trusts it.
+    fn doubtful(self) -> Vec<String> {
+        let unmarked = self.functions.into_iter().filter(|function| !function.is_deterministic);
+        let names = unmarked.map(|function| function.name).chain(self.replaced).chain(self.tables);
+        sorted(names.collect())
+    }
 }
 
 fn sorted(mut names: Vec<String>) -> Vec<String> {
@@ -135,27 +124,28 @@ pub fn provide(
     paths: &[PathBuf],
     trusted: &[String],
 ) -> Result<Arc<Extensions>, String> {
-    let found = files::gather(data_dir, paths)?;
+    let (found, origins) = files::gather(data_dir, paths)?;
     let mut libraries = LIBRARIES.lock();
     libraries.kept_dir = Some(data_dir.join(KEPT_DIR));
-    for extension in &found {
-        // The system remembers libraries by their path, so another version needs another one.
-        let path = files::kept(&data_dir.join(KEPT_DIR), &extension.hash);
-        let path = path.ok_or_else(|| cannot_load(&extension.name, "its copy is damaged"))?;
-        let library = match libraries.loaded(&extension.hash) {
-            Some(library) => library,
-            None => {
-                // It runs code of the library. If that ends the process, this is the last line.
-                log::info!(target: "store", "loading extension {}", extension.name);
-                log::logger().flush();
-                let loaded = libraries.load(&path, extension);
-                loaded.map_err(|error| cannot_load(&extension.name, &error))?
-            }
-        };
-        // So that the error names the library.
-        Brought::by(&[library]).map_err(|error| cannot_load(&extension.name, &error.text))?;
+    let set = libraries.find(&found);
+    if let Some((extension, why)) = set.failed.first() {
+        return Err(cannot_load(&extension.name, why));
     }
-    let trusted = sorted(trusted.iter().map(|name| name.to_lowercase()).collect());
+    // A trusted file stands for its names, so the log holds only those.
+    let is_name = |word: &&String| !found.iter().any(|file| origins.names(word, &file.name));
+    let mut names: Vec<String> = trusted.iter().filter(is_name).cloned().collect();
+    for (Extension { name, .. }, library) in &set.libraries {
+        // One at a time, so that an error, or the last line in the log, names the library.
+        log::info!(target: "store", "loading extension {name}");
+        log::logger().flush();
+        let brought = Brought::by(&[*library]).map_err(|error| cannot_load(name, &error.text))?;
+        if trusted.iter().any(|word| origins.names(word, name)) {
+            let doubtful = brought.doubtful();
+            log::info!(target: "store", "-extensions-trust covers in {name}: [{}]", doubtful.join(" "));
+            names.extend(doubtful);
+        }
+    }
+    let trusted = sorted(names.iter().map(|name| name.to_lowercase()).collect());
     let offered = Arc::new(Extensions { libraries: found, trusted });
     libraries.offered = Some(Arc::clone(&offered));
     Ok(offered)
@@ -171,7 +161,7 @@ fn check(brought: &Brought, offered: &Extensions) -> Result<(), String> {
     if !replaced.is_empty() {
         return Err(format!(
             "the extensions replace functions or collations of SQLite: {}. Existing indexes could become wrong, and queries could \
-             find other rows. If that is what you want, start all nodes with -extensions-trust {}",
+             find other rows. If that is what you want, start all nodes with -extensions-trust {} (or name their files there)",
             replaced.join(", "),
             replaced.join(",")
         ));
@@ -181,9 +171,9 @@ fn check(brought: &Brought, offered: &Extensions) -> Result<(), String> {
     let is_there =
         |trusted: &&String| !names.clone().any(|name| name.eq_ignore_ascii_case(trusted));
     match offered.trusted.iter().find(is_there) {
-        Some(name) => {
-            Err(format!("-extensions-trust names {name}, and no extension has such a function"))
-        }
+        Some(name) => Err(format!(
+            "-extensions-trust names {name}, and no extension has such a function or file name"
+        )),
         None => Ok(()),
     }
 }
@@ -205,9 +195,11 @@ pub fn offered() -> Arc<Extensions> {
 
 /// The libraries of a set that this node does not have.
 pub fn missing(extensions: &Extensions) -> Vec<Extension> {
-    let mut libraries = LIBRARIES.lock();
-    let is_missing = |library: &&Extension| libraries.find(library).is_none();
-    extensions.libraries.iter().filter(is_missing).cloned().collect()
+    let failed = LIBRARIES.lock().find(&extensions.libraries).failed;
+    for (extension, why) in &failed {
+        log::warn!(target: "store", "the extension {extension} cannot be loaded: {why}");
+    }
+    failed.into_iter().map(|(extension, _)| extension).collect()
 }
 
 /// Why this node cannot apply entries that need these extensions. `None`: it can.
@@ -226,8 +218,8 @@ fn libraries_of(extensions: &Extensions) -> Vec<Library> {
     if extensions.is_empty() {
         return Vec::new();
     }
-    let mut libraries = LIBRARIES.lock();
-    extensions.libraries.iter().filter_map(|library| libraries.find(library)).collect()
+    let set = LIBRARIES.lock().find(&extensions.libraries);
+    set.libraries.into_iter().map(|(_, library)| library).collect()
 }
 
 /// Adds everything to a connection that only reads.

@@ -56,14 +56,7 @@ impl Library {
     /// # Errors
     /// It is no library for this machine, or no extension of SQLite.
     pub fn load(path: &Path, name: &str) -> Result<Library, String> {
-        let file = CString::new(path.as_os_str().as_encoded_bytes())
-            .map_err(|_| "its name holds a NUL byte".to_owned())?;
-        offer_mathematics();
-        // SAFETY: the name ends with NUL. The result of `dlerror` is copied before another call.
-        let handle = unsafe { libc::dlopen(file.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL) };
-        if handle.is_null() {
-            return Err(last_error());
-        }
+        let handle = open(path)?;
         let names = entry_points(name);
         let found = names.iter().find_map(|name| {
             // SAFETY: the library stays open, and the name ends with NUL.
@@ -81,6 +74,20 @@ impl Library {
         let enter = unsafe { std::mem::transmute::<*mut c_void, EntryPoint>(symbol) };
         Ok(Library { enter })
     }
+
+    /// Loads what the shared object at `path` depends on.
+    pub(crate) fn load_dependencies(path: &Path) -> Result<(), String> {
+        open(path).map(drop)
+    }
+}
+
+fn open(path: &Path) -> Result<*mut c_void, String> {
+    let file = CString::new(path.as_os_str().as_encoded_bytes())
+        .map_err(|_| "its name holds a NUL byte".to_owned())?;
+    offer_mathematics();
+    // SAFETY: the name ends with NUL. The result of `dlerror` is copied before another call.
+    let handle = unsafe { libc::dlopen(file.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL) };
+    if handle.is_null() { Err(last_error()) } else { Ok(handle) }
 }
 
 /// Some extensions call functions such as `sqrtf` and do not say where these are: every other

@@ -7,8 +7,13 @@ SQLITE_EXTENSION_INIT1
 #define EDITION 1
 #endif
 
+#ifdef BORROWS
+// Another extension has it.
+int edition_of_sample(void);
+#else
 // Not static on purpose: two editions in one process must not take each other's functions.
 int edition_of_sample(void) { return EDITION; }
+#endif
 
 static void rot13(sqlite3_context *context, int count, sqlite3_value **values) {
     (void)count;
@@ -44,6 +49,9 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
     int same = SQLITE_UTF8 | SQLITE_DETERMINISTIC;
     sqlite3_create_function(db, "rot13", 1, same, 0, rot13, 0, 0);
     sqlite3_create_function(db, "edition", 0, same, 0, edition, 0, 0);
+#ifdef BORROWS
+    sqlite3_create_function(db, "borrowed", 0, same, 0, edition, 0, 0);
+#endif
 #ifdef ENDS
     exit(0);
 #endif

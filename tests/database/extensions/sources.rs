@@ -1,8 +1,8 @@
 //! Where `-extensions-path` takes extensions from, and what it refuses. One node.
 
 use crate::support::extension::compile;
-use crate::support::group::{query, status};
-use crate::support::{Launch, Node, TempDir};
+use crate::support::group::{Group, LIMIT, query, status};
+use crate::support::{Launch, Node, TempDir, poll};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -289,4 +289,47 @@ fn the_data_of_an_rqlite_node_with_an_extension_are_imported() {
     assert_eq!(import(&[&flag]), (true, String::new()));
     let node = Node::start(&target, &[&flag]);
     assert_eq!(node.rows("SELECT y FROM t WHERE rot13(x) = 'Hello'"), [["Hello"]]);
+}
+
+#[test]
+fn an_extension_uses_the_symbols_of_the_others_in_its_own_set() {
+    let dir = TempDir::new("extension-symbols");
+    // One sorts before the library that it needs, and one after.
+    let borrowers = ["a.so", "z.so"].map(|name| compile(dir.path(), name, &["BORROWS"]));
+    let log = refusal(&dir, &[&flag(&[&borrowers[0]])]);
+    assert!(log.contains("a.so") && log.contains("edition_of_sample"), "{log}");
+    let mut group = Group::plan("extension-symbols");
+    let [old, new] = ["EDITION=1", "EDITION=2"].map(|edition| {
+        let lender = compile(&dir.path().join(edition), "m.so", &[edition]);
+        flag(&[&lender, &borrowers[0], &borrowers[1]])
+    });
+    for _ in 0..2 {
+        group.add(&[&old]);
+    }
+    group.wait_voters(2);
+    // After the first restart, one process holds both editions, and the old one is in force.
+    for (at, edition) in [(1, 1), (0, 2)] {
+        group.stop(at);
+        group.replan(at, &[&new]);
+        group.restart(at);
+        poll("the edition in force", LIMIT, || {
+            let answer = query(group.node(1), "level=none", "SELECT borrowed()");
+            (answer["results"][0]["values"] == json!([[edition]])).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_file_or_a_directory_is_trusted_as_a_whole() {
+    let dir = TempDir::new("extension-whole");
+    let from = dir.path().join("from");
+    compile(&from, "Sample.so", &["REPLACES", "NOCASE"]);
+    for (data, word) in [("a", "Sample.so"), ("b", from.to_str().expect("text"))] {
+        let flags = [&*flag(&[&from]), &format!("-extensions-trust={word}")];
+        let node = Node::start(&dir.path().join(data), &flags);
+        node.execute(r#"["CREATE TABLE t AS SELECT upper('Uryyb') x, place() y"]"#);
+        assert_eq!(node.rows("SELECT x FROM t"), [["Hello"]]);
+    }
+    let log = refusal(&dir, &[&flag(&[&from]), "-extensions-trust=Sample.so,other.so"]);
+    assert!(log.contains("-extensions-trust names other.so"), "{log}");
 }
