@@ -83,10 +83,14 @@ impl Consul {
         ] {
             place.extend(text(key, name)?.map(|value| (parameter, value)));
         }
-        let tls = match settings.section("tls_config").map_err(bad)? {
-            Some(section) => section.tls().map_err(bad)?,
-            None => tls_of_environment(variable, is_yes("CONSUL_HTTP_SSL_VERIFY")).map_err(bad)?,
+        let section = settings.section("tls_config").map_err(bad)?.unwrap_or_default();
+        let tls = tls_of(section, variable, is_yes("CONSUL_HTTP_SSL_VERIFY")).map_err(bad)?;
+        // A token in the configuration outranks a file that only the environment names.
+        let token_file = match settings.text("token").map_err(bad)? {
+            Some(_) => settings.text("token_file").map_err(bad)?,
+            None => text("token_file", "CONSUL_HTTP_TOKEN_FILE")?,
         };
+        let address = address.trim_end_matches('/');
         let client =
             Client::new(ClientSettings { tls: tls.settings.clone(), ..ClientSettings::default() })
                 .map_err(|error| format!("create Consul client: {error}"))?;
@@ -97,7 +101,7 @@ impl Consul {
             place,
             user,
             token: text("token", "CONSUL_HTTP_TOKEN")?,
-            token_file: text("token_file", "CONSUL_HTTP_TOKEN_FILE")?.map(PathBuf::from),
+            token_file: token_file.map(PathBuf::from),
         })
     }
 
@@ -118,32 +122,36 @@ impl Consul {
                     read.map_err(|error| format!("{}: {error}", path.display()))?.trim().to_owned(),
                 )
             }
-            None => self.token.clone(),
+            None => None,
         };
-        Ok(match token {
+        Ok(match token.filter(|token| !token.is_empty()).or_else(|| self.token.clone()) {
             Some(token) => request.header("x-consul-token", &token),
             None => request,
         })
     }
 }
 
-/// Without a section `tls_config`, the same settings come from variables.
-fn tls_of_environment(
+/// What the section `tls_config` leaves open comes from variables.
+fn tls_of(
+    mut section: Settings,
     variable: impl Fn(&str) -> Option<String>,
     verifies: Option<bool>,
 ) -> Result<Tls, String> {
-    let mut section = serde_json::Map::new();
-    for (key, name) in [
-        ("address", "CONSUL_TLS_SERVER_NAME"),
-        ("ca_file", "CONSUL_CACERT"),
-        ("ca_path", "CONSUL_CAPATH"),
-        ("cert_file", "CONSUL_CLIENT_CERT"),
-        ("key_file", "CONSUL_CLIENT_KEY"),
+    for (keys, name) in [
+        (&["address"][..], "CONSUL_TLS_SERVER_NAME"),
+        (&["ca_file", "ca_path", "ca_pem"], "CONSUL_CACERT"),
+        (&["ca_path", "ca_pem"], "CONSUL_CAPATH"),
+        (&["cert_file", "cert_pem"], "CONSUL_CLIENT_CERT"),
+        (&["key_file", "key_pem"], "CONSUL_CLIENT_KEY"),
     ] {
-        section.extend(variable(name).map(|value| (key.to_owned(), Value::from(value))));
+        if keys.iter().all(|key| section.text(key) == Ok(None)) {
+            section.set(keys[0], variable(name));
+        }
     }
-    section.insert("insecure_skip_verify".to_owned(), Value::from(verifies == Some(false)));
-    Settings::from(section).tls()
+    if section.get("insecure_skip_verify").is_none() {
+        section.set("insecure_skip_verify", verifies == Some(false));
+    }
+    section.tls()
 }
 
 impl Key for Consul {
@@ -232,6 +240,17 @@ mod tests {
                 .url
                 .starts_with("https://")
         );
+    }
+
+    #[test]
+    fn the_environment_fills_only_what_the_configuration_leaves_open() {
+        let found = consul(r#"{"Token":"s"}"#, &[("CONSUL_HTTP_TOKEN_FILE", "/f")]).expect("valid");
+        assert_eq!((found.token.as_deref(), found.token_file), (Some("s"), None));
+        let section = Settings::parse(r#"{"address":"c:8501"}"#).expect("valid JSON");
+        let variable = |name: &str| (!name.starts_with("CONSUL_CA")).then(|| name.to_owned());
+        let tls = tls_of(section, variable, None).expect("valid").settings;
+        assert_eq!(tls.server_name.as_deref(), Some("c"));
+        assert_eq!(tls.certificate.expect("it has one").key, PathBuf::from("CONSUL_CLIENT_KEY"));
     }
 
     #[test]

@@ -11,6 +11,11 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const ENDPOINT: &str = "localhost:2379";
+/// etcd's own client connects in the background, so configurations with far shorter timeouts work
+/// there.
+const DIAL_TIME_MIN: Duration = Duration::from_secs(2);
+
+type Failure = (ErrorKind, String);
 
 /// See the module.
 pub struct Etcd {
@@ -52,7 +57,7 @@ impl Etcd {
             let ns = timeout.as_u64().ok_or("\"dial-timeout\" must be a number of nanoseconds");
             let ns = ns.map_err(|error| bad(error.to_owned()))?;
             if ns > 0 {
-                client.connect_timeout = Duration::from_nanos(ns);
+                client.connect_timeout = Duration::from_nanos(ns).max(DIAL_TIME_MIN);
             }
         }
         let user = settings.text("username").map_err(bad)?;
@@ -93,30 +98,31 @@ impl Etcd {
         time_max: Duration,
     ) -> Result<Value, String> {
         let until = Instant::now() + time_max;
-        let known = self.token.lock().clone();
-        let token = match (&self.user, &known) {
-            (Some(_), None) => Some(self.log_in(endpoint, until)?),
-            _ => known.clone(),
+        // A token is kept only after a success: etcd refuses an old one in many ways, and some
+        // versions just close the connection.
+        let known = self.token.lock().take();
+        let ask = |token: Option<String>| {
+            let answer = self.post(endpoint, path, question, token.as_deref(), until)?;
+            *self.token.lock() = token;
+            Ok(answer)
         };
-        match self.post(endpoint, path, question, token.as_deref(), until) {
-            // The token may be too old. Its server says so with different errors.
-            Err((ErrorKind::Status(400..500), _)) if known.is_some() => {
-                let token = self.log_in(endpoint, until)?;
-                self.post(endpoint, path, question, Some(&token), until)
+        match known.map(|token| ask(Some(token))) {
+            None | Some(Err((ErrorKind::Status(_) | ErrorKind::Broken, _))) => {
+                self.log_in(endpoint, until).and_then(ask)
             }
-            answer => answer,
+            Some(answer) => answer,
         }
-        .map_err(|(_, text)| text)
+        .map_err(explain)
     }
 
-    fn log_in(&self, endpoint: &str, until: Instant) -> Result<String, String> {
-        let (name, password) = self.user.as_ref().expect("only a user has a token");
+    /// Returns a token. `None`: there is no user, or the server has authentication off.
+    fn log_in(&self, endpoint: &str, until: Instant) -> Result<Option<String>, Failure> {
+        let Some((name, password)) = &self.user else { return Ok(None) };
         let question = json!({"name": name, "password": password});
-        let answer = self.post(endpoint, "auth/authenticate", &question, None, until);
-        let answer = answer.map_err(|(_, text)| text)?;
-        let token = answer["token"].as_str().ok_or("etcd gives no token")?;
-        *self.token.lock() = Some(token.to_owned());
-        Ok(token.to_owned())
+        match self.post(endpoint, "auth/authenticate", &question, None, until) {
+            Err((_, text)) if text.contains("authentication is not enabled") => Ok(None),
+            answer => Ok(answer?["token"].as_str().map(str::to_owned)),
+        }
     }
 
     fn post(
@@ -126,7 +132,7 @@ impl Etcd {
         question: &Value,
         token: Option<&str>,
         until: Instant,
-    ) -> Result<Value, (ErrorKind, String)> {
+    ) -> Result<Value, Failure> {
         let (url, body) = (format!("{endpoint}/v3/{path}"), question.to_string());
         let mut request = self
             .client
@@ -140,9 +146,28 @@ impl Etcd {
         }
         let answer = request.send().and_then(|answer| answer.ok()?.text());
         let text = answer.map_err(|error| (error.kind(), error.to_string()))?;
-        serde_json::from_str(&text)
-            .map_err(|_| (ErrorKind::Broken, format!("{endpoint}: the answer is not JSON")))
+        // Another service at this address must not pass for an etcd without the key.
+        let answer = serde_json::from_str::<Value>(&text).ok();
+        answer.filter(|answer| answer["header"].is_object()).ok_or_else(|| {
+            (ErrorKind::Broken, format!("{endpoint}: the answer is not one of etcd"))
+        })
     }
+}
+
+/// Adds the remedy to errors that come from how etcd is set up.
+fn explain((kind, text): Failure) -> String {
+    let advice = if kind == ErrorKind::Status(404) {
+        "etcd's JSON gateway is off, or not at this address: start etcd (3.4 or later) with --enable-grpc-gateway=true, or put \
+         \"enable-grpc-gateway: true\" into its configuration file"
+    } else if text.contains("CommonName") {
+        "with authentication on, etcd's JSON gateway refuses a client certificate that has a common name (CN): use one without, and \
+         give \"username\" and \"password\" in -disco-config"
+    } else if text.contains("user name is empty") {
+        "etcd has authentication on: give \"username\" and \"password\" in -disco-config"
+    } else {
+        return text;
+    };
+    format!("{text} ({advice})")
 }
 
 /// The gateway writes 64-bit numbers as texts, and leaves out zeros.

@@ -3,6 +3,7 @@
 
 use crate::client::TlsSettings;
 use crate::config::DiscoConfig;
+use crate::config::address::split_host_port;
 use crate::text::expand::expand_env;
 use crate::text::file::read_text;
 use crate::tls::CertificateFiles;
@@ -19,12 +20,6 @@ use std::path::{Path, PathBuf};
 /// for are ignored, because a configuration may be made for another version.
 #[derive(Default)]
 pub struct Settings(Map<String, Value>);
-
-impl From<Map<String, Value>> for Settings {
-    fn from(settings: Map<String, Value>) -> Settings {
-        Settings(settings)
-    }
-}
 
 impl Settings {
     /// # Errors
@@ -51,9 +46,14 @@ impl Settings {
         }
     }
 
-    /// The value of a key, unless it is missing or null.
+    /// The value of a key, unless it is missing or null. As in Go, its case does not matter.
     pub fn get(&self, key: &str) -> Option<&Value> {
-        self.0.get(key).filter(|value| !value.is_null())
+        let similar = || Some(self.0.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1);
+        self.0.get(key).or_else(similar).filter(|value| !value.is_null())
+    }
+
+    pub fn set(&mut self, key: &str, value: impl Into<Value>) {
+        self.0.insert(key.to_owned(), value.into());
     }
 
     fn typed<'a, T>(
@@ -126,10 +126,12 @@ impl Settings {
             (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
             _ => return Err("a certificate needs its key, and a key its certificate".to_owned()),
         };
+        let host =
+            |name: String| split_host_port(&name).map_or(&*name, |(host, _)| host).to_owned();
         let settings = TlsSettings {
             authorities_pem: (!authorities.is_empty()).then_some(authorities),
             certificate,
-            server_name: self.text("address")?,
+            server_name: self.text("address")?.map(host),
             accepts_any: self.bool("insecure_skip_verify")?.unwrap_or(false),
         };
         Ok(Tls { settings, _in_memory: in_memory })

@@ -54,6 +54,9 @@ fn advice(program: &str) -> Option<String> {
     if std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
         return None;
     }
+    if program == "consul" {
+        return Some("consul is missing: install it from conda-forge".to_owned());
+    }
     let package = PACKAGES.iter().find(|(name, _)| *name == program);
     let (_, package) = package.unwrap_or_else(|| panic!("no package is known for {program}"));
     Some(format!("{program} is missing: apt-get install {package}"))
