@@ -26,6 +26,12 @@ impl Group {
         Group { index, time_us, events: Vec::new(), count: 0, began: Instant::now() }
     }
 
+    /// Tells the receiver that changes up to this entry will never come.
+    pub fn gap(index: Index, time_us: i64) -> Group {
+        let events = br#"{"error":"changes up to here were not sent: read all tables again"}"#;
+        Group { index, time_us, events: events.to_vec(), count: 1, began: Instant::now() }
+    }
+
     pub fn bytes(&self) -> usize {
         self.events.len()
     }

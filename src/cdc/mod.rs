@@ -10,5 +10,6 @@
 mod message;
 mod service;
 mod settings;
+mod webhook;
 
 pub use service::{Cdc, KEPT_BYTES, Sending};

@@ -2,6 +2,7 @@
 
 use super::message::{self, Group};
 use super::settings::{CdcSettings, Endpoint};
+use super::webhook::Post;
 use crate::cancel::Cancel;
 use crate::changes::{Follower, Hub, Next};
 use crate::client::{Client, ClientSettings};
@@ -9,10 +10,11 @@ use crate::command::Action;
 use crate::coordinator::{Coordinator, Service};
 use crate::db::changes::{self, Place};
 use crate::node::NodeHandle;
+use crate::node::applier_thread::now_us;
 use crate::vars::cdc_service as vars;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
-use raft::Index;
+use raft::{Index, Term};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -24,8 +26,6 @@ use std::time::{Duration, Instant};
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Most bytes of one message, unless a single entry has more.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// Statuses that mean that the receiver has the message.
-const STATUSES_OF_SUCCESS: [u16; 2] = [200, 202];
 /// How much is kept of the list of changes if no flag says so.
 pub const KEPT_BYTES: u64 = 256_000_000;
 
@@ -184,6 +184,7 @@ struct Transmitter {
 
 /// The changes on their way, while this node leads.
 struct Way {
+    term: Term,
     follower: Follower,
     /// The entries that have changes for the receiver, in their order.
     groups: VecDeque<Group>,
@@ -217,7 +218,8 @@ impl Transmitter {
                 pause = LOOK_INTERVAL;
                 continue;
             }
-            if way.is_none() {
+            // A message that was interrupted in an earlier term must be read again.
+            if way.as_ref().is_none_or(|way: &Way| way.term != self.node.term()) {
                 way = self.begin();
             }
             pause = match &mut way {
@@ -229,6 +231,11 @@ impl Transmitter {
 
     /// Finds where the leader before this one has stopped. `None`: that is not possible now.
     fn begin(&self) -> Option<Way> {
+        let term = self.node.term();
+        // The last leader's final note may not be applied yet.
+        if self.node.applied() < self.node.leads_from() {
+            return None;
+        }
         let kept = changes::kept(self.node.readers()).ok()??;
         let Some(sent) = kept.sent else {
             // The first leader with a receiver: everything from now on.
@@ -242,7 +249,7 @@ impl Transmitter {
         self.state.state.lock().sent = sent.0;
         let follower = self.hub.follow(Some(Place::behind(sent)))?;
         let (groups, noted_at) = (VecDeque::new(), Instant::now());
-        Some(Way { follower, groups, done: sent, is_news: false, noted_at })
+        Some(Way { term, follower, groups, done: sent, is_news: false, noted_at })
     }
 
     /// Lets all nodes know what was sent.
@@ -327,6 +334,8 @@ impl Transmitter {
                         target: "cdc-service",
                         "the changes up to entry {after} are lost: they were removed before they were sent"
                     );
+                    way.groups.push_back(Group::gap(after, now_us()));
+                    way.is_news = true;
                     way.follower.go_back_to(Place::behind(after));
                 }
                 Next::Nothing | Next::NotReady | Next::Off => {
@@ -367,6 +376,8 @@ impl Transmitter {
                     target: "cdc-service",
                     "failed to send request to endpoint after {attempt} retries, last error: {problem}"
                 );
+                let dropped = format!("a message was dropped (transmit_max_retries): {problem}");
+                self.state.state.lock().problem = Some(dropped);
                 return true;
             }
             self.state.state.lock().problem = Some(problem);
@@ -386,13 +397,8 @@ impl Transmitter {
             let written = out.write_all(message).and_then(|()| out.write_all(b"\n"));
             return written.and_then(|()| out.flush()).map_err(|error| error.to_string());
         };
-        let request = client.post(url).header("content-type", "application/json");
-        let request = request.body(message).timeout(self.cdc.settings.timeout).attempts(1);
-        let answer = request.send().map_err(|error| error.to_string())?;
-        match answer.status() {
-            status if STATUSES_OF_SUCCESS.contains(&status) => Ok(()),
-            status => Err(format!("it answered with status {status}, not 200 or 202")),
-        }
+        let cluster = &self.node.state().facts.cluster.to_string();
+        Post { client, cluster, message, timeout: self.cdc.settings.timeout }.deliver(url)
     }
 }
 

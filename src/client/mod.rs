@@ -15,7 +15,8 @@
 //! - Proxies come from the environment (`proxy`).
 //! - Passwords, tokens and signatures are never in an error, in `Debug` or in the log. This is why
 //!   errors name only the scheme, host and port of a URL.
-//! - Redirects are not followed: they would take credentials to another place.
+//! - Redirects are not followed: they would take credentials to another place. A caller may follow
+//!   those that `redirected` accepts.
 //!
 //! | part | what it does |
 //! |---|---|
@@ -43,7 +44,7 @@ pub use error::{Error, ErrorKind};
 pub use proxy::Proxies;
 pub use request::Request;
 pub(crate) use request::basic;
-pub(crate) use url::{Target, host_and_port};
+pub(crate) use url::{Target, host_and_port, redirected};
 
 use crate::cancel::Cancel;
 use connect::{Connector, NoResolver};

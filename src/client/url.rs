@@ -63,6 +63,43 @@ pub fn host_and_port(uri: &Uri) -> (&str, u16) {
     (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(port))
 }
 
+/// The URL that the header `Location` names in the answer to `url`, with the credentials of `url`.
+///
+/// # Errors
+/// It is on another host or gives up encryption, so the request must not go there.
+pub fn redirected(url: &str, location: &str) -> Result<String, Error> {
+    let Target { uri, place, .. } = Target::parse(url)?;
+    let (scheme, path) = (uri.scheme_str().unwrap_or_default(), uri.path());
+    let has_scheme = location.split(['/', '?']).next().is_some_and(|start| start.ends_with(':'));
+    let next = Target::parse(&match location.as_bytes() {
+        _ if has_scheme => location.to_owned(),
+        [b'/', b'/', ..] => format!("{scheme}:{location}"),
+        [b'/', ..] => format!("{place}{location}"),
+        [b'?', ..] => format!("{place}{path}{location}"),
+        _ => format!("{place}{}", relative_to(path, location)),
+    })?;
+    let is_same_host = host_and_port(&uri).0.eq_ignore_ascii_case(host_and_port(&next.uri).0);
+    if !is_same_host || scheme == "https" && next.uri.scheme_str() != Some(scheme) {
+        let text =
+            format!("a redirect to {} is not followed: it leaves the host or TLS", next.place);
+        return Err(Error::new(ErrorKind::Invalid, text).at(&place));
+    }
+    let authority = url.split(['/', '?', '#']).nth(2).unwrap_or_default();
+    let user = authority.rfind('@').map_or("", |at| &authority[..=at]);
+    Ok(next.uri.to_string().replacen("://", &format!("://{user}"), 1))
+}
+
+fn relative_to(path: &str, mut relative: &str) -> String {
+    fn parent(path: &str) -> &str {
+        path.rsplit_once('/').unwrap_or_default().0
+    }
+    let mut dir = parent(path);
+    while let Some((step @ ("." | ".."), rest)) = relative.split_once('/') {
+        (dir, relative) = (if step == "." { dir } else { parent(dir) }, rest);
+    }
+    format!("{dir}/{relative}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,6 +141,24 @@ mod tests {
             let error = Target::parse(url).err().unwrap_or_else(|| panic!("{url} is accepted"));
             assert_eq!(error.kind(), ErrorKind::Invalid);
             assert!(!error.to_string().contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_redirect_stays_on_its_host_and_keeps_its_credentials() {
+        for (location, expected) in [
+            ("/x?to=http://b", Some("https://u:p@a/x?to=http://b")),
+            ("x", Some("https://u:p@a/b/x")),
+            ("./../x", Some("https://u:p@a/x")),
+            ("?e", Some("https://u:p@a/b/c?e")),
+            ("//a:8/x", Some("https://u:p@a:8/x")),
+            ("https://a/x", Some("https://u:p@a/x")),
+            ("http://a/x", None),
+            ("https://a@other/x", None),
+            ("//other/x", None),
+        ] {
+            let found = redirected("https://u:p@a/b/c?d", location).ok();
+            assert_eq!(found.as_deref(), expected, "{location}");
         }
     }
 
