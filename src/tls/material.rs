@@ -1,6 +1,7 @@
 //! Reads certificates and keys from files, and says in plain words what is wrong with them.
 
 use super::expiry::Expiry;
+use crate::text::time::{Digits, rfc3339_local};
 use encoding_rs::UTF_8;
 use openssl::error::ErrorStack;
 use openssl::ex_data::Index;
@@ -11,6 +12,7 @@ use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509VerifyResult};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::SystemTime;
 
 /// A certificate with its private key, as PEM files. The first file may hold a chain: the own
 /// certificate first, then those that lead to the authority.
@@ -202,6 +204,17 @@ pub(super) fn refusal(ssl: &SslRef) -> Option<String> {
         X509VerifyResult::APPLICATION_VERIFICATION => {
             let name = ssl.ssl_context().ex_data(*DEMANDED_NAME).map_or("", String::as_str);
             Some(format!("client did not provide any valid certificate that matches CN {name:?}"))
+        }
+        why if ["not yet valid", "has expired"]
+            .iter()
+            .any(|end| why.error_string().ends_with(end)) =>
+        {
+            let now = rfc3339_local(SystemTime::now(), Digits::Nanos);
+            Some(format!(
+                "its certificate is not accepted: {} (the clock of this machine says {})",
+                why.error_string(),
+                &now[..10]
+            ))
         }
         why => Some(format!("its certificate is not accepted: {}", why.error_string())),
     }
