@@ -7,4 +7,5 @@ mod backups;
 mod crash;
 mod disk_faults;
 mod loads;
+mod releases;
 mod restore;

@@ -1,0 +1,223 @@
+//! What earlier releases stored opens whole in this build, and their logs still give the same
+//! content. `tests/fixtures/releases/README.md` describes the archives.
+
+use crate::support::fault::shift_clock;
+use crate::support::{Launch, Node, TempDir, poll};
+use ferrolite::archive::catalog::{BadObjects, Catalog, Moment};
+use ferrolite::archive::{Place, replay};
+use ferrolite::cancel::Cancel;
+use ferrolite::db::hash;
+use ferrolite::storage::Location;
+use raft::Index;
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::{Duration, UNIX_EPOCH};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
+
+/// An unpacked archive.
+struct Frozen {
+    dir: TempDir,
+    expected: Value,
+}
+
+impl Frozen {
+    fn unpack(name: &str) -> Frozen {
+        let path = format!("{}/tests/fixtures/releases/{name}.tar.zst", env!("CARGO_MANIFEST_DIR"));
+        let dir = TempDir::new(name);
+        let stream = zstd::Decoder::new(File::open(path).unwrap()).unwrap();
+        tar::Archive::new(stream).unpack(dir.path()).unwrap();
+        let expected = fs::read(dir.path().join("expected.json")).unwrap();
+        Frozen { dir, expected: serde_json::from_slice(&expected).unwrap() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn flag(&self, flag: &str, file: &str) -> String {
+        format!("{flag}={}", self.path(file).display())
+    }
+
+    /// The node's clock shows a minute after the recording, because idempotency keys expire.
+    fn launch(&self, data: &str, flags: &[&str]) -> Launch {
+        let now = UNIX_EPOCH.elapsed().unwrap().as_secs() as i64;
+        let launch = Launch::new(&self.path(data), flags).env("FIXTURE", self.dir.path());
+        shift_clock(launch, self.expected["time"].as_i64().unwrap() + 60 - now)
+    }
+
+    fn run(&self, words: &[&str]) -> Output {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+        command.args(words).current_dir(self.dir.path()).env("FIXTURE", self.dir.path());
+        command.output().unwrap()
+    }
+
+    fn succeed(&self, words: &[&str]) {
+        let output = self.run(words);
+        assert!(output.status.success(), "{words:?}: {output:?}");
+    }
+
+    fn assert_content(&self, node: &Node, name: &str) {
+        for (sql, rows) in self.expected[name]["content"].as_object().unwrap() {
+            assert_eq!(json!(node.rows(sql)), *rows, "{name}: {sql}");
+        }
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().unwrap()
+}
+
+/// The events of `/db/changes` after a position. HTTP/1.0 has no chunks.
+fn changes(node: &Node, since: &str) -> impl Iterator<Item = Value> {
+    let mut stream = TcpStream::connect(("127.0.0.1", node.port())).unwrap();
+    stream.set_read_timeout(Some(LIMIT)).unwrap();
+    write!(stream, "GET /db/changes?since={since} HTTP/1.0\r\n\r\n").unwrap();
+    let mut id = String::new();
+    BufReader::new(stream).lines().map(Result::unwrap).filter_map(move |line| {
+        if let Some(position) = line.strip_prefix("id: ") {
+            id = position.to_owned();
+        }
+        let data: Value = serde_json::from_str(line.strip_prefix("data: ")?).unwrap();
+        Some(json!({"id": id, "data": data}))
+    })
+}
+
+fn assert_directories_open(release: &str) {
+    let frozen = Frozen::unpack(release);
+    for name in ["stopped", "killed", "stopped-fk", "killed-fk"] {
+        let expected = &frozen.expected[name];
+        let flags: Vec<&str> = list(&expected["flags"]).iter().map(text).collect();
+        let launch = frozen.launch(name, &flags);
+        let mut node = launch.start();
+        frozen.assert_content(&node, name);
+
+        // The second start opens what this build has made of the directory.
+        node.kill9();
+        let node = launch.start();
+        for request in list(&expected["keyed"]) {
+            let key = [("Idempotency-Key", text(&request["key"]))];
+            let body = text(&request["body"]).as_bytes();
+            let reply = node.client().call("POST", text(&request["path"]), &key, body).unwrap();
+            assert_eq!(reply.json(), request["answer"], "{name}: {key:?}");
+        }
+        frozen.assert_content(&node, name);
+
+        let orphan = r#"["INSERT INTO child (parent, n) VALUES (4800, 1)"]"#;
+        let answer = node.client().post("/db/execute", orphan).unwrap().text();
+        assert_eq!(answer.contains("FOREIGN KEY"), flags.contains(&"-fk"), "{name}: {answer}");
+        node.execute(r#"["INSERT INTO seen VALUES ('upgraded', 1)"]"#);
+        if let [first, rest @ ..] = list(&expected["changes"]) {
+            let events: Vec<Value> = changes(&node, text(&first["id"]))
+                .take_while(|event| event["data"]["after"]["what"] != "upgraded")
+                .collect();
+            assert_eq!(events.get(..rest.len()), Some(rest), "{name}");
+            assert!(events.iter().all(|event| event["data"]["op"] != "REPLACED"), "{events:?}");
+        }
+    }
+}
+
+#[test]
+fn data_directories_of_123f80a_open() {
+    assert_directories_open("123f80a");
+}
+
+#[test]
+fn data_directories_of_3bd25ad_open() {
+    assert_directories_open("3bd25ad");
+}
+
+#[test]
+fn backups_of_3bd25ad_verify_and_restore() {
+    for backup in BACKUPS {
+        let frozen = Frozen::unpack("3bd25ad");
+        frozen.succeed(&["verify", backup]);
+        frozen.succeed(&["restore", backup, "restored"]);
+        frozen.assert_content(&frozen.launch("restored", &[]).start(), backup);
+        let backup = BACKUPS[0];
+        let node = frozen.launch("new", &[&frozen.flag("-auto-restore", backup)]).start();
+        frozen.assert_content(&node, backup);
+    }
+}
+
+#[test]
+fn a_cluster_restored_from_3bd25ad_continues_its_backups() {
+    for backup in BACKUPS {
+        let frozen = Frozen::unpack("3bd25ad");
+        frozen.succeed(&["restore", backup, "restored"]);
+        let node = frozen.launch("restored", &[&frozen.flag("-auto-backup", backup)]).start();
+        let write = r#"["INSERT INTO seen VALUES ('upgraded', 1)"]"#;
+        let written = node.client().post("/db/execute?raft_index", write).unwrap().json();
+        poll("a backup of the write", LIMIT, || {
+            let status = node.client().get("/status").unwrap().json();
+            let continuous = &status["continuous_backups"];
+            let saved = match status["auto_backups"]["last_index"].as_str() {
+                Some(index) => index.parse().unwrap(),
+                None => continuous["copy_index"].as_u64().and(continuous["sent_index"].as_u64())?,
+            };
+            (saved >= written["raft_index"].as_u64().unwrap()).then_some(())
+        });
+        frozen.succeed(&["restore", backup, "again"]);
+        let all = "SELECT * FROM seen";
+        assert_eq!(frozen.launch("again", &[]).start().rows(all), node.rows(all), "{backup}");
+    }
+}
+
+#[test]
+fn configuration_and_undelivered_changes_of_3bd25ad_carry_over() {
+    let frozen = Frozen::unpack("3bd25ad");
+    let flags =
+        [("-cdc-config", "cdc.json"), ("-auth", "users.json"), ("-cluster-key", "cluster.key")]
+            .map(|(flag, file)| frozen.flag(flag, file));
+    let node = frozen.launch("backlog", &flags.each_ref().map(String::as_str)).start();
+    poll("the waiting change", LIMIT, || node.log().contains("waiting row").then_some(()));
+    assert!(node.log().contains(r#""service_id":"frozen""#));
+    assert!(!node.log().contains("delivered row"));
+    // app:frozen and app:wrong
+    for (credentials, status) in [("Basic YXBwOmZyb3plbg==", 200), ("Basic YXBwOndyb25n", 401)] {
+        let reply = node.client().call("GET", "/status", &[("Authorization", credentials)], b"");
+        assert_eq!(reply.unwrap().status, status);
+    }
+}
+
+fn place(dir: &Path) -> Place {
+    let cancel = Cancel::default();
+    let location = Location::from_text(dir.to_str().unwrap()).unwrap();
+    Place { storage: location.open_directory(&cancel).unwrap(), cancel }
+}
+
+fn assert_log_gives_its_hashes(archive: &str) {
+    let frozen = Frozen::unpack(archive);
+    let place = place(&frozen.path("continuous"));
+    let (_, mut backups) = Catalog::read(&*place.storage).unwrap().clusters.pop_first().unwrap();
+    // A later base would spare the replay the entries that it is here to apply.
+    backups.bases.truncate(1);
+    let rules: Vec<_> = backups.segments.iter().map(|segment| segment.name.rules).collect();
+    for recorded in list(&frozen.expected["continuous.json"]["hashes"]) {
+        let moment = Moment::Index(Index(recorded["index"].as_u64().unwrap()));
+        let plan = backups.plan(moment, &rules, &BadObjects::new()).unwrap();
+        let scratch = TempDir::new("recorded");
+        let replay = replay::restore(&place, &plan, moment, scratch.path(), &mut |_| {}).unwrap();
+        let found = hash::of_connection(replay.database.connection()).unwrap();
+        assert_eq!(
+            blake3::Hash::from(found).to_hex().as_str(),
+            recorded["hash"],
+            "{} is applied differently than in {archive}: such a change needs a new feature level",
+            recorded["after"]
+        );
+    }
+}
+
+#[test]
+fn level_1_applies_its_recorded_log_unchanged() {
+    assert_log_gives_its_hashes("3bd25ad");
+}
