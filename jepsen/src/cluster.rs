@@ -42,6 +42,10 @@ pub struct Member {
     advertised_port: u16,
     child: Option<Child>,
     pub paused: bool,
+    /// The program of its next start, if not that of the plan.
+    pub(crate) server: Option<PathBuf>,
+    pub(crate) level_max: Option<u64>,
+    pub(crate) is_replica: bool,
 }
 
 /// A cluster; see the module.
@@ -51,6 +55,8 @@ pub struct Cluster {
     pub network: Arc<Network>,
     /// Nodes that have ended unexpectedly.
     pub deaths: Vec<String>,
+    /// The first node begins alone and the others join it, as after `ferrolite restore`.
+    pub(crate) has_founder: bool,
 }
 
 impl Cluster {
@@ -70,6 +76,9 @@ impl Cluster {
                     advertised_port,
                     child: None,
                     paused: false,
+                    server: None,
+                    level_max: None,
+                    is_replica: false,
                 }
             })
             .collect();
@@ -79,7 +88,7 @@ impl Cluster {
                 network.stand_for(at, member.advertised_port, member.raft_port);
             }
         }
-        Cluster { plan, members, network, deaths: Vec::new() }
+        Cluster { plan, members, network, deaths: Vec::new(), has_founder: false }
     }
 
     /// Starts all nodes except the spares and waits until each is ready.
@@ -101,6 +110,11 @@ impl Cluster {
         self.members[at].dir.with_extension("log")
     }
 
+    pub(crate) fn last_words(&self, at: usize) -> String {
+        let log = fs::read_to_string(self.log_path(at)).unwrap_or_default();
+        log.lines().last().unwrap_or_default().to_owned()
+    }
+
     /// Starts a node. It always has the same flags, as in a unit file.
     pub fn start(&mut self, at: usize, env: &Env) {
         let out = OpenOptions::new()
@@ -110,35 +124,43 @@ impl Cluster {
             .expect("the log can be written");
         let member = &self.members[at];
         assert!(member.child.is_none(), "{} runs already", member.id);
-        let mut command = Command::new(&self.plan.server);
+        let server = member.server.as_ref().unwrap_or(&self.plan.server);
+        let mut command = Command::new(server);
         command
             .args(["serve", "-node-id", &member.id])
             .arg(format!("-http-addr=127.0.0.1:{}", member.http_port))
             .arg(format!("-raft-addr=127.0.0.1:{}", member.raft_port))
             .arg(format!("-raft-adv-addr=127.0.0.1:{}", member.advertised_port))
             .args(self.forming_flags(at))
-            .args(&self.plan.flags)
+            // A read replica refuses this flag.
+            .args(
+                self.plan
+                    .flags
+                    .iter()
+                    .filter(|flag| !(member.is_replica && flag.starts_with("-cdc-config="))),
+            )
+            .args(member.level_max.map(|level| format!("-feature-level-max={level}")))
+            .args(member.is_replica.then_some("-raft-non-voter"))
             .arg(&member.dir)
             .envs(env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(out.try_clone().expect("a descriptor is free"))
             .stderr(out);
-        let child =
-            command.spawn().unwrap_or_else(|e| panic!("{}: {e}", self.plan.server.display()));
+        let child = command.spawn().unwrap_or_else(|e| panic!("{}: {e}", server.display()));
         self.network.set_pid(at, child.id());
         self.members[at].child = Some(child);
         self.members[at].paused = false;
     }
 
     fn forming_flags(&self, at: usize) -> Vec<String> {
-        let founders = &self.members[..self.plan.nodes];
+        let founders = &self.members[..if self.has_founder { 1 } else { self.plan.nodes }];
         if founders.len() == 1 && at == 0 {
             return Vec::new();
         }
         let targets: Vec<String> =
             founders.iter().map(|m| format!("127.0.0.1:{}", m.advertised_port)).collect();
         let mut flags = vec![format!("-join={}", targets.join(","))];
-        if at < self.plan.nodes {
+        if at < founders.len() {
             flags.push(format!("-bootstrap-expect={}", self.plan.nodes));
         }
         flags
@@ -277,6 +299,16 @@ impl Cluster {
         Ok(())
     }
 
+    /// Waits until all nodes of the plan vote. One that has just joined does not yet.
+    pub(crate) fn wait_voters(&self, limit: Duration) -> Result<(), String> {
+        (0..self.plan.nodes).try_for_each(|at| {
+            retry(limit, || match self.status(at, "store.raft.voter") {
+                Some(Value::Bool(true)) => Ok(()),
+                told => Err(format!("n{} does not vote after {limit:?}: {told:?}", at + 1)),
+            })
+        })
+    }
+
     pub fn wait_node_ready(&mut self, at: usize, limit: Duration) -> Result<Duration, String> {
         let began = Instant::now();
         let mut client =
@@ -291,8 +323,9 @@ impl Cluster {
             }
             if let Some(status) = self.wait_exit(at, Duration::ZERO) {
                 return Err(format!(
-                    "n{} ended with {status} before it was ready; last {last:?}",
-                    at + 1
+                    "n{} ended with {status} before it was ready; last {last:?}; its log ends with {:?}",
+                    at + 1,
+                    self.last_words(at)
                 ));
             }
             if began.elapsed() > limit {
@@ -317,7 +350,7 @@ impl Cluster {
         found.ok_or_else(|| format!("the nodes are not in step after {limit:?}: applied {last}"))
     }
 
-    fn applied(&self, at: usize) -> Option<u64> {
+    pub(crate) fn applied(&self, at: usize) -> Option<u64> {
         self.status(at, "store.raft.applied_index")?.as_u64()
     }
 }
@@ -328,6 +361,21 @@ impl Drop for Cluster {
         for at in 0..self.members.len() {
             self.kill9(at);
         }
+    }
+}
+
+/// Repeats an attempt with growing pauses. Returns the last error when the time is over.
+pub(crate) fn retry<T, E>(
+    limit: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let began = Instant::now();
+    loop {
+        let result = attempt();
+        if result.is_ok() || began.elapsed() >= limit {
+            return result;
+        }
+        std::thread::sleep((began.elapsed() / 4).clamp(2 * POLL_PAUSE, 50 * POLL_PAUSE));
     }
 }
 

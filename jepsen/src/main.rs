@@ -2,13 +2,13 @@
 //! all checks passed, 1 if not, and 2 if the command line is wrong or the cluster did not start.
 
 use ferrolite_jepsen::args::Args;
-use ferrolite_jepsen::modes::{failover, operate, rebuild, rolling, run};
+use ferrolite_jepsen::modes::{failover, narrow, operate, rebuild, rolling, run, upgrade};
 use ferrolite_jepsen::report::Report;
 use std::process::ExitCode;
 
 type Mode = fn(&mut Args) -> Result<Report, String>;
 
-const MODES: [(&str, Mode, &str); 5] = [
+const MODES: [(&str, Mode, &str); 7] = [
     (
         "run",
         run::main,
@@ -20,11 +20,17 @@ const MODES: [(&str, Mode, &str); 5] = [
         "--tries 50 --how kill|stop|cut|deaf|mute|term|transfer --clients 0 --bound-ms 2000",
     ),
     ("rolling", rolling::main, "--seconds 30 --clients 64 --down 1"),
+    (
+        "upgrade",
+        upgrade::main,
+        "--old PATH --seconds 60 --with key|tls,replica,extension,cdc,continuous|periodic --nemesis NAME,.. --other-sqlite",
+    ),
+    ("narrow", narrow::main, "--kbit 1000 --rtt-ms 150 --queue-ms 200 --bytes 5000000 --forwarded"),
     ("rebuild", rebuild::main, "--gb 1 --clients 8"),
     (
         "operate",
         operate::main,
-        "--sequences 100 | --seconds S | --steps 'STEP; ..' --seed S --side 2 --timings fast --known FILE",
+        "--about members|life --sequences 100 | --seconds S | --steps 'STEP; ..' --seed S --side 2 --timings fast --known FILE",
     ),
 ];
 

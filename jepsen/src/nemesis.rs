@@ -1,11 +1,13 @@
 //! Causes faults while clients work, and repairs them. The thread with the nemesis owns the
 //! cluster.
 
+use crate::bottleneck::Shape;
 use crate::cluster::{Cluster, HEALTHY_LIMIT};
 use crate::context::Context;
 use crate::http::Client;
 use crate::rng::Rng;
 use crate::shim::Shims;
+use crate::workload::probe::bulk_write;
 use std::time::Duration;
 
 /// How long a node may take to end after SIGTERM.
@@ -39,6 +41,8 @@ pub enum Fault {
     Add,
     Transfer,
     Rolling,
+    /// The links of some nodes have a low rate and a long delay, and a large write crosses them.
+    Narrow,
 }
 
 /// The names on the command line; some stand for groups.
@@ -67,6 +71,9 @@ pub const FAULTS: [(&str, Fault); 22] = [
     ("rolling", Fault::Rolling),
 ];
 
+/// Faults that `mix` leaves out: under its load, a narrow link only builds a backlog.
+const FOR_LIGHT_LOAD: [(&str, Fault); 1] = [("narrow", Fault::Narrow)];
+
 const GROUPS: [(&str, &str); 4] = [
     (
         "network",
@@ -80,7 +87,7 @@ const GROUPS: [(&str, &str); 4] = [
     ("smoke", "kill-leader,pause-leader,isolate-leader,rolling"),
 ];
 
-/// Parses a list of names and groups. `mix` means all.
+/// Parses a list of names and groups. `mix` means all of [`FAULTS`].
 pub fn parse(text: &str) -> Result<Vec<Fault>, String> {
     if text == "mix" {
         return Ok(FAULTS[1..].iter().map(|(_, fault)| *fault).collect());
@@ -89,7 +96,7 @@ pub fn parse(text: &str) -> Result<Vec<Fault>, String> {
     for name in text.split(',') {
         match (
             GROUPS.iter().find(|(group, _)| *group == name),
-            FAULTS.iter().find(|(n, _)| *n == name),
+            FAULTS.iter().chain(&FOR_LIGHT_LOAD).find(|(n, _)| *n == name),
         ) {
             (Some((_, members)), _) => faults.extend(parse(members)?),
             (_, Some((_, fault))) => faults.push(*fault),
@@ -100,7 +107,7 @@ pub fn parse(text: &str) -> Result<Vec<Fault>, String> {
 }
 
 pub fn name(fault: Fault) -> &'static str {
-    FAULTS.iter().find(|(_, f)| *f == fault).map_or("?", |(name, _)| name)
+    FAULTS.iter().chain(&FOR_LIGHT_LOAD).find(|(_, f)| *f == fault).map_or("?", |(name, _)| name)
 }
 
 /// Causes and repairs faults; see the module.
@@ -182,6 +189,7 @@ impl<'a> Nemesis<'a> {
                 self.cluster.network.slow(follower, leader, delay, 100_000);
                 format!("{delay:?} and 100 kB/s between leader n{l} and n{f}")
             }
+            Fault::Narrow => self.narrow(leader, &members),
             Fault::Clock => self.wrong_clock(&members)?,
             Fault::Disk => self.failing_disk(&members)?,
             Fault::Wipe => {
@@ -225,6 +233,8 @@ impl<'a> Nemesis<'a> {
     /// A random part of `among`, at least one node. A cluster of `count` nodes still has a majority
     /// without them.
     fn minority(&mut self, among: &[usize], count: usize) -> Vec<usize> {
+        // Read replicas and an added node do not make the cluster more tolerant.
+        let count = count.min(self.cluster.plan.nodes);
         let most = (count.saturating_sub(1) / 2).clamp(1, among.len().max(1));
         let wanted = self.rng.between(1, most as u64) as usize;
         let mut left = among.to_vec();
@@ -272,6 +282,20 @@ impl<'a> Nemesis<'a> {
             times += 1;
         }
         format!("isolated n{} {times} times for a moment", leader + 1)
+    }
+
+    fn narrow(&mut self, leader: usize, members: &[usize]) -> String {
+        let shape = Shape {
+            kbit_per_s: 64 << self.rng.between(0, 5),
+            round_trip: Duration::from_millis(self.rng.between(20, 300)),
+            queue: Duration::from_millis(self.rng.between(50, 400)),
+        };
+        let remote = self.minority(members, members.len());
+        self.cluster.network.narrow(&remote, members, shape);
+        // It fills the link for two seconds.
+        let body = bulk_write(shape.kbit_per_s as usize * 250, &mut self.rng);
+        let told = self.admin(leader, "POST", "/db/execute?timeout=8s", &body);
+        format!("the links of {} have {shape:?}; a large write: {told}", names(&remote))
     }
 
     fn restart_with(&mut self, at: usize, env: &crate::shim::Env) -> Result<(), String> {
@@ -366,7 +390,7 @@ impl<'a> Nemesis<'a> {
         self.forget(added_spare);
     }
 
-    fn transfer(&mut self, leader: usize, target: usize) -> String {
+    pub(crate) fn transfer(&mut self, leader: usize, target: usize) -> String {
         let told = self.post_leader(leader, target);
         format!("leadership from n{} to n{}: {told}", leader + 1, target + 1)
     }

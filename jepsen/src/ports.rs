@@ -1,23 +1,27 @@
 //! Free loopback ports. Any thread.
 
 use crate::rng::Rng;
-use std::collections::HashSet;
+use std::collections::VecDeque;
 use std::net::TcpListener;
 use std::sync::Mutex;
 
 /// Below the range for outgoing connections, so that the kernel never uses the port of a node that
 /// is down.
 const RANGE: (u64, u64) = (15_000, 31_999);
+/// Far more than are in use at a time, and few enough that a long run finds new ones.
+const REMEMBERED: usize = 8000;
 const TRIES_MAX: u32 = 1000;
 
-/// A port on which no process listens. This process never returns the same port twice.
+/// A port on which no process listens. It is none of the last 8000 ones.
 pub fn free_port() -> u16 {
-    static USED: Mutex<Option<(HashSet<u16>, Rng)>> = Mutex::new(None);
+    static USED: Mutex<Option<(VecDeque<u16>, Rng)>> = Mutex::new(None);
     let mut used = USED.lock().expect("nobody panics while holding the lock");
-    let (used, rng) = used.get_or_insert_with(|| (HashSet::new(), Rng::new(seed())));
+    let (used, rng) = used.get_or_insert_with(|| (VecDeque::new(), Rng::new(seed())));
     for _ in 0..TRIES_MAX {
         let port = rng.between(RANGE.0, RANGE.1) as u16;
-        if used.insert(port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if !used.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            used.push_front(port);
+            used.truncate(REMEMBERED);
             return port;
         }
     }

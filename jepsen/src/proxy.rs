@@ -7,16 +7,21 @@
 //! a network whose packets are sent again later. It also holds back the end of the stream. Data of
 //! an open connection is never changed or lost.
 
+use crate::bottleneck::{Bottleneck, PACKET_BYTES, Shape};
 use crate::procnet::Owners;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// How often a stream checks whether its link works again.
 const CUT_POLL: Duration = Duration::from_millis(5);
 const CHUNK_BYTES: usize = 64 << 10;
+/// The most packets of one connection that are under way on a narrow link.
+const PACKETS_MAX: usize = 4096;
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// The state of the link from one node to another.
@@ -26,6 +31,7 @@ pub struct Link {
     delay_us: AtomicU64,
     /// 0 means no limit.
     bytes_per_s: AtomicU64,
+    bottleneck: Bottleneck,
     /// How many bytes have passed.
     pub passed: AtomicU64,
 }
@@ -112,6 +118,16 @@ impl Network {
         link.bytes_per_s.store(bytes_per_s, SeqCst);
     }
 
+    /// Narrows both directions of each link between the two groups.
+    pub(crate) fn narrow(&self, left: &[usize], right: &[usize], shape: Shape) {
+        for &a in left {
+            for &b in right.iter().filter(|b| **b != a) {
+                self.link(a, b).bottleneck.set(Some(shape));
+                self.link(b, a).bottleneck.set(Some(shape));
+            }
+        }
+    }
+
     /// Repairs all links. With `reset`, connections over links that were cut are closed; otherwise
     /// the data that was held back arrives late.
     pub fn heal(&self, reset: bool) {
@@ -126,6 +142,7 @@ impl Network {
         }
         for link in &self.links {
             link.cut.store(false, SeqCst);
+            link.bottleneck.set(None);
             link.delay_us.store(0, SeqCst);
             link.bytes_per_s.store(0, SeqCst);
         }
@@ -190,7 +207,10 @@ impl Network {
         let link = self.link(from, to);
         let mut chunk = vec![0u8; CHUNK_BYTES];
         loop {
-            let count = input.read(&mut chunk).unwrap_or(0);
+            let mut count = input.read(&mut chunk).unwrap_or(0);
+            if link.bottleneck.is_narrow() {
+                count = self.pump_narrow(&input, &output, link, &mut chunk, count);
+            }
             self.hold(link, count, from == to);
             if count == 0 || output.write_all(&chunk[..count]).is_err() {
                 break;
@@ -200,6 +220,43 @@ impl Network {
         // Either side may already be closed.
         let _ = output.shutdown(Shutdown::Write);
         let _ = input.shutdown(Shutdown::Read);
+    }
+
+    /// Copies data while the link is narrow, beginning with `count` bytes in `chunk`. Returns how
+    /// many bytes in `chunk` are still to be sent; 0 at the end of the stream.
+    fn pump_narrow(
+        &self,
+        mut input: &TcpStream,
+        mut output: &TcpStream,
+        link: &Link,
+        chunk: &mut [u8],
+        mut count: usize,
+    ) -> usize {
+        let sleep_until =
+            |time: Instant| std::thread::sleep(time.saturating_duration_since(Instant::now()));
+        limit_receive_buffer(input);
+        std::thread::scope(|scope| {
+            let (sender, under_way) = sync_channel::<(Instant, Vec<u8>)>(PACKETS_MAX);
+            scope.spawn(move || {
+                under_way.into_iter().try_for_each(|(arrival, packet)| {
+                    sleep_until(arrival);
+                    self.hold(link, packet.len(), false);
+                    link.passed.fetch_add(packet.len() as u64, SeqCst);
+                    output.write_all(&packet)
+                })
+            });
+            while count > 0 && link.bottleneck.is_narrow() {
+                for packet in chunk[..count].chunks(PACKET_BYTES) {
+                    let passage = link.bottleneck.enqueue(packet.len(), Instant::now());
+                    if sender.send((passage.arrival, packet.to_vec())).is_err() {
+                        return 0;
+                    }
+                    sleep_until(passage.next);
+                }
+                count = input.read(&mut chunk[..PACKET_BYTES]).unwrap_or(0);
+            }
+            count
+        })
     }
 
     fn hold(&self, link: &Link, count: usize, own: bool) {
@@ -223,6 +280,16 @@ impl Link {
     fn is_cut(&self) -> bool {
         self.cut.load(SeqCst)
     }
+}
+
+/// On loopback the kernel would acknowledge megabytes that have not crossed the link yet.
+fn limit_receive_buffer(stream: &TcpStream) {
+    let bytes = CHUNK_BYTES as libc::c_int;
+    let (value, length) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
+    // SAFETY: the socket is open, and the pointer and length are those of a value on this stack.
+    unsafe {
+        libc::setsockopt(stream.as_raw_fd(), libc::SOL_SOCKET, libc::SO_RCVBUF, value, length)
+    };
 }
 
 /// Whether the other side has closed the connection. Reads no data.

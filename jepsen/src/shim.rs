@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 const IOFAULT: &str = include_str!("../../tests/fault/iofault.c");
 const CLOCK: &str = include_str!("../../tests/fault/clock.c");
@@ -62,7 +63,40 @@ impl Shims {
     }
 }
 
-fn compile(dir: &Path, name: &str, source: &str) -> Option<PathBuf> {
+/// A wall clock that can jump while its processes run.
+pub(crate) struct Clock {
+    library: PathBuf,
+    file: PathBuf,
+}
+
+impl Clock {
+    /// It begins with the right time. `None` without a C compiler.
+    pub(crate) fn new(dir: &Path) -> Option<Clock> {
+        static COMPILED: OnceLock<Option<Vec<u8>>> = OnceLock::new();
+        let compiled = COMPILED.get_or_init(|| fs::read(compile(dir, "clock", CLOCK)?).ok());
+        let clock = Clock { library: dir.join("clock.so"), file: dir.join("clock-shift") };
+        fs::write(&clock.library, compiled.as_ref()?).ok()?;
+        clock.shift(0);
+        Some(clock)
+    }
+
+    pub(crate) fn env(&self) -> Env {
+        vec![
+            ("LD_PRELOAD".into(), self.library.clone().into()),
+            ("CLOCK_SHIFT_FILE".into(), self.file.clone().into()),
+        ]
+    }
+
+    pub(crate) fn shift(&self, seconds: i64) {
+        // No process may read a half-written file.
+        let next = self.file.with_extension("next");
+        fs::write(&next, seconds.to_string())
+            .and_then(|()| fs::rename(next, &self.file))
+            .expect("the scratch directory is writable");
+    }
+}
+
+pub(crate) fn compile(dir: &Path, name: &str, source: &str) -> Option<PathBuf> {
     let (code, shim) = (dir.join(format!("{name}.c")), dir.join(format!("{name}.so")));
     fs::write(&code, source).ok()?;
     let output = Command::new("cc")

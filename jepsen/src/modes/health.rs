@@ -16,10 +16,15 @@ const VERIFY_LIMIT: Duration = Duration::from_secs(180);
 const PASSING: [&str; 3] = ["another check is under way", "not leader", "leadership lost"];
 /// Log texts that no fault of a run may cause: a database that differs, two leaders, a log that was
 /// rolled back.
-const ALARMS: [&str; 3] =
-    ["differs from the majority", "claims to lead term", "had acknowledged the log up to"];
+const ALARMS: [&str; 3] = [DIFFERS, "claims to lead term", "had acknowledged the log up to"];
+const DIFFERS: &str = "differs from the majority";
 
 pub fn check(cluster: &Cluster) -> Verdict {
+    check_allowing(cluster, false)
+}
+
+/// With `repairs`, a replica may have differed earlier in the run.
+pub(super) fn check_allowing(cluster: &Cluster, repairs: bool) -> Verdict {
     let mut verdict =
         Verdict::new("the nodes' own view: copies equal, nobody in quarantine, no alarm");
     for at in cluster.awake() {
@@ -50,6 +55,7 @@ pub fn check(cluster: &Cluster) -> Verdict {
         // Also check nodes that have recovered or no longer run.
         alarms(&cluster.log_path(at))
             .into_iter()
+            .filter(|line| !(repairs && line.contains(DIFFERS)))
             .for_each(|line| verdict.violation(format!("{}: {line}", member.id)));
     }
     verdict

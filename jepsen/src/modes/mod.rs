@@ -4,12 +4,16 @@
 pub mod failover;
 pub mod health;
 pub mod load;
+pub mod narrow;
 pub mod operate;
 pub mod outage;
 pub mod rebuild;
 pub mod rolling;
 pub mod run;
+mod services;
 pub mod setup;
+mod subject;
+pub mod upgrade;
 pub mod verify;
 
 use crate::cluster::Cluster;

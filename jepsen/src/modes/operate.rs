@@ -1,11 +1,9 @@
 //! Random sequences of operators' steps, each on its own cluster, several at the same time. A
 //! failing sequence is reduced to the fewest steps and reported with its command lines.
 
+use super::subject::Subject;
 use crate::args::Args;
-use crate::operate::plan;
-use crate::operate::play::{Played, play};
-use crate::operate::shrink::{contains, shrink};
-use crate::operate::step::{self, Step};
+use crate::operate::play::Played;
 use crate::operate::world::{Failure, Ports, Setting};
 use crate::report::{Report, spread_ms};
 use serde_json::json;
@@ -19,15 +17,15 @@ use std::time::{Duration, Instant};
 const TRIES: usize = 2;
 
 /// A failure, with the fewest steps that cause it.
-struct Finding {
-    steps: Vec<Step>,
+struct Finding<S> {
+    steps: Vec<S>,
     failure: Failure,
     seed: u64,
     times: u64,
     script: String,
 }
 
-struct Run {
+struct Run<S> {
     setting: Setting,
     dir: PathBuf,
     /// The next seed.
@@ -36,8 +34,8 @@ struct Run {
     end: Option<Instant>,
     shrinks: bool,
     /// Steps that are known to fail in any way. Sequences that contain them are skipped.
-    known: Vec<Vec<Step>>,
-    findings: Mutex<Vec<Finding>>,
+    known: Vec<Vec<S>>,
+    findings: Mutex<Vec<Finding<S>>>,
     figures: Mutex<Figures>,
 }
 
@@ -52,6 +50,16 @@ struct Figures {
 
 pub fn main(args: &mut Args) -> Result<Report, String> {
     let mut report = Report::new("operate");
+    let about = args.take("about", "members".to_owned())?;
+    report.set("about", about.as_str());
+    match about.as_str() {
+        "members" => operate::<crate::operate::step::Step>(args, report),
+        "life" => operate::<crate::life::step::Step>(args, report),
+        other => Err(format!("--about {other:?}: members or life")),
+    }
+}
+
+fn operate<S: Subject>(args: &mut Args, mut report: Report) -> Result<Report, String> {
     let dir = args.take(
         "dir",
         std::env::temp_dir().join(format!("ferrolite-operate-{}", std::process::id())),
@@ -80,7 +88,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         findings: Mutex::default(),
         figures: Mutex::default(),
     };
-    match step::parse(&steps)? {
+    match S::parse(&steps)? {
         steps if steps.is_empty() => std::thread::scope(|scope| {
             let run = &run;
             (0..side.max(1)).for_each(|lane| drop(scope.spawn(move || run.explore(lane))));
@@ -100,13 +108,13 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
 }
 
 /// Reads the steps between backquotes in a text. Lists of findings have this form.
-fn read_known(path: &str) -> Result<Vec<Vec<Step>>, String> {
+fn read_known<S: Subject>(path: &str) -> Result<Vec<Vec<S>>, String> {
     let text = std::fs::read_to_string(path).map_err(|e| format!("{path}: {e}"))?;
     let quoted = text.lines().filter_map(|line| line.split('`').nth(1));
-    Ok(quoted.filter_map(|steps| step::parse(steps).ok()).filter(|steps| steps.len() > 1).collect())
+    Ok(quoted.filter_map(|steps| S::parse(steps).ok()).filter(|steps| steps.len() > 1).collect())
 }
 
-fn tell(run: Run, report: &mut Report) {
+fn tell<S: Subject>(run: Run<S>, report: &mut Report) {
     let figures = run.figures.into_inner().expect("nobody panics with the lock");
     report.figure("sequences", figures.sequences);
     report.figure("steps", figures.steps);
@@ -116,7 +124,7 @@ fn tell(run: Run, report: &mut Report) {
         spread_ms(figures.slowest_us),
     );
     for finding in run.findings.into_inner().expect("nobody panics with the lock") {
-        let steps = step::line(&finding.steps);
+        let steps = S::line(&finding.steps);
         report.events.push(
             json!({"steps": steps, "kind": finding.failure.kind, "text": finding.failure.text,
             "seed": finding.seed, "times": finding.times, "script": finding.script}),
@@ -128,9 +136,9 @@ fn tell(run: Run, report: &mut Report) {
     }
 }
 
-impl Run {
-    fn play(&self, steps: &[Step], dir: &Path, ports: &mut Ports) -> Played {
-        let played = play(steps, &self.setting, dir, ports);
+impl<S: Subject> Run<S> {
+    fn play(&self, steps: &[S], dir: &Path, ports: &mut Ports) -> Played {
+        let played = S::play(steps, &self.setting, dir, ports);
         let mut figures = self.figures.lock().expect("nobody panics with the lock");
         figures.steps += played.done as u64;
         figures.rows += played.rows as u64;
@@ -140,8 +148,8 @@ impl Run {
         played
     }
 
-    fn once(&self, steps: &[Step]) -> Result<(), String> {
-        if crate::operate::model::Model::legal_part(steps) != steps {
+    fn once(&self, steps: &[S]) -> Result<(), String> {
+        if !S::is_legal(steps) {
             return Err("these steps are not all legitimate in this order".to_owned());
         }
         let played = self.play(steps, &self.dir.join("steps"), &mut Ports::default());
@@ -167,7 +175,7 @@ impl Run {
             if seed >= self.last || self.is_over() {
                 return;
             }
-            let steps = plan::sequence(seed);
+            let steps = S::sequence(seed);
             let began = Instant::now();
             let dir = self.dir.join(format!("seed-{seed}"));
             let played = self.play(&steps, &dir, &mut ports);
@@ -190,7 +198,7 @@ impl Run {
         &self,
         seed: u64,
         lane: usize,
-        mut steps: Vec<Step>,
+        mut steps: Vec<S>,
         played: Played,
         failure: Failure,
         ports: &mut Ports,
@@ -204,7 +212,7 @@ impl Run {
         if self.shrinks {
             let dir = self.dir.join(format!("shrink-{lane}"));
             let kind = finding.failure.kind;
-            steps = shrink(steps, |fewer| {
+            steps = S::shrink(steps, |fewer| {
                 !self.is_over()
                     && (0..TRIES).any(|_| {
                         let played = self.play(fewer, &dir, ports);
@@ -221,21 +229,21 @@ impl Run {
             "seed {seed}: {}: {}\n  --steps '{}'\n{}",
             finding.failure.kind,
             finding.failure.text,
-            step::line(&finding.steps),
+            S::line(&finding.steps),
             finding.script
         );
         self.findings.lock().expect("nobody panics with the lock").push(finding);
     }
 
     /// Counts a failure whose steps contain those of an earlier one.
-    fn is_known(&self, steps: &[Step], failure: &Failure) -> bool {
-        if self.known.iter().any(|known| contains(steps, known)) {
+    fn is_known(&self, steps: &[S], failure: &Failure) -> bool {
+        if self.known.iter().any(|known| S::contains(steps, known)) {
             return true;
         }
         let mut findings = self.findings.lock().expect("nobody panics with the lock");
         let known = findings
             .iter_mut()
-            .find(|known| known.failure.kind == failure.kind && contains(steps, &known.steps));
+            .find(|known| known.failure.kind == failure.kind && S::contains(steps, &known.steps));
         known.map(|known| known.times += 1).is_some()
     }
 }

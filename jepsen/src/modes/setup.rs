@@ -18,6 +18,8 @@ pub struct Setup {
     pub report: Report,
     /// Whether to keep the directory if all checks passed.
     keep: bool,
+    /// Whether the run makes replicas differ on purpose.
+    pub(super) repairs_expected: bool,
 }
 
 /// The amount of load, for the modes with workloads.
@@ -45,7 +47,7 @@ impl Setup {
         let mut report = Report::new(mode);
         report.set("nodes", plan.nodes as u64);
         report.set("flags", plan.flags.clone());
-        Ok(Setup { plan, report, keep: args.take("keep", false)? })
+        Ok(Setup { plan, report, keep: args.take("keep", false)?, repairs_expected: false })
     }
 
     /// Reads an option of one mode and adds it to the report.
@@ -89,7 +91,7 @@ impl Setup {
 
     /// Runs the nodes' own divergence check, prints the report and cleans up.
     pub fn close_without_history(mut self, cluster: Cluster) -> Report {
-        self.report.verdicts.push(health::check(&cluster));
+        self.report.verdicts.push(health::check_allowing(&cluster, self.repairs_expected));
         self.report.figure("load average at the end", load_average());
         if self.plan.proxied {
             let (strangers, slowest) =
