@@ -60,7 +60,7 @@ pub(crate) fn alarms(cluster: &Cluster) -> String {
         .into_iter()
         .filter_map(ask)
         .filter(|reply| reply.status != 200)
-        .map(|reply| reply.text())
+        .map(|reply| reply.text() + "\n")
         .collect()
 }
 

@@ -201,12 +201,12 @@ impl Upgrade<'_> {
             if leader == order[0] { Ok(()) } else { Err(self.nemesis.transfer(leader, order[0])) }
         })?;
         self.diverge()?;
-        self.await_repair("while mixed")?;
+        let alarms = self.await_repair("while mixed", "")?;
         for at in &order[1..] {
             self.diverge()?;
             self.switch(*at, Build::New, Fault::None)?;
         }
-        self.await_repair("after the upgrade")
+        self.await_repair("after the upgrade", &alarms).map(drop)
     }
 
     fn diverge(&self) -> Result<(), String> {
@@ -228,21 +228,23 @@ impl Upgrade<'_> {
         Ok(answers.iter().all(|answer| rows(answer) == rows(&answers[0])))
     }
 
-    fn await_repair(&mut self, when: &str) -> Result<(), String> {
+    /// Returns the alarms. One of them must be about this difference, and not an `earlier` one.
+    fn await_repair(&mut self, when: &str, earlier: &str) -> Result<String, String> {
         let began = Instant::now();
         retry(HEALTHY_LIMIT, || match self.all_agree("SELECT * FROM versions")? {
             true => Ok(()),
             false => Err(format!("{when}, replicas that differ are not repaired")),
         })?;
         self.report.figure(&format!("repaired {when}, ms"), began.elapsed().as_millis() as u64);
+        self.nemesis.cluster.wait_ready(HEALTHY_LIMIT)?;
         let alarms = operator::alarms(self.nemesis.cluster);
-        match alarms.lines().find(|line| line.contains("differ")) {
+        match alarms.lines().find(|line| line.contains("differed") && !earlier.contains(line)) {
             Some(line) => self.report.figure(&format!("alarm {when}"), line),
-            None => {
-                self.report.fail(format!("{when}, no alarm tells of the difference: {alarms:?}"))
-            }
+            None => self
+                .report
+                .fail(format!("{when}, no new alarm tells of the difference: {alarms:?}")),
         }
-        self.nemesis.cluster.wait_ready(HEALTHY_LIMIT)
+        Ok(alarms)
     }
 
     fn move_all(&mut self, build: Build) -> Result<(), String> {
