@@ -26,6 +26,8 @@ const SCHEMA: [&str; 3] = [
     "CREATE TRIGGER IF NOT EXISTS compute AFTER INSERT ON probe BEGIN \
      INSERT INTO computed VALUES(random(), julianday(), sin(new.rowid) * ln(new.rowid)); END",
 ];
+/// A node without a leader may spend all of its documented 20 s on its queued writes.
+const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// Time for a leader to raise the level when it must not.
 const TEMPTATION: Duration = Duration::from_secs(3);
 
@@ -273,7 +275,7 @@ impl Upgrade<'_> {
         if kills {
             cluster.kill9(at);
         } else {
-            cluster.terminate(at, TERMINATE_LIMIT)?;
+            cluster.terminate(at, STOP_LIMIT)?;
         }
         self.install(at, build);
         self.nemesis.cluster.start(at, &Vec::new());
