@@ -221,3 +221,8 @@ fn assert_log_gives_its_hashes(archive: &str) {
 fn level_1_applies_its_recorded_log_unchanged() {
     assert_log_gives_its_hashes("3bd25ad");
 }
+
+#[test]
+fn level_2_applies_its_recorded_log_unchanged() {
+    assert_log_gives_its_hashes("level-2");
+}
