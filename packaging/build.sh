@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# Builds the release artefacts into target/dist: packaging/build.sh [amd64] [arm64] [armhf]. Default: all.
+# Needs Debian and Rust. As root it installs missing tools; otherwise it names them.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+source packaging/common.sh
+
+[ $# -gt 0 ] || set -- amd64 arm64 armhf
+for name; do select_architecture "$name"; done
+use_time_of_commit
+for name; do
+    program=$(packaging/compile.sh "$name")
+    packaging/assemble.sh "$name" "$program"
+done
+cat "$dist/SHA256SUMS"

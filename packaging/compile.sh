@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# Compiles the program for one architecture and prints its path. Zig is the C compiler and the linker,
+# because it can target a C library that is older than this machine's.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+source packaging/common.sh
+select_architecture "${1:?usage: packaging/compile.sh amd64|arm64|armhf}"
+
+# For a toolchain without the target's standard library. Unpacked and not installed, so that it does not
+# conflict with the machine's own toolchain.
+use_debian_rust() {
+    local root=$work/rust-$arch std llvm package libraries
+    if [ ! -e "$root/complete" ]; then
+        [ "$(id -u)" -eq 0 ] || fail "first run: rustup target add $target"
+        dpkg --add-architecture "$arch"
+        apt-get update -qq
+        std=$(apt-cache depends libstd-rust-web-dev | sed -nE 's/.*Depends: (libstd-rust-web-[0-9.]+)$/\1/p') ||
+            fail "first run: rustup target add $target"
+        llvm=$(apt-cache depends "$std" | sed -nE 's/.*Depends: (libllvm[0-9]+)$/\1/p')
+        need_debian libedit2 libxml2 libz3-4
+        mkdir -p "$root"
+        (cd "$root" && apt-get download -qq rustc-web libstd-rust-web-dev "libstd-rust-web-dev:$arch" "$std" "$llvm")
+        for package in "$root"/*.deb; do dpkg -x "$package" "$root"; done
+        rm "$root"/*.deb
+        touch "$root/complete"
+    fi
+    libraries=$root/usr/lib/$(gcc -print-multiarch)
+    export RUSTC=$root/usr/bin/rustc LD_LIBRARY_PATH=$libraries
+}
+
+program=$work/ferrolite-$arch
+{
+    need_debian gcc libc6-dev make perl "binutils-${gnu/_/-}"
+    need_python cargo-zigbuild==0.24.1 ziglang==0.15.2
+    # Otherwise Python starts once for every C file.
+    zig=$(python3 -c 'import ziglang; print(ziglang.__path__[0])')/zig
+    export CARGO_ZIGBUILD_ZIG_COMMAND=$zig
+    [ -d "$(rustc --print target-libdir --target "$target")" ] || use_debian_rust
+    # Zig strips everything or nothing, and backtraces need the symbol table.
+    OPENSSL_NO_VENDOR=0 CARGO_PROFILE_RELEASE_STRIP=none CFLAGS="-g0 ${CFLAGS-}" \
+        cargo zigbuild --locked --release --target "$target.$glibc" --target-dir "$work/cargo"
+    "$gnu-strip" --strip-debug -o "$program" "$work/cargo/$target/release/ferrolite"
+} >&2
+echo "$program"

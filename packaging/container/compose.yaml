@@ -1,0 +1,51 @@
+# Three nodes on localhost:4001, 4003 and 4005. Build the image first: see docs/install.md.
+name: ferrolite
+
+x-container: &container
+  image: ${FERROLITE_IMAGE:-ferrolite}
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: [no-new-privileges]
+
+x-node: &node
+  <<: *container
+  command:
+    - -bootstrap-expect=3
+    - -join=node1:4002,node2:4002,node3:4002
+    - -cluster-key=/etc/ferrolite/cluster.key
+  depends_on:
+    key:
+      condition: service_completed_successfully
+  restart: unless-stopped
+  stop_grace_period: 30s
+
+services:
+  # Makes the cluster key at the first start, and exits.
+  key:
+    <<: *container
+    command: [sh, -c, "umask 077; test -s cluster.key || { ferrolite key >new && sync new && mv new cluster.key; }"]
+    network_mode: none
+    healthcheck:
+      disable: true
+    volumes: ["key:/rqlite/file"]
+  node1:
+    <<: *node
+    hostname: node1
+    ports: ["127.0.0.1:${FERROLITE_PORT_1:-4001}:4001"]
+    volumes: ["data1:/rqlite/file", "key:/etc/ferrolite:ro"]
+  node2:
+    <<: *node
+    hostname: node2
+    ports: ["127.0.0.1:${FERROLITE_PORT_2:-4003}:4001"]
+    volumes: ["data2:/rqlite/file", "key:/etc/ferrolite:ro"]
+  node3:
+    <<: *node
+    hostname: node3
+    ports: ["127.0.0.1:${FERROLITE_PORT_3:-4005}:4001"]
+    volumes: ["data3:/rqlite/file", "key:/etc/ferrolite:ro"]
+
+volumes:
+  key:
+  data1:
+  data2:
+  data3:

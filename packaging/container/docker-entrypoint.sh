@@ -1,0 +1,63 @@
+#!/bin/bash
+# Starts a node, with default flags from the environment variables of rqlite's image.
+# Arguments that begin with neither `run` nor a flag are a command to run instead.
+set -euo pipefail
+
+case ${1-} in
+    run) shift ;;
+    -* | "") ;;
+    *) exec "$@" ;;
+esac
+given=("$@")
+defaults=()
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+# Prints the value of a flag among the arguments; fails if the flag is absent.
+given_value() {
+    local i
+    for ((i = ${#given[@]} - 1; i >= 0; i--)); do
+        case ${given[i]} in
+            -"$1" | --"$1") echo "${given[i + 1]-}" && return ;;
+            -"$1"=* | --"$1"=*) echo "${given[i]#*=}" && return ;;
+        esac
+    done
+    return 1
+}
+
+default() {
+    given_value "$1" >/dev/null || defaults+=("-$1=$2")
+}
+
+host=$(hostname -f 2>/dev/null || hostname)
+http=$(given_value http-addr || echo "${HTTP_ADDR:-0.0.0.0:4001}")
+raft=$(given_value raft-addr || echo "${RAFT_ADDR:-0.0.0.0:4002}")
+default node-id "${NODE_ID:-$(hostname)}"
+default http-addr "$http"
+default raft-addr "$raft"
+# With this discovery mode the node finds its own IP address; other machines may not know its name.
+[ "$(given_value disco-mode)" != lan ] || host=
+default http-adv-addr "${HTTP_ADV_ADDR:-${host:+$host:${http##*:}}}"
+default raft-adv-addr "${RAFT_ADV_ADDR:-${host:+$host:${raft##*:}}}"
+[ -z "${ENABLE_FK-}" ] || default fk true
+
+for variable in SQLITE_EXTENSIONS CUSTOM_SQLITE_EXTENSIONS_PATH; do
+    if [ -n "${!variable-}" ] && given_value extensions-path >/dev/null; then
+        fail "Setting both -extensions-path and $variable is not allowed"
+    fi
+done
+extensions=
+IFS=', ' read -ra names <<<"${SQLITE_EXTENSIONS-}"
+for name in "${names[@]}"; do
+    file=/opt/extensions/$name.zip
+    [ -e "$file" ] || fail "SQLite extension $name does not exist: mount it at $file"
+    extensions+=$file,
+done
+extensions+=${CUSTOM_SQLITE_EXTENSIONS_PATH-}
+[ -z "$extensions" ] || default extensions-path "${extensions%,}"
+
+[ -z "${START_DELAY-}" ] || sleep "$START_DELAY"
+exec ferrolite serve "${defaults[@]}" "${given[@]}" "${DATA_DIR:-/rqlite/file/data}"

@@ -1,0 +1,31 @@
+#!/bin/bash
+# Asks the node of this container for /readyz. Its address and scheme come from its command line.
+set -uo pipefail
+
+# Not always process 1: the container may have an init.
+pid=
+for process in /proc/[0-9]*; do
+    mapfile -d '' words 2>/dev/null <"$process/cmdline" || continue
+    case "${words[0]-} ${words[1]-}" in
+        *ferrolite\ serve | *rqlited\ *) pid=${process#/proc/} && break ;;
+    esac
+done
+[ -n "$pid" ] || { echo "no node is running"; exit 1; }
+
+address=localhost:4001 scheme=http
+for i in "${!words[@]}"; do
+    case ${words[i]/#--/-} in
+        -http-addr) address=${words[i + 1]} ;;
+        -http-addr=*) address=${words[i]#*=} ;;
+        -http-cert | -http-cert=?*) scheme=https ;;
+    esac
+done
+case ${address%:*} in
+    "" | 0.0.0.0 | "[::]") address=localhost:${address##*:} ;;
+esac
+
+read -ra options <<<"${HEALTHCHECK_CURL_OPTIONS-}"
+status=$(curl -sSgk --noproxy '*' --max-time 8 -o /dev/null -w '%{http_code}' "${options[@]}" "$scheme://$address/readyz")
+echo "$scheme://$address/readyz: $status"
+# Without credentials, a demand for a password is all that can be learned.
+[ "$status" = 200 ] || { [ "$status" = 401 ] && [ ${#options[@]} -eq 0 ]; }

@@ -1,0 +1,12 @@
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "ferrolite.name" . }}
+  labels:
+    {{- include "ferrolite.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "ferrolite.labels" . | nindent 6 }}
+      app.kubernetes.io/component: voter

@@ -1,0 +1,12 @@
+{{- with include "ferrolite.files" . | fromJson }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "ferrolite.name" $ }}
+  labels:
+    {{- include "ferrolite.labels" $ | nindent 4 }}
+data:
+  {{- range $file, $text := . }}
+  {{ $file }}: {{ b64enc $text | quote }}
+  {{- end }}
+{{- end }}

@@ -1,0 +1,38 @@
+{{- range $role := include "ferrolite.roles" . | splitList " " }}
+{{- $name := print (include "ferrolite.name" $) (ternary "" "-read" (eq $role "voter")) }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "ferrolite.labels" $ | nindent 4 }}
+  {{- with $.Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $.Values.service.type }}
+  selector:
+    {{- include "ferrolite.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: {{ $role }}
+  ports:
+    - {name: api, port: {{ $.Values.service.port }}, targetPort: api}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-headless
+  labels:
+    {{- include "ferrolite.labels" $ | nindent 4 }}
+spec:
+  clusterIP: None
+  # Nodes must find each other before they can be ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "ferrolite.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: {{ $role }}
+  ports:
+    - {name: api, port: 4001}
+    - {name: raft, port: 4002}
+{{- end }}

@@ -1,0 +1,157 @@
+{{- $secrets := include "ferrolite.secrets" . | fromJson }}
+{{- $cluster := include "ferrolite.name" . }}
+{{- $domain := print "$(POD_NAMESPACE).svc." .Values.clusterDomain }}
+{{- $scheme := ternary "HTTPS" "HTTP" (hasKey $secrets "tls.crt") }}
+{{- if lt (int .Values.replicas) 1 }}{{ fail "replicas must be a number, at least 1" }}{{ end }}
+{{- range $role := include "ferrolite.roles" . | splitList " " }}
+{{- $votes := eq $role "voter" }}
+{{- $name := print $cluster (ternary "" "-read" $votes) }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "ferrolite.labels" $ | nindent 4 }}
+spec:
+  replicas: {{ ternary $.Values.replicas $.Values.readReplicas $votes | int }}
+  serviceName: {{ $name }}-headless
+  # No pod is ready before a quorum runs.
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      {{- include "ferrolite.labels" $ | nindent 6 }}
+      app.kubernetes.io/component: {{ $role }}
+  template:
+    metadata:
+      labels:
+        {{- include "ferrolite.labels" $ | nindent 8 }}
+        app.kubernetes.io/component: {{ $role }}
+      {{- $annotations := deepCopy $.Values.podAnnotations }}
+      {{- /* Nodes reload keys, users and certificates, but read the backup settings only at the start. */}}
+      {{- if and $votes $.Values.backup.config }}
+      {{- $_ := set $annotations "checksum/backup" (toJson $.Values.backup.config | sha256sum) }}
+      {{- end }}
+      {{- with $annotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        {{- toYaml $.Values.podSecurityContext | nindent 8 }}
+      {{- range $key, $value := pick $.Values "imagePullSecrets" "serviceAccountName" "nodeSelector" "tolerations" "affinity" }}
+      {{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
+      {{- end }}
+      {{- if not $.Values.affinity }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "ferrolite.labels" $ | nindent 20 }}
+                    app.kubernetes.io/component: {{ $role }}
+      {{- end }}
+      containers:
+        - name: ferrolite
+          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag }}"
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          args:
+            - -node-id=$(POD_NAME)
+            - -http-adv-addr=$(POD_NAME).{{ $name }}-headless.{{ $domain }}:4001
+            - -raft-adv-addr=$(POD_NAME).{{ $name }}-headless.{{ $domain }}:4002
+            - -cluster-key=/etc/ferrolite/cluster.key
+            - -disco-mode=dns
+            - '-disco-config={"name":"{{ $cluster }}-headless.{{ $domain }}"}'
+            - -raft-reap-read-only-node-timeout=24h
+            {{- if $votes }}
+            - -bootstrap-expect={{ int $.Values.replicas }}
+            {{- if hasKey $secrets "backup.json" }}
+            - -auto-backup=/etc/ferrolite/backup.json
+            {{- end }}
+            {{- if hasKey $secrets "restore.json" }}
+            - -auto-restore=/etc/ferrolite/restore.json
+            {{- end }}
+            {{- else }}
+            - -raft-non-voter
+            - -raft-cluster-remove-shutdown
+            {{- end }}
+            {{- if hasKey $secrets "users.json" }}
+            - -auth=/etc/ferrolite/users.json
+            - {{ required "with users, auth.joinAs must name the one as whom nodes join" $.Values.auth.joinAs | print "-join-as=" | quote }}
+            {{- end }}
+            {{- if hasKey $secrets "tls.crt" }}
+            - -http-cert=/etc/ferrolite/tls.crt
+            - -http-key=/etc/ferrolite/tls.key
+            {{- end }}
+            {{- range concat $.Values.extraArgs (ternary $.Values.extraVoterArgs list $votes) }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            {{- with $.Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- range $key, $value := pick $.Values "envFrom" "resources" }}
+          {{- if $value }}{{ dict $key $value | toYaml | nindent 10 }}{{ end }}
+          {{- end }}
+          ports:
+            - {name: api, containerPort: 4001}
+            - {name: raft, containerPort: 4002}
+          # With `sync`, a rolling update waits until the node has caught up.
+          readinessProbe:
+            httpGet: {path: "/readyz?sync&timeout=4s", port: api, scheme: {{ $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # A restart does not help a node that has no leader.
+          livenessProbe:
+            httpGet: {path: "/readyz?noleader", port: api, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Time for the service to stop sending requests here.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "3"]}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /rqlite/file}
+            - {name: secrets, mountPath: /etc/ferrolite, readOnly: true}
+            {{- with $.Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - name: secrets
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              {{- range $file, $secret := ternary $secrets (omit $secrets "backup.json" "restore.json") $votes }}
+              - secret:
+                  name: {{ quote $secret }}
+                  items: [{key: {{ $file }}, path: {{ $file }}}]
+              {{- end }}
+        {{- with $.Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  {{- if not $votes }}
+        - name: data
+          emptyDir: {}
+  {{- else }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ $.Values.persistence.size | quote }}
+  {{- end }}
+{{- end }}

@@ -1,0 +1,84 @@
+image:
+  # Build the image and push it to your registry: see docs/install.md.
+  repository: ferrolite
+  tag: latest
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Voting nodes; use an odd number. Before you lower it, remove the nodes from the cluster.
+replicas: 3
+# Nodes without a vote and without a persistent volume, behind the service NAME-read.
+readReplicas: 0
+
+# Encrypts the traffic between nodes. Set one of the two.
+clusterKey:
+  # The output of `ferrolite key`: --set-file clusterKey.value=cluster.key
+  value: ""
+  # A Secret with the entry cluster.key.
+  existingSecret: ""
+
+# Without users, whoever reaches the service may do everything.
+auth:
+  # As in the file of -auth. The chart lets everybody ask /readyz, for the probes.
+  users: []
+  # Or a Secret with the entry users.json, in which the user "*" has the permission "ready".
+  existingSecret: ""
+  # The user as whom nodes join and leave. Needs the permissions join, join-read-only and remove.
+  joinAs: ""
+
+# HTTPS for clients.
+tls:
+  # A Secret of the type kubernetes.io/tls.
+  existingSecret: ""
+
+backup:
+  # The content of the file of -auto-backup: see docs/backups.md.
+  config: {}
+  # Or a Secret with the entry backup.json.
+  existingSecret: ""
+
+# The backup with which a new cluster begins.
+restore:
+  # The content of the file of -auto-restore.
+  config: {}
+  # Or a Secret with the entry restore.json.
+  existingSecret: ""
+
+persistence:
+  size: 10Gi
+  # Empty: the default class.
+  storageClass: ""
+
+service:
+  type: ClusterIP
+  port: 4001
+  annotations: {}
+clusterDomain: cluster.local
+
+# More flags of `ferrolite serve`: for all nodes, and for voting nodes only.
+extraArgs: []
+extraVoterArgs: []
+
+# These go into the pods as they are.
+env: []
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+serviceAccountName: ""
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# Empty: pods prefer different machines.
+affinity: {}
+resources:
+  requests:
+    cpu: 100m
+    memory: 128Mi
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault

@@ -1,0 +1,161 @@
+# Generated from the Helm chart by render.sh. See docs/install.md.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: ferrolite
+  labels:
+    app.kubernetes.io/name: ferrolite
+    app.kubernetes.io/instance: "ferrolite"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: ferrolite
+      app.kubernetes.io/instance: "ferrolite"
+      app.kubernetes.io/component: voter
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: ferrolite
+  labels:
+    app.kubernetes.io/name: ferrolite
+    app.kubernetes.io/instance: "ferrolite"
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: ferrolite
+    app.kubernetes.io/instance: "ferrolite"
+    app.kubernetes.io/component: voter
+  ports:
+    - {name: api, port: 4001, targetPort: api}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: ferrolite-headless
+  labels:
+    app.kubernetes.io/name: ferrolite
+    app.kubernetes.io/instance: "ferrolite"
+spec:
+  clusterIP: None
+  # Nodes must find each other before they can be ready.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: ferrolite
+    app.kubernetes.io/instance: "ferrolite"
+    app.kubernetes.io/component: voter
+  ports:
+    - {name: api, port: 4001}
+    - {name: raft, port: 4002}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: ferrolite
+  labels:
+    app.kubernetes.io/name: ferrolite
+    app.kubernetes.io/instance: "ferrolite"
+spec:
+  replicas: 3
+  serviceName: ferrolite-headless
+  # No pod is ready before a quorum runs.
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: ferrolite
+      app.kubernetes.io/instance: "ferrolite"
+      app.kubernetes.io/component: voter
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: ferrolite
+        app.kubernetes.io/instance: "ferrolite"
+        app.kubernetes.io/component: voter
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 1000
+        runAsNonRoot: true
+        runAsUser: 1000
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: ferrolite
+                    app.kubernetes.io/instance: "ferrolite"
+                    app.kubernetes.io/component: voter
+      containers:
+        - name: ferrolite
+          image: "ferrolite:latest"
+          imagePullPolicy: IfNotPresent
+          args:
+            - -node-id=$(POD_NAME)
+            - -http-adv-addr=$(POD_NAME).ferrolite-headless.$(POD_NAMESPACE).svc.cluster.local:4001
+            - -raft-adv-addr=$(POD_NAME).ferrolite-headless.$(POD_NAMESPACE).svc.cluster.local:4002
+            - -cluster-key=/etc/ferrolite/cluster.key
+            - -disco-mode=dns
+            - '-disco-config={"name":"ferrolite-headless.$(POD_NAMESPACE).svc.cluster.local"}'
+            - -raft-reap-read-only-node-timeout=24h
+            - -bootstrap-expect=3
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+          ports:
+            - {name: api, containerPort: 4001}
+            - {name: raft, containerPort: 4002}
+          # With `sync`, a rolling update waits until the node has caught up.
+          readinessProbe:
+            httpGet: {path: "/readyz?sync&timeout=4s", port: api, scheme: HTTP}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # A restart does not help a node that has no leader.
+          livenessProbe:
+            httpGet: {path: "/readyz?noleader", port: api, scheme: HTTP}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Time for the service to stop sending requests here.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "3"]}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /rqlite/file}
+            - {name: secrets, mountPath: /etc/ferrolite, readOnly: true}
+      volumes:
+        - name: secrets
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - secret:
+                  name: "ferrolite-key"
+                  items: [{key: cluster.key, path: cluster.key}]
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: "10Gi"

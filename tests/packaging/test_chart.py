@@ -1,0 +1,214 @@
+"""The Helm chart: validated, and its pods run as containers that find each other through dnsmasq."""
+
+import base64
+import gzip
+import json
+import os
+import re
+import shutil
+import signal
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from urllib.error import HTTPError
+
+import yaml
+from kit import IMAGE, Api, Case, run, until
+
+CHART = "packaging/helm/ferrolite"
+PLAIN = Path("packaging/kubernetes")
+GATEWAY = "10.77.0.1"
+
+
+class Pods:
+    """Does the part of Kubernetes: secrets, volumes, variables, DNS, and a new address at each start."""
+
+    def __init__(self, case, secrets):
+        self.case, self.secrets = case, secrets
+        self.specs, self.containers, self.records, self.addresses = {}, {}, {}, {}
+        self.free = (f"10.77.0.{n}" for n in range(2, 255))
+        self.hosts = case.dir / "hosts"
+        self.hosts.touch()
+        run("podman", "network", "create", "--disable-dns", "--subnet=10.77.0.0/24", "pods")
+        case.addCleanup(run, "podman", "network", "rm", "pods")
+        self.dns = case.spawn(
+            *["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"],
+            *["--local=/#/", f"--addn-hosts={self.hosts}"],
+        )
+
+    def apply(self, manifests):
+        objects = [item for item in yaml.safe_load_all(manifests) if item]
+        self.services = {o["metadata"]["name"]: o["spec"] for o in objects if o["kind"] == "Service"}
+        for item in objects:
+            name = item["metadata"]["name"]
+            if item["kind"] == "Secret":
+                self.secrets[name] = {k: base64.b64decode(v).decode() for k, v in item["data"].items()}
+            if item["kind"] == "StatefulSet":
+                self.specs |= {f"{name}-{n}": item["spec"] for n in range(item["spec"]["replicas"])}
+        for pod in sorted(self.specs.keys() - self.containers.keys()):
+            self.start(pod)
+        for pod in self.containers:
+            self.probe(pod)
+
+    def mounts(self, pod, spec):
+        volumes = {volume["name"]: volume for volume in spec["volumes"]}
+        for mount in spec["containers"][0]["volumeMounts"]:
+            volume = volumes.get(mount["name"], {})
+            path = Path(volume.get("hostPath", {}).get("path", self.case.dir / pod / mount["name"]))
+            if "emptyDir" in volume:
+                shutil.rmtree(path, ignore_errors=True)
+            path.mkdir(parents=True, exist_ok=True)
+            os.chown(path, 0, spec["securityContext"]["fsGroup"])
+            path.chmod(0o2770)
+            for source in volume.get("projected", {}).get("sources", []):
+                for item in source["secret"]["items"]:
+                    (path / item["path"]).write_text(self.secrets[source["secret"]["name"]][item["key"]])
+                    (path / item["path"]).chmod(volume["projected"]["defaultMode"])
+            yield f"--volume={path}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"
+
+    def start(self, pod):
+        template, service = self.specs[pod]["template"], self.specs[pod]["serviceName"]
+        assert self.services[service]["selector"].items() <= template["metadata"]["labels"].items()
+        assert self.services[service]["publishNotReadyAddresses"]
+        spec = template["spec"]
+        container = spec["containers"][0]
+        fields = {"metadata.name": pod, "metadata.namespace": "shop"}
+        env = {e["name"]: e.get("value") or fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in container["env"]}
+        address = self.addresses[pod] = next(self.free)
+        self.containers[pod] = self.case.container(
+            *["--network=pods", f"--ip={address}", f"--dns={GATEWAY}", f"--hostname={pod}"],
+            *["--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL"],
+            "--user={runAsUser}:{runAsGroup}".format(**spec["securityContext"]),
+            *[f"--env={name}={value}" for name, value in env.items()],
+            *self.mounts(pod, spec),
+            IMAGE,
+            *[re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], word) for word in container["args"]],
+        )
+        # As in Kubernetes, the name appears only after the start.
+        domain = f"{service}.shop.svc.cluster.local"
+        self.records[pod] = f"{address} {pod}.{domain} {domain}\n"
+        self.publish()
+
+    def publish(self):
+        self.hosts.write_text("".join(self.records.values()))
+        self.dns.send_signal(signal.SIGHUP)
+
+    def delete(self, *pods, grace=60):
+        run("podman", "rm", "-f", f"-t{grace}", *[self.containers.pop(pod) for pod in pods])
+        for pod in pods:
+            del self.records[pod]
+        self.publish()
+
+    def api(self, pod, user=None):
+        probe = self.specs[pod]["template"]["spec"]["containers"][0]["readinessProbe"]["httpGet"]
+        return Api(f"{probe['scheme'].lower()}://{self.addresses[pod]}:4001", user)
+
+    def probe(self, pod):
+        container = self.specs[pod]["template"]["spec"]["containers"][0]
+        paths = [container[kind]["httpGet"]["path"] for kind in ["livenessProbe", "readinessProbe"]]
+        try:
+            until(f"the probes of {pod}", lambda: all(map(self.api(pod).text, paths)))
+        except AssertionError:
+            print(run("sh", "-c", f"podman logs --tail 30 {self.containers[pod]} 2>&1"))
+            raise
+
+
+def new_key():
+    return run("podman", "run", "--rm", "--network=none", IMAGE, "ferrolite", "key")
+
+
+class Chart(Case):
+    def validate(self, *files):
+        for version in ["1.25", "1.37"]:
+            run("kubernetes-validate", "--strict", "-k", version, *files)
+
+    def render(self, values):
+        (self.dir / "values.json").write_text(json.dumps(values))
+        run("helm", "lint", "--strict", CHART, "-f", self.dir / "values.json")
+        manifests = run("helm", "template", "ferrolite", CHART, "-f", self.dir / "values.json")
+        (self.dir / "rendered.yaml").write_text(manifests)
+        self.validate(self.dir / "rendered.yaml")
+        return manifests
+
+    def test_the_plain_manifests_are_current(self):
+        run(PLAIN / "render.sh", self.dir)
+        self.validate(*PLAIN.glob("*.yaml"))
+        for file in PLAIN.glob("*.yaml"):
+            self.assertEqual(file.read_text(), (self.dir / file.name).read_text(), "run render.sh")
+
+    def test_wrong_values_are_explained(self):
+        for values, text in {
+            "replicas=3": "the nodes need a key",
+            "clusterKey.value=k,clusterKey.existingSecret=s": "set only one",
+            "clusterKey.value=k,auth.existingSecret=s": "auth.joinAs",
+            "clusterKey.value=k,replicas=0": "at least 1",
+        }.items():
+            self.assertIn(text, run("helm", "template", CHART, "--set", values, status=1))
+
+    def test_pods_move_lose_a_volume_and_become_five(self):
+        pods = Pods(self, {"ferrolite-key": {"cluster.key": new_key()}})
+        manifests = (PLAIN / "cluster.yaml").read_text()
+        pods.apply(manifests)
+        pods.api("ferrolite-0").insert(range(50))
+        pods.delete(*pods.containers, grace=0)
+        pods.apply(manifests)
+        pods.delete("ferrolite-0", grace=0)
+        shutil.rmtree(self.dir / "ferrolite-0")
+        pods.apply(manifests)
+
+        manifests = self.render({"replicas": 5, "clusterKey": {"existingSecret": "ferrolite-key"}})
+        pods.apply(manifests)
+        for number in [2, 1, 0]:
+            pods.delete(f"ferrolite-{number}")
+            pods.apply(manifests)
+        pods.api("ferrolite-4").has_members(5)
+        for pod in pods.containers:
+            pods.api(pod).has_rows(50)
+
+    def test_users_https_read_replicas_backup_and_restore(self):
+        request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout tls.key -out tls.crt"
+        run(*request.split(), cwd=self.dir)
+        pods = Pods(self, {"tls": {name: (self.dir / name).read_text() for name in ["tls.key", "tls.crt"]}})
+        place = {"version": 1, "type": "file", "sub": {"dir": "$PLACE", "name": "db.gz"}}
+        users = [
+            {"username": "admin", "password": 'a"b', "perms": ["all"]},
+            {"username": "node", "password": "n", "perms": ["join", "join-read-only", "remove"]},
+        ]
+        admin = 'admin:a"b'
+        values = {
+            "clusterKey": {"value": new_key()},
+            "readReplicas": 1,
+            "auth": {"users": users, "joinAs": "node"},
+            "tls": {"existingSecret": "tls"},
+            "env": [{"name": "PLACE", "value": "/nas"}],
+            "extraArgs": ["-fk"],
+            "extraVolumes": [{"name": "nas", "hostPath": {"path": str(self.dir / "nas")}}],
+            "extraVolumeMounts": [{"name": "nas", "mountPath": "/nas"}],
+            "nodeSelector": {"disk": "ssd"},
+            "persistence": {"storageClass": "fast"},
+        }
+        manifests = self.render(values | {"backup": {"config": place | {"interval": "1s"}}})
+        pods.apply(manifests)
+        with self.assertRaisesRegex(HTTPError, "401"):
+            pods.api("ferrolite-0").value("SELECT 1")
+        voter, reader = pods.api("ferrolite-0", admin), "ferrolite-read-0"
+        voter.insert(range(50))
+        voter.has_members(3, readers=1)
+        pods.delete(reader, grace=0)
+        pods.apply(manifests)
+        pods.api(reader, admin).has_rows(50)
+        pods.delete(reader)
+        voter.has_members(3)
+
+        until("a backup of all rows", lambda: self.rows_in_backup() == 50)
+        for pod in list(pods.containers):
+            pods.delete(pod, grace=0)
+            shutil.rmtree(self.dir / pod)
+        pods.apply(self.render(values | {"restore": {"config": place}}))
+        for pod in pods.containers:
+            pods.api(pod, admin).has_rows(50)
+
+    def rows_in_backup(self):
+        (self.dir / "copy").write_bytes(gzip.decompress((self.dir / "nas/db.gz").read_bytes()))
+        with closing(sqlite3.connect(self.dir / "copy")) as copy:
+            return copy.execute("SELECT count(*) FROM t").fetchone()[0]

@@ -1,0 +1,90 @@
+"""The container image, alone and through compose.yaml."""
+
+import os
+
+from kit import IMAGE, Api, Case, run, until
+
+
+def healthy(container):
+    until("the health check", lambda: [run("podman", "healthcheck", "run", container)])
+
+
+class Image(Case):
+    def node(self, *words):
+        return self.container("--network=host", "--read-only", "--read-only-tmpfs=false", *words)
+
+    def test_the_variables_of_rqlite_and_a_read_only_root(self):
+        variables = ["NODE_ID=a b", "HTTP_ADDR=0.0.0.0:5001", "RAFT_ADDR=0.0.0.0:5002", "ENABLE_FK=1"]
+        variables += ["RAFT_ADV_ADDR=127.0.0.1:5002", "DATA_DIR=/rqlite/file/x", "START_DELAY=1"]
+        node = self.node("--hostname=box", *[f"--env={text}" for text in variables], IMAGE)
+        api = Api("http://127.0.0.1:5001").ready()
+        leader = api.json("/leader")
+        self.assertEqual(
+            [leader["id"], leader["addr"], leader["api_addr"]], ["a b", "127.0.0.1:5002", "http://box:5001"]
+        )
+        self.assertEqual(api.value("PRAGMA foreign_keys"), 1)
+        self.assertEqual(run("podman", "exec", node, "stat", "-c%u", "/rqlite/file/x/db.sqlite"), "1000")
+        # This sort needs temporary files.
+        rows = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 50000)"
+        self.assertEqual(api.value(f"{rows} SELECT count(DISTINCT printf('%1000d', n)) FROM c"), 50000)
+        healthy(node)
+        run("podman", "stop", "-t60", node)
+        self.assertEqual(run("podman", "wait", node), "0")
+
+    def test_flags_win_over_variables(self):
+        flags = ["--node-id", "flag", "-http-addr", "127.0.0.2:5001", "-raft-addr=127.0.0.2:5002"]
+        node = self.node("--env=NODE_ID=variable", "--user=12345:0", IMAGE, "run", *flags)
+        self.assertEqual(Api("http://127.0.0.2:5001").ready().json("/leader")["id"], "flag")
+        healthy(node)
+
+    def test_a_node_without_a_leader_is_not_healthy(self):
+        node = self.container("--network=none", IMAGE, "-bootstrap-expect=3", "-join=127.0.0.1:4002")
+        until("503", lambda: "503" in run("podman", "exec", node, "sh", "-c", "! healthcheck.sh"))
+
+    def test_extensions_are_found_by_name(self):
+        (self.dir / "e.c").write_text("int sqlite3_extension_init(void) { return 0; }")
+        for name in ["one", "two"]:
+            run("cc", "-shared", f"-Wl,-soname,{name}", "-o", f"{name}.so", "e.c", cwd=self.dir)
+        run("python3", "-m", "zipfile", "-c", "one.zip", "one.so", cwd=self.dir)
+        self.dir.chmod(0o755)
+        words = ["--network=none", "--env=SQLITE_EXTENSIONS=one"]
+        self.assertIn("one does not exist", run("podman", "run", "--rm", *words, IMAGE, status=1))
+        words += ["-v", f"{self.dir}:/opt/extensions:ro"]
+        words += ["--env=CUSTOM_SQLITE_EXTENSIONS_PATH=/opt/extensions/two.so", IMAGE]
+        self.assertIn("Setting both", run("podman", "run", "--rm", *words, "-extensions-path=x", status=1))
+        ask = ["podman", "exec", self.container(*words), "ferrolite", "shell", ".extensions"]
+        until("the extensions", lambda: run(*ask).split() == ["one.so", "two.so"])
+
+    def test_compose_loses_no_row_when_the_leader_is_replaced(self):
+        socket = self.dir / "podman.sock"
+        self.spawn("podman", "system", "service", "-t0", f"unix://{socket}")
+        until("podman", socket.exists)
+        env = {**os.environ, "DOCKER_HOST": f"unix://{socket}", "FERROLITE_IMAGE": IMAGE}
+        env |= {f"FERROLITE_PORT_{n}": f"500{n}" for n in "123"}
+
+        def compose(*words):
+            return run("docker-compose", "-f", "packaging/container/compose.yaml", *words, env=env)
+
+        self.addCleanup(compose, "down", "-v")
+        compose("up", "-d", "--pull=never")
+        nodes = {f"node{n}": Api(f"http://127.0.0.1:500{n}").ready() for n in "123"}
+        nodes["node1"].has_members(3)
+        self.assertIn("key", nodes["node1"].json("/status?key=mux.protection")["by"])
+        nodes["node1"].insert(range(100))
+
+        leader = nodes["node1"].json("/leader")["id"]
+        survivor = next(api for name, api in nodes.items() if name != leader)
+        compose("kill", leader)
+        compose("rm", "-fs", leader)
+        run("podman", "volume", "rm", f"ferrolite_data{leader[-1]}")
+        survivor.insert(range(100, 200))
+        compose("up", "-d", "--pull=never", "--no-recreate")
+        nodes[leader].has_rows(200)
+        survivor.has_members(3)
+
+        compose("down")
+        compose("up", "-d", "--pull=never")
+        for name, api in nodes.items():
+            api.ready().has_rows(200)
+            healthy(compose("ps", "-q", name))
+        survivor.has_equal_replicas(3)
