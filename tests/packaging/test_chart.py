@@ -18,6 +18,7 @@ from kit import IMAGE, Api, Case, run, until
 CHART = "packaging/helm/ferrolite"
 PLAIN = Path("packaging/kubernetes")
 GATEWAY = "10.77.0.1"
+FLUSH_ARP = ["ip", "neighbour", "flush", "all"]
 
 
 class Pods:
@@ -31,6 +32,7 @@ class Pods:
         self.hosts.touch()
         run("podman", "network", "create", "--disable-dns", "--subnet=10.77.0.0/24", "pods")
         case.addCleanup(run, "podman", "network", "rm", "pods")
+        self.bridge = run("podman", "network", "inspect", "-f{{.NetworkInterface}}", "pods")
         self.dns = case.spawn(
             *["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"],
             *["--local=/#/", f"--addn-hosts={self.hosts}"],
@@ -84,6 +86,9 @@ class Pods:
             IMAGE,
             *[re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], word) for word in container["args"]],
         )
+        # Left alone, a bridge takes the lowest MAC address of its ports, and running pods lose their DNS server.
+        run("ip", "link", "set", self.bridge, "address", "02:00:00:00:00:01")
+        run("nsenter", "-n", "-t", run("podman", "inspect", "-f{{.State.Pid}}", self.containers[pod]), *FLUSH_ARP)
         # As in Kubernetes, the name appears only after the start.
         domain = f"{service}.shop.svc.cluster.local"
         self.records[pod] = f"{address} {pod}.{domain} {domain}\n"
