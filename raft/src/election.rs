@@ -48,6 +48,11 @@ impl Replica {
             self.campaign();
             return;
         }
+        if self.leader_is_pausing() {
+            self.clock.election_due_ms =
+                self.clock.election_due_ms.min(self.thrift.patient_until_ms);
+            return;
+        }
         if let Role::Follower(following) = &mut self.role {
             following.leader = None;
         } else {
@@ -192,6 +197,7 @@ impl Replica {
     /// restores everything, and a pre-vote finds no majority among nodes that still hear their
     /// leader.
     pub fn lost_contact(&mut self, peer: &NodeId) {
+        self.interrupt_pause(peer);
         let Role::Follower(following) = &self.role else { return };
         if following.leader.as_ref() != Some(peer) {
             return;
@@ -202,6 +208,7 @@ impl Replica {
             .leader_heard_ms
             .min(self.clock.now_ms.saturating_sub(timing.election_timeout_ms));
         self.clock.hasten_election(timing);
+        self.thrift.patient_until_ms = 0;
     }
 
     /// Whether this node has a live leader other than the `candidate`, and so refuses to vote
@@ -291,6 +298,7 @@ impl Replica {
     }
 
     pub(crate) fn on_pre_vote(&mut self, sender: &PeerIdentity, term: Term, last: LogId) {
+        self.interrupt_pause(&sender.id);
         let granted = term > self.hard.term
             && self.is_up_to_date(last)
             && !self.protects_other_leader(sender);

@@ -2,8 +2,8 @@
 //!
 //! Reading order: [`types`] (terms, indexes, entries), [`message`] and [`effects`] (what goes in
 //! and out), [`replica`] (the state machine and its invariants). Then by topic: `election`,
-//! `follower`, `replication`, `reads`, `transfer`, `change`, `snapshot`, `contacts`. These use
-//! `role`, `progress`, `log`, `wal_progress`, `apply_progress`, `quorum` and `clock`.
+//! `follower`, `replication`, `reads`, `transfer`, `change`, `snapshot`, `contacts`, `thrift`. These
+//! use `role`, `progress`, `log`, `wal_progress`, `apply_progress`, `quorum` and `clock`.
 //!
 //! Beside the replica: [`wire`] (the bytes of messages) and [`wal`] (the log on disk), which does
 //! all its IO through [`disk`]. `sim` runs everything in a simulated cluster.
@@ -37,6 +37,7 @@ mod role;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 mod snapshot;
+mod thrift;
 mod transfer;
 pub mod types;
 mod view;
@@ -56,5 +57,6 @@ pub use replica::{
     StepError,
 };
 pub use snapshot::{SnapshotError, SnapshotMeta};
+pub use thrift::Delivery;
 pub use transfer::TransferError;
 pub use types::*;

@@ -9,6 +9,7 @@
 //! ```
 
 use crate::membership::{Member, Suffrage};
+use crate::thrift::PeerThrift;
 use crate::{Incarnation, Index, NodeId};
 use std::collections::VecDeque;
 
@@ -47,6 +48,7 @@ pub(crate) struct PeerProgress {
     pub(crate) catch_up: CatchUp,
     /// The peer was removed, but is kept until it knows that.
     pub(crate) removal: Option<Removal>,
+    pub(crate) thrift: PeerThrift,
 }
 
 /// What was heard from a peer and when.
@@ -74,13 +76,13 @@ pub(crate) struct CatchUp {
     pub(crate) goal: Index,
     pub(crate) began_ms: u64,
 }
-/// A member that was removed.
 
+/// A member that was removed.
 #[derive(Clone, Copy, Debug)]
-/// The index of the configuration without the member.
 pub(crate) struct Removal {
-    /// When it is forgotten at the latest.
+    /// The index of the configuration without the member.
     pub(crate) removed_at: Index,
+    /// When it is forgotten at the latest.
     pub(crate) until_ms: u64,
     /// When it was first told a commit index that includes its removal.
     pub(crate) told_ms: Option<u64>,
@@ -108,6 +110,7 @@ impl PeerProgress {
             commit_told: Index(0),
             catch_up: CatchUp { goal: last, began_ms: now_ms },
             removal: None,
+            thrift: PeerThrift::default(),
         }
     }
 
@@ -117,7 +120,7 @@ impl PeerProgress {
 
     /// Handles an acknowledgement up to `matched`. Late and repeated ones change nothing. Returns
     /// whether `matched` rose.
-    pub(crate) fn acknowledge(&mut self, matched: Index, now_ms: u64) -> bool {
+    pub(crate) fn acknowledge(&mut self, matched: Index, ends_probe: bool, now_ms: u64) -> bool {
         self.accept(matched, now_ms);
         self.window.acknowledge(matched);
         let before = self.matched;
@@ -126,9 +129,11 @@ impl PeerProgress {
         // follower has then accepted all entries of the probe, though they may not be on its disk
         // yet.
         if let PeerState::Probe { sent: Some(sent) } = self.state
+            && ends_probe
             && matched.next() >= self.next
         {
             self.state = PeerState::Replicate;
+            self.thrift.had_snapshot = false;
             self.next = self.next.max(sent.next());
         }
         if rose {
@@ -144,6 +149,7 @@ impl PeerProgress {
     pub(crate) fn accept(&mut self, accepted: Index, now_ms: u64) {
         if accepted > self.answers.accepted {
             self.answers.accepted = accepted;
+            self.thrift.failures = 0;
             self.answers.moved_ms = now_ms;
         }
     }
@@ -185,6 +191,10 @@ pub(crate) struct Window {
 impl Window {
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.messages.len()
     }
 
     pub(crate) fn bytes(&self) -> u64 {

@@ -10,7 +10,7 @@
 //! all their proposals go to each peer in one message and to disk in one append.
 //!
 //! The other methods are in files by topic: `election`, `follower`, `replication`, `reads`,
-//! `transfer`, `change`, `snapshot`, `contacts`.
+//! `transfer`, `change`, `snapshot`, `contacts`, `thrift`.
 
 use crate::apply_progress::ApplyProgress;
 use crate::clock::Clock;
@@ -21,6 +21,7 @@ use crate::log::{RaftLog, entry_bytes};
 use crate::membership::{Membership, MembershipError, MembershipHistory};
 use crate::message::{Envelope, Message};
 use crate::role::{FollowerState, Role};
+use crate::thrift::Thrift;
 use crate::wal_progress::WalProgress;
 use crate::{Entry, EntryKind, HardState, Index, LogId, NodeId, Term};
 use std::fmt;
@@ -242,6 +243,7 @@ pub struct Replica {
     pub(crate) apply_progress: ApplyProgress,
     pub(crate) wal_progress: WalProgress,
     pub(crate) contacts: Contacts,
+    pub(crate) thrift: Thrift,
     pub(crate) out: PendingEffects,
 }
 
@@ -310,6 +312,7 @@ impl Replica {
             apply_progress: ApplyProgress::new(applied),
             wal_progress,
             contacts: Contacts::new(),
+            thrift: Thrift::default(),
             out: PendingEffects::default(),
         })
     }
@@ -449,7 +452,7 @@ impl Replica {
             Message::Append { prev, entries, commit, .. } => {
                 self.on_append(sender, prev, entries, commit)?
             }
-            Message::AppendReply { matched, .. } => self.on_append_reply(sender, matched)?,
+            Message::AppendReply { matched, .. } => self.on_append_reply(sender, matched, true)?,
             Message::AppendReject { prev, hint, .. } => {
                 self.on_append_reject(sender, prev, hint)?
             }
@@ -458,7 +461,9 @@ impl Replica {
                 self.on_leader_membership(membership);
             }
             Message::HeartbeatReply { round, accepted, matched, .. } => {
-                self.on_append_reply(sender, matched)?;
+                // Heartbeats overtake Appends. Only the answer to a probe shows that no older
+                // rejection is still to come.
+                self.on_append_reply(sender, matched, !self.thrift.is_ordered)?;
                 self.on_heartbeat_reply(sender, round, accepted)?;
             }
             Message::TimeoutNow { .. } => self.on_timeout_now(sender)?,

@@ -10,6 +10,7 @@ use crate::quorum;
 use crate::reads::Reads;
 use crate::replica::{PeerIdentity, PeerStatus, ProposeError, Replica, StepError};
 use crate::role::{LeaderState, Role};
+use crate::thrift::{APPENDS_MAX, PROBE_BYTES_MAX, Thrift};
 use crate::{Entry, EntryKind, Incarnation, Index, LogId, NodeId};
 use std::sync::Arc;
 
@@ -120,7 +121,7 @@ impl Replica {
         for (at, peer) in leader.peers.iter_mut().enumerate() {
             let had_snapshot = peer.state == PeerState::Snapshot;
             while let Some(message) =
-                next_append(peer, &self.log, &limits, self.clock.now_ms, self.commit)
+                next_append(peer, &self.log, &limits, &self.thrift, self.clock.now_ms, self.commit)
             {
                 match message {
                     Next::Append { prev, entries } => appends.push((at, prev, entries)),
@@ -174,6 +175,7 @@ impl Replica {
         &mut self,
         sender: &PeerIdentity,
         matched: Index,
+        ends_probe: bool,
     ) -> Result<(), StepError> {
         let now_ms = self.clock.now_ms;
         let last = self.log.last().index;
@@ -183,7 +185,7 @@ impl Replica {
             return Err(StepError::Malformed("acknowledges more than there is"));
         }
         peer.answers.contact_ms = now_ms;
-        if peer.acknowledge(matched, now_ms) {
+        if peer.acknowledge(matched, ends_probe, now_ms) {
             // The peer has installed the snapshot, but the caller has not said so yet.
             if peer.state == PeerState::Snapshot && matched >= self.log.purged_to().index {
                 peer.probe_from(matched.next());
@@ -246,6 +248,9 @@ impl Replica {
             return Ok(());
         }
         let agree = self.log.last_not_above(hint).index.min(Index(prev.index.0.saturating_sub(1)));
+        if peer.state == PeerState::Replicate {
+            peer.thrift.failures = peer.thrift.failures.saturating_add(1);
+        }
         peer.probe_from(agree.next());
         Ok(())
     }
@@ -266,6 +271,7 @@ impl Replica {
             return Err(StepError::Malformed("answers what was never sent"));
         }
         peer.answers.round = peer.answers.round.max(round);
+        peer.thrift.asked_ms = None;
         peer.accept(accepted, now_ms);
         if accepted >= peer.matched {
             peer.answers.denials = 0;
@@ -281,8 +287,19 @@ impl Replica {
             // again where the logs agree. (If it has accepted everything and only its disk is slow,
             // nothing is sent again.)
             PeerState::Replicate if accepted.next() < peer.next && waited_ms >= 2 * resend_ms => {
-                peer.answers.moved_ms = now_ms;
-                peer.probe_from(accepted.next());
+                match prev_of(peer.next, &self.log).filter(|_| self.thrift.is_ordered) {
+                    Some(_) if waited_ms < peer.check_after_ms(resend_ms) => {}
+                    // Or the link is slow. The answer to an empty Append behind the others tells.
+                    Some(prev) => {
+                        peer.answers.moved_ms = now_ms;
+                        let (to, term, commit) = (peer.identity(), self.hard.term, self.commit);
+                        self.send(&to, Message::Append { term, prev, entries: Vec::new(), commit });
+                    }
+                    None => {
+                        peer.answers.moved_ms = now_ms;
+                        peer.probe_from(accepted.next());
+                    }
+                }
             }
             _ => {}
         }
@@ -361,10 +378,12 @@ impl Replica {
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let notify = now_ms.saturating_sub(leader.commit_rose_ms) >= timing.commit_notify_ms;
+        let (last, membership) = (self.log.last().index, self.memberships.current_index());
         let targets: Vec<usize> = (0..leader.peers.len())
             .filter(|at| {
-                all || (notify
-                    && leader.peers[*at].commit_told < commit.min(leader.peers[*at].matched))
+                let peer = &leader.peers[*at];
+                (all && peer.needs_heartbeat(now_ms, &timing, last, membership))
+                    || (notify && peer.commit_told < commit.min(peer.matched))
             })
             .collect();
         for at in targets {
@@ -394,6 +413,7 @@ impl Replica {
         }
         let to = peer.identity();
         let membership = self.memberships.current_index();
+        peer.heartbeat_sent(self.clock.now_ms, membership);
         self.send(
             &to,
             Message::Heartbeat { term: self.hard.term, round, matched, commit, membership },
@@ -455,6 +475,7 @@ fn next_append(
     peer: &mut PeerProgress,
     log: &RaftLog,
     limits: &Limits,
+    thrift: &Thrift,
     now_ms: u64,
     commit: Index,
 ) -> Option<Next> {
@@ -464,17 +485,22 @@ fn next_append(
         PeerState::Replicate => false,
         PeerState::Probe { sent: Some(_) } | PeerState::Snapshot => return None,
     };
-    if peer.reading
-        || (!probing && (peer.next > last || peer.window.bytes() >= limits.in_flight_bytes_max))
-    {
+    let is_full = peer.window.bytes() >= limits.in_flight_bytes_max
+        || (thrift.is_ordered && peer.window.len() >= APPENDS_MAX);
+    if peer.reading || (!probing && (peer.next > last || is_full)) {
         return None;
     }
-    let Some(prev) = prev_of(peer.next, log) else {
-        // The log no longer has the entry before `next`. The peer needs a snapshot.
+    let prefers_snapshot = probing && peer.prefers_snapshot(thrift);
+    let Some(prev) = prev_of(peer.next, log).filter(|_| !prefers_snapshot) else {
+        // The log no longer has the entry before `next`, or costs more than a snapshot.
         peer.state = PeerState::Snapshot;
+        peer.thrift.had_snapshot = true;
         return None;
     };
-    if peer.next > last {
+    let fits_probe = || {
+        peer.next >= log.first_in_memory() && log.bytes_between(prev.index, last) <= PROBE_BYTES_MAX
+    };
+    if peer.next > last || (probing && thrift.is_ordered && !fits_probe()) {
         peer.sent(prev.index, 0, now_ms);
         return Some(Next::Append { prev, entries: Vec::new() });
     }

@@ -99,6 +99,9 @@ fn run_graph(links: u8) -> Verdict {
             by_hand: 0,
             whole_logs: 0,
             batch_bytes: 900,
+            ordered: 1,
+            pause_ms: 0,
+            bytes_per_s: 0,
             events: Vec::new(),
         };
         let mut world = World::new(&plan, Trace::new(false));

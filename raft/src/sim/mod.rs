@@ -6,8 +6,8 @@
 //!
 //! Reading order: `plan` (the faults of a run), `world` (the event queue), `node`, `log`, `apply`,
 //! `client`, `operator`, `power`, `recovery`, `faults`; then `check` (the properties); then
-//! `campaign`, `shrink`, `graphs` and `mutants`, which run simulations. `raft/README.md` explains
-//! how to use it.
+//! `campaign`, `shrink`, `graphs`, `narrow` and `mutants`, which run simulations. `raft/README.md`
+//! explains how to use it.
 
 mod apply;
 pub mod campaign;
@@ -19,6 +19,8 @@ mod log;
 mod machine;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+#[cfg(any(test, feature = "mutants"))]
+mod narrow;
 mod network;
 mod node;
 mod operator;

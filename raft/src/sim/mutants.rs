@@ -5,7 +5,7 @@
 
 use super::check::Violation;
 use super::plan::Plan;
-use super::{graphs, run};
+use super::{graphs, narrow, run};
 use crate::mutant::choose;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -84,6 +84,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant("read_without_quorum", "77"),
     mutant("read_before_the_term_commits", "78"),
     mutant("read_round_used_twice", "79"),
+    mutant("slow_appends_sent_again", "own"),
 ];
 
 /// How a fault was found.
@@ -119,7 +120,8 @@ fn hunt_graphs(mutant: &Mutant) -> Option<(Option<u64>, Violation)> {
     let violation = std::thread::scope(|scope| {
         let hunter = scope.spawn(|| {
             choose(mutant.name);
-            graphs::run_all().into_iter().find_map(|verdict| verdict.violation)
+            let found = graphs::run_all().into_iter().find_map(|verdict| verdict.violation);
+            found.or_else(|| narrow::first_violation(true))
         });
         hunter.join().expect("the link graphs catch what panics")
     });

@@ -1,9 +1,12 @@
 //! The network between the nodes. Each directed link can be cut; messages can be lost, duplicated,
 //! delayed and reordered. Raft messages are sent as the bytes of `wire`.
+//!
+//! A link may have a bandwidth. Appends then wait in its queue, and other messages overtake them,
+//! as on the two connections of the server.
 
 use super::machine::State;
 use super::random::Chance;
-use crate::{Incarnation, Index, LogId, Term};
+use crate::{Incarnation, Index, LogId, Message, Term};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -59,8 +62,25 @@ impl Quality {
     };
 }
 
+/// A link whose queue holds more than this drops new Appends.
+const QUEUE_BYTES_MAX: u64 = 32_000;
+
+/// One directed link.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Link {
+    /// When its queue will be empty.
+    free_us: u64,
+    /// The bytes of all Raft messages that it was given.
+    pub(super) bytes: u64,
+    /// The entries in them.
+    pub(super) entries: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Network {
+    links: Vec<Link>,
+    /// The bandwidth of each link; 0: no limit.
+    pub(super) bytes_per_s: u64,
     nodes: usize,
     /// The number of cuts on each directed link. A link works if it has none.
     cuts: Vec<u32>,
@@ -68,8 +88,44 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub(super) fn new(nodes: usize, quality: Quality) -> Network {
-        Network { nodes, cuts: vec![0; nodes * nodes], quality }
+    pub(super) fn new(nodes: usize, quality: Quality, bytes_per_s: u64) -> Network {
+        let links = vec![Link::default(); nodes * nodes];
+        Network { links, bytes_per_s, nodes, cuts: vec![0; nodes * nodes], quality }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn link(&self, from: usize, to: usize) -> Link {
+        self.links[from * self.nodes + to]
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn reset_counts(&mut self) {
+        for link in &mut self.links {
+            (link.bytes, link.entries) = (0, 0);
+        }
+    }
+
+    /// Returns the time until the message has left; `None`: the queue is full.
+    pub(super) fn enqueue(
+        &mut self,
+        (from, to): (usize, usize),
+        message: &Message,
+        bytes: usize,
+        now_us: u64,
+    ) -> Option<u64> {
+        let link = &mut self.links[from * self.nodes + to];
+        link.bytes += bytes as u64;
+        let Message::Append { entries, .. } = message else { return Some(0) };
+        link.entries += entries.len() as u64;
+        if self.bytes_per_s == 0 {
+            return Some(0);
+        }
+        let time_us = |bytes: u64| bytes * 1_000_000 / self.bytes_per_s;
+        if link.free_us > now_us + time_us(QUEUE_BYTES_MAX) {
+            return None;
+        }
+        link.free_us = link.free_us.max(now_us) + time_us(bytes as u64);
+        Some(link.free_us - now_us)
     }
 
     pub(super) fn is_whole(&self, from: usize, to: usize) -> bool {
@@ -87,6 +143,7 @@ impl Network {
 
     pub(super) fn mend_all(&mut self) {
         self.cuts.fill(0);
+        self.bytes_per_s = 0;
         self.quality = Quality::GOOD;
     }
 

@@ -22,6 +22,9 @@ use std::sync::Arc;
 /// After this time the sender gives up a snapshot.
 const SNAPSHOT_TIMEOUT_US: u64 = 4_000_000;
 
+/// So many entries cost more than a snapshot.
+const LONG_LOG_ENTRIES: u64 = 50;
+
 /// An input for the raft thread.
 #[derive(Debug)]
 pub(super) enum Input {
@@ -304,6 +307,13 @@ impl World {
     fn take_input(&mut self, at: usize, input: Input) {
         match input {
             Input::Message(envelope, address) => {
+                let pause_ms = self.plan.pause_ms;
+                if pause_ms > 0 {
+                    let replica = self.replica_mut(at);
+                    replica.grant_pause(&envelope.from, pause_ms);
+                    let before = replica.applied_index().0.saturating_sub(LONG_LOG_ENTRIES);
+                    replica.prefer_snapshot_before(Index(before));
+                }
                 let malformed = self.replica_mut(at).step_from(&address, envelope);
                 if let Err(crate::StepError::Malformed(what)) = malformed {
                     super::check::violated(
@@ -522,7 +532,12 @@ impl World {
             if self.reach(at, to) {
                 let (here, there) =
                     (Arc::clone(&self.nodes[at].address), Arc::clone(&self.nodes[to].address));
-                self.send(at, to, Packet::Raft { bytes: bytes.into(), from: here, to: there });
+                let queued_us =
+                    self.network.enqueue((at, to), &envelope.message, bytes.len(), self.now_us);
+                let packet = Packet::Raft { bytes: bytes.into(), from: here, to: there };
+                if let Some(queued_us) = queued_us {
+                    self.send_after(queued_us, at, to, packet);
+                }
             }
         }
     }

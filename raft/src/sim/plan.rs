@@ -247,6 +247,13 @@ pub struct Plan {
     /// The size of one Append message in bytes. The limit for bytes in flight is three times as
     /// much.
     pub(super) batch_bytes: u64,
+    /// If not 0, replicas expect ordered Appends, as in the server. Bad links still reorder them.
+    pub(super) ordered: u8,
+    /// The pause between heartbeats that non-voters ask for. If it is not 0, they also get a
+    /// snapshot instead of a long log.
+    pub(super) pause_ms: u64,
+    /// The bandwidth of each link for Appends; 0: no limit.
+    pub(super) bytes_per_s: u64,
     pub(super) events: Vec<Event>,
 }
 
@@ -271,6 +278,9 @@ impl Plan {
             by_hand: Chance::new(seed ^ 0x6279_6861).pick(&[0, 0, 0, 0, 1, 1, 2]),
             whole_logs: Chance::new(seed ^ 0x7768_6f6c).pick(&[0, 0, 1]),
             batch_bytes: chance.pick(&[100, 300, 900, 3000]),
+            ordered: Chance::new(seed ^ 0x6f72_6465).pick(&[0, 1, 1, 1]),
+            pause_ms: Chance::new(seed ^ 0x7061_7573).pick(&[0, 500, 500, 10_000]),
+            bytes_per_s: Chance::new(seed ^ 0x7261_7465).pick(&[0, 0, 8_000, 100_000]),
             events: Vec::new(),
         };
         let mix = FaultMix::new(&mut chance);

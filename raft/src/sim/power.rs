@@ -60,6 +60,10 @@ impl World {
             Ok(replica) => replica,
             Err(error) => violated("durability", format!("n{at} does not start: {error}")),
         };
+        if self.plan.ordered != 0 {
+            replica.expect_ordered_appends();
+        }
+        replica.expect_pause(self.plan.pause_ms);
         if node.is_behind {
             replica.distrust_state_machine();
         }

@@ -2,7 +2,7 @@
 //! seeds.
 
 use super::plan::Plan;
-use super::{campaign, graphs, run};
+use super::{campaign, graphs, narrow, run};
 
 #[test]
 fn every_property_holds_and_runs_are_repeatable() {
@@ -43,4 +43,15 @@ fn every_link_graph_on_three_nodes_passes() {
     for verdict in graphs::run_all() {
         assert_eq!(verdict.violation, None, "{}", verdict.graph());
     }
+}
+
+#[test]
+fn narrow_links_carry_each_entry_once_and_in_time() {
+    assert_eq!(narrow::first_violation(true), None);
+}
+
+#[test]
+fn a_leader_that_repeats_slow_entries_is_found() {
+    let violation = narrow::first_violation(false).expect("it repeats them");
+    assert_eq!(violation.checker, "bytes sent", "{violation}");
 }

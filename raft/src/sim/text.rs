@@ -133,7 +133,7 @@ macro_rules! settings {
     };
 }
 
-settings! { seed voters strangers clients think_ms duration_ms loss_percent lease_ms by_hand whole_logs batch_bytes }
+settings! { seed voters strangers clients think_ms duration_ms loss_percent lease_ms by_hand whole_logs batch_bytes ordered pause_ms bytes_per_s }
 
 impl Plan {
     /// The plan as text, after a comment.
@@ -156,6 +156,7 @@ impl Plan {
         // Older plans do not have these settings.
         plan.by_hand = 0;
         plan.whole_logs = 0;
+        (plan.ordered, plan.pause_ms, plan.bytes_per_s) = (0, 0, 0);
         for line in
             text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
         {

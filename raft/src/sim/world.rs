@@ -162,7 +162,7 @@ impl World {
             .collect();
         let mut world = World {
             now_us: 1_000_000,
-            network: Network::new(plan.nodes(), plan.quality()),
+            network: Network::new(plan.nodes(), plan.quality(), plan.bytes_per_s),
             clients: (0..plan.clients).map(|_| Client::default()).collect(),
             plan: plan.clone(),
             chance,
@@ -284,14 +284,19 @@ impl World {
 
     /// Sends a packet, if the link works.
     pub(super) fn send(&mut self, from: usize, to: usize, packet: Packet) {
+        self.send_after(0, from, to, packet);
+    }
+
+    /// Sends a packet that first waits in the queue of its link.
+    pub(super) fn send_after(&mut self, queued_us: u64, from: usize, to: usize, packet: Packet) {
         self.stats.messages += 1;
         let whole = matches!(packet, Packet::Snapshot(_) | Packet::SnapshotDone { .. });
         let [first, second] = self.network.arrivals(from, to, whole, &mut self.chance);
         if let Some(second_us) = second {
-            self.push(second_us, Event::Packet { from, to, packet: packet.clone() });
+            self.push(queued_us + second_us, Event::Packet { from, to, packet: packet.clone() });
         }
         if let Some(first_us) = first {
-            self.push(first_us, Event::Packet { from, to, packet });
+            self.push(queued_us + first_us, Event::Packet { from, to, packet });
         }
     }
 
