@@ -271,6 +271,7 @@ fn start(
     let net = Net::start(raft_listeners, net_options(config, tls)?, Arc::clone(&inbound) as _)
         .map_err(context(&format!("failed to listen on {}", config.raft.addr)))?;
     log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
+    net.handle().set_metered(config.cluster.metered_link);
     coordinator.attach_net(net.handle());
     let ask = Arc::new(NetAsk::new(net.handle(), user));
     let settings = cluster::ClusterSettings::from_config(config);

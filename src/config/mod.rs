@@ -109,6 +109,8 @@ pub struct ClusterConfig {
     pub bootstrap_timeout: Duration,
     /// The node is a read replica and never votes.
     pub non_voter: bool,
+    /// `-metered-link`.
+    pub metered_link: bool,
     /// If its log or database is damaged, the node sets both aside and joins again.
     pub rejoin: bool,
     /// Time limit of a connection attempt to another node.
@@ -491,6 +493,7 @@ impl ClusterConfig {
             bootstrap_expect: count(raw, "bootstrap-expect"),
             bootstrap_timeout: duration(raw.duration_ns("bootstrap-expect-timeout")),
             non_voter: raw.bool("raft-non-voter"),
+            metered_link: raw.bool("metered-link"),
             rejoin: raw.bool("rejoin"),
             connect_timeout: duration(raw.duration_ns("cluster-connect-timeout")),
             compress_snapshots: raw.bool("compress-snap-transport"),

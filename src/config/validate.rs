@@ -167,6 +167,10 @@ fn joining(raw: &RawFlags) -> Check {
         expect > 0 && raw.bool("raft-non-voter"),
         "bootstrapping only applicable to voting nodes",
     )?;
+    refuse_if(
+        raw.bool("metered-link") && !raw.bool("raft-non-voter"),
+        "-metered-link needs -raft-non-voter: a voter must hear its leader all the time",
+    )?;
     let join = raw.list("join");
     for address in join {
         refuse_if(

@@ -15,6 +15,7 @@ pub mod error;
 pub mod inbound;
 mod leader;
 mod leaderless;
+mod links;
 pub mod load;
 pub mod options;
 pub mod peers;
@@ -194,6 +195,7 @@ impl Coordinator {
     pub fn attach_node(&self, node: NodeHandle) {
         assert!(self.node.set(node).is_ok(), "a node is attached once");
         self.watch_leader();
+        self.show_links();
     }
 
     /// Until a node is attached, this one is without a leader. Clients wait for one, and give up

@@ -85,6 +85,9 @@ impl ServeReads for Coordinator {
         let level = match options.level {
             Level::Auto if node.state().raft.status.lock().voter => ReadLevel::Weak,
             Level::None | Level::Auto => {
+                if let Some(net) = self.net() {
+                    net.note_freshness(options.freshness);
+                }
                 return done(check_fresh(node, options).map(|()| ReadPermit::default()));
             }
             Level::Weak => ReadLevel::Weak,

@@ -52,6 +52,7 @@ mod writer;
 
 pub use crate::command::Outcome;
 pub use apply::item::Item;
+pub(crate) use copy::delta;
 pub use copy::source::{CopyMeta, CopySource};
 pub use copy::target::{CopyTarget, Incoming};
 pub use fatal::Fatal;

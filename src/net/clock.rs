@@ -1,5 +1,5 @@
-//! Ends the calls whose deadline has passed. The thread `net-clock` sleeps until the next deadline
-//! and never waits for a socket.
+//! Ends the calls whose deadline has passed, and drops old unfinished entries. The thread
+//! `net-clock` sleeps until the next deadline and never waits for a socket.
 
 use super::shared::NetState;
 use parking_lot::{Condvar, Mutex};
@@ -44,6 +44,9 @@ impl Clock {
                 Some(next) if next <= now => {
                     state.next = None;
                     parking_lot::MutexGuard::unlocked(&mut state, || {
+                        if let Some(next) = shared.partials.expire(now) {
+                            self.notice(next);
+                        }
                         for link in shared.links.all() {
                             if let Some(next) = link.expire(now) {
                                 self.notice(next);

@@ -15,10 +15,12 @@
 //! are unacknowledged. The requester acknowledges only what it has passed on. So the stream is as
 //! fast as the final reader, and neither node buffers more than this window.
 
+use super::chunks::ChunkSender;
 use super::codec::decode_fetch;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::limits::{
-    FETCH_ACK_WAIT_MAX, FETCH_CHUNK_BYTES, FETCH_WINDOW_BYTES, HANDSHAKE_MAX, WRITE_STALL_MAX,
+    FETCH_ACK_WAIT_MAX, FETCH_CHUNK_BYTES, FETCH_WINDOW_BYTES, HANDSHAKE_MAX, IO_TICK,
+    WRITE_STALL_MAX,
 };
 use super::service::{Feed, Service};
 use super::shared::NetState;
@@ -33,6 +35,7 @@ struct Feeder<'a> {
     cluster: ClusterId,
     stream: &'a Arc<Stream>,
     reader: &'a mut FrameReader,
+    chunks: ChunkSender,
     chunk: Vec<u8>,
     sent_bytes: u64,
     acknowledged_bytes: u64,
@@ -52,8 +55,17 @@ pub fn serve(
     let request = transfer::opening("fetch", cluster, stream, reader, HANDSHAKE_MAX)?;
     let chunk = Vec::with_capacity(FETCH_CHUNK_BYTES);
     let (sent_bytes, acknowledged_bytes, waits_since) = (0, 0, None);
-    let mut feeder =
-        Feeder { cluster, stream, reader, chunk, sent_bytes, acknowledged_bytes, waits_since };
+    let chunks = ChunkSender::new(stream, cluster, false);
+    let mut feeder = Feeder {
+        cluster,
+        stream,
+        reader,
+        chunks,
+        chunk,
+        sent_bytes,
+        acknowledged_bytes,
+        waits_since,
+    };
     let asked =
         decode_fetch(&request).map_err(|error| format!("the request is not understood: {error}"));
     let given = asked
@@ -69,8 +81,11 @@ pub fn serve(
             feeder.wait_for_done().map_err(|error| format!("fetch broken off at its end: {error}"))
         }
         Err(text) => {
-            drop(feeder.frame(FrameKind::SnapshotFailed, transfer::failure(&text)));
-            drop(feeder.wait_for_done());
+            // No frame can follow half a chunk.
+            if !feeder.chunks.is_busy() {
+                drop(feeder.frame(FrameKind::SnapshotFailed, transfer::failure(&text)));
+                drop(feeder.wait_for_done());
+            }
             Err(format!("fetch broken off: {text}"))
         }
     }
@@ -87,7 +102,7 @@ impl Feeder<'_> {
     /// `Interrupted`: nothing has come for `IO_TICK`. Call it again.
     fn listen(&mut self) -> io::Result<bool> {
         let waits_since = *self.waits_since.get_or_insert_with(Instant::now);
-        let frame = match self.reader.next(&**self.stream, Instant::now(), |_| 0) {
+        let frame = match self.chunks.listen(self.reader, Instant::now()) {
             Err(FrameError::Idle) if waits_since.elapsed() < FETCH_ACK_WAIT_MAX => {
                 return Err(io::ErrorKind::Interrupted.into());
             }
@@ -99,6 +114,7 @@ impl Feeder<'_> {
                 self.acknowledged_bytes = self.acknowledged_bytes.max(frame.tag);
                 Ok(false)
             }
+            FrameKind::KeepAlive => Ok(false),
             FrameKind::SnapshotDone => Ok(true),
             _ => Err(io::Error::other("the asker does not answer as it should")),
         }
@@ -116,10 +132,17 @@ impl Feeder<'_> {
                 return Err(io::Error::other("the asker wants no more"));
             }
         }
-        let chunk = std::mem::take(&mut self.chunk);
-        self.frame(FrameKind::SnapshotChunk, &chunk)?;
-        self.sent_bytes += chunk.len() as u64;
-        self.chunk = chunk;
+        if !self.chunks.is_busy() {
+            self.chunks.begin(self.sent_bytes, &self.chunk);
+        }
+        let began = Instant::now();
+        while self.chunks.is_busy() {
+            if began.elapsed() > IO_TICK / 2 {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            self.chunks.advance(self.reader)?;
+        }
+        self.sent_bytes = end;
         self.chunk.clear();
         Ok(())
     }

@@ -6,12 +6,14 @@
 //! sender's kernel.
 
 use super::call::UNAUTHORIZED;
+use super::chunks::unpack;
 use super::frame::{FrameKind, FrameReader};
 use super::handshake::{Lane, refusal};
 use super::limits::{
     FETCH_CHUNK_BYTES, FETCH_PIECES_MAX, FETCH_PREPARE_MAX, FETCH_SILENCE_MAX, WRITE_STALL_MAX,
 };
 use super::outgoing::Connected;
+use super::pacer::receive;
 use super::service::NetError;
 use super::shared::NetState;
 use super::stream::Stream;
@@ -87,13 +89,19 @@ pub fn open(
 /// The thread `fetch`. It ends when the connection ends. `Fetched` closes the connection when it is
 /// dropped.
 fn read(stream: &Arc<Stream>, mut reader: FrameReader, pieces_tx: &Sender<Piece>) {
+    reader.stall = FETCH_SILENCE_MAX;
     loop {
         // A long deadline, because this end may be slow. `write_to` notices a silent sender.
         let deadline = Instant::now() + FETCH_PREPARE_MAX;
-        let piece = match reader.next(&**stream, deadline, |_| FETCH_CHUNK_BYTES) {
+        let piece = match receive(&mut reader, stream, deadline, |_| FETCH_CHUNK_BYTES, |_| true) {
             Ok(frame) => match frame.kind {
                 FrameKind::SnapshotResume => Piece::Started,
-                FrameKind::SnapshotChunk => Piece::Chunk(frame.payload.to_vec()),
+                FrameKind::SnapshotChunk | FrameKind::SnapshotChunkZstd => {
+                    match unpack(&frame, FETCH_CHUNK_BYTES) {
+                        Ok(chunk) => Piece::Chunk(chunk.into_owned()),
+                        Err(error) => Piece::Broken(NetError::Failed(error.to_string())),
+                    }
+                }
                 FrameKind::SnapshotEnd => Piece::End,
                 FrameKind::SnapshotFailed if frame.payload == UNAUTHORIZED.as_bytes() => {
                     Piece::Broken(NetError::Unauthorized)
@@ -134,6 +142,7 @@ impl Fetched {
         let mut taken_bytes = 0;
         let mut acknowledged = Instant::now();
         loop {
+            let received = self.connection.stream.received_bytes();
             match self.pieces_rx.recv_timeout(FETCH_SILENCE_MAX) {
                 Ok(Piece::Chunk(chunk)) => {
                     for slice in chunk.chunks(SLICE_BYTES) {
@@ -157,6 +166,9 @@ impl Fetched {
                     return Err(io::Error::other(error.to_string()));
                 }
                 Ok(Piece::Started) => return Err(io::Error::other(unexpected_frame().to_string())),
+                // A chunk is still arriving.
+                Err(RecvTimeoutError::Timeout)
+                    if self.connection.stream.received_bytes() > received => {}
                 Err(RecvTimeoutError::Timeout) => {
                     return Err(io::Error::other(NetError::Silent.to_string()));
                 }

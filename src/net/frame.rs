@@ -15,7 +15,7 @@
 
 use super::limits::{
     BUFFER_KEPT_BYTES, FRAME_BYTES_PER_S_MIN, FRAME_STALL_MAX, INCOMING_BYTES_MAX,
-    READ_BUFFER_BYTES,
+    MEMBER_BYTES_PER_S_MIN, READ_BUFFER_BYTES,
 };
 use raft::ClusterId;
 use std::fmt;
@@ -276,6 +276,8 @@ pub struct FrameReader {
     large: Vec<u8>,
     large_counted: usize,
     incoming: Arc<IncomingBytes>,
+    /// The longest pause within a frame.
+    pub(super) stall: Duration,
 }
 
 impl Drop for FrameReader {
@@ -287,7 +289,15 @@ impl Drop for FrameReader {
 impl FrameReader {
     pub fn new(incoming: Arc<IncomingBytes>) -> FrameReader {
         let buffer = vec![0; READ_BUFFER_BYTES].into_boxed_slice();
-        FrameReader { buffer, start: 0, end: 0, large: Vec::new(), large_counted: 0, incoming }
+        FrameReader {
+            buffer,
+            start: 0,
+            end: 0,
+            large: Vec::new(),
+            large_counted: 0,
+            incoming,
+            stall: FRAME_STALL_MAX,
+        }
     }
 
     /// Reads the next frame. Waits until `deadline` for its first byte; after that, the frame must
@@ -298,9 +308,25 @@ impl FrameReader {
     /// After any error except `Idle`, the connection cannot be used any more.
     pub fn next(
         &mut self,
+        source: impl Read,
+        deadline: Instant,
+        max: impl Fn(&Header) -> usize,
+    ) -> Result<Frame<'_>, FrameError> {
+        self.next_patiently(source, deadline, max, |_| false)
+    }
+
+    /// Whether the next frame has begun to arrive.
+    pub(super) fn has_bytes(&self) -> bool {
+        self.start < self.end
+    }
+
+    /// As `next`, but a frame for which `is_member` holds may come over a very narrow link.
+    pub(super) fn next_patiently(
+        &mut self,
         mut source: impl Read,
         deadline: Instant,
         max: impl Fn(&Header) -> usize,
+        is_member: impl Fn(&Header) -> bool,
     ) -> Result<Frame<'_>, FrameError> {
         self.forget_large();
         if self.start == self.end {
@@ -311,7 +337,7 @@ impl FrameReader {
             }
             self.end = got;
         }
-        let stalled = Instant::now() + FRAME_STALL_MAX;
+        let stalled = Instant::now() + self.stall;
         self.fill(&mut source, HEADER_BYTES, stalled)?;
         let bytes = &self.buffer[self.start..self.start + HEADER_BYTES];
         let header = parse_header(bytes.try_into().expect("a header's bytes were filled in"))?;
@@ -319,14 +345,16 @@ impl FrameReader {
         if header.length > max {
             return Err(FrameError::TooLong { length: header.length, max });
         }
+        let rate = if is_member(&header) { MEMBER_BYTES_PER_S_MIN } else { FRAME_BYTES_PER_S_MIN };
+        let whole_by = stalled + Duration::from_secs(header.length as u64 / rate);
         let whole = HEADER_BYTES + header.length;
         let payload = if whole <= self.buffer.len() {
-            self.fill(&mut source, whole, stalled)?;
+            self.fill(&mut source, whole, whole_by)?;
             let payload = self.start + HEADER_BYTES..self.start + whole;
             self.start += whole;
             &self.buffer[payload]
         } else {
-            self.fill_large(&mut source, header.length)?;
+            self.fill_large(&mut source, header.length, whole_by)?;
             &self.large[..]
         };
         if crc32c::crc32c(payload) != header.payload_crc {
@@ -347,8 +375,9 @@ impl FrameReader {
             (self.start, self.end) = (0, self.end - self.start);
         }
         while self.end - self.start < wanted {
+            let stalled = deadline.min(Instant::now() + self.stall);
             let got =
-                read_until(source, &mut self.buffer[self.end..], deadline, FrameError::Stalled)?;
+                read_until(source, &mut self.buffer[self.end..], stalled, FrameError::Stalled)?;
             if got == 0 {
                 return Err(FrameError::Cut);
             }
@@ -363,9 +392,12 @@ impl FrameReader {
 
     /// Reads a long payload. The memory for it grows with what has arrived: at most twice as much,
     /// plus one step.
-    fn fill_large(&mut self, source: &mut impl Read, length: usize) -> Result<(), FrameError> {
-        let at_rate = Duration::from_secs(length as u64 / FRAME_BYTES_PER_S_MIN);
-        let whole_by = Instant::now() + FRAME_STALL_MAX + at_rate;
+    fn fill_large(
+        &mut self,
+        source: &mut impl Read,
+        length: usize,
+        whole_by: Instant,
+    ) -> Result<(), FrameError> {
         let from = self.start + HEADER_BYTES;
         let mut filled = 0;
         let had = self.end - from;
@@ -377,7 +409,7 @@ impl FrameReader {
             if filled == self.large.len() {
                 self.grow_large(length.min(2 * filled))?;
             }
-            let deadline = whole_by.min(Instant::now() + FRAME_STALL_MAX);
+            let deadline = whole_by.min(Instant::now() + self.stall);
             let got = read_until(source, &mut self.large[filled..], deadline, FrameError::Stalled)?;
             if got == 0 {
                 return Err(FrameError::Cut);

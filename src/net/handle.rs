@@ -14,6 +14,7 @@ use super::peer::PeerLanes;
 use super::service::{CallError, NetError, NetIdentity, NetOptions, PeerLink, Service};
 use super::shared::NetState;
 use super::snapshot_out::{self, SnapshotSender};
+use super::traffic::LinkFigures;
 use crate::auth::Callers;
 use crate::tls::NodeTls;
 use raft::{Envelope, NodeId};
@@ -148,6 +149,9 @@ impl NetHandle {
     /// Calls the node at `address` (host:port). `done` runs exactly once, when `timeout` is over at
     /// the latest. It may run on any thread, also on this one before `call` returns, and it must
     /// not block.
+    ///
+    /// Slow links get more time. The timeout of a large call starts again while its bytes keep
+    /// arriving, and calls that no client waits for get at least a few round trips.
     pub fn call(
         &self,
         address: &str,
@@ -234,6 +238,26 @@ impl NetHandle {
         calls.sort_by(|a, b| a.address.cmp(&b.address));
         status.append(&mut calls);
         status
+    }
+
+    /// The figures of the link to a peer; `None`: it is none.
+    pub(crate) fn figures(&self, peer: &NodeId) -> Option<LinkFigures> {
+        self.shared.peers.read().get(peer).map(|peer| peer.figures())
+    }
+
+    /// `-metered-link`. Call it before `identify`.
+    pub(crate) fn set_metered(&self, is_metered: bool) {
+        self.shared.traffic.set_metered(is_metered);
+    }
+
+    /// A client reads with this `freshness`, and heartbeats should be frequent enough for it.
+    pub(crate) fn note_freshness(&self, freshness: Duration) {
+        self.shared.traffic.note_freshness(freshness);
+    }
+
+    /// The pause between heartbeats that this node asks for while it is a read replica.
+    pub(crate) fn heartbeat_pause(&self) -> Duration {
+        self.shared.traffic.pause()
     }
 
     /// What encrypts the traffic; `None` if nothing does.

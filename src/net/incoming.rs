@@ -4,28 +4,34 @@
 
 use super::answers::AnswerQueue;
 use super::builds::LEVEL_BITS;
+use super::bulk_in::BulkReceiver;
 use super::call::{Call, CallAnswer, CallFailure, FailureKind};
 use super::codec::decode_call;
+use super::features::{self, PACED, TIMED};
 use super::fetch_in;
 use super::frame::{self, FrameError, FrameKind, FrameReader, Header};
 use super::handshake::{Hello, HelloError, Lane, Welcome, two_copies_text};
 use super::limits::{
-    BULK_FRAME_BYTES_MAX, CALL_CONNECTIONS_MAX, CALL_FRAME_BYTES_MAX, CONNECTIONS_MAX,
-    CONNECTIONS_PER_LANE_MAX, CONNECTIONS_SPARE, CONTROL_FRAME_BYTES_MAX, GREETING_PATIENCE,
-    HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_LOOK_INTERVAL, RIVAL_WAIT_MAX,
-    STRANGER_CALL_BYTES_MAX, WRITE_STALL_MAX,
+    BATCH_BYTES_MAX, BULK_FRAME_BYTES_MAX, CALL_CONNECTIONS_MAX, CALL_FRAME_BYTES_MAX,
+    CONNECTIONS_MAX, CONNECTIONS_PER_LANE_MAX, CONNECTIONS_SPARE, CONTROL_FRAME_BYTES_MAX,
+    GREETING_PATIENCE, HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_LOOK_INTERVAL,
+    RIVAL_WAIT_MAX, STRANGER_CALL_BYTES_MAX, WRITE_STALL_MAX,
 };
 use super::names::{Claim, Name, Names, Rival, TakeOver};
 use super::outgoing::process_at;
+use super::pacer::receive;
+use super::packed_call;
 use super::secure::Unsecured;
 use super::service::{AnswerSender, Claimant, Service};
 use super::shared::NetState;
 use super::snapshot_in;
 use super::stream::{Stream, accept};
+use super::traffic::tag_time;
 use crate::vars;
 use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, NodeId};
 use rustix::event::{PollFd, PollFlags, poll};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, PipeReader};
 use std::net::{TcpListener, TcpStream};
@@ -230,6 +236,7 @@ impl Connection {
             return;
         }
         let from = hello.node_id.clone();
+        features::agree(&self.shared, &self.stream, hello.lane, &from, hello.features);
         self.limit_connections(&from, hello.lane);
         let ended = match hello.lane {
             Lane::Control => self.messages(&hello, CONTROL_FRAME_BYTES_MAX),
@@ -308,8 +315,8 @@ impl Connection {
                 let node_id = self.shared.own.node_id.clone();
                 let fingerprint = self.shared.builds.present(&self.shared.own.fingerprint, &hello);
                 let (incarnation, run) = (self.shared.incarnation(), self.shared.run);
-                let welcome =
-                    Welcome { features: LEVEL_BITS, incarnation, run, node_id, fingerprint };
+                let features = LEVEL_BITS | features::offered(&self.shared);
+                let welcome = Welcome { features, incarnation, run, node_id, fingerprint };
                 welcome.encode(&mut out);
                 frame::finish(&mut out, at, FrameKind::Welcome, own_cluster, 0);
                 self.stream.write_all(&[&out], WRITE_STALL_MAX).map_err(|_| None)?;
@@ -442,7 +449,12 @@ impl Connection {
     /// Records the node and purpose of this connection. If there are too many of the same kind,
     /// closes the oldest.
     fn limit_connections(&self, from: &NodeId, lane: Lane) {
-        let max = if lane == Lane::Calls { CALL_CONNECTIONS_MAX } else { CONNECTIONS_PER_LANE_MAX };
+        let max = match lane {
+            Lane::Calls => CALL_CONNECTIONS_MAX,
+            // After a cut, the old connection would keep the new one from going on.
+            Lane::Snapshot => 1,
+            _ => CONNECTIONS_PER_LANE_MAX,
+        };
         let whose = Some((from.clone(), lane));
         let mut table = self.seat.table.lock();
         if let Some(entry) = table.connections.get_mut(&self.seat.number) {
@@ -459,27 +471,47 @@ impl Connection {
     fn messages(&mut self, hello: &Hello, bytes_max: usize) -> Result<(), String> {
         let Some(cluster) = self.shared.cluster() else { return Ok(()) };
         let address: Arc<str> = hello.address.as_str().into();
-        let max = |header: &Header| {
-            let fits = header.kind == FrameKind::Message && header.cluster == Some(cluster);
-            if fits { bytes_max } else { 0 }
+        let (shared, stream) = (&*self.shared, &*self.stream);
+        let is_chunked = |kind| {
+            use FrameKind::{SnapshotChunk, SnapshotChunkZstd, SnapshotOpen};
+            hello.lane == Lane::Bulk
+                && stream.has(PACED)
+                && matches!(kind, SnapshotOpen | SnapshotChunk | SnapshotChunkZstd)
         };
+        let max = |header: &Header| match header.kind {
+            _ if header.cluster != Some(cluster) => 0,
+            FrameKind::Message => bytes_max,
+            kind if is_chunked(kind) => BATCH_BYTES_MAX,
+            _ => 0,
+        };
+        let deliver = |envelope: raft::Envelope| {
+            if envelope.from != hello.node_id || envelope.to != shared.own.node_id {
+                return Err(closed("a message in the name of, or for, another node"));
+            }
+            self.service.message(envelope, &address);
+            Ok(())
+        };
+        let (traffic, mut bulk) = (shared.traffic.of(&hello.node_id), BulkReceiver::default());
         loop {
-            let frame = match self.reader.next(&*self.stream, Instant::now() + IDLE_IN_MAX, max) {
+            let deadline = Instant::now() + IDLE_IN_MAX;
+            let frame = match receive(&mut self.reader, stream, deadline, max, |_| true) {
                 Ok(frame) => frame,
                 Err(error) => return log_text_of(error),
             };
-            if frame.kind != FrameKind::Message || frame.cluster != Some(cluster) {
-                return Err("connection closed: a frame of another kind or cluster on a Raft lane"
-                    .to_owned());
+            if frame.cluster != Some(cluster)
+                || (frame.kind != FrameKind::Message && !is_chunked(frame.kind))
+            {
+                return Err(closed("a frame of another kind or cluster on a Raft lane"));
             }
-            let envelope = raft::wire::decode(frame.payload)
-                .map_err(|error| format!("connection closed: {error}"))?;
-            if envelope.from != hello.node_id || envelope.to != self.shared.own.node_id {
-                return Err(
-                    "connection closed: a message in the name of, or for, another node".to_owned()
-                );
+            if hello.lane == Lane::Control {
+                traffic.hear(if stream.has(TIMED) { frame.tag } else { 0 }, tag_time());
             }
-            self.service.message(envelope, &address);
+            if frame.kind == FrameKind::Message {
+                deliver(raft::wire::decode(frame.payload).map_err(closed)?)?;
+            } else {
+                let messages = bulk.take(shared, stream, cluster, &frame).map_err(closed)?;
+                messages.into_iter().try_for_each(deliver)?;
+            }
         }
     }
 
@@ -498,23 +530,30 @@ impl Connection {
         let address: Arc<str> = hello.address.as_str().into();
         let shared = Arc::clone(&self.shared);
         // Nodes of other clusters may send only small calls. Members may send the largest entry.
+        let is_member =
+            |header: &Header| header.cluster.is_some() && header.cluster == shared.cluster();
+        let stream = &*self.stream;
         let max = |header: &Header| match header.kind {
-            FrameKind::Call if header.cluster.is_some() && header.cluster == shared.cluster() => {
+            FrameKind::Call if is_member(header) => CALL_FRAME_BYTES_MAX,
+            FrameKind::SnapshotChunkZstd if is_member(header) && stream.has(PACED) => {
                 CALL_FRAME_BYTES_MAX
             }
             FrameKind::Call => STRANGER_CALL_BYTES_MAX,
             _ => 0,
         };
         loop {
-            let frame = match self.reader.next(&*self.stream, Instant::now() + IDLE_IN_MAX, max) {
+            let deadline = Instant::now() + IDLE_IN_MAX;
+            let frame = match receive(&mut self.reader, stream, deadline, max, is_member) {
                 Ok(frame) => frame,
                 Err(error) => return log_text_of(error),
             };
-            if frame.kind != FrameKind::Call {
-                return Err(
-                    "connection closed: a frame of another kind on a lane for calls".to_owned()
-                );
-            }
+            let payload: Cow<'_, [u8]> = match frame.kind {
+                FrameKind::Call => frame.payload.into(),
+                FrameKind::SnapshotChunkZstd => {
+                    packed_call::unpack(frame.payload).map_err(closed)?.into()
+                }
+                _ => return Err(closed("a frame of another kind on a lane for calls")),
+            };
             let is_too_much = !answers.expect();
             let reply = AnswerSender::new(Arc::clone(answers), frame.tag);
             if is_too_much {
@@ -522,7 +561,7 @@ impl Connection {
                 reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text }));
                 continue;
             }
-            let call = match decode_call(frame.payload) {
+            let call = match decode_call(&payload) {
                 Ok(call) => call,
                 Err(error) => {
                     let text = format!("the call is not understood: {error}");
@@ -559,11 +598,15 @@ impl Connection {
     }
 }
 
+fn closed(why: impl std::fmt::Display) -> String {
+    format!("connection closed: {why}")
+}
+
 /// Returns the text to log for the end of a connection, if there is something to log.
 fn log_text_of(error: FrameError) -> Result<(), String> {
     match error {
         FrameError::Closed | FrameError::Idle | FrameError::Io(_) => Ok(()),
-        error => Err(format!("connection closed: {error}")),
+        error => Err(closed(error)),
     }
 }
 

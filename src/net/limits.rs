@@ -30,6 +30,20 @@ pub const SNAPSHOT_WINDOW_BYTES: u64 = 8 << 20;
 /// The receiver of a snapshot acknowledges at least this often.
 pub const SNAPSHOT_ACK_BYTES: u64 = SNAPSHOT_WINDOW_BYTES / 8;
 
+/// The size of paced chunks before compression. A cut loses at most one. A chunk fits into
+/// `READ_BUFFER_BYTES` with its header.
+pub(super) const CHUNK_BYTES: usize = 60 << 10;
+/// The largest chunk of the bulk lane after unpacking.
+pub(super) const BATCH_BYTES_MAX: usize = 2 * CHUNK_BYTES;
+/// Unfinished large entries that a node keeps. Beyond it the oldest is dropped.
+pub(super) const PARTIALS_MAX: usize = 2;
+/// An unfinished entry is dropped if nobody continues it for this long.
+pub(super) const PARTIAL_AGE_MAX: Duration = Duration::from_secs(3600);
+/// Calls of at least this size are paced.
+pub(super) const PACED_CALL_BYTES: usize = 8 << 10;
+/// The largest compressed command after unpacking. Larger ones are sent uncompressed.
+pub(super) const PACKED_CALL_BYTES_MAX: usize = 16 << 20;
+
 /// The longest error text that ends a snapshot or a fetch, in bytes. Longer ones are cut.
 pub const TRANSFER_FAILURE_BYTES_MAX: usize = 4096;
 
@@ -81,7 +95,7 @@ pub const CONNECTIONS_MAX: usize = 512;
 /// When fewer places than these are free, each new connection ends one that has sent no handshake
 /// within `GREETING_PATIENCE`.
 pub const CONNECTIONS_SPARE: usize = 16;
-/// Connections of one node for Raft messages or snapshots. Beyond it the oldest is closed, because
+/// Connections of one node for Raft messages or fetches. Beyond it the oldest is closed, because
 /// it is probably dead.
 pub const CONNECTIONS_PER_LANE_MAX: usize = 2;
 /// Connections of one node for calls. Beyond it the oldest is closed.
@@ -103,8 +117,13 @@ pub const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 pub const REFUSAL_LINGER_MAX: Duration = Duration::from_millis(300);
 /// A frame that has started must continue within this time.
 pub const FRAME_STALL_MAX: Duration = Duration::from_secs(10);
-/// The lowest average rate of a frame, after `FRAME_STALL_MAX`.
+/// The lowest average rate of a stranger's frame, after `FRAME_STALL_MAX`.
 pub const FRAME_BYTES_PER_S_MIN: u64 = 64 << 10;
+/// The same for members. Heartbeats alone need more.
+pub(super) const MEMBER_BYTES_PER_S_MIN: u64 = 128;
+/// If no receipt comes for this long, the connection ends. A fetch cannot be resumed, so it also
+/// outlasts outages of this length.
+pub(super) const RECEIPT_WAIT_MAX: Duration = Duration::from_secs(30);
 /// If the peer accepts no data for this long, the connection ends.
 pub const WRITE_STALL_MAX: Duration = Duration::from_secs(10);
 /// If the peer's kernel does not acknowledge sent data for this long, the connection ends.
@@ -114,14 +133,19 @@ pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(10);
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub const KEEPALIVE_PROBES: u32 = 3;
+/// `KEEPALIVE_IDLE` on a metered link. Before it, a heartbeat comes or the connection is closed.
+pub(super) const KEEPALIVE_IDLE_METERED: Duration = Duration::from_secs(150);
 /// An outgoing connection is closed after it was unused for this long.
 pub const IDLE_OUT_MAX: Duration = Duration::from_secs(120);
 /// An incoming connection is closed after it was unused for this long. Normally the other end has
 /// closed it before.
 pub const IDLE_IN_MAX: Duration = Duration::from_secs(300);
-/// The longest connection attempt for Raft messages, whatever `connect_timeout` is. After it the
+/// The usual connection attempt for Raft messages, whatever `connect_timeout` is. After it the
 /// peer may be reachable again.
 pub const RAFT_CONNECT_MAX: Duration = Duration::from_secs(2);
+/// Every so many attempts in a row, one may take `SLOW_CONNECT_MAX`: the link may be that slow.
+pub(super) const SLOW_CONNECT_EVERY: u32 = 8;
+pub(super) const SLOW_CONNECT_MAX: Duration = Duration::from_secs(7);
 /// A longer `connect_timeout` is reduced to this.
 pub const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// A longer timeout of a call is reduced to this.

@@ -9,22 +9,30 @@
 
 use super::call::CallAnswer;
 use super::codec::decode_answer;
-use super::frame::{FrameError, FrameKind, FrameReader};
+use super::features::PACED;
+use super::frame::{FrameError, FrameKind, FrameReader, HEADER_BYTES, Header};
 use super::handshake::Lane;
 use super::limits::{
     CALL_FRAME_BYTES_MAX, CALL_QUEUE_BYTES_MAX, CALLS_IN_FLIGHT_MAX, HANDSHAKE_MAX, IDLE_IN_MAX,
-    IDLE_OUT_MAX, LARGE_CALL_BYTES, WRITE_BATCH_BYTES, WRITE_STALL_MAX,
+    IDLE_OUT_MAX, IO_TICK, LARGE_CALL_BYTES, PACED_CALL_BYTES, WRITE_BATCH_BYTES, WRITE_STALL_MAX,
 };
 use super::links::{Done, Outgoing};
 use super::outgoing::{Connected, DialError, connect};
+use super::pacer::Pacer;
+use super::packed_call;
 use super::service::{CallError, PeerLink};
 use super::shared::NetState;
 use super::stream::Stream;
 use crate::vars::cluster;
 use parking_lot::{Condvar, Mutex};
 use std::collections::{HashMap, VecDeque};
+use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// An internal call gets at least so many round trips. For a join, the leader connects back and
+/// commits an entry.
+const ROUND_TRIPS_MIN: u32 = 8;
 
 pub struct Link {
     address: String,
@@ -48,10 +56,18 @@ struct State {
     /// All connections up to this number are lost.
     lost: u64,
     last_error: Option<String>,
+    /// The newest receipt of the current connection, until the writer takes it.
+    receipt: Option<u64>,
+    /// Of the last handshake, or of an answer if that was faster.
+    round_trip: Duration,
 }
 
 struct Waiting {
     deadline: Instant,
+    began: Instant,
+    timeout: Duration,
+    is_internal: bool,
+    is_paced: bool,
     stage: Stage,
     done: Done,
 }
@@ -107,7 +123,18 @@ impl Link {
             ))));
             return None;
         }
-        let waiting = Waiting { deadline, stage: Stage::Queued, done };
+        let began = Instant::now();
+        let (timeout, is_internal) =
+            (deadline.saturating_duration_since(began), outgoing.is_internal);
+        let waiting = Waiting {
+            deadline,
+            began,
+            timeout,
+            is_internal,
+            is_paced: is_paced(&outgoing),
+            stage: Stage::Queued,
+            done,
+        };
         state.calls.insert(outgoing.tag, waiting);
         state.queue.push_back(outgoing);
         state.queued_bytes += bytes;
@@ -132,6 +159,17 @@ impl Link {
         let mut state = self.state.lock();
         let state_now = &mut *state;
         if state_now.nearest.is_some_and(|nearest| nearest <= now) {
+            let least = ROUND_TRIPS_MIN * state_now.round_trip;
+            for waiting in state_now.calls.values_mut().filter(|waiting| waiting.is_internal) {
+                waiting.deadline = waiting.deadline.max(waiting.began + least);
+            }
+            // A large write comes back as an entry, and the leader may need that for its commit.
+            let traffic = state_now.stream.as_ref().and_then(|stream| stream.traffic());
+            if let Some(heard) = traffic.and_then(|traffic| *traffic.bulk_heard.lock()) {
+                for waiting in state_now.calls.values_mut().filter(|waiting| waiting.is_paced) {
+                    waiting.deadline = waiting.deadline.max(heard + waiting.timeout);
+                }
+            }
             for (_, waiting) in state_now.calls.extract_if(|_, waiting| waiting.deadline <= now) {
                 if waiting.stage == Stage::Queued {
                     cluster::NUM_CLIENT_WRITE_TIMEOUTS.add(1);
@@ -202,6 +240,7 @@ impl Link {
     pub fn run(self: &Arc<Link>, shared: &Arc<NetState>) {
         let mut batch = Vec::new();
         let mut out = Vec::with_capacity(2 * LARGE_CALL_BYTES);
+        let (mut pacer, mut paced_generation) = (Pacer::default(), 0);
         while self.wait_for_calls(shared) {
             let Some((stream, generation)) = self.connection(shared) else { continue };
             // The peer may have closed the connection before the reader notices. Data that is
@@ -211,9 +250,53 @@ impl Link {
                 continue;
             }
             self.take_batch(&mut batch);
-            let written = write(&stream, &batch, &mut out);
+            if paced_generation != generation {
+                (pacer, paced_generation) = (Pacer::default(), generation);
+            }
+            let written = match &batch[..] {
+                [call] if is_paced(call) && stream.has(PACED) => self
+                    .write_paced(&stream, generation, &mut pacer, call)
+                    .map_err(|error| (0, error.to_string())),
+                batch => write(&stream, batch, &mut out),
+            };
             self.record_written(&mut batch, generation, &stream, written);
         }
+    }
+
+    /// Writes one large call. After an error it has certainly not arrived.
+    fn write_paced(
+        &self,
+        stream: &Stream,
+        generation: u64,
+        pacer: &mut Pacer,
+        call: &Outgoing,
+    ) -> io::Result<()> {
+        let packed = pacer
+            .begin(stream)
+            .then(|| packed_call::pack(&call.bytes, call.command_bytes))
+            .flatten();
+        let mut receipts = |may_wait: bool| {
+            let mut state = self.state.lock();
+            let is_lost = |state: &State| state.is_closed || state.lost >= generation;
+            if may_wait && state.receipt.is_none() && !is_lost(&state) {
+                self.wakeup.wait_for(&mut state, IO_TICK);
+            }
+            if is_lost(&state) {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
+            let receipt = state.receipt.take();
+            if receipt.is_some()
+                && let Some(waiting) = state.calls.get_mut(&call.tag)
+            {
+                waiting.deadline = Instant::now() + waiting.timeout;
+            }
+            Ok(receipt)
+        };
+        let mut rest = &packed.as_ref().unwrap_or(&call.bytes)[..];
+        while !rest.is_empty() {
+            rest = &rest[pacer.write(stream, rest, &mut receipts)?..];
+        }
+        Ok(())
     }
 
     /// Sleeps until a call is queued. Returns false when the link has ended.
@@ -254,10 +337,12 @@ impl Link {
                 return Some((Arc::clone(stream), state.generation));
             }
         }
-        // The connection is no longer needed if all calls have timed out meanwhile.
+        // The connection is no longer needed if all calls have timed out meanwhile. But on a
+        // slow link, only a later call can succeed that finds the connection ready.
+        let began = Instant::now();
         let is_cancelled = || {
             let state = self.state.lock();
-            state.is_closed || state.queue.is_empty()
+            state.is_closed || (state.queue.is_empty() && began.elapsed() > HANDSHAKE_MAX)
         };
         let deadline = Instant::now() + shared.options.connect_timeout.max(HANDSHAKE_MAX / 5);
         let connected =
@@ -270,7 +355,7 @@ impl Link {
                     return None;
                 }
             };
-        let Connected { stream, reader, .. } = connected;
+        let Connected { stream, reader, round_trip, .. } = connected;
         let generation = {
             let mut state = self.state.lock();
             if state.is_closed {
@@ -280,6 +365,7 @@ impl Link {
                 cluster::NUM_CLIENT_FORCE_NEW_CONN.add(1);
             }
             state.generation += 1;
+            (state.receipt, state.round_trip) = (None, round_trip.min(IO_TICK));
             state.stream = Some(Arc::clone(&stream));
             state.last_error = None;
             state.generation
@@ -317,11 +403,14 @@ impl Link {
         run_continuations(finished);
     }
 
-    /// Takes as many queued calls as fit into one write.
+    /// Takes as many queued calls as fit into one write. A paced call is written alone.
     fn take_batch(&self, batch: &mut Vec<Outgoing>) {
         let mut state = self.state.lock();
         let mut bytes = 0;
         while bytes < WRITE_BATCH_BYTES
+            && batch
+                .first()
+                .is_none_or(|first| !is_paced(first) && !state.queue.front().is_some_and(is_paced))
             && let Some(outgoing) = state.queue.pop_front()
         {
             state.queued_bytes -= outgoing.bytes.len();
@@ -395,21 +484,31 @@ impl Link {
     /// The reader thread of one connection.
     fn read(&self, stream: &Stream, mut reader: FrameReader, generation: u64) {
         let why = loop {
-            let next =
-                reader.next(stream, Instant::now() + IDLE_IN_MAX, |header| match header.kind {
-                    FrameKind::Answer => CALL_FRAME_BYTES_MAX,
-                    _ => 0,
-                });
+            let max = |header: &Header| match header.kind {
+                FrameKind::Answer => CALL_FRAME_BYTES_MAX,
+                _ => 0,
+            };
+            let next = reader.next_patiently(stream, Instant::now() + IDLE_IN_MAX, max, |_| true);
             let frame = match next {
                 Ok(frame) if frame.kind == FrameKind::Answer => frame,
+                Ok(frame) if frame.kind == FrameKind::KeepAlive => {
+                    let mut state = self.state.lock();
+                    if state.generation == generation {
+                        state.receipt = Some(frame.tag);
+                        self.wakeup.notify_one();
+                    }
+                    continue;
+                }
                 Ok(_) => break "it sent what was not asked for".to_owned(),
                 // The writer closes idle connections.
                 Err(FrameError::Idle) => continue,
                 Err(error) => break error.to_string(),
             };
-            let waiting = self.state.lock().calls.remove(&frame.tag);
+            let mut state = self.state.lock();
             // If there is none, the answer came too late.
-            if let Some(waiting) = waiting {
+            if let Some(waiting) = state.calls.remove(&frame.tag) {
+                state.round_trip = state.round_trip.min(waiting.began.elapsed());
+                drop(state);
                 let outcome = decode_answer(frame.payload).map_err(|error| {
                     CallError::Unknown(format!("{} answers: {error}", self.address))
                 });
@@ -429,6 +528,7 @@ impl Link {
             state.stream = None;
             state.last_error = Some(why.to_owned());
         }
+        self.wakeup.notify_one();
         for (_, waiting) in
             state.calls.extract_if(|_, waiting| waiting.stage == Stage::Written(generation))
         {
@@ -440,6 +540,10 @@ impl Link {
     }
 }
 
+fn is_paced(call: &Outgoing) -> bool {
+    call.bytes.len() >= HEADER_BYTES + PACED_CALL_BYTES
+}
+
 /// Writes a batch with few system calls. An error has the number of bytes that the kernel has
 /// accepted.
 fn write(stream: &Stream, batch: &[Outgoing], out: &mut Vec<u8>) -> Result<(), (usize, String)> {
@@ -447,12 +551,7 @@ fn write(stream: &Stream, batch: &[Outgoing], out: &mut Vec<u8>) -> Result<(), (
     if let [one] = batch {
         return stream.write_all(&[&one.bytes], WRITE_STALL_MAX).map_err(failed);
     }
-    let is_small = batch.iter().all(|outgoing| outgoing.bytes.len() < LARGE_CALL_BYTES);
-    if is_small {
-        out.clear();
-        batch.iter().for_each(|outgoing| out.extend_from_slice(&outgoing.bytes));
-        return stream.write_all(&[out], WRITE_STALL_MAX).map_err(failed);
-    }
-    let parts: Vec<&[u8]> = batch.iter().map(|outgoing| &outgoing.bytes[..]).collect();
-    stream.write_all(&parts, WRITE_STALL_MAX).map_err(failed)
+    out.clear();
+    batch.iter().for_each(|outgoing| out.extend_from_slice(&outgoing.bytes));
+    stream.write_all(&[out], WRITE_STALL_MAX).map_err(failed)
 }

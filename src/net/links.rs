@@ -4,7 +4,7 @@
 //! Every call ends exactly once: one place at a time owns its continuation, and the code that
 //! removes it from there runs it.
 
-use super::call::{CallAnswer, CallWithCredentials};
+use super::call::{Call, CallAnswer, CallWithCredentials};
 use super::codec::{call_bytes, encode_call};
 use super::frame;
 use super::limits::{CALL_FRAME_BYTES_MAX, CALL_TIMEOUT_MAX, LARGE_CALL_BYTES, LINKS_MAX};
@@ -50,6 +50,10 @@ pub struct Outgoing {
     pub bytes: Vec<u8>,
     /// It was already written to a connection that was dead.
     pub is_retried: bool,
+    /// So many bytes at its end may be compressed.
+    pub command_bytes: usize,
+    /// Its timeout is a constant of this program and not the wish of a client.
+    pub is_internal: bool,
 }
 
 #[derive(Default)]
@@ -71,7 +75,7 @@ impl State {
     }
 }
 
-/// Calls the node at `address`. `continuation` runs exactly once, before `timeout` is over.
+/// Calls the node at `address`. `continuation` runs exactly once; see `NetHandle::call`.
 pub fn call(
     shared: &Arc<NetState>,
     address: &str,
@@ -91,11 +95,24 @@ pub fn call(
     if let Err(error) = encode_call(&call, &mut bytes) {
         return done.finish(Err(CallError::NotSent(error.to_string())));
     }
+    let command_bytes = if let Call::Write(write) = &call.call { write.payload.len() } else { 0 };
+    let is_internal = matches!(
+        call.call,
+        Call::Join(_)
+            | Call::Notify(_)
+            | Call::Promise { .. }
+            | Call::Formed { .. }
+            | Call::Readmit(_)
+            | Call::SendCopy { .. }
+            | Call::Hash { .. }
+            | Call::Fate { .. }
+            | Call::Extensions
+    );
     drop(call);
     let tag = shared.links.next_tag.fetch_add(1, Ordering::Relaxed);
     frame::finish(&mut bytes, at, frame::FrameKind::Call, shared.cluster(), tag);
     let is_large = bytes.len() >= LARGE_CALL_BYTES;
-    let mut outgoing = Outgoing { tag, bytes, is_retried: false };
+    let mut outgoing = Outgoing { tag, bytes, is_retried: false, command_bytes, is_internal };
     loop {
         let link = match shared.links.link(shared, address, is_large) {
             Ok(link) => link,

@@ -7,10 +7,13 @@
 //! (which process speaks for a node), `answers`, `snapshot_out`, `snapshot_in`, `fetch_out`,
 //! `fetch_in`. These use `transfer`, `queue`, `clock`, `outgoing`, `hosts`, `shared` and `limits`.
 //!
+//! For narrow links: `features` (what two nodes agree on), `window` and `pacer` (how fast bulk data
+//! goes), `chunks`, `bulk_out`, `bulk_in` and `packed_call` (its frames), `traffic` (the figures).
+//!
 //! | connection | carries | opened by |
 //! |---|---|---|
-//! | control | Raft messages without entries, in one direction | the sender |
-//! | bulk | Raft messages with entries, in one direction | the sender |
+//! | control | Raft messages except Appends, in one direction | the sender |
+//! | bulk | Appends in one direction, receipts in the other | the sender |
 //! | calls | calls in one direction, answers in the other; large calls have a separate connection | the caller |
 //! | snapshot | one snapshot | the sender |
 //! | look | nothing; only shows which node answers | a node that must check this |
@@ -33,9 +36,13 @@
 mod answers;
 mod batch_queue;
 mod builds;
+mod bulk_in;
+mod bulk_out;
 pub mod call;
+mod chunks;
 mod clock;
 pub mod codec;
+mod features;
 mod fetch_in;
 mod fetch_out;
 pub mod frame;
@@ -48,6 +55,8 @@ mod link;
 mod links;
 mod names;
 mod outgoing;
+mod pacer;
+mod packed_call;
 mod peer;
 mod secure;
 mod service;
@@ -55,7 +64,9 @@ mod shared;
 mod snapshot_in;
 mod snapshot_out;
 mod stream;
+mod traffic;
 mod transfer;
+mod window;
 
 pub(crate) use builds::Profile;
 pub use call::{Call, CallAnswer, CallWithCredentials};
@@ -68,3 +79,4 @@ pub use service::{
     SnapshotSource,
 };
 pub use snapshot_out::SnapshotSender;
+pub(crate) use traffic::LinkFigures;

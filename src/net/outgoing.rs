@@ -2,6 +2,7 @@
 //! this.
 
 use super::builds::LEVEL_BITS;
+use super::features;
 use super::frame::{self, FrameError, FrameKind, FrameReader};
 use super::handshake::{Hello, Lane, Welcome, refusal, two_copies_text};
 use super::limits::{HANDSHAKE_MAX, HELLO_BYTES_MAX, RIVAL_LOOK_MAX, WRITE_STALL_MAX};
@@ -21,6 +22,8 @@ pub struct Connected {
     pub run: u64,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
+    /// From the hello to the welcome.
+    pub round_trip: Duration,
 }
 
 #[derive(Debug)]
@@ -65,7 +68,7 @@ pub fn connect(
     let cluster = shared.cluster();
     let hello = Hello {
         lane,
-        features: LEVEL_BITS,
+        features: LEVEL_BITS | features::offered(shared),
         incarnation: shared.incarnation(),
         run: shared.run,
         node_id: shared.own.node_id.clone(),
@@ -80,6 +83,7 @@ pub fn connect(
     stream
         .write_all(&[&out], WRITE_STALL_MAX)
         .map_err(|(_, error)| unreachable(error.to_string()))?;
+    let greeted = Instant::now();
     let mut reader = FrameReader::new(Arc::clone(&shared.incoming));
     let deadline = match lane {
         Lane::Probe => deadline,
@@ -127,7 +131,9 @@ pub fn connect(
     if lane.is_for_members() {
         shared.builds.judge(&welcome.node_id, welcome.features).map_err(DialError::Refused)?;
     }
-    Ok(Connected { stream, reader, run, incarnation: welcome.incarnation })
+    features::agree(shared, &stream, lane, &welcome.node_id, welcome.features);
+    let round_trip = greeted.elapsed();
+    Ok(Connected { stream, reader, run, round_trip, incarnation: welcome.incarnation })
 }
 
 /// The nodes are not set up to talk to each other, or something else is wrong.

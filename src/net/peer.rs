@@ -8,21 +8,27 @@
 //! more data, large messages. The order of messages is kept: a message is never sent before those
 //! in the queue.
 //!
+//! All Appends use the bulk lane, also empty ones, because the leader relies on their order. Unless
+//! they are small or the link has just proved fast, they are paced and compressed (`bulk_out`).
+//!
 //! Raft does not need every message. So messages for a peer that cannot be reached are dropped;
 //! they would be outdated when it is reachable again.
 
 use super::batch_queue::{BatchQueue, Taken};
+use super::bulk_out::BulkSender;
+use super::features::{PACED, TIMED};
 use super::frame::{self, FrameKind};
 use super::handshake::Lane;
 use super::limits::{
     BACK_OFF_MAX, BACK_OFF_MIN, BUFFER_KEPT_BYTES, BULK_FRAME_BYTES_MAX, BULK_QUEUE_BYTES_MAX,
     BULK_QUEUE_MAX, CONTROL_FRAME_BYTES_MAX, CONTROL_QUEUE_MAX, IDLE_OUT_MAX, RAFT_CONNECT_MAX,
-    REFUSED_PAUSE, WRITE_BATCH_BYTES, WRITE_STALL_MAX,
+    REFUSED_PAUSE, SLOW_CONNECT_EVERY, SLOW_CONNECT_MAX, WRITE_BATCH_BYTES, WRITE_STALL_MAX,
 };
 use super::outgoing::{Connected, DialError, connect, with_jitter};
 use super::service::PeerLink;
 use super::shared::NetState;
 use super::stream::Stream;
+use super::traffic::{LinkFigures, PeerTraffic, tag_time};
 use parking_lot::Mutex;
 use raft::{ClusterId, Envelope, Message, NodeId};
 use std::collections::VecDeque;
@@ -35,6 +41,13 @@ use std::time::{Duration, Instant};
 const LOOK_AFTER: Duration = Duration::from_millis(10);
 /// The largest payload that the raft thread sends itself.
 const DIRECT_BYTES_MAX: usize = 64 * 1024;
+/// The largest payload that is sent without pacing on a link that is not known to be fast.
+const UNPACED_BYTES_MAX: usize = 1024;
+/// How long a link counts as fast before it must prove that again.
+const FAST_TIME: Duration = Duration::from_secs(2);
+/// An empty Append is dropped if so many messages wait. Raft repeats it all the time while a large
+/// entry travels.
+const BEFORE_EMPTY_MAX: usize = 4;
 
 pub struct PeerLanes {
     pub id: NodeId,
@@ -51,6 +64,7 @@ struct LaneOut {
     queue: BatchQueue<Out>,
     status: Mutex<LaneStatus>,
     direct: Mutex<Direct>,
+    traffic: Arc<PeerTraffic>,
 }
 
 /// What the lane's thread has to write.
@@ -81,6 +95,7 @@ impl Drop for Rest {
 struct Direct {
     /// When any thread last used the connection.
     used: Instant,
+    fast_until: Instant,
     out: Vec<u8>,
 }
 
@@ -98,9 +113,22 @@ impl PeerLanes {
     pub fn start(shared: &Arc<NetState>, id: NodeId, address: String) -> io::Result<PeerLanes> {
         let lane = |lane, items_max, bytes_max| {
             let queue = BatchQueue::new(items_max, bytes_max);
-            let direct = Mutex::new(Direct { used: Instant::now(), out: Vec::new() });
+            let direct = Mutex::new(Direct {
+                used: Instant::now(),
+                fast_until: Instant::now(),
+                out: Vec::new(),
+            });
             let (id, address) = (id.clone(), address.clone());
-            Arc::new(LaneOut { lane, id, address, queue, status: Mutex::default(), direct })
+            let traffic = shared.traffic.of(&id);
+            Arc::new(LaneOut {
+                lane,
+                id,
+                address,
+                queue,
+                status: Mutex::default(),
+                direct,
+                traffic,
+            })
         };
         let control = lane(Lane::Control, CONTROL_QUEUE_MAX, usize::MAX);
         let bulk = lane(Lane::Bulk, BULK_QUEUE_MAX, BULK_QUEUE_BYTES_MAX);
@@ -121,16 +149,16 @@ impl PeerLanes {
     /// Sends or queues a message. Never blocks. Only one thread may call this at a time, so that
     /// the order is kept.
     pub fn send(&self, shared: &NetState, envelope: Envelope) {
-        let bytes = match &envelope.message {
-            Message::Append { entries, .. } => {
-                entries.iter().map(|entry| entry.payload.len()).sum()
-            }
-            _ => 0,
+        let bytes = payload_bytes(&envelope);
+        let (is_bulk, is_empty) = match &envelope.message {
+            Message::Append { entries, .. } => (true, entries.is_empty()),
+            _ => (false, false),
         };
-        let is_bulk =
-            matches!(&envelope.message, Message::Append { entries, .. } if !entries.is_empty());
         let lane = if is_bulk { &self.bulk } else { &self.control };
-        if bytes <= DIRECT_BYTES_MAX && lane.send_directly(shared, &envelope) {
+        if !lane.needs_pacing(bytes) && lane.send_directly(shared, &envelope) {
+            return;
+        }
+        if is_empty && lane.queue.waiting() >= BEFORE_EMPTY_MAX {
             return;
         }
         match is_bulk {
@@ -148,6 +176,10 @@ impl PeerLanes {
                 stream.shutdown();
             }
         }
+    }
+
+    pub(super) fn figures(&self) -> LinkFigures {
+        self.control.traffic.figures()
     }
 
     pub fn status(&self) -> [PeerLink; 2] {
@@ -171,6 +203,20 @@ impl LaneOut {
         }
     }
 
+    /// Whether messages with so many bytes of entries must be paced.
+    fn needs_pacing(&self, bytes: usize) -> bool {
+        bytes > DIRECT_BYTES_MAX
+            || (bytes > UNPACED_BYTES_MAX && self.direct.lock().fast_until < Instant::now())
+            || (bytes > 0 && self.traffic.is_congested())
+    }
+
+    fn tag(&self, shared: &NetState, stream: &Stream) -> u64 {
+        match self.lane == Lane::Control && stream.has(TIMED) {
+            true => self.traffic.tag(shared.traffic.pause(), tag_time()),
+            false => 0,
+        }
+    }
+
     /// Writes the message to the socket at once. Returns false if it must be queued instead.
     fn send_directly(&self, shared: &NetState, envelope: &Envelope) -> bool {
         if !self.queue.is_idle() {
@@ -184,7 +230,7 @@ impl LaneOut {
             return false;
         }
         direct.out.clear();
-        encode(self, cluster, envelope, &mut direct.out);
+        encode(self, cluster, self.tag(shared, &stream), envelope, &mut direct.out);
         match stream.write_some(&direct.out) {
             Err(_) => return false,
             Ok(count) if count < direct.out.len() => {
@@ -201,7 +247,15 @@ impl LaneOut {
 
     /// The thread of the lane.
     fn run(&self, shared: &NetState) {
-        let mut sender = Sender { lane: self, shared, connected: None, pause: BACK_OFF_MIN };
+        let mut sender = Sender {
+            lane: self,
+            shared,
+            connected: None,
+            bulk: None,
+            pause: BACK_OFF_MIN,
+            failures: 0,
+            connect_time: Duration::ZERO,
+        };
         let mut batch = VecDeque::new();
         let mut out = Vec::new();
         loop {
@@ -224,9 +278,9 @@ impl LaneOut {
                     batch.clear();
                     break;
                 };
-                let count = encode_all(self, cluster, &mut batch, &mut out);
-                if !sender.send(&out) {
-                    self.queue.drop_all(batch.len() + count);
+                let count = batch.len();
+                if !sender.send_some(cluster, &mut batch, &mut out) {
+                    self.queue.drop_all(count);
                     batch.clear();
                 }
                 if out.capacity() > BUFFER_KEPT_BYTES {
@@ -238,27 +292,15 @@ impl LaneOut {
     }
 }
 
-/// Encodes the first messages of `batch` into `out`. Returns their number.
-fn encode_all(
-    lane: &LaneOut,
-    cluster: ClusterId,
-    batch: &mut VecDeque<Out>,
-    out: &mut Vec<u8>,
-) -> usize {
-    out.clear();
-    let mut count = 0;
-    while out.len() < WRITE_BATCH_BYTES
-        && let Some(Out::Message(envelope)) = batch.front()
-    {
-        encode(lane, cluster, envelope, out);
-        batch.pop_front();
-        count += 1;
+fn payload_bytes(envelope: &Envelope) -> usize {
+    match &envelope.message {
+        Message::Append { entries, .. } => entries.iter().map(|entry| entry.payload.len()).sum(),
+        _ => 0,
     }
-    count
 }
 
 /// Appends a message as a frame.
-fn encode(lane: &LaneOut, cluster: ClusterId, envelope: &Envelope, out: &mut Vec<u8>) {
+fn encode(lane: &LaneOut, cluster: ClusterId, tag: u64, envelope: &Envelope, out: &mut Vec<u8>) {
     let payload_max =
         if lane.lane == Lane::Control { CONTROL_FRAME_BYTES_MAX } else { BULK_FRAME_BYTES_MAX };
     let at = frame::begin(out);
@@ -267,7 +309,7 @@ fn encode(lane: &LaneOut, cluster: ClusterId, envelope: &Envelope, out: &mut Vec
         out.len() - at - frame::HEADER_BYTES <= payload_max,
         "the largest message of a lane fits its frames"
     );
-    frame::finish(out, at, FrameKind::Message, Some(cluster), 0);
+    frame::finish(out, at, FrameKind::Message, Some(cluster), tag);
 }
 
 /// The connection of a lane, as used by its thread.
@@ -275,22 +317,70 @@ struct Sender<'a> {
     lane: &'a LaneOut,
     shared: &'a NetState,
     connected: Option<Connected>,
+    bulk: Option<BulkSender>,
     pause: Duration,
+    /// Connection attempts that have failed in a row.
+    failures: u32,
+    /// How long the last successful one took.
+    connect_time: Duration,
 }
 
 impl Sender<'_> {
-    /// Writes `bytes`, on a new connection if needed. Returns false if the peer cannot be reached
-    /// now.
-    fn send(&mut self, bytes: &[u8]) -> bool {
-        let now = Instant::now();
+    /// Sends the first messages of `batch`, on a new connection if needed. Returns false if the peer
+    /// cannot be reached now.
+    fn send_some(
+        &mut self,
+        cluster: ClusterId,
+        batch: &mut VecDeque<Out>,
+        out: &mut Vec<u8>,
+    ) -> bool {
         let used = self.lane.direct.lock().used;
-        if now.duration_since(used) > LOOK_AFTER
+        if used.elapsed() > LOOK_AFTER
             && self.connected.as_ref().is_some_and(|connected| !connected.stream.is_open())
         {
             self.disconnect(Some("the peer closed the connection".to_owned()));
         }
         // The old connection may be dead although the peer can be reached with a new one.
         let attempts = if self.connected.is_some() { 2 } else { 1 };
+        if self.connected.is_none() && !self.connect() {
+            return false;
+        }
+        let Some(Connected { stream, .. }) = &self.connected else { return false };
+        let bytes = batch.iter().map(|out| match out {
+            Out::Message(envelope) => payload_bytes(envelope),
+            Out::Rest(_) => 0,
+        });
+        if stream.has(PACED) && self.lane.needs_pacing(bytes.sum()) {
+            // After a failure, Raft finds out where to go on.
+            let sent = self.send_paced(cluster, batch);
+            return sent.map_err(|error| self.disconnect(Some(error.to_string()))).is_ok();
+        }
+        let tag = self.lane.tag(self.shared, stream);
+        out.clear();
+        while out.len() < WRITE_BATCH_BYTES
+            && let Some(Out::Message(envelope)) = batch.front()
+        {
+            encode(self.lane, cluster, tag, envelope, out);
+            batch.pop_front();
+        }
+        self.write(out, attempts)
+    }
+
+    fn send_paced(&mut self, cluster: ClusterId, batch: &mut VecDeque<Out>) -> io::Result<()> {
+        let to = self.connected.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let bulk = self.bulk.get_or_insert_with(|| BulkSender::new(to, cluster));
+        while let Some(Out::Message(envelope)) = batch.pop_front() {
+            bulk.send(to, envelope)?;
+        }
+        bulk.flush(to)?;
+        let mut direct = self.lane.direct.lock();
+        direct.used = Instant::now();
+        direct.fast_until = direct.used + if bulk.is_fast() { FAST_TIME } else { Duration::ZERO };
+        Ok(())
+    }
+
+    fn write(&mut self, bytes: &[u8], attempts: u32) -> bool {
+        let now = Instant::now();
         for _ in 0..attempts {
             if self.connected.is_none() && !self.connect() {
                 return false;
@@ -324,14 +414,19 @@ impl Sender<'_> {
 
     fn connect(&mut self) -> bool {
         let lane = self.lane;
-        let timeout = self.shared.options.connect_timeout.min(RAFT_CONNECT_MAX);
+        let began = Instant::now();
+        self.failures = self.failures.wrapping_add(1);
+        let timeout = match self.failures % SLOW_CONNECT_EVERY {
+            0 => SLOW_CONNECT_MAX,
+            _ => (2 * self.connect_time).clamp(RAFT_CONNECT_MAX, SLOW_CONNECT_MAX),
+        };
         let is_cancelled = || lane.queue.is_closed();
         match connect(
             self.shared,
             &lane.address,
             lane.lane,
             Some(&lane.id),
-            Instant::now() + timeout,
+            began + timeout.min(self.shared.options.connect_timeout),
             &is_cancelled,
         ) {
             Ok(connected) => {
@@ -341,7 +436,7 @@ impl Sender<'_> {
                     return false;
                 }
                 self.connected = Some(connected);
-                self.pause = BACK_OFF_MIN;
+                (self.pause, self.failures, self.connect_time) = (BACK_OFF_MIN, 0, began.elapsed());
                 true
             }
             Err(DialError::Cancelled) => false,
@@ -362,7 +457,7 @@ impl Sender<'_> {
     }
 
     fn disconnect(&mut self, why: Option<String>) {
-        self.connected = None;
+        (self.connected, self.bulk) = (None, None);
         let mut status = self.lane.status.lock();
         status.stream = None;
         if why.is_some() {

@@ -130,6 +130,20 @@ pub trait SnapshotSource {
     /// Tells the sender that this node is still working. Call it every few seconds while the
     /// snapshot is not being read. More frequent calls are cheap.
     fn keep_alive(&mut self);
+
+    /// Whether the sender expects to be told which pages are needed.
+    fn takes_replies(&self) -> bool {
+        false
+    }
+
+    /// Answers the sender between two chunks.
+    ///
+    /// # Errors
+    /// The connection is lost, or the sender takes no replies.
+    fn reply(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let _ = bytes;
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// The destination for the answer to a call. If it is dropped without an answer, the caller is told

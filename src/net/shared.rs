@@ -2,6 +2,7 @@
 //! the threads and the peers.
 
 use super::builds::Builds;
+use super::bulk_in::Partials;
 use super::clock::Clock;
 use super::frame::IncomingBytes;
 use super::handshake::Own;
@@ -12,6 +13,7 @@ use super::links::Links;
 use super::peer::PeerLanes;
 use super::service::{NetIdentity, NetOptions};
 use super::stream::Streams;
+use super::traffic::Traffic;
 use crate::random;
 use parking_lot::{Condvar, Mutex, RwLock};
 use raft::{ClusterId, Incarnation, NodeId};
@@ -36,6 +38,8 @@ pub struct NetState {
     pub incoming: Arc<IncomingBytes>,
     pub peers: RwLock<HashMap<NodeId, Arc<PeerLanes>>>,
     pub links: Links,
+    pub(super) traffic: Traffic,
+    pub(super) partials: Partials,
     pub clock: Clock,
     pub problems: ProblemLog,
 }
@@ -66,6 +70,8 @@ impl NetState {
             incoming: Arc::default(),
             peers: RwLock::default(),
             links: Links::default(),
+            traffic: Traffic::default(),
+            partials: Partials::default(),
             clock: Clock::default(),
             problems: ProblemLog::default(),
         })

@@ -1,10 +1,13 @@
 //! Receives a snapshot. Runs on the connection's own thread. `snapshot_out` describes the frames.
 
+use super::chunks::unpack;
+use super::features::DELTA;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::limits::{
     LINGER_MAX, SNAPSHOT_ACK_BYTES, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_FRAME_BYTES_MAX,
     SNAPSHOT_HEADER_BYTES_MAX, SNAPSHOT_SILENCE_MAX, WRITE_STALL_MAX,
 };
+use super::pacer::receive;
 use super::service::{Service, SnapshotSource};
 use super::shared::NetState;
 use super::stream::Stream;
@@ -105,7 +108,8 @@ impl SnapshotSource for Source<'_> {
             return Ok(None);
         }
         let deadline = Instant::now() + SNAPSHOT_SILENCE_MAX;
-        let next = self.reader.next(&**self.stream, deadline, |_| SNAPSHOT_FRAME_BYTES_MAX);
+        let next =
+            receive(self.reader, self.stream, deadline, |_| SNAPSHOT_FRAME_BYTES_MAX, |_| true);
         let frame = next.map_err(|error| match error {
             FrameError::Io(error) => error,
             FrameError::Idle | FrameError::Stalled => {
@@ -113,29 +117,25 @@ impl SnapshotSource for Source<'_> {
             }
             error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
         })?;
-        let chunk = match frame.kind {
-            FrameKind::SnapshotChunk => frame.payload.to_vec(),
-            // The result is limited to the size of a chunk, whatever the data says.
-            FrameKind::SnapshotChunkZstd => {
-                zstd::bulk::decompress(frame.payload, SNAPSHOT_CHUNK_BYTES_MAX)?
-            }
-            FrameKind::SnapshotEnd => {
-                self.stage = Stage::Ended;
-                return Ok(None);
-            }
-            _ => {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    "a frame of another kind in a snapshot",
-                ));
-            }
-        };
+        if frame.kind == FrameKind::SnapshotEnd {
+            self.stage = Stage::Ended;
+            return Ok(None);
+        }
+        let chunk = unpack(&frame, SNAPSHOT_CHUNK_BYTES_MAX)?.into_owned();
         self.taken_bytes += chunk.len() as u64;
         if self.taken_bytes - self.acknowledged_bytes >= SNAPSHOT_ACK_BYTES {
             self.acknowledged_bytes = self.taken_bytes;
             self.write(FrameKind::SnapshotAck, self.taken_bytes, &[])?;
         }
         Ok(Some(chunk))
+    }
+
+    fn takes_replies(&self) -> bool {
+        self.stream.has(DELTA)
+    }
+
+    fn reply(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write(FrameKind::Answer, 0, bytes)
     }
 
     fn keep_alive(&mut self) {

@@ -5,19 +5,20 @@
 //! SnapshotOpen (header)   ->
 //!                         <-      SnapshotResume (tag: from which byte on), or SnapshotFailed
 //! SnapshotChunk... (Zstd) ->
-//!                         <-      SnapshotAck (tag: bytes taken of this connection), KeepAlive
+//!                         <-      SnapshotAck (tag: bytes taken of this connection), KeepAlive,
+//!                                 Answer (with the feature DELTA: which pages it needs)
 //! SnapshotEnd             ->
 //!                         <-      KeepAlive..., then SnapshotDone (answer) or SnapshotFailed (text)
 //! ```
 //!
-//! At most `SNAPSHOT_WINDOW_BYTES` are unacknowledged. So a receiver that hangs is noticed, and the
-//! network's queues stay short for other connections.
+//! At most `SNAPSHOT_WINDOW_BYTES` are unacknowledged. So a receiver that hangs is noticed.
 
+use super::chunks::ChunkSender;
+use super::features::DELTA;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::handshake::{Lane, refusal};
 use super::limits::{
-    SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_HEADER_BYTES_MAX, SNAPSHOT_SILENCE_MAX,
-    SNAPSHOT_WINDOW_BYTES,
+    CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_SILENCE_MAX, SNAPSHOT_WINDOW_BYTES,
 };
 use super::outgoing::Connected;
 use super::service::NetError;
@@ -25,11 +26,9 @@ use super::shared::NetState;
 use super::stream::Stream;
 use super::transfer;
 use raft::{ClusterId, NodeId};
+use std::io;
 use std::sync::Arc;
 use std::time::Instant;
-
-/// The fastest level. Higher levels are slower than usual disks and networks.
-const COMPRESSION_LEVEL: i32 = 1;
 
 /// A snapshot that is being sent. Dropping it ends the transfer; the receiver keeps what it has.
 pub struct SnapshotSender {
@@ -39,8 +38,7 @@ pub struct SnapshotSender {
     resume_from: u64,
     sent_bytes: u64,
     acknowledged_bytes: u64,
-    /// The compressor and its output buffer; `None` if chunks are sent uncompressed.
-    compressor: Option<(zstd::bulk::Compressor<'static>, Vec<u8>)>,
+    chunks: ChunkSender,
 }
 
 impl Drop for SnapshotSender {
@@ -52,8 +50,9 @@ impl Drop for SnapshotSender {
 /// A frame of the receiver.
 enum ReceiverFrame {
     Resume(u64),
-    Ack(u64),
-    KeepAlive,
+    /// An acknowledgement, a receipt or a sign of life.
+    Progress,
+    Reply(Vec<u8>),
     Done(Vec<u8>),
 }
 
@@ -68,14 +67,7 @@ pub fn open(
     let (connected, cluster) =
         transfer::dial(shared, address, Lane::Snapshot, Some(peer_id), opening, timeout)?;
     let Connected { stream, reader, .. } = connected;
-    let compressor = if shared.options.compress_snapshots {
-        let compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL)
-            .map_err(|error| NetError::Failed(error.to_string()))?;
-        // A chunk that does not become smaller is sent uncompressed, so this is enough room.
-        Some((compressor, vec![0; SNAPSHOT_CHUNK_BYTES_MAX]))
-    } else {
-        None
-    };
+    let chunks = ChunkSender::new(&stream, cluster, shared.options.compress_snapshots);
     let (sent_bytes, acknowledged_bytes) = (0, 0);
     let mut sender = SnapshotSender {
         stream,
@@ -84,7 +76,7 @@ pub fn open(
         resume_from: 0,
         sent_bytes,
         acknowledged_bytes,
-        compressor,
+        chunks,
     };
     sender.write(FrameKind::SnapshotOpen, header)?;
     loop {
@@ -93,8 +85,8 @@ pub fn open(
                 sender.resume_from = from;
                 return Ok(sender);
             }
-            ReceiverFrame::KeepAlive => {}
-            ReceiverFrame::Ack(_) | ReceiverFrame::Done(_) => return Err(unexpected_frame()),
+            ReceiverFrame::Progress => {}
+            ReceiverFrame::Reply(_) | ReceiverFrame::Done(_) => return Err(unexpected_frame()),
         }
     }
 }
@@ -115,21 +107,18 @@ impl SnapshotSender {
     /// The connection is lost, the receiver has failed, or it accepts nothing for
     /// `SNAPSHOT_SILENCE_MAX`.
     pub fn send(&mut self, chunk: &[u8]) -> Result<(), NetError> {
-        for part in chunk.chunks(SNAPSHOT_CHUNK_BYTES_MAX) {
+        let part_bytes = if self.chunks.is_fast() { SNAPSHOT_CHUNK_BYTES_MAX } else { CHUNK_BYTES };
+        for part in chunk.chunks(part_bytes) {
             while self.sent_bytes + part.len() as u64 - self.acknowledged_bytes
                 > SNAPSHOT_WINDOW_BYTES
             {
-                match self.listen()? {
-                    ReceiverFrame::Ack(bytes) if bytes <= self.sent_bytes => {
-                        self.acknowledged_bytes = self.acknowledged_bytes.max(bytes);
-                    }
-                    ReceiverFrame::KeepAlive => {}
-                    ReceiverFrame::Ack(_) | ReceiverFrame::Resume(_) | ReceiverFrame::Done(_) => {
-                        return Err(unexpected_frame());
-                    }
-                }
+                let ReceiverFrame::Progress = self.listen()? else {
+                    return Err(unexpected_frame());
+                };
             }
-            self.write_chunk(part)?;
+            self.chunks
+                .send(&mut self.reader, self.sent_bytes, part)
+                .map_err(|error| self.reason(&error))?;
             self.sent_bytes += part.len() as u64;
         }
         Ok(())
@@ -145,63 +134,64 @@ impl SnapshotSender {
         loop {
             match self.listen()? {
                 ReceiverFrame::Done(answer) => return Ok(answer),
-                ReceiverFrame::Ack(_) | ReceiverFrame::KeepAlive => {}
-                ReceiverFrame::Resume(_) => return Err(unexpected_frame()),
+                ReceiverFrame::Progress => {}
+                _ => return Err(unexpected_frame()),
             }
         }
     }
 
-    fn write_chunk(&mut self, part: &[u8]) -> Result<(), NetError> {
-        let Some((mut compressor, mut room)) = self.compressor.take() else {
-            return self.write(FrameKind::SnapshotChunk, part);
-        };
-        // The buffer is one byte smaller than the chunk. An error means that compression does not
-        // make it smaller.
-        let compressed = compressor.compress_to_buffer(part, &mut room[..part.len() - 1]);
-        let written = match compressed {
-            Ok(bytes) => self.write(FrameKind::SnapshotChunkZstd, &room[..bytes]),
-            Err(_) => self.write(FrameKind::SnapshotChunk, part),
-        };
-        self.compressor = Some((compressor, room));
-        written
+    /// Whether the receiver tells which pages it needs.
+    pub(crate) fn gets_replies(&self) -> bool {
+        self.stream.has(DELTA)
+    }
+
+    /// Waits for what the receiver passes to `SnapshotSource::reply`.
+    pub(crate) fn reply(&mut self) -> Result<Vec<u8>, NetError> {
+        loop {
+            match self.listen()? {
+                ReceiverFrame::Reply(bytes) => return Ok(bytes),
+                ReceiverFrame::Progress => {}
+                _ => return Err(unexpected_frame()),
+            }
+        }
     }
 
     fn write(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), NetError> {
-        match transfer::send(
-            &self.stream,
-            self.cluster,
-            (kind, self.sent_bytes, payload),
-            SNAPSHOT_SILENCE_MAX,
-        ) {
-            Ok(()) => Ok(()),
-            Err(error) => {
-                // The receiver may have sent the reason before it closed the connection.
-                let give_up = Instant::now() + SNAPSHOT_SILENCE_MAX;
-                while Instant::now() < give_up {
-                    match self.listen() {
-                        Ok(_) => {}
-                        Err(NetError::Failed(text)) => return Err(NetError::Failed(text)),
-                        Err(_) => break,
-                    }
-                }
-                Err(NetError::Lost(error.to_string()))
+        let frame = (kind, self.sent_bytes, payload);
+        transfer::send(&self.stream, self.cluster, frame, SNAPSHOT_SILENCE_MAX)
+            .map_err(|error| self.reason(&error))
+    }
+
+    /// The receiver may have sent the reason before it closed the connection.
+    fn reason(&mut self, error: &io::Error) -> NetError {
+        let give_up = Instant::now() + SNAPSHOT_SILENCE_MAX;
+        while error.kind() != io::ErrorKind::TimedOut && Instant::now() < give_up {
+            match self.listen() {
+                Ok(_) => {}
+                Err(failed @ NetError::Failed(_)) => return failed,
+                Err(_) => break,
             }
         }
+        NetError::Lost(error.to_string())
     }
 
     fn listen(&mut self) -> Result<ReceiverFrame, NetError> {
         let deadline = Instant::now() + SNAPSHOT_SILENCE_MAX;
-        let frame = self.reader.next(&*self.stream, deadline, |_| SNAPSHOT_HEADER_BYTES_MAX);
+        let frame = self.chunks.listen(&mut self.reader, deadline);
         let frame = frame.map_err(|error| match error {
             FrameError::Idle | FrameError::Stalled => NetError::Silent,
             error => NetError::Lost(error.to_string()),
         })?;
         match frame.kind {
             FrameKind::SnapshotResume => Ok(ReceiverFrame::Resume(frame.tag)),
-            FrameKind::SnapshotAck => Ok(ReceiverFrame::Ack(frame.tag)),
-            FrameKind::KeepAlive => Ok(ReceiverFrame::KeepAlive),
-            FrameKind::SnapshotDone => Ok(ReceiverFrame::Done(frame.payload.to_vec())),
-            FrameKind::SnapshotFailed => Err(NetError::Failed(refusal(frame.payload))),
+            FrameKind::SnapshotAck if frame.tag <= self.sent_bytes => {
+                self.acknowledged_bytes = self.acknowledged_bytes.max(frame.tag);
+                Ok(ReceiverFrame::Progress)
+            }
+            FrameKind::Answer => Ok(ReceiverFrame::Reply(frame.payload)),
+            FrameKind::KeepAlive => Ok(ReceiverFrame::Progress),
+            FrameKind::SnapshotDone => Ok(ReceiverFrame::Done(frame.payload)),
+            FrameKind::SnapshotFailed => Err(NetError::Failed(refusal(&frame.payload))),
             _ => Err(unexpected_frame()),
         }
     }

@@ -7,9 +7,11 @@
 
 use super::hosts::Hosts;
 use super::limits::{
-    IO_TICK, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, UNACKNOWLEDGED_MAX,
+    IO_TICK, KEEPALIVE_IDLE, KEEPALIVE_IDLE_METERED, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES,
+    RECEIPT_WAIT_MAX, UNACKNOWLEDGED_MAX,
 };
 use super::secure::{Secure, Unsecured};
+use super::traffic::PeerTraffic;
 use crate::config::address::split_host_port;
 use crate::tls::NodeTls;
 use parking_lot::Mutex;
@@ -24,7 +26,7 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 /// How often a connection attempt checks whether it is still needed.
@@ -42,6 +44,10 @@ pub struct Stream {
     streams: Arc<Streams>,
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
+    /// The features and the peer, after the handshake.
+    agreed: OnceLock<(u32, Arc<PeerTraffic>)>,
+    /// Held during `write_all`: the reading thread writes receipts between the frames of another.
+    writing: Mutex<()>,
 }
 
 /// All open connections of this node, so that `stop` can end them.
@@ -78,6 +84,8 @@ impl Streams {
             streams: Arc::clone(self),
             sent_bytes,
             received_bytes,
+            agreed: OnceLock::new(),
+            writing: Mutex::new(()),
         });
         open.streams.insert(number, Arc::downgrade(&stream));
         Ok(stream)
@@ -341,6 +349,54 @@ impl Stream {
         }
     }
 
+    /// Whether a read would find something, or the end.
+    pub(super) fn is_readable(&self) -> bool {
+        let mut fds = [PollFd::new(self.socket(), PollFlags::IN)];
+        poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+    }
+
+    /// Ends the handshake. All bytes of the connection count for `traffic`.
+    pub(super) fn agree(&self, features: u32, traffic: Arc<PeerTraffic>) {
+        self.agreed.get_or_init(|| (features, traffic));
+        self.count(|traffic| &traffic.sent_bytes, self.sent_bytes());
+        self.count(|traffic| &traffic.received_bytes, self.received_bytes());
+    }
+
+    pub(super) fn has(&self, feature: u32) -> bool {
+        self.agreed.get().is_some_and(|(features, _)| features & feature != 0)
+    }
+
+    /// Saves the bytes of the kernel's keep-alive probes.
+    pub(super) fn probe_rarely(&self) {
+        // An error means that the connection is gone already.
+        let _ = sockopt::set_tcp_keepidle(self.socket(), KEEPALIVE_IDLE_METERED);
+    }
+
+    /// Keeps the connection for `RECEIPT_WAIT_MAX` while nothing gets through.
+    pub(super) fn outlast_outages(&self) {
+        #[cfg(target_os = "linux")]
+        let _ = sockopt::set_tcp_user_timeout(self.socket(), RECEIPT_WAIT_MAX.as_millis() as u32);
+    }
+
+    pub(super) fn traffic(&self) -> Option<&PeerTraffic> {
+        self.agreed.get().map(|(_, traffic)| &**traffic)
+    }
+
+    pub(super) fn count_receipt(&self) {
+        self.count(|traffic| &traffic.receipts, 1);
+    }
+
+    fn count_sent(&self, bytes: usize) {
+        self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.count(|traffic| &traffic.sent_bytes, bytes as u64);
+    }
+
+    fn count(&self, counter: fn(&PeerTraffic) -> &AtomicU64, more: u64) {
+        if let Some(traffic) = self.traffic() {
+            counter(traffic).fetch_add(more, Ordering::Relaxed);
+        }
+    }
+
     /// The address of the other end.
     pub fn remote(&self) -> Option<SocketAddr> {
         self.socket().peer_addr().ok()
@@ -367,7 +423,7 @@ impl Stream {
             }
             Socket::Secure(secure) => secure.write_some(bytes)?,
         };
-        self.sent_bytes.fetch_add(count as u64, Ordering::Relaxed);
+        self.count_sent(count);
         Ok(count)
     }
 
@@ -378,6 +434,7 @@ impl Stream {
     /// The number of bytes that the kernel has accepted, and the reason. A message that was not
     /// accepted completely has certainly not arrived.
     pub fn write_all(&self, parts: &[&[u8]], stall: Duration) -> Result<(), (usize, io::Error)> {
+        let _writing = self.writing.lock();
         let written = match &self.socket {
             Socket::Plain(socket) => write_plain(socket, parts, stall),
             Socket::Secure(secure) => secure.write_all(parts, stall),
@@ -386,7 +443,7 @@ impl Stream {
             Ok(()) => parts.iter().map(|part| part.len()).sum(),
             Err((taken, _)) => *taken,
         };
-        self.sent_bytes.fetch_add(taken as u64, Ordering::Relaxed);
+        self.count_sent(taken);
         written
     }
 }
@@ -447,6 +504,7 @@ impl Read for &Stream {
             Socket::Secure(secure) => secure.read(room)?,
         };
         self.received_bytes.fetch_add(got as u64, Ordering::Relaxed);
+        self.count(|traffic| &traffic.received_bytes, got as u64);
         Ok(got)
     }
 }

@@ -51,7 +51,12 @@ pub fn opening(
     reader: &mut FrameReader,
     patience: Duration,
 ) -> Result<Vec<u8>, String> {
-    match reader.next(&**stream, Instant::now() + patience, |_| SNAPSHOT_HEADER_BYTES_MAX) {
+    match reader.next_patiently(
+        &**stream,
+        Instant::now() + patience,
+        |_| SNAPSHOT_HEADER_BYTES_MAX,
+        |_| true,
+    ) {
         Ok(frame) if frame.kind == FrameKind::SnapshotOpen && frame.cluster == Some(cluster) => {
             Ok(frame.payload.to_vec())
         }

@@ -524,6 +524,8 @@ impl ApplierThread {
             Ok(durable) => {
                 self.durable = durable;
                 self.bytes_since_durable = 0;
+                *self.state.applier.database_size.lock() =
+                    (durable.index, super::lag::database_bytes(self.writer.path()));
                 vars::store::NUM_SNAPSHOTS.add(1);
                 vars::store::SNAPSHOT_CREATE_DURATION.set(started.elapsed().as_millis() as u64);
                 let _ = self.raft_tx.send(RaftInput::DatabaseDurable { durable, trailing });

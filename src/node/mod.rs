@@ -15,6 +15,7 @@ pub mod extensions;
 pub mod foreign;
 pub mod handle;
 pub mod inbox;
+mod lag;
 pub mod log_read;
 pub mod maintenance;
 pub mod net_peers;

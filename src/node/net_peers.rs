@@ -6,10 +6,12 @@ use super::pins::Lent;
 use super::raft_peers::PeerNetwork;
 use super::raft_thread::RaftInput;
 use super::state::NodeState;
+use crate::db::delta::{self, HASH_BYTES, Needed};
 use crate::db::{CopyMeta, CopySource, Fatal};
-use crate::net::{NetError, NetHandle, SnapshotSender};
+use crate::net::{LinkFigures, NetError, NetHandle, SnapshotSender};
 use raft::{Contact, Envelope, LogId, NodeId};
 use std::io;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,6 +23,10 @@ use std::time::Duration;
 const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Pages that differ are sent in portions of this size.
+const PORTION_BYTES: usize = 240 << 10;
+
+const TEXT_BAD_REPLY: &str = "the peer does not say which pages it needs";
 const TEXT_REPLACED: &str = "the node is stopping, or gets another database";
 
 /// See the module.
@@ -51,6 +57,14 @@ impl PeerNetwork for NetPeers {
 
     fn send(&self, envelope: Envelope) {
         self.net.send(envelope);
+    }
+
+    fn figures(&self, peer: &NodeId) -> LinkFigures {
+        self.net.figures(peer).unwrap_or_default()
+    }
+
+    fn heartbeat_pause(&self) -> Duration {
+        self.net.heartbeat_pause()
     }
 
     fn send_copy(&self, peer: NodeId, address: String) -> io::Result<()> {
@@ -114,33 +128,84 @@ impl Copy {
     }
 
     fn attempt(&self, source: &Lent, meta: &CopyMeta) -> Result<(), Broken> {
-        let broken = |error: NetError| Broken::Connection(error.to_string());
-        let failed = |error: Fatal| Broken::ForGood(error.to_string());
-        let replaced = || Broken::ForGood(TEXT_REPLACED.to_owned());
-        source.with(|_| ()).ok_or_else(replaced)?;
-        let mut stream: SnapshotSender =
-            self.net.open_snapshot(&self.peer, &self.address, &meta.encode()).map_err(broken)?;
+        with(source, |_| Ok(()))?;
+        let mut stream = self.net.open_snapshot(&self.peer, &self.address, &meta.encode())?;
         let mut page = stream.resume_from() / u64::from(meta.page_bytes);
+        if stream.gets_replies() {
+            // The peer may have some of the pages before this one.
+            let comparable =
+                u64::from_le_bytes(stream.reply()?.try_into().map_err(|_| TEXT_BAD_REPLY)?);
+            while page < comparable.min(meta.pages) {
+                let segment = delta::segment_at(meta, page);
+                page = segment.end;
+                send_differences(source, meta, segment, &mut stream)?;
+            }
+        }
         let mut chunk = Vec::new();
         while page < meta.pages {
-            let read = source.with(|source| source.read(page, &mut chunk));
-            page += read.ok_or_else(replaced)?.map_err(failed)? as u64;
-            stream.send(&chunk).map_err(broken)?;
+            page += with(source, |source| source.read(page, &mut chunk))? as u64;
+            stream.send(&chunk)?;
         }
-        let checksum = source.with(|source| {
+        let checksum = with(source, |source| {
             // Reads the rest too, for the checksum: the receiver may say that it has pages that
             // were never sent.
             source.read(meta.pages, &mut chunk)?;
             Ok(source.checksum().expect("all of it was read"))
-        });
+        })?;
         // The checksum of the whole comes last.
-        stream.send(&checksum.ok_or_else(replaced)?.map_err(failed)?).map_err(broken)?;
-        stream.finish().map(drop).map_err(broken)
+        stream.send(&checksum)?;
+        Ok(stream.finish().map(drop)?)
     }
+}
+
+/// Sends the hashes of a segment, and then the pages that the peer asks for.
+fn send_differences(
+    source: &Lent,
+    meta: &CopyMeta,
+    segment: Range<u64>,
+    stream: &mut SnapshotSender,
+) -> Result<(), Broken> {
+    let (mut hashes, mut pages, mut next) = (Vec::new(), Vec::new(), segment.start);
+    while next < segment.end {
+        next += with(source, |source| source.read(next, &mut pages))? as u64;
+        let each = pages.chunks(meta.page_bytes as usize);
+        hashes.extend(each.flat_map(|page| delta::page_hash(meta, page)));
+    }
+    stream.send(&hashes)?;
+    let needed =
+        Needed::decode(stream.reply()?, hashes.len() / HASH_BYTES).ok_or(TEXT_BAD_REPLY)?;
+    pages.clear();
+    for (_, page) in segment.enumerate().filter(|(at, _)| needed.contains(*at)) {
+        with(source, |source| source.read_page(page, &mut pages))?;
+        if pages.len() >= PORTION_BYTES {
+            stream.send(&pages)?;
+            pages.clear();
+        }
+    }
+    Ok(stream.send(&pages)?)
+}
+
+fn with<T>(
+    source: &Lent,
+    work: impl FnOnce(&mut CopySource) -> Result<T, Fatal>,
+) -> Result<T, Broken> {
+    source.with(work).ok_or(TEXT_REPLACED)?.map_err(|error| Broken::ForGood(error.to_string()))
 }
 
 enum Broken {
     /// Another connection may help.
     Connection(String),
     ForGood(String),
+}
+
+impl From<NetError> for Broken {
+    fn from(error: NetError) -> Broken {
+        Broken::Connection(error.to_string())
+    }
+}
+
+impl From<&str> for Broken {
+    fn from(text: &str) -> Broken {
+        Broken::ForGood(text.to_owned())
+    }
 }

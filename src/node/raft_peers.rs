@@ -2,11 +2,13 @@
 //! that need entries from before the start of the log. Part of `raft_thread`.
 
 use super::applier_thread::ApplierInput;
+use super::lag::{Advance, Backlog};
 use super::raft_thread::RaftThread;
 use super::space::Level;
 use super::status::PeerContact;
 use super::wal_thread::WalInput;
 use crate::db::Incoming;
+use crate::net::LinkFigures;
 use crate::vars;
 use raft::{
     Contact, Effects, Entry, Envelope, Index, LogId, Message, NodeId, SnapshotMeta, Standing,
@@ -21,7 +23,11 @@ use std::time::{Duration, Instant};
 /// Between two looks at the peers for `/status` and the reaper.
 const CONTACTS_INTERVAL: Duration = Duration::from_millis(100);
 /// Copies that this node sends at the same time. Each reads the whole database.
-const COPIES_MAX: usize = 2;
+const COPIES_USUAL: usize = 2;
+/// Copies over slow links must not hold up the others. So one more begins after each such time, up
+/// to `COPIES_MAX`.
+const EXTRA_COPY_INTERVAL: Duration = Duration::from_secs(2);
+const COPIES_MAX: usize = 16;
 /// Between two attempts to send a copy to the same peer.
 const COPY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -43,6 +49,14 @@ pub trait PeerNetwork: Send {
     /// # Errors
     /// There is no thread for it. Then neither input follows.
     fn send_copy(&self, peer: NodeId, address: String) -> io::Result<()>;
+    /// What is known of the link to a peer.
+    fn figures(&self, _peer: &NodeId) -> LinkFigures {
+        LinkFigures::default()
+    }
+    /// The pause between heartbeats that this node asks for while it is a read replica.
+    fn heartbeat_pause(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// A complete copy of the database that has arrived. `done` hears whether it was taken over.
@@ -64,6 +78,9 @@ pub struct PeerNotes {
     copied: BTreeMap<NodeId, Copied>,
     /// Peers to which a copy could not be sent, and the time until which they wait.
     resting: BTreeMap<NodeId, Instant>,
+    extra_copy_from: Instant,
+    advances: BTreeMap<NodeId, Advance>,
+    pub(super) backlog: Backlog,
     contacts_next: Instant,
     log_ages: LogAges,
     /// Whether this node was a member at the last look.
@@ -82,6 +99,9 @@ impl PeerNotes {
             copies_wanted: BTreeMap::new(),
             copied: BTreeMap::new(),
             resting: BTreeMap::new(),
+            extra_copy_from: Instant::now(),
+            advances: BTreeMap::new(),
+            backlog: Backlog::default(),
             contacts_next: Instant::now(),
             log_ages: LogAges::default(),
             standing: Standing::Unknown,
@@ -152,6 +172,10 @@ impl RaftThread {
         if brings_entries && self.state.space.level() == Level::Full {
             // As if the network had lost it: the leader sends it again.
             return;
+        }
+        if matches!(envelope.message, Message::HeartbeatReply { .. }) {
+            let pause = self.notes.peers.figures(&envelope.from).pause;
+            self.replica.grant_pause(&envelope.from, pause.as_millis() as u64);
         }
         let from_leader = envelope.message.is_from_leader().then(|| envelope.from.clone());
         match self.replica.step_from(address, envelope) {
@@ -249,12 +273,15 @@ impl RaftThread {
 
     fn begin_copies(&mut self) {
         let now = Instant::now();
-        while self.notes.copies.len() < COPIES_MAX {
+        while self.notes.copies.len() < COPIES_USUAL
+            || (self.notes.copies.len() < COPIES_MAX && now >= self.notes.extra_copy_from)
+        {
             let next = self
                 .notes
                 .copies_wanted
                 .iter()
-                .find(|(_, at)| **at <= now)
+                .filter(|(_, at)| **at <= now)
+                .min_by_key(|(_, at)| **at)
                 .map(|(peer, _)| peer.clone());
             let Some(peer) = next else { return };
             self.notes.copies_wanted.remove(&peer);
@@ -264,6 +291,7 @@ impl RaftThread {
             }
             log::info!(target: "store", "sending a copy of the database to node {peer} at {address}");
             self.notes.copies.insert(peer.clone(), None);
+            self.notes.extra_copy_from = now + EXTRA_COPY_INTERVAL;
             if let Err(error) = self.notes.peers.send_copy(peer.clone(), address) {
                 self.copy_ended(peer, Err(error.to_string()));
             }
@@ -335,15 +363,19 @@ impl RaftThread {
             return;
         }
         self.notes.contacts_next = now + CONTACTS_INTERVAL;
+        self.replica.expect_pause(self.notes.peers.heartbeat_pause().as_millis() as u64);
         if !self.replica.is_leader() {
             self.notes.log_ages = LogAges::default();
+            self.notes.advances.clear();
+            self.state.raft.stalled.lock().clear();
             return self.state.raft.peers.lock().clear();
         }
         let now_ms = self.now_ms();
         let last = self.replica.last().index;
+        let status = self.replica.status();
+        self.look_at_lag(&status, now_ms);
         let ages = &mut self.notes.log_ages;
         ages.note(now_ms, last);
-        let status = self.replica.status();
         let membership = status.membership;
         let contacts = status.peers.into_iter().map(|peer| PeerContact {
             voter: membership
@@ -351,11 +383,32 @@ impl RaftThread {
                 .and_then(|m| m.get(&peer.id))
                 .is_some_and(|m| m.suffrage == Suffrage::Voter),
             id: peer.id.to_string(),
-            last_contact_ms: now_ms.saturating_sub(peer.contact_ms),
+            last_contact_ms: self.replica.delivery(&peer.id).unwrap_or_default().silent_ms,
             matched: LogId { term: peer.matched_term, index: peer.matched },
             behind_ms: ages.behind_ms(now_ms, peer.matched),
         });
         *self.state.raft.peers.lock() = contacts.collect();
+    }
+
+    fn look_at_lag(&mut self, status: &raft::Status, now_ms: u64) {
+        let notes = &mut self.notes;
+        let mut before = std::mem::take(&mut notes.advances);
+        for peer in &status.peers {
+            let mut advance = before.remove(&peer.id).unwrap_or_default();
+            let receipts = notes.peers.figures(&peer.id).receipts;
+            let failures = self.replica.delivery(&peer.id).unwrap_or_default().failures;
+            if advance.note(now_ms, (peer.matched, status.last.index), receipts, failures)
+                && let Some(copied) = notes.copied.get_mut(&peer.id)
+            {
+                copied.seen = Instant::now();
+            }
+            notes.advances.insert(peer.id.clone(), advance);
+        }
+        let stalled = notes.advances.iter().filter(|(_, advance)| advance.is_stalled(now_ms));
+        *self.state.raft.stalled.lock() = stalled.map(|(id, _)| id.clone()).collect();
+        if let (index, bytes @ 1..) = *self.state.applier.database_size.lock() {
+            self.replica.prefer_snapshot_before(notes.backlog.dearer_before(index, bytes));
+        }
     }
 }
 

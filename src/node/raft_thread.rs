@@ -241,6 +241,7 @@ impl RaftThread {
     }
 
     pub fn run(mut self) {
+        self.replica.expect_ordered_appends();
         self.replica.tick(0);
         if self.state.copy.quarantine.is_on() {
             self.state.copy.pins.cancel();
@@ -436,6 +437,7 @@ impl RaftThread {
         if committed.is_empty() {
             return;
         }
+        self.notes.backlog.add(&committed);
         let (pending, since) = (&mut self.pending, Instant::now());
         let with_waiters = committed.into_iter().map(|entry| {
             let done = pending.take(entry.id, since);

@@ -1,14 +1,21 @@
 //! Receives a copy of the leader's database: writes it beside the own database, verifies it, and
 //! offers it to the raft thread. Runs on the thread of that connection, which may block.
+//!
+//! Pages that the own database or an interrupted copy already has are not sent (`db::copy::delta`).
 
 use super::NodeHandle;
+use super::open::DATABASE_FILE;
+use super::pins::Lent;
 use super::raft_peers::ArrivedCopy;
-use crate::db::{CopyMeta, CopyTarget};
+use crate::db::delta::{self, HASH_BYTES, Needed};
+use crate::db::{CopyMeta, CopySource, CopyTarget};
 use crate::net::SnapshotSource;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use parking_lot::Mutex;
 use raft::{Membership, NodeId, SnapshotMeta};
+use std::io::{self, BufRead, Cursor, Read};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two signs of life while the copy is taken over.
@@ -33,7 +40,7 @@ pub fn receive(
 ) -> Result<Vec<u8>, String> {
     // This thread ends with the connection.
     crate::machine::threads::work_in_background();
-    let Some(_one) = RECEIVING.try_lock() else {
+    let Some(_one) = RECEIVING.try_lock_for(KEEP_ALIVE_INTERVAL) else {
         return Err("another copy is being received".to_owned());
     };
     let meta = CopyMeta::decode(header).ok_or("the header of the copy cannot be read")?;
@@ -47,11 +54,8 @@ pub fn receive(
     let membership = Membership::decode(&meta.membership).map_err(|error| error.to_string())?;
     let snapshot =
         SnapshotMeta { last: meta.applied, membership_index: meta.membership_index, membership };
-    let io = |error: std::io::Error| error.to_string();
-    let mut target = match CopyTarget::resume(data_dir, &meta) {
-        Some(target) => target,
-        None => CopyTarget::create(data_dir, &meta).map_err(io)?,
-    };
+    let io = |error: io::Error| error.to_string();
+    let mut target = CopyTarget::over_leftovers(data_dir, &meta).map_err(io)?;
     let here_bytes = target.pages() * u64::from(meta.page_bytes);
     log::info!(
         target: "store",
@@ -59,18 +63,10 @@ pub fn receive(
         meta.applied, meta.bytes()
     );
     source.accept(here_bytes).map_err(io)?;
-    let mut missing_bytes = meta.bytes() - here_bytes;
-    let mut checksum = Vec::new();
-    while let Some(chunk) = source.read_chunk().map_err(io)? {
-        let pages = chunk.len().min(usize::try_from(missing_bytes).unwrap_or(usize::MAX));
-        target.write(&chunk[..pages]).map_err(io)?;
-        missing_bytes -= pages as u64;
-        checksum.extend_from_slice(&chunk[pages..]);
-        if checksum.len() > CHECKSUM_BYTES {
-            return Err("the copy is longer than was announced".to_owned());
-        }
-    }
-    let checksum = checksum.try_into().map_err(|_| "the copy ended too early")?;
+    let own = own_pages(node, data_dir, &meta);
+    let mut arriving = Arriving { source: &mut *source, chunk: Cursor::default() };
+    receive_differences(&mut arriving, &mut target, own).map_err(io)?;
+    let checksum = receive_rest(&mut arriving, &mut target).map_err(io)?;
     source.keep_alive();
     let incoming = target.finish(checksum)?;
     let (done_tx, done_rx) = bounded(1);
@@ -84,5 +80,107 @@ pub fn receive(
             Err(RecvTimeoutError::Timeout) => source.keep_alive(),
             Err(RecvTimeoutError::Disconnected) => return Err("the node is stopping".to_owned()),
         }
+    }
+}
+
+/// A snapshot of this node's database, and its number of pages. `None`: it is of no use.
+fn own_pages(node: &NodeHandle, data_dir: &Path, meta: &CopyMeta) -> Option<(Arc<Lent>, u64)> {
+    let pins = &node.state().copy.pins;
+    let pin = pins.take()?;
+    let own = CopySource::open(&data_dir.join(DATABASE_FILE)).ok()?;
+    let pages = (own.meta().page_bytes == meta.page_bytes).then_some(own.meta().pages)?;
+    Some((pins.lend(own, pin)?, pages))
+}
+
+/// Receives the copy as far as this node has pages to compare with.
+fn receive_differences(
+    arriving: &mut Arriving<'_>,
+    target: &mut CopyTarget,
+    own: Option<(Arc<Lent>, u64)>,
+) -> io::Result<()> {
+    if !arriving.source.takes_replies() {
+        return Ok(());
+    }
+    let meta = target.meta().clone();
+    let page_bytes = meta.page_bytes as usize;
+    let comparable = target.pages_in_file()?.max(own.as_ref().map_or(0, |(_, pages)| *pages));
+    arriving.source.reply(&comparable.to_le_bytes())?;
+    let (mut pages, mut scratch) = (Vec::new(), Vec::new());
+    let mut read_own = |number: u64, page: &mut [u8]| {
+        scratch.clear();
+        let own = own.as_ref().filter(|(_, pages)| number < *pages);
+        let read =
+            own.and_then(|(own, _)| own.with(|own| own.read_page(number, &mut scratch).ok())?);
+        read.map(|()| page.copy_from_slice(&scratch)).is_some()
+    };
+    while target.pages() < comparable.min(meta.pages) {
+        let segment = delta::segment_at(&meta, target.pages());
+        let count = segment.clone().count();
+        let mut needed = Needed::none(count);
+        pages.resize(count * page_bytes, 0);
+        for (at, (number, page)) in segment.zip(pages.chunks_mut(page_bytes)).enumerate() {
+            let mut hash = [0; HASH_BYTES];
+            arriving.read_exact(&mut hash)?;
+            let fits = |page: &[u8]| delta::page_hash(&meta, page) == hash;
+            let is_here = (target.leftover(number, page) && fits(page))
+                || (read_own(number, page) && fits(page));
+            if !is_here {
+                needed.insert(at);
+            }
+            arriving.source.keep_alive();
+        }
+        arriving.source.reply(needed.as_bytes())?;
+        for (at, page) in pages.chunks_mut(page_bytes).enumerate() {
+            if needed.contains(at) {
+                arriving.read_exact(page)?;
+            }
+            target.write(page)?;
+            arriving.source.keep_alive();
+        }
+    }
+    Ok(())
+}
+
+/// Receives all remaining pages. Returns the checksum that follows them.
+fn receive_rest(
+    arriving: &mut Arriving<'_>,
+    target: &mut CopyTarget,
+) -> io::Result<[u8; CHECKSUM_BYTES]> {
+    while let missing @ 1.. = target.meta().bytes() - target.received() {
+        let bytes = arriving.more()?;
+        let count = bytes.len().min(usize::try_from(missing).unwrap_or(usize::MAX));
+        target.write(&bytes[..count])?;
+        arriving.chunk.consume(count);
+    }
+    let mut checksum = [0; CHECKSUM_BYTES];
+    arriving.read_exact(&mut checksum)?;
+    if !arriving.chunk.fill_buf()?.is_empty() || arriving.source.read_chunk()?.is_some() {
+        return Err(io::Error::other("the copy is longer than was announced"));
+    }
+    Ok(checksum)
+}
+
+/// The chunks of a copy as one stream of bytes.
+struct Arriving<'a> {
+    source: &'a mut dyn SnapshotSource,
+    chunk: Cursor<Vec<u8>>,
+}
+
+impl Arriving<'_> {
+    /// The next bytes, at least one.
+    fn more(&mut self) -> io::Result<&[u8]> {
+        while self.chunk.fill_buf()?.is_empty() {
+            let next = self.source.read_chunk()?;
+            self.chunk =
+                Cursor::new(next.ok_or_else(|| io::Error::other("the copy ended too early"))?);
+        }
+        self.chunk.fill_buf()
+    }
+}
+
+impl Read for Arriving<'_> {
+    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        self.more()?;
+        self.chunk.read(room)
     }
 }

@@ -71,6 +71,8 @@ pub struct RaftState {
     pub members: Mutex<Vec<Member>>,
     /// What a leader knows of the other nodes; empty elsewhere.
     pub peers: Mutex<Vec<PeerContact>>,
+    /// Those of them that lack entries and do not advance.
+    pub(crate) stalled: Mutex<Vec<raft::NodeId>>,
     /// Entries are on their way to the disk. New proposals go into the next batch and need not wake
     /// the raft thread.
     pub gathers: AtomicBool,
@@ -81,6 +83,8 @@ pub struct RaftState {
 pub struct ApplierState {
     pub applied: AppliedIndex,
     pub applied_term: AtomicU64,
+    /// The last entry that was made durable in the database file, and the bytes of the file then.
+    pub(crate) database_size: Mutex<(Index, u64)>,
     pub applied_time_us: AtomicI64,
     pub last_entry_time_us: AtomicI64,
     /// Index of the last applied entry that could change data.

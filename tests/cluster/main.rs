@@ -21,6 +21,7 @@ mod monitoring;
 mod old_objects;
 mod places;
 mod rebuilt;
+mod remote;
 mod serving;
 mod space;
 mod successors;

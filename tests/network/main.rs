@@ -5,3 +5,4 @@ mod support;
 
 mod discovery;
 mod hazards;
+mod narrow;

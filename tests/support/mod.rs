@@ -17,6 +17,7 @@ pub mod net_kit;
 pub mod node;
 pub mod pki;
 pub mod procfs;
+pub mod relay;
 pub mod rng;
 pub mod script;
 pub mod tempdir;

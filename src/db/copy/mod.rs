@@ -1,5 +1,6 @@
 //! Copies of the whole database, from one node to another.
 
+pub(crate) mod delta;
 mod progress;
 pub mod source;
 pub mod swap;

@@ -224,7 +224,8 @@ impl CopySource {
         Ok(out.len() / page_bytes)
     }
 
-    fn read_page(&mut self, page: u64, out: &mut Vec<u8>) -> Result<(), Fatal> {
+    /// Appends one page to `out`. The checksum does not see it.
+    pub(crate) fn read_page(&mut self, page: u64, out: &mut Vec<u8>) -> Result<(), Fatal> {
         let failed = |error| Fatal::sqlite("reading a page", &error);
         let number = i64::try_from(page + 1).expect("pages are numbered with 32 bits");
         self.pages.bind(1, ValueRef::Integer(number)).map_err(failed)?;

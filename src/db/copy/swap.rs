@@ -95,7 +95,13 @@ pub fn dir_of(path: &Path) -> &Path {
 
 /// Removes a database that is not in use, and the files that SQLite may have left beside it.
 pub fn remove_database(path: &Path) -> io::Result<()> {
-    ["", "-wal", "-shm", "-journal"]
+    remove_if_there(path)?;
+    remove_companions(path)
+}
+
+/// Removes the files that SQLite may have left beside a database.
+pub(super) fn remove_companions(path: &Path) -> io::Result<()> {
+    ["-wal", "-shm", "-journal"]
         .iter()
         .try_for_each(|suffix| remove_if_there(&with_suffix(path, suffix)))
 }

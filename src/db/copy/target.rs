@@ -7,7 +7,7 @@
 
 use crate::db::copy::progress::{CopyProgress, PROGRESS_FILE};
 use crate::db::copy::source::{CopyHash, CopyMeta, PIECE_BYTES};
-use crate::db::copy::swap::{remove_database, remove_if_there, settle, step};
+use crate::db::copy::swap::{remove_companions, remove_database, remove_if_there, settle, step};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record;
 use crate::db::sqlite::{Access, Connection};
@@ -17,6 +17,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// The name of the file, in the directory of the database.
@@ -67,11 +68,7 @@ impl CopyTarget {
     pub fn create(dir: &Path, meta: &CopyMeta) -> io::Result<CopyTarget> {
         discard(dir)?;
         let file = OpenOptions::new().write(true).create_new(true).open(dir.join(INCOMING_FILE))?;
-        // If the disk is too small, this fails now, where the file system supports it.
-        let reserved = fallocate(&file, FallocateFlags::KEEP_SIZE, 0, meta.bytes().max(1));
-        if let Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) = reserved {
-            return Err(error.into());
-        }
+        reserve(&file, meta)?;
         let progress = CopyProgress::create(dir)?;
         Ok(CopyTarget::new(dir, meta, file, progress, CopyHash::new(meta), 0))
     }
@@ -90,6 +87,35 @@ impl CopyTarget {
         file.set_len(received).ok()?;
         file.seek(SeekFrom::End(0)).ok()?;
         Some(CopyTarget::new(dir, meta, file, progress, hash, received))
+    }
+
+    /// Continues this copy or begins it, and keeps whatever an interrupted copy has left behind
+    /// that point. [`CopyTarget::leftover`] reads it until it is overwritten.
+    pub(crate) fn over_leftovers(dir: &Path, meta: &CopyMeta) -> io::Result<CopyTarget> {
+        let path = dir.join(INCOMING_FILE);
+        let Ok(mut file) = OpenOptions::new().read(true).write(true).open(&path) else {
+            return CopyTarget::create(dir, meta);
+        };
+        remove_companions(&path)?;
+        let bytes = file.metadata()?.len().min(meta.bytes());
+        let (progress, received, hash) = match CopyProgress::resume(dir, meta) {
+            Some(noted) if noted.1 <= bytes => noted,
+            _ => (CopyProgress::create(dir)?, 0, CopyHash::new(meta)),
+        };
+        file.set_len(bytes)?;
+        reserve(&file, meta)?;
+        file.seek(SeekFrom::Start(received))?;
+        Ok(CopyTarget::new(dir, meta, file, progress, hash, received))
+    }
+
+    /// The pages in the file, received or left over.
+    pub(crate) fn pages_in_file(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len() / u64::from(self.meta.page_bytes))
+    }
+
+    /// Reads what the file holds in the place of a page. Returns whether there is something.
+    pub(crate) fn leftover(&self, page: u64, out: &mut [u8]) -> bool {
+        self.file.read_exact_at(out, page * u64::from(self.meta.page_bytes)).is_ok()
     }
 
     fn new(
@@ -196,6 +222,14 @@ impl CopyTarget {
         settle(&path).map_err(on_disk)?;
         step(&dir);
         Ok(Incoming { path, applied: meta.applied })
+    }
+}
+
+/// If the disk is too small, this fails now, where the file system supports it.
+fn reserve(file: &File, meta: &CopyMeta) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::KEEP_SIZE, 0, meta.bytes().max(1)) {
+        Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) => Err(error.into()),
+        _ => Ok(()),
     }
 }
 

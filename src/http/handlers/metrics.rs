@@ -25,6 +25,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     requests(&mut text);
     writes(&mut text);
     services(&mut text, &call.api);
+    links(&mut text, &call.api);
     upgrade(&mut text, &call.api);
     if let Some(status) = call.api.backend.store_status() {
         raft(&mut text, &status);
@@ -237,6 +238,30 @@ fn peers(text: &mut Text, status: &StoreStatus) {
     family("ferrolite_peer_contact_seconds", "Time since a node has answered.", &|peer| {
         peer.last_contact_ms as f64 / 1e3
     });
+}
+
+fn links(text: &mut Text, api: &Api) {
+    let services = api.backend.services();
+    let links = services.iter().find(|(name, _)| *name == "links");
+    let links = links.and_then(|(_, links)| links.as_object()).filter(|links| !links.is_empty());
+    let Some(links) = links else { return };
+    for (name, kind, key, help) in [
+        ("ferrolite_peer_sent_bytes_total", "counter", "sent_bytes", "Bytes to a node."),
+        ("ferrolite_peer_received_bytes_total", "counter", "received_bytes", "Bytes from a node."),
+        (
+            "ferrolite_peer_round_trip_seconds",
+            "gauge",
+            "round_trip_seconds",
+            "The last round-trip time to a node.",
+        ),
+    ] {
+        text.family(name, kind, help);
+        for (peer, link) in links {
+            if let Some(value) = link[key].as_f64() {
+                text.sample(name, &[("peer", peer)], value);
+            }
+        }
+    }
 }
 
 fn sizes(text: &mut Text, status: &StoreStatus) {

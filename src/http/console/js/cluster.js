@@ -60,7 +60,8 @@ export async function showCluster(place) {
     if (!picture.isConnected) return;
     try {
       const { nodes } = await look("nodes?ver=2&nonvoters&raft_index&timeout=2s");
-      picture.replaceChildren(nodePicture(nodes, lastStatus()?.node_id));
+      const links = await look("status?key=links");
+      picture.replaceChildren(nodePicture(nodes, lastStatus()?.node_id, links));
       const pairs = buildFacts(await look("status?key=upgrade"));
       builds.replaceChildren(
         ...pairs.flatMap(([label, value]) => [h("dt", {}, label), h("dd", {}, value)]),
@@ -78,7 +79,7 @@ export async function showCluster(place) {
 }
 
 /** The leader on top, and every other node under it with the link between them. */
-function nodePicture(nodes, own) {
+function nodePicture(nodes, own, links) {
   const leader = nodes.find((node) => node.leader);
   const others = nodes.filter((node) => node !== leader);
   const working = nodes.filter((node) => node.voter && node.reachable).length;
@@ -91,6 +92,9 @@ function nodePicture(nodes, own) {
       : voters === 1
         ? "A single node. With three, one may fail."
         : "It works, but no further node may fail.";
+  // A node knows only its own links: the leader all of them, a follower the one to the leader.
+  const figuresOf = (node) =>
+    leader?.id === own ? links[node.id] : node.id === own ? links[leader?.id] : undefined;
   const newest = leader?.raft_index ?? 0;
   return h(
     "div",
@@ -115,8 +119,8 @@ function nodePicture(nodes, own) {
               h(
                 "div",
                 { class: "follower" },
-                link(node, Boolean(leader)),
-                nodeCard(node, own, Math.max(0, newest - (node.raft_index ?? 0))),
+                link(node, Boolean(leader), figuresOf(node)),
+                nodeCard(node, own, Math.max(0, newest - (node.raft_index ?? 0)), figuresOf(node)),
               ),
             ),
           )
@@ -125,7 +129,8 @@ function nodePicture(nodes, own) {
   );
 }
 
-function link(node, hasLeader) {
+function link(node, hasLeader, figures) {
+  const time = figures?.round_trip_seconds;
   const isUp = node.reachable && hasLeader;
   return h(
     "div",
@@ -135,11 +140,11 @@ function link(node, hasLeader) {
       { width: 2, height: 40, "aria-hidden": "true" },
       svg("line", { x1: 1, x2: 1, y1: 0, y2: 40 }),
     ),
-    h("small", {}, isUp && node.time ? duration(node.time) : isUp ? "" : "no link"),
+    h("small", {}, isUp && time ? duration(time) : isUp ? "" : "no link"),
   );
 }
 
-function nodeCard(node, own, lag) {
+function nodeCard(node, own, lag, figures) {
   const role = node.leader
     ? "Leader"
     : !node.reachable
@@ -159,6 +164,11 @@ function nodeCard(node, own, lag) {
           {},
           lag === 0 ? "up to date" : `${count(lag)} ${lag === 1 ? "entry" : "entries"} behind`,
         )
+      : null,
+    figures?.lag_seconds >= 1 ? h("p", {}, `lag ${duration(figures.lag_seconds)}`) : null,
+    figures?.stalled ? h("p", { class: "problem" }, "does not advance") : null,
+    figures
+      ? h("p", { class: "note" }, `${bytes(figures.sent_bytes + figures.received_bytes)} on the link`)
       : null,
     node.error ? h("p", { class: "problem" }, node.error) : null,
     h(

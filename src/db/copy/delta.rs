@@ -1,0 +1,51 @@
+//! Sends only the pages of a copy that the receiver lacks. No IO.
+//!
+//! The copy is compared in segments. For each, the sender sends a hash of every page, the receiver
+//! answers with one bit for every page (1: needed, lowest bit first), and the needed pages follow.
+//!
+//! The hashes are short, but keyed with the random id of the copy. If two pages collide, the
+//! checksum of the whole copy fails, and the next copy has another key.
+
+use super::source::{CopyMeta, READ_BYTES_MAX};
+use std::ops::Range;
+
+pub(crate) const HASH_BYTES: usize = 8;
+/// The receiver holds one segment in memory, and each costs a round trip.
+const SEGMENT_BYTES: u64 = 16 * READ_BYTES_MAX as u64;
+
+/// The pages of the segment that begins with page `first`, counted from 0.
+pub(crate) fn segment_at(meta: &CopyMeta, first: u64) -> Range<u64> {
+    first..meta.pages.min(first + SEGMENT_BYTES / u64::from(meta.page_bytes))
+}
+
+pub(crate) fn page_hash(meta: &CopyMeta, page: &[u8]) -> [u8; HASH_BYTES] {
+    let mut key = [0; 32];
+    key[..16].copy_from_slice(&meta.copy_id.to_le_bytes());
+    *blake3::keyed_hash(&key, page).as_bytes().first_chunk().expect("a hash is longer")
+}
+
+/// Which pages of a segment the receiver needs.
+pub(crate) struct Needed(Vec<u8>);
+
+impl Needed {
+    pub(crate) fn none(pages: usize) -> Needed {
+        Needed(vec![0; pages.div_ceil(8)])
+    }
+
+    /// `None`: the bytes are not for so many pages.
+    pub(crate) fn decode(bytes: Vec<u8>, pages: usize) -> Option<Needed> {
+        (bytes.len() == pages.div_ceil(8)).then_some(Needed(bytes))
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(crate) fn insert(&mut self, at: usize) {
+        self.0[at / 8] |= 1 << (at % 8);
+    }
+
+    pub(crate) fn contains(&self, at: usize) -> bool {
+        self.0[at / 8] & (1 << (at % 8)) != 0
+    }
+}

@@ -1,0 +1,117 @@
+//! What a leader concludes about peers that are behind: whether they advance, and whether the log
+//! or a snapshot is the cheaper way for them. The raft thread owns this.
+
+use raft::{Entry, Index};
+use std::collections::VecDeque;
+use std::path::Path;
+
+/// A peer that lacks entries and gets no closer for this long raises an alarm.
+const STALL_MS: u64 = 60_000;
+/// After so many losses in a row, bytes on the link are no sign of progress: the peer drops them.
+const FAILURES_MAX: u32 = 5;
+/// A shorter log is never worth a snapshot.
+const BACKLOG_BYTES_MIN: u64 = 8 << 20;
+const MARK_BYTES: u64 = 256 << 10;
+const MARKS_MAX: usize = 2048;
+
+/// Whether one peer gets closer to the end of the log.
+#[derive(Default)]
+pub(super) struct Advance {
+    matched: Index,
+    receipts: u64,
+    moved_ms: Option<u64>,
+}
+
+impl Advance {
+    /// `receipts` rises while a large entry or a snapshot reaches the peer. Returns whether the peer
+    /// has advanced, or needs nothing.
+    pub(super) fn note(
+        &mut self,
+        now_ms: u64,
+        (matched, last): (Index, Index),
+        receipts: u64,
+        failures: u32,
+    ) -> bool {
+        let has_moved = matched >= last
+            || matched > self.matched
+            || (receipts > self.receipts && failures < FAILURES_MAX);
+        let moved_ms = self.moved_ms.filter(|_| !has_moved).unwrap_or(now_ms);
+        *self = Advance { matched, receipts, moved_ms: Some(moved_ms) };
+        has_moved
+    }
+
+    pub(super) fn is_stalled(&self, now_ms: u64) -> bool {
+        self.moved_ms.is_some_and(|moved_ms| now_ms - moved_ms >= STALL_MS)
+    }
+}
+
+/// The sizes of the entries that were committed while this process ran.
+#[derive(Default)]
+pub(super) struct Backlog {
+    bytes: u64,
+    /// The sum of bytes up to some entries.
+    marks: VecDeque<(Index, u64)>,
+}
+
+impl Backlog {
+    pub(super) fn add(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            self.bytes += entry.payload.len() as u64;
+            if self.marks.back().is_none_or(|(_, sum)| self.bytes >= sum + MARK_BYTES) {
+                self.marks.push_back((entry.id.index, self.bytes));
+            }
+        }
+        self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
+    }
+
+    /// The log from before this index up to `applied` is clearly larger than the database. Clearly,
+    /// because statements compress better than pages.
+    pub(super) fn dearer_before(&self, applied: Index, database_bytes: u64) -> Index {
+        let mut marks = self.marks.iter().rev().skip_while(|(index, _)| *index > applied);
+        let end = marks.next().map_or(0, |(_, sum)| *sum);
+        let worth = BACKLOG_BYTES_MIN.max(2 * database_bytes);
+        marks.find(|(_, sum)| end - sum > worth).map_or(Index(0), |(index, _)| *index)
+    }
+}
+
+/// Estimates the size of a database from its files. For the applier, which may wait for the disk.
+pub(super) fn database_bytes(path: &Path) -> u64 {
+    let mut wal = path.as_os_str().to_owned();
+    wal.push("-wal");
+    let bytes = |path: &Path| path.metadata().map_or(0, |file| file.len());
+    bytes(path).max(bytes(wal.as_ref()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft::{EntryKind, LogId, Term};
+
+    #[test]
+    fn a_slow_peer_is_not_stalled_but_one_that_is_gone_or_drops_everything_is() {
+        let is_stalled = |at: fn(u64) -> (u64, u64, u32)| {
+            let mut advance = Advance::default();
+            for second in 0..=100 {
+                let (matched, receipts, failures) = at(second);
+                advance.note(second * 1000, (Index(matched), Index(500)), receipts, failures);
+            }
+            advance.is_stalled(100_000)
+        };
+        assert!(!is_stalled(|_| (500, 0, 0)), "it has everything");
+        assert!(!is_stalled(|second| (second / 50, 0, 0)));
+        assert!(!is_stalled(|second| (1, second, 0)), "a large entry travels");
+        assert!(is_stalled(|_| (1, 0, 0)));
+        assert!(is_stalled(|second| (1, second, second as u32)));
+    }
+
+    #[test]
+    fn a_log_of_twice_the_database_is_dearer_than_a_snapshot() {
+        let mut backlog = Backlog::default();
+        for index in (1..=40).map(Index) {
+            let (id, payload) = (LogId { term: Term(1), index }, vec![0; 1 << 20].into());
+            backlog.add(&[Entry { id, kind: EntryKind::Command, payload }]);
+        }
+        let before = |applied, mib: u64| backlog.dearer_before(Index(applied), mib << 20).0;
+        assert_eq!([before(40, 10), before(30, 10), before(40, 1), before(40, 20)], [19, 9, 31, 0]);
+    }
+}
