@@ -24,7 +24,7 @@ use std::time::{Duration, SystemTime};
 use crossbeam_channel::bounded;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-use crate::text::time;
+use crate::text::{escape_controls, time};
 use outlet::Outlet;
 
 pub use rarely::Rarely;
@@ -139,7 +139,7 @@ fn log_panic(info: &PanicHookInfo, outlet: &Outlet) {
 /// Writes a line to stderr before the log is started. Unlike `eprintln!`, which panics if stderr is
 /// closed, it ignores errors.
 pub fn complain(text: impl fmt::Display) {
-    let line = format!("{text}\n");
+    let line = format!("{}\n", escape_controls(&text.to_string(), &['\n', '\t']));
     run_with_timeout(FINAL_WAIT_MAX, move || drop(io::stderr().write_all(line.as_bytes())));
 }
 
@@ -184,13 +184,8 @@ impl fmt::Display for Line<'_> {
             })?;
         }
         // One event is one line. The message may contain text from a client, and a newline in it
-        // must not look like another event.
-        let message = self.record.args().to_string();
-        if message.contains(['\n', '\r']) {
-            f.write_str(&message.replace('\r', "\\r").replace('\n', "\\n"))
-        } else {
-            f.write_str(&message)
-        }
+        // must not look like another event, nor an escape command a terminal.
+        f.write_str(&escape_controls(&self.record.args().to_string(), &['\t']))
     }
 }
 

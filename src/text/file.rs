@@ -1,7 +1,7 @@
 //! Files of text that people write, such as a configuration. Editors and shells of Windows put a
 //! mark before the text, or write UTF-16.
 
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -29,6 +29,32 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
 /// The kind of UTF-16 that a text has, if it says so with its first bytes.
 pub fn marked_utf16(begin: &[u8]) -> Option<&'static Encoding> {
     Encoding::for_bom(begin).map(|(encoding, _)| encoding).filter(|encoding| *encoding != UTF_8)
+}
+
+/// The same, but also without a mark: then every other byte of the first letters is zero.
+pub(crate) fn utf16(begin: &[u8]) -> Option<&'static Encoding> {
+    match begin {
+        _ if is_utf32(begin) => None,
+        [1..=127, 0, 1..=255, 0, ..] => Some(UTF_16LE),
+        [0, 1..=127, 0, 1..=255, ..] => Some(UTF_16BE),
+        _ => marked_utf16(begin),
+    }
+}
+
+pub(crate) fn is_utf32(begin: &[u8]) -> bool {
+    begin.starts_with(b"\xff\xfe\0\0") || begin.starts_with(b"\0\0\xfe\xff")
+}
+
+/// Removes a byte order mark and converts valid UTF-16. Everything else stays, without a copy.
+pub(crate) fn to_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
+    if bytes.starts_with(b"\xef\xbb\xbf") {
+        bytes.drain(..3);
+    } else if let Some(encoding) = utf16(&bytes)
+        && let (text, false) = encoding.decode_with_bom_removal(&bytes)
+    {
+        return text.into_owned().into_bytes();
+    }
+    bytes
 }
 
 /// The error for a line that is not UTF-8.

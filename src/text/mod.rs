@@ -6,8 +6,11 @@ pub mod duration;
 pub mod expand;
 pub mod file;
 pub mod percent;
+pub(crate) mod script;
 pub mod size;
 pub mod time;
+
+use std::borrow::Cow;
 
 /// Puts `text` in double quotes and escapes it, like Go's `%q`. Error texts are then the same as
 /// rqlite's, and control characters from a client never reach a terminal.
@@ -34,6 +37,23 @@ pub fn quote(text: &str) -> String {
     }
     out.push('"');
     out
+}
+
+/// Writes control characters as `\x1b`, except those that are `kept`, so that a text cannot command
+/// a terminal.
+pub(crate) fn escape_controls<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
+    let is_harmful = |c: char| c.is_control() && !kept.contains(&c);
+    if !text.contains(is_harmful) {
+        return Cow::Borrowed(text);
+    }
+    let mut clean = String::with_capacity(text.len());
+    for c in text.chars() {
+        match is_harmful(c) {
+            true => clean.push_str(quote(&c.to_string()).trim_matches('"')),
+            false => clean.push(c),
+        }
+    }
+    Cow::Owned(clean)
 }
 
 #[cfg(test)]
