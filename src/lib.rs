@@ -12,6 +12,7 @@
 //! | [`cdc`] | sends the changes of the database to another service |
 //! | [`http`] | the HTTP API: `engine` (sockets), `front`, `router`, `handlers/` (one file for each endpoint), `json/` |
 //! | [`shell`] | `ferrolite shell`: a client for people and scripts |
+//! | [`tabular`] | reads CSV, JSON and workbooks into a table, for the shell and the API |
 //! | [`archive`] | continuous backups: sends the log to another place, and restores any moment |
 //! | [`backup`] | automatic backups, and the automatic restore of a new cluster |
 //! | [`import`] | takes over the data of a stopped rqlite node |
@@ -90,6 +91,7 @@ pub mod reload;
 pub mod server;
 pub mod shell;
 pub mod storage;
+pub mod tabular;
 pub mod text;
 pub mod tls;
 pub mod vars;

@@ -81,6 +81,7 @@ const LAYERS: &[&str] = &[
     "coordinator",
     "backup",
     "archive",
+    "tabular",
     "shell",
     "queue",
     "disco",

@@ -1,0 +1,146 @@
+//! The spellings of dates. SQLite sorts and computes only with ISO 8601.
+
+use super::number::span;
+
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+/// Years of two digits from this one on are in the 20th century, as for `strptime`.
+const PIVOT_YEAR: u32 = 69;
+
+/// The order of day, month and year, where a date does not show it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Order {
+    Dmy,
+    Mdy,
+    Ymd,
+}
+
+pub const ORDERS: [Order; 3] = [Order::Dmy, Order::Mdy, Order::Ymd];
+
+/// Three parts and perhaps a time.
+pub struct Date<'a> {
+    parts: [&'a str; 3],
+    pub has_points: bool,
+    /// The hour, the minutes with the seconds, and the zone.
+    time: Option<(u32, &'a str, &'a str)>,
+}
+
+/// Whether the text starts with `YYYY-MM-DD` and needs no conversion.
+pub fn is_iso(text: &str) -> bool {
+    let [a, b, c, d, b'-', e, f, b'-', g, h, rest @ ..] = text.as_bytes() else { return false };
+    [a, b, c, d, e, f, g, h].iter().all(|byte| byte.is_ascii_digit())
+        && matches!(rest, [] | [b' ' | b'T', _, _, b':', ..])
+        && !text.ends_with(['m', 'M'])
+}
+
+pub fn is_date(text: &str) -> bool {
+    is_iso(text)
+        || Date::parse(text)
+            .is_some_and(|date| ORDERS.iter().any(|order| date.day(*order).is_some()))
+}
+
+fn digits(text: &str) -> (&str, &str) {
+    span(text, |byte| byte.is_ascii_digit())
+}
+
+fn month_named(name: &str) -> Option<u32> {
+    let starts =
+        |month: &&str| month.get(..name.len()).is_some_and(|s| s.eq_ignore_ascii_case(name));
+    MONTHS.iter().position(starts).filter(|_| name.len() >= 3).map(|at| at as u32 + 1)
+}
+
+impl<'a> Date<'a> {
+    pub fn parse(text: &'a str) -> Option<Date<'a>> {
+        let (mut parts, mut gaps, mut rest, mut has_name) = ([""; 3], [""; 2], text, false);
+        for (at, part) in parts.iter_mut().enumerate() {
+            (*part, rest) = digits(rest);
+            if part.is_empty() {
+                (*part, rest) = span(rest, |byte| byte.is_ascii_alphabetic());
+                month_named(part)?;
+                has_name = true;
+            }
+            if let Some(gap) = gaps.get_mut(at) {
+                let ordinal =
+                    ["st", "nd", "rd", "th"].iter().find_map(|end| rest.strip_prefix(end));
+                (*gap, rest) = span(ordinal.unwrap_or(rest), |byte| b"./-, ".contains(&byte));
+            }
+        }
+        if !has_name && (gaps[0] != gaps[1] || !["/", "-", ".", ". "].contains(&gaps[0])) {
+            return None;
+        }
+        // `1.2.24` and `2024.1.2` are versions.
+        let is_unpadded = parts.iter().any(|part| part.len() == 1);
+        if !has_name && gaps[0] == "." && is_unpadded && parts[2].len() != 4 {
+            return None;
+        }
+        let time = if rest.is_empty() { None } else { Some(time(rest)?) };
+        Some(Date { parts, has_points: gaps[0].starts_with('.'), time })
+    }
+
+    pub fn has_century(&self) -> bool {
+        self.parts[0].len() == 4 && month_named(self.parts[0]).is_none() || self.parts[2].len() == 4
+    }
+
+    /// Year, month and day, if there is such a day.
+    pub fn day(&self, order: Order) -> Option<(u32, u32, u32)> {
+        let [a, b, c] = self.parts;
+        let (year, month, day) = match order {
+            _ if month_named(a).is_some() => (c, a, b),
+            _ if a.len() == 4 => (a, b, c),
+            Order::Ymd if c.len() != 4 => (a, b, c),
+            _ if month_named(b).is_some() => (c, b, a),
+            Order::Dmy => (c, b, a),
+            Order::Mdy => (c, a, b),
+            Order::Ymd => return None,
+        };
+        let year = match (year.len(), year.parse::<u32>().ok()?) {
+            (4, year @ (1500..=2500 | 9999)) => year,
+            (2, year) => year + if year < PIVOT_YEAR { 2000 } else { 1900 },
+            _ => return None,
+        };
+        let short = |text: &str| text.parse::<u32>().ok().filter(|_| text.len() <= 2);
+        let (month, day) = (short(month).or_else(|| month_named(month))?, short(day)?);
+        let days = match month {
+            2 => 28 + u32::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)),
+            4 | 6 | 9 | 11 => 30,
+            _ => 31,
+        };
+        ((1..=12).contains(&month) && (1..=days).contains(&day)).then_some((year, month, day))
+    }
+
+    pub fn iso(&self, order: Order) -> Option<String> {
+        let (year, month, day) = self.day(order)?;
+        let date = format!("{year:04}-{month:02}-{day:02}");
+        Some(match self.time {
+            Some((hour, minutes, zone)) => format!("{date} {hour:02}{minutes}{zone}"),
+            None => date,
+        })
+    }
+}
+
+fn time(text: &str) -> Option<(u32, &str, &str)> {
+    let (hour, rest) = digits(text.trim_start_matches([',', ' ', 'T']));
+    let (minutes, rest) = span(rest, |byte| byte.is_ascii_digit() || b":.".contains(&byte));
+    let hour: u32 = hour.parse().ok().filter(|hour| *hour < 24)?;
+    let [b':', b'0'..=b'5', b'0'..=b'9', ..] = minutes.as_bytes() else { return None };
+    let rest = rest.trim_start();
+    match rest.as_bytes() {
+        b"AM" | b"am" if hour <= 12 => Some((hour % 12, minutes, "")),
+        b"PM" | b"pm" if hour <= 12 => Some((hour % 12 + 12, minutes, "")),
+        b"UTC" | b"GMT" => Some((hour, minutes, "Z")),
+        [] | b"Z" | [b'+' | b'-', _, _, b':', _, _] => Some((hour, minutes, rest)),
+        _ => None,
+    }
+}

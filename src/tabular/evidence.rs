@@ -1,0 +1,193 @@
+//! What the values of one column are, collected in constant memory.
+
+use super::date::{self, Date, ORDERS};
+use super::literal::is_missing;
+use super::message::Sighting;
+use super::number::{self, Mark, Number};
+use super::options::Options;
+use super::record::{Cell, Kind};
+
+/// With so many more texts than numbers and dates, a column is no longer examined.
+const TEXTS_AHEAD_MAX: u64 = 1000;
+
+/// The values as numbers with one of the decimal marks.
+#[derive(Clone, Default)]
+pub struct Reading {
+    /// Values that are no number.
+    pub misfits: Sighting,
+    pub reals: u64,
+    /// Numbers that are none with the other mark.
+    pub proof: Sighting,
+    pub doubtful: Sighting,
+    /// Integers that a REAL would round.
+    pub wide: Sighting,
+    pub sum: f64,
+    /// Such as `1.10`, where the zero may have a meaning.
+    pub last_zero: Sighting,
+    /// A last zero that a version hardly reaches, as in `3.50`.
+    pub has_round_cents: bool,
+    /// Bit n: a number has n decimals.
+    pub decimals: u32,
+    pub is_decorated: bool,
+}
+
+#[derive(Clone, Default)]
+pub struct Evidence {
+    /// Values that are neither blank nor missing.
+    pub values: u64,
+    pub missing: Sighting,
+    /// Texts without quotes that have spaces around them.
+    pub padded: Sighting,
+    /// Strings of JSON.
+    pub strings: Sighting,
+    pub small_integers: u64,
+    small_sum: f64,
+    readings: [Reading; 2],
+    /// Numbers whose value depends on the mark.
+    pub ambiguous: Sighting,
+    /// Numbers with the unit that was seen first.
+    pub with_unit: Sighting,
+    pub unit: String,
+    pub iso_dates: u64,
+    /// Dates in other spellings, and how many of them are valid in each of the `ORDERS`.
+    pub dates: Sighting,
+    pub valid_dates: [u64; 3],
+    /// Dates that differ with the day or the month first.
+    pub ambiguous_dates: Sighting,
+    pub dates_with_points: u64,
+    pub short_years: Sighting,
+    /// A timestamp of a sheet is not at midnight.
+    pub has_time: bool,
+    /// Neither numbers nor dates.
+    pub texts: Sighting,
+}
+
+impl Evidence {
+    pub fn reading(&self, mark: Mark) -> &Reading {
+        &self.readings[mark as usize]
+    }
+
+    pub fn sum(&self, mark: Mark) -> f64 {
+        self.small_sum + self.reading(mark).sum
+    }
+
+    /// `is_thorough`: the column may be one of numbers, however many texts it has.
+    #[inline]
+    pub fn take(&mut self, cell: Cell, line: u64, options: &Options, is_thorough: bool) {
+        if cell.text.is_empty() || options.is_null(cell.text) {
+            return;
+        }
+        if let Some(integer) = number::small_integer(cell.text) {
+            self.small_integers += 1;
+            self.small_sum += integer as f64;
+        } else {
+            let text = cell.text.trim();
+            if cell.kind == Kind::Bare && text.len() < cell.text.len() {
+                self.padded.add(line, cell.text);
+            }
+            if text.is_empty() {
+                return;
+            }
+            if is_missing(text) && options.has_default_nulls() {
+                return self.missing.add(line, text);
+            }
+            let is_settled = !is_thorough && 2 * self.texts.count > self.values + TEXTS_AHEAD_MAX;
+            self.examine(Cell { text, ..cell }, line, is_settled);
+        }
+        self.values += 1;
+        if matches!(cell.kind, Kind::String | Kind::Text) {
+            self.strings.add(line, cell.text);
+        }
+    }
+
+    fn examine(&mut self, Cell { kind, text }: Cell, line: u64, is_settled: bool) {
+        let mut numbers = [None; 2];
+        if date::is_iso(text) {
+            self.iso_dates += 1;
+            self.has_time |= kind == Kind::Timestamp && !text.ends_with(" 00:00:00");
+        } else if is_settled {
+            self.texts.add(line, text);
+        } else {
+            numbers = self.numbers(kind, text, line);
+            if numbers.iter().all(Option::is_none) && !self.take_date(text, line) {
+                self.texts.add(line, text);
+            }
+        }
+        if matches!(numbers, [Some(point), Some(comma)] if point.real != comma.real) {
+            self.ambiguous.add(line, text);
+        }
+        for (at, reading) in self.readings.iter_mut().enumerate() {
+            let Some(number) = numbers[at] else {
+                reading.misfits.add(line, text);
+                continue;
+            };
+            reading.take(number, text, line);
+            if numbers[1 - at].is_none() && !number.is_doubtful {
+                reading.proof.add(line, text);
+            }
+        }
+    }
+
+    /// The number with each mark.
+    fn numbers(&mut self, kind: Kind, text: &str, line: u64) -> [Option<Number>; 2] {
+        if kind == Kind::Number {
+            let certain = |number| Number { is_doubtful: false, is_decorated: true, ..number };
+            return [number::parse(text, Mark::Point).map(certain); 2];
+        }
+        let both = |text: &str| {
+            let numbers = [Mark::Point, Mark::Comma].map(|mark| number::parse(text, mark));
+            numbers.iter().any(Option::is_some).then_some(numbers)
+        };
+        let with_unit = || {
+            let (amount, unit) = number::split_unit(text)?;
+            let numbers = both(&amount).filter(|_| self.unit.is_empty() || self.unit == unit)?;
+            unit.clone_into(&mut self.unit);
+            self.with_unit.add(line, text);
+            Some(numbers)
+        };
+        both(text).or_else(with_unit).unwrap_or_default()
+    }
+
+    fn take_date(&mut self, text: &str, line: u64) -> bool {
+        let Some(date) = Date::parse(text) else { return false };
+        let days = ORDERS.map(|order| date.day(order));
+        match days {
+            [None, None, None] => return false,
+            [Some(dmy), Some(mdy), _] if dmy != mdy => self.ambiguous_dates.add(line, text),
+            _ => {}
+        }
+        for (valid, day) in self.valid_dates.iter_mut().zip(days) {
+            *valid += u64::from(day.is_some());
+        }
+        self.dates.add(line, text);
+        self.dates_with_points += u64::from(date.has_points);
+        if !date.has_century() {
+            self.short_years.add(line, text);
+        }
+        true
+    }
+}
+
+impl Reading {
+    fn take(&mut self, number: Number, text: &str, line: u64) {
+        self.sum += number.real;
+        self.is_decorated |= number.is_decorated;
+        if number.is_doubtful {
+            self.doubtful.add(line, text);
+        }
+        match number.integer {
+            Some(integer) if integer.unsigned_abs() > 1 << f64::MANTISSA_DIGITS => {
+                self.wide.add(line, text)
+            }
+            Some(_) => {}
+            None => {
+                self.reals += 1;
+                self.decimals |= 1 << number.decimals.min(31);
+                if number.decimals > 1 && text.ends_with('0') {
+                    self.last_zero.add(line, text);
+                    self.has_round_cents |= !text.ends_with(".10") && !text.ends_with(".20");
+                }
+            }
+        }
+    }
+}

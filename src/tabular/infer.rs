@@ -1,0 +1,306 @@
+//! Chooses the type and the conversion of each column. Where a column leaves the decimal mark or
+//! the order of a date open, the other columns decide. Each guess gets a note.
+
+use super::column::{Column, Conversion};
+use super::date::{Date, Order};
+use super::evidence::Evidence;
+use super::layout::TableColumn;
+use super::message::{Message, Sighting, counted, shown};
+use super::number::{self, Mark};
+use super::options::{Named, Options, Type};
+use std::cmp::Ordering;
+
+/// In columns with such a word in their name, `1.30` is not `1.3`.
+const VERSION_WORDS: [&str; 8] =
+    ["version", "ver", "release", "firmware", "section", "chapter", "code", "id"];
+
+pub struct Inference<'a> {
+    options: &'a Options,
+    separator: Option<u8>,
+    /// What all columns that show it agree on.
+    mark: Option<Mark>,
+    order: Option<Order>,
+    pub notes: Vec<Message>,
+    /// An ambiguity that the user must decide.
+    pub obstacle: Option<Message>,
+}
+
+/// The one value that all items have.
+pub fn unanimous<T: PartialEq>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|first| items.all(|item| item == *first))
+}
+
+/// The mark with which more values are numbers.
+fn own_mark(seen: &Evidence) -> Option<Mark> {
+    let misfits = |mark| seen.reading(mark).misfits.count;
+    match misfits(Mark::Point).cmp(&misfits(Mark::Comma)) {
+        Ordering::Less => Some(Mark::Point),
+        Ordering::Greater => Some(Mark::Comma),
+        Ordering::Equal => None,
+    }
+}
+
+/// The only order in which all dates are valid.
+fn own_order(seen: &Evidence) -> Option<Order> {
+    unanimous([Order::Dmy, Order::Mdy].into_iter().filter(|order| fits(seen, *order)))
+}
+
+fn fits(seen: &Evidence, order: Order) -> bool {
+    seen.valid_dates[order as usize] == seen.dates.count
+}
+
+fn is_version_name(name: &str) -> bool {
+    name.to_lowercase()
+        .split(|c: char| !c.is_alphabetic())
+        .any(|word| VERSION_WORDS.contains(&word))
+}
+
+/// A message about a value of a column.
+fn about(name: &str, value: &Sighting, text: &str) -> Message {
+    Message::at(value.line, format!("column {}: {} {text}", shown(name), shown(&value.sample)))
+}
+
+/// SQLite's rules of affinity. `None`: it converts nothing.
+fn affinity(type_name: &str) -> Option<Type> {
+    let has = |words: &[&str]| words.iter().any(|word| type_name.contains(word));
+    match type_name {
+        _ if has(&["INT"]) => Some(Type::Integer),
+        _ if has(&["CHAR", "CLOB", "TEXT"]) => Some(Type::Text),
+        "" | "ANY" => None,
+        _ if has(&["BLOB"]) => None,
+        _ => Some(Type::Real),
+    }
+}
+
+impl<'a> Inference<'a> {
+    pub fn new(
+        options: &'a Options,
+        separator: Option<u8>,
+        names: &[String],
+        columns: &[Evidence],
+    ) -> Self {
+        let amounts = names.iter().zip(columns).filter(|(name, _)| !is_version_name(name));
+        let marks = amounts.filter_map(|(_, seen)| {
+            own_mark(seen)
+                .filter(|mark| seen.reading(*mark).proof.count > seen.reading(*mark).misfits.count)
+        });
+        let dates = columns.iter().filter(|seen| !seen.texts.any() && !seen.short_years.any());
+        let (mark, order) = (unanimous(marks), unanimous(dates.filter_map(own_order)));
+        Inference { options, separator, mark, order, notes: Vec::new(), obstacle: None }
+    }
+
+    pub fn column(
+        &mut self,
+        at: usize,
+        name: &str,
+        seen: &Evidence,
+        existing: Option<&TableColumn>,
+    ) -> Column {
+        let name = existing.map_or(name, |column| &column.name);
+        let chosen = self.options.type_of(name);
+        let mark = self.options.decimal.or(own_mark(seen)).or(self.mark).unwrap_or(Mark::Point);
+        let order = if chosen.is_none() { self.date_order(name, seen) } else { None };
+        let kind = chosen.or_else(|| match existing {
+            Some(column) => affinity(&column.type_name),
+            None => Some(self.guess_type(name, seen, mark)),
+        });
+        let conversion = match (order, kind) {
+            (Some(order), _) => Conversion::Date(order),
+            (None, Some(Type::Integer | Type::Real)) => {
+                self.check_mark(name, seen, mark);
+                self.check_misfits(name, seen, mark, chosen.is_some());
+                let unit = chosen.map(|_| seen.unit.clone()).unwrap_or_default();
+                Conversion::Number { mark, unit }
+            }
+            (None, Some(_)) => Conversion::Text,
+            (None, None) => Conversion::Untyped,
+        };
+        let is_required = existing.is_some_and(|column| column.is_required);
+        if matches!(conversion, Conversion::Text | Conversion::Untyped) {
+            if seen.padded.any() && self.options.trim.is_none() {
+                let note = about(name, &seen.padded, "keeps the spaces around it");
+                self.notes.push(note.hint("trim", "yes", "removes them"));
+            }
+        } else if seen.missing.any() && !is_required {
+            let Sighting { count, line, sample } = &seen.missing;
+            let text = format!(
+                "column {}: {sample} means no value ({})",
+                shown(name),
+                counted(*count, "row")
+            );
+            self.notes.push(Message::at(*line, text).hint(
+                "type",
+                format!("{name}:TEXT"),
+                "keeps it",
+            ));
+        }
+        let type_name = existing.map_or(kind.map_or("", Named::name), |column| &column.type_name);
+        Column {
+            at,
+            name: name.to_owned(),
+            type_name: type_name.to_owned(),
+            is_required,
+            conversion,
+            has_time: seen.has_time,
+        }
+    }
+
+    /// A column holds numbers only if no value loses anything by it.
+    fn guess_type(&mut self, name: &str, seen: &Evidence, mark: Mark) -> Type {
+        let reading = seen.reading(mark);
+        let kind = if reading.reals > 0 { Type::Real } else { Type::Integer };
+        let numbers = seen.values - reading.misfits.count;
+        let is_identifier = reading.misfits.any()
+            && reading.misfits.sample.bytes().all(|byte| byte.is_ascii_digit());
+        if numbers == 0 && !number::is_number(&reading.misfits.sample)
+            || 2 * (seen.texts.count + seen.dates.count + seen.iso_dates) > seen.values
+            || is_identifier && kind == Type::Integer
+        {
+            return Type::Text;
+        }
+        let may_be_version =
+            mark == Mark::Point && reading.last_zero.any() && !reading.is_decorated;
+        let has_mixed_decimals = reading.decimals == 0b110;
+        let (value, why) = if reading.misfits.any() {
+            let is_mixed = number::is_number(&reading.misfits.sample);
+            (
+                &reading.misfits,
+                if is_mixed { "has another decimal mark" } else { "is no exact number" },
+            )
+        } else if seen.strings.any() {
+            (&seen.strings, "is a string")
+        } else if seen.with_unit.any() {
+            (&seen.with_unit, "has a unit")
+        } else if reading.doubtful.count == seen.values
+            || reading.doubtful.any() && is_version_name(name)
+        {
+            (&reading.doubtful, "may be an identifier")
+        } else if kind == Type::Real && reading.wide.any() {
+            (&reading.wide, "would be rounded")
+        } else if may_be_version
+            && (is_version_name(name) || has_mixed_decimals && !reading.has_round_cents)
+        {
+            (&reading.last_zero, "may be a version")
+        } else {
+            if may_be_version && has_mixed_decimals {
+                let note = about(name, &reading.last_zero, "is a number, and loses its last zero");
+                self.notes.push(note.hint("type", format!("{name}:TEXT"), "keeps it"));
+            }
+            return kind;
+        };
+        let note = about(name, value, &format!("{why}, so the column is TEXT"));
+        let mut note = note.hint("type", format!("{name}:{}", kind.name()), "stores numbers");
+        if reading.misfits.any() && !value.sample.contains(|c: char| c.is_ascii_digit()) {
+            note = note.hint("null", &value.sample, "makes it NULL");
+        }
+        self.notes.push(note);
+        Type::Text
+    }
+
+    /// Says what `1.200` has become, or refuses to guess.
+    fn check_mark(&mut self, name: &str, seen: &Evidence, mark: Mark) {
+        if self.options.decimal.is_some() {
+            return;
+        }
+        let read_as = |value: &Sighting| {
+            let amount = number::split_unit(&value.sample)
+                .map_or(value.sample.clone(), |(amount, _)| amount);
+            let real = number::parse(&amount, mark).unwrap_or_default().real;
+            about(name, value, &format!("is read as {real}"))
+        };
+        let (reading, value) = (seen.reading(mark), &seen.ambiguous);
+        let is_mixed =
+            [Mark::Point, Mark::Comma].iter().all(|mark| seen.reading(*mark).proof.any());
+        if !value.any() || own_mark(seen).is_some() && !is_mixed {
+            // It may also be a list, such as "1,2".
+            if mark == Mark::Comma && reading.proof.any() && self.separator != Some(b';') {
+                self.notes.push(read_as(&reading.proof).hint(
+                    "type",
+                    format!("{name}:TEXT"),
+                    "keeps the text",
+                ));
+            }
+            return;
+        }
+        let has_comma = value.sample.contains(',');
+        let is_usual =
+            if has_comma { self.separator == Some(b',') } else { self.separator != Some(b';') };
+        if is_mixed || self.mark.is_none() && !is_usual {
+            let obstacle =
+                about(name, value, "is ambiguous: the mark may stand before decimals or thousands")
+                    .hint("decimal", "comma", "reads numbers like 1.234,5")
+                    .hint("decimal", "point", "reads numbers like 1,234.5");
+            self.obstacle.get_or_insert(obstacle);
+            return;
+        }
+        // A program that writes 1.200 for 1.2 would write 15.000 for 15.
+        let is_odd = seen.small_integers > 0 && reading.last_zero.any();
+        if has_comma != (mark == Mark::Comma) || is_odd {
+            let other = if mark == Mark::Point { Mark::Comma } else { Mark::Point };
+            self.notes.push(read_as(value).hint("decimal", other.name(), "reads it the other way"));
+        }
+    }
+
+    /// Names what stays a text in a column of numbers.
+    fn check_misfits(&mut self, name: &str, seen: &Evidence, mark: Mark, drops_unit: bool) {
+        let misfits = &seen.reading(mark).misfits;
+        if misfits.count > seen.iso_dates + seen.dates.count
+            || misfits.any() && misfits.count < seen.values
+        {
+            let rows = counted(misfits.count, "row");
+            self.notes.push(about(
+                name,
+                misfits,
+                &format!("is no exact number, and goes to SQLite as it is written ({rows})"),
+            ));
+        }
+        if seen.with_unit.any() && !drops_unit {
+            let note = about(name, &seen.with_unit, "has a unit, and stays a text");
+            self.notes.push(note.hint("type", format!("{name}:REAL"), "stores numbers"));
+        }
+    }
+
+    /// `None`: the column has no dates that are to be converted.
+    fn date_order(&mut self, name: &str, seen: &Evidence) -> Option<Order> {
+        let (dates, all) = (&seen.dates, seen.dates.count + seen.iso_dates);
+        if !dates.any() || 2 * all < seen.values {
+            return None;
+        }
+        if let Some(chosen) = self.options.dates {
+            let others = seen.values - seen.iso_dates - seen.valid_dates[chosen? as usize];
+            if others > 0 {
+                let text = format!(
+                    "column {}: what is no such date stays as it is written ({})",
+                    shown(name),
+                    counted(others, "row")
+                );
+                self.notes.push(Message::new(text));
+            }
+            return chosen;
+        }
+        // Nobody writes the month first with points.
+        let is_plain = !seen.ambiguous_dates.any() || seen.dates_with_points == dates.count;
+        let order = own_order(seen).or(is_plain.then_some(Order::Dmy)).or(self.order);
+        let (value, why) = match order.filter(|order| fits(seen, *order)) {
+            _ if seen.texts.any() => (&seen.texts, "is no date"),
+            _ if all < seen.values => (dates, "stands among numbers"),
+            _ if seen.strings.any() => (dates, "is a string"),
+            _ if is_version_name(name) => (dates, "may be an identifier"),
+            _ if seen.short_years.any() => (&seen.short_years, "has no century"),
+            None if seen.ambiguous_dates.any() => (&seen.ambiguous_dates, "is ambiguous"),
+            None => (dates, "has another order than other dates"),
+            Some(order) => {
+                let value = if seen.ambiguous_dates.any() { &seen.ambiguous_dates } else { dates };
+                let iso = Date::parse(&value.sample).and_then(|date| date.iso(order))?;
+                let note = about(name, value, &format!("is stored as {iso}"));
+                self.notes.push(note.hint("dates", "keep", "leaves dates as they are written"));
+                return Some(order);
+            }
+        };
+        let note = about(name, value, &format!("{why}, so the dates stay as they are written"))
+            .hint("dates", "dmy", "reads the day first")
+            .hint("dates", "mdy", "reads the month first");
+        self.notes.push(note);
+        None
+    }
+}

@@ -1,0 +1,106 @@
+//! Notes and errors of an import, with the option that decides otherwise.
+
+use std::io;
+
+const SAMPLE_CHARS_MAX: usize = 40;
+
+/// Where the user writes options.
+#[derive(Clone, Copy)]
+pub enum Spelling {
+    /// `--skip 1`
+    Flag,
+    /// `skip=1`
+    Parameter,
+}
+
+#[derive(Clone, Debug)]
+pub struct Message {
+    pub line: Option<u64>,
+    pub text: String,
+    pub hints: Vec<Hint>,
+}
+
+/// An option, and the rest of a sentence that says what it does.
+#[derive(Clone, Debug)]
+pub struct Hint {
+    pub option: &'static str,
+    pub value: String,
+    pub effect: &'static str,
+}
+
+impl Message {
+    pub fn new(text: impl Into<String>) -> Message {
+        Message { line: None, text: text.into(), hints: Vec::new() }
+    }
+
+    pub fn at(line: u64, text: impl Into<String>) -> Message {
+        Message { line: Some(line), ..Message::new(text) }
+    }
+
+    pub fn hint(
+        mut self,
+        option: &'static str,
+        value: impl ToString,
+        effect: &'static str,
+    ) -> Self {
+        self.hints.push(Hint { option, value: value.to_string(), effect });
+        self
+    }
+
+    /// The text and the hints, without the line.
+    pub fn spelled(&self, spelling: Spelling) -> String {
+        let mut text = self.text.clone();
+        for Hint { option, value, effect } in &self.hints {
+            let flag = option.replace('_', "-");
+            text += &match spelling {
+                Spelling::Parameter => format!(". {option}={value} {effect}"),
+                Spelling::Flag if value.is_empty() || value.contains(char::is_whitespace) => {
+                    format!(". --{flag} \"{value}\" {effect}")
+                }
+                Spelling::Flag => format!(". --{flag} {value} {effect}"),
+            };
+        }
+        text
+    }
+}
+
+impl From<io::Error> for Message {
+    fn from(error: io::Error) -> Message {
+        Message::new(error.to_string())
+    }
+}
+
+/// The start of a value, in quotes and without control characters.
+pub fn shown(text: &str) -> String {
+    match text.char_indices().nth(SAMPLE_CHARS_MAX) {
+        Some((end, _)) => format!("{:?}...", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}
+
+/// `1 row` or `2 rows`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// How often something occurs, and where it does first.
+#[derive(Clone, Debug, Default)]
+pub struct Sighting {
+    pub count: u64,
+    pub line: u64,
+    pub sample: String,
+}
+
+impl Sighting {
+    #[inline]
+    pub fn add(&mut self, line: u64, text: &str) {
+        if self.count == 0 {
+            (self.line, self.sample) = (line, text.chars().take(2 * SAMPLE_CHARS_MAX).collect());
+        }
+        self.count += 1;
+    }
+
+    pub fn any(&self) -> bool {
+        self.count > 0
+    }
+}

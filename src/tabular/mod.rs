@@ -1,0 +1,45 @@
+//! Imports CSV, JSON and workbooks into a table, for `.import`, `/db/import` and the console.
+//!
+//! A file is streamed twice. The first pass sees every value and makes a [`Plan`], so an unreadable
+//! or ambiguous file stores nothing. The second pass writes ordinary INSERTs to a [`Target`].
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `options`, `message` | what the user decides, and what the user is told |
+//! | `read` | turns the bytes of any format into `record`s |
+//! | `sample`, `dialect`, `layout` | find the separator, the quotes and the header in the first records |
+//! | `number`, `date`, `literal` | the spellings of values |
+//! | `survey`, `evidence` | the first pass: which records are rows, and what each column holds |
+//! | `infer`, `column`, `plan` | the decisions |
+//! | `load` | the second pass |
+
+mod column;
+mod date;
+mod dialect;
+mod evidence;
+mod fuzz;
+mod infer;
+mod layout;
+mod literal;
+mod load;
+mod message;
+mod number;
+mod options;
+mod plan;
+#[cfg(test)]
+mod property_tests;
+mod read;
+mod record;
+mod sample;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+pub use fuzz::fuzz_file;
+pub(crate) use layout::TableColumn;
+pub(crate) use literal::is_blob;
+pub(crate) use load::{Outcome, Sql, Target, WriteError, load};
+pub(crate) use message::{Message, Spelling};
+pub(crate) use options::Options;
+pub(crate) use plan::Plan;
+pub(crate) use read::{Input, Source};

@@ -1,0 +1,176 @@
+//! The spellings of numbers. A text is a number only if it loses no digit as one: `007` is none.
+
+/// Longer texts have more digits than a REAL keeps.
+const BYTES_MAX: usize = 96;
+/// With a plus or with spaces, so many digits look like a telephone number.
+const PHONE_DIGITS: usize = 8;
+
+/// The decimal mark. The other one may stand between thousands.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Mark {
+    Point,
+    Comma,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Number {
+    pub real: f64,
+    /// Set if it is written as an integer.
+    pub integer: Option<i64>,
+    /// The count of digits behind the mark.
+    pub decimals: usize,
+    /// It has a sign, an exponent or marks between thousands, as no version has.
+    pub is_decorated: bool,
+    /// Identifiers look like this too: `12e5`, `+49`, `(1)`, `10.100.100.200`.
+    pub is_doubtful: bool,
+}
+
+/// The most frequent case: an integer in its plain form, which a REAL keeps too.
+#[inline]
+pub fn small_integer(text: &str) -> Option<i64> {
+    let (sign, digits) = match text.as_bytes() {
+        b"0" => return Some(0),
+        [b'-', digits @ ..] => (-1, digits),
+        digits => (1, digits),
+    };
+    if !(1..=f64::DIGITS as usize).contains(&digits.len()) || digits[0] == b'0' {
+        return None;
+    }
+    let add =
+        |sum: i64, byte: &u8| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0'));
+    digits.iter().try_fold(0, add).map(|value| sign * value)
+}
+
+pub fn is_number(text: &str) -> bool {
+    parse(text, Mark::Point).is_some() || parse(text, Mark::Comma).is_some()
+}
+
+pub fn parse(text: &str, mark: Mark) -> Option<Number> {
+    if text.len() > BYTES_MAX {
+        return None;
+    }
+    if !text.is_ascii() {
+        return parse(&text.chars().map(to_ascii).collect::<Option<String>>()?, mark);
+    }
+    let (is_negative, has_rare_sign, body) = match text.as_bytes() {
+        [b'-', ..] => (true, false, &text[1..]),
+        [b'+', ..] => (false, true, &text[1..]),
+        // As accountants write it.
+        [b'(', .., b')'] => (true, true, &text[1..text.len() - 1]),
+        [.., b'-'] => (true, true, &text[..text.len() - 1]),
+        _ => (false, false, text),
+    };
+    if ["inf", "infinity", "9e999"].iter().any(|word| word.eq_ignore_ascii_case(body)) {
+        let real = if is_negative { f64::NEG_INFINITY } else { f64::INFINITY };
+        return Some(Number { real, is_decorated: true, is_doubtful: true, ..Number::default() });
+    }
+    let (point, comma) = if mark == Mark::Point { (b'.', b',') } else { (b',', b'.') };
+    let is_grouping = |byte: u8| byte == comma || byte == b' ' || byte == b'\'';
+    let (whole, rest) = span(body, |byte| byte.is_ascii_digit() || is_grouping(byte));
+    let has_mark = rest.as_bytes().first() == Some(&point);
+    let (fraction, exponent) = span(&rest[usize::from(has_mark)..], |byte| byte.is_ascii_digit());
+    let grouping = whole.bytes().find(|byte| is_grouping(*byte)).map(char::from);
+    if !(exponent.is_empty() || exponent.starts_with(['e', 'E']) && grouping.is_none())
+        || whole.len() > 1 && whole.starts_with('0')
+        || grouping.is_some_and(|grouping| !has_thousands(whole, grouping))
+    {
+        return None;
+    }
+
+    let (mut plain, mut length) = ([b'-'; BYTES_MAX + 1], usize::from(is_negative));
+    for byte in body.bytes().enumerate().filter_map(|(at, byte)| match byte {
+        _ if at < whole.len() && is_grouping(byte) => None,
+        _ if byte == point => Some(b'.'),
+        _ => Some(byte),
+    }) {
+        plain[length] = byte;
+        length += 1;
+    }
+    let plain = str::from_utf8(&plain[..length]).ok()?;
+    let is_decorated = body.len() < text.len() || grouping.is_some() || !exponent.is_empty();
+    if has_mark || !exponent.is_empty() {
+        let real = plain.parse().ok().filter(|real| keeps_digits(*real, plain))?;
+        let is_doubtful = fraction.is_empty() && !exponent.contains(['+', '-']);
+        return Some(Number {
+            real,
+            integer: None,
+            decimals: fraction.len(),
+            is_decorated,
+            is_doubtful,
+        });
+    }
+    if text.starts_with('+') && length >= PHONE_DIGITS {
+        return None;
+    }
+    let integer: i64 = plain.parse().ok()?;
+    let is_doubtful = has_rare_sign
+        || grouping == Some(' ') && !is_negative && length >= PHONE_DIGITS
+        || grouping == Some('.') && whole.parse::<std::net::Ipv4Addr>().is_ok();
+    Some(Number {
+        real: integer as f64,
+        integer: Some(integer),
+        decimals: 0,
+        is_decorated,
+        is_doubtful,
+    })
+}
+
+/// Splits a text behind its first ASCII bytes of a kind.
+pub fn span(text: &str, is_part: impl Fn(u8) -> bool) -> (&str, &str) {
+    text.split_at(text.bytes().position(|byte| !is_part(byte)).unwrap_or(text.len()))
+}
+
+fn to_ascii(c: char) -> Option<char> {
+    match c {
+        '−' | '–' => Some('-'),
+        '’' => Some('\''),
+        '\u{a0}' | '\u{2009}' | '\u{202f}' => Some(' '),
+        // The full-width forms of East Asian keyboards.
+        '！'..='～' => char::from_u32(u32::from(c) - 0xfee0),
+        _ => c.is_ascii().then_some(c),
+    }
+}
+
+/// `1,234,567`, or `12,34,567` as in India.
+fn has_thousands(whole: &str, grouping: char) -> bool {
+    let last = whole.matches(grouping).count();
+    let fits = |size: usize| {
+        whole.split(grouping).enumerate().all(|(at, group)| {
+            group.bytes().all(|byte| byte.is_ascii_digit())
+                && match at {
+                    0 => (1..=size).contains(&group.len()),
+                    _ => group.len() == if at == last { 3 } else { size },
+                }
+        })
+    };
+    fits(3) || grouping == ',' && fits(2)
+}
+
+/// Whether the REAL, written with as many digits as the text has, is the text again.
+fn keeps_digits(real: f64, text: &str) -> bool {
+    if text.len() <= f64::DIGITS as usize && real.is_normal() {
+        return true;
+    }
+    let significant = |text: &str| {
+        let mantissa = text.chars().take_while(|c| !c.eq_ignore_ascii_case(&'e'));
+        mantissa.filter(char::is_ascii_digit).collect::<String>().trim_matches('0').to_owned()
+    };
+    let digits = significant(text);
+    digits == significant(&format!("{real:e}"))
+        || digits == significant(&format!("{real:.*e}", digits.len().saturating_sub(1)))
+}
+
+/// Splits `-$3.50`, `12 %` or `4 kg` into what may be a number, and its unit.
+pub fn split_unit(text: &str) -> Option<(String, &str)> {
+    const UNIT_BYTES_MAX: usize = 5;
+    let is_symbol = |c: char| "$€£¥₹₽₩%°".contains(c);
+    let is_unit = |c: char| c.is_alphabetic() || is_symbol(c);
+    let (before, rest) = text.split_at(text.find(is_unit)?);
+    let (unit, after) = rest.split_at(rest.find(|c| !is_unit(c)).unwrap_or(rest.len()));
+    let is_currency = unit.len() == 3 && unit.bytes().all(|byte| byte.is_ascii_uppercase());
+    let is_prefix = matches!(before, "" | "-" | "(")
+        && (unit.contains(is_symbol) || is_currency && after.starts_with(' '));
+    let is_suffix = !before.is_empty() && matches!(after, "" | ")");
+    (unit.len() <= UNIT_BYTES_MAX && (is_prefix || is_suffix))
+        .then(|| ([before.trim_end(), after.trim_start()].concat(), unit))
+}

@@ -1,0 +1,226 @@
+//! All decisions about a file, made before anything is written.
+
+use super::column::{Column, Conversion};
+use super::dialect;
+use super::evidence::Evidence;
+use super::infer::{Inference, unanimous};
+use super::layout::{self, Layout, TableColumn};
+use super::message::{Message, shown};
+use super::options::{Format, Named, Options, Type};
+use super::read::{Dialect, Source};
+use super::record::{Record, Visit};
+use super::survey::{Progress, Role, Survey, roles};
+use crate::command::Value;
+use std::collections::HashSet;
+
+const PREVIEW_ROWS: usize = 6;
+/// The limit of the database.
+const COLUMNS_MAX: usize = 2000;
+
+pub struct Plan {
+    pub table: String,
+    pub is_new: bool,
+    pub columns: Vec<Column>,
+    pub rows: u64,
+    /// Options and values that say how the file is read.
+    pub decisions: Vec<(&'static str, String)>,
+    pub notes: Vec<Message>,
+    /// Why the file cannot be imported with these options.
+    pub obstacle: Option<Message>,
+    pub(super) options: Options,
+    layout: Layout,
+}
+
+impl Plan {
+    /// Reads the whole file. `existing` has the columns of the table, or none if it is new.
+    pub fn make(
+        source: &mut Source,
+        options: Options,
+        table: &str,
+        existing: &[TableColumn],
+        progress: &mut Progress,
+    ) -> Result<Plan, Message> {
+        let is_new = existing.is_empty();
+        if source.format() == Format::Csv {
+            dialect::detect(source, &options, options.like_sqlite3 && existing.len() > 1);
+        }
+        let layout = Layout::of(source, &options, existing)?;
+        let mut survey = Survey::of(source, &layout, &options, is_new, progress)?;
+        let is_named = layout.names.is_some() || source.has_keys();
+        let mut given = match &layout.names {
+            Some(names) => names.clone(),
+            None if is_named => survey.keys.clone(),
+            None => existing.iter().map(|column| column.name.clone()).collect(),
+        };
+        given.resize(given.len().max(survey.columns.len()), String::new());
+        survey.columns.resize_with(given.len(), Evidence::default);
+        let names = distinct(&given);
+
+        let mut obstacle = too_wide(&survey, &layout, &options);
+        let mut inference =
+            Inference::new(&options, source.dialect.separator, &names, &survey.columns);
+        let mut columns: Vec<Column> = Vec::new();
+        for (at, (name, seen)) in names.iter().zip(&survey.columns).enumerate() {
+            let is_margin =
+                is_named && given[at].is_empty() && seen.values == 0 && !seen.missing.any();
+            if is_margin || options.type_of(name) == Some(Type::Skip) {
+                continue;
+            }
+            let target = if is_named { layout::find(existing, name) } else { Some(at) };
+            let target = (target.and_then(|at| existing.get(at)))
+                .filter(|target| columns.iter().all(|column| column.name != target.name));
+            if target.is_none() && !is_new {
+                let mut error = Message::new(format!("{table} has no column {name}")).hint(
+                    "type",
+                    format!("{name}:skip"),
+                    "leaves it out",
+                );
+                if layout.header > 0 {
+                    error = error.hint(
+                        "header",
+                        0,
+                        "takes the first line for a row, and goes by position",
+                    );
+                }
+                obstacle.get_or_insert(error);
+            }
+            if target.is_none_or(|target| options.type_of(&target.name) != Some(Type::Skip)) {
+                columns.push(inference.column(at, name, seen, target));
+            }
+        }
+        if columns.is_empty() && (is_new || survey.rows > 0) {
+            return Err(Message::new(if survey.rows == 0 {
+                "the file is empty"
+            } else {
+                "there is no column to import"
+            }));
+        }
+        if columns.len() > COLUMNS_MAX {
+            return Err(Message::new(format!(
+                "{} columns exceed the limit of {COLUMNS_MAX}",
+                columns.len()
+            )));
+        }
+        let known = || names.iter().chain(existing.iter().map(|column| &column.name));
+        if let Some((name, _)) = options
+            .types
+            .iter()
+            .find(|(name, _)| !known().any(|known| known.eq_ignore_ascii_case(name)))
+        {
+            obstacle = Some(Message::new(format!(
+                "a type is given for {}, but there is no such column",
+                shown(name)
+            )));
+        }
+
+        let mut notes = [std::mem::take(&mut source.notes), survey.notes, inference.notes].concat();
+        notes.extend(unfilled(existing, &columns).filter(|_| survey.rows > 0));
+        Ok(Plan {
+            table: table.to_owned(),
+            is_new,
+            rows: survey.rows,
+            decisions: decisions(source, &layout, survey.footer.len(), &columns),
+            columns,
+            notes,
+            obstacle: obstacle.or(inference.obstacle),
+            options,
+            layout,
+        })
+    }
+
+    /// Visits the records that are rows.
+    pub(super) fn read(&self, source: &mut Source, visit: &mut Visit) -> Result<(), Message> {
+        let (mut role_of, mut left) =
+            (roles(&self.layout, &self.options, source.format()), self.rows);
+        source.read(&mut |record| {
+            if left > 0 && matches!(role_of(record), Role::Row | Role::StoredHeader) {
+                left = if visit(record)? { left - 1 } else { 0 };
+            }
+            Ok(left > 0)
+        })?;
+        if left == 0 { Ok(()) } else { Err(Message::new("the file has changed during the import")) }
+    }
+
+    pub(super) fn values(&self, record: &Record) -> impl Iterator<Item = Value> {
+        self.columns.iter().map(|column| column.value(record.get(column.at), &self.options))
+    }
+
+    /// The first rows.
+    pub fn preview(&self, source: &mut Source) -> Result<Vec<Vec<Value>>, Message> {
+        let mut rows = Vec::new();
+        self.read(source, &mut |record| {
+            rows.push(self.values(record).collect());
+            Ok(rows.len() < PREVIEW_ROWS && record.bytes() < 1 << 20)
+        })?;
+        Ok(rows)
+    }
+}
+
+/// Gives each column a name of its own. SQLite ignores the case of ASCII letters in names.
+fn distinct(given: &[String]) -> Vec<String> {
+    let mut taken = HashSet::new();
+    let free = |(at, name): (usize, &String)| {
+        let name =
+            if name.is_empty() { format!("column{}", at + 1) } else { name.replace('\0', "") };
+        let numbered = (2..=COLUMNS_MAX).map(|number| format!("{name}_{number}"));
+        let mut candidates = [name.clone()].into_iter().chain(numbered);
+        candidates.find(|name| taken.insert(name.to_ascii_lowercase())).unwrap_or_default()
+    };
+    given.iter().enumerate().map(free).collect()
+}
+
+/// Values without a column are dropped only if they are exceptions, and the user allows it.
+fn too_wide(survey: &Survey, layout: &Layout, options: &Options) -> Option<Message> {
+    let extra = &survey.too_wide;
+    if layout.names.is_some() && layout.header > 0 && 2 * extra.count > survey.rows {
+        let error =
+            Message::at(extra.line, "most rows have more fields than the line with the names");
+        return Some(error.hint("skip", layout.skip + 1, "leaves that line out, if it is a title"));
+    }
+    let text = format!("the row has more fields than there are columns: {}", shown(&extra.sample));
+    (extra.any() && !options.keeps_going)
+        .then(|| Message::at(extra.line, text).hint("keep_going", "yes", "ignores such fields"))
+}
+
+fn unfilled(existing: &[TableColumn], columns: &[Column]) -> Option<Message> {
+    let is_unfilled = |name: &&str| columns.iter().all(|column| column.name != *name);
+    let names: Vec<&str> =
+        existing.iter().map(|column| &*column.name).filter(is_unfilled).collect();
+    (!names.is_empty()).then(|| {
+        Message::new(format!("these columns get their default values: {}", names.join(", ")))
+    })
+}
+
+fn decisions(
+    source: &Source,
+    layout: &Layout,
+    footer: usize,
+    columns: &[Column],
+) -> Vec<(&'static str, String)> {
+    let mut all = vec![("format", source.format().name().to_owned())];
+    all.extend(source.choices.iter().map(|choice| (choice.option, choice.name().to_owned())));
+    all.extend(source.encoding().map(|encoding| ("encoding", encoding.name().to_owned())));
+    if source.format() == Format::Csv {
+        let Dialect { separator, quote, trims } = source.dialect;
+        let unnamed = separator.filter(|_| separator.name().is_empty());
+        all.push((
+            "separator",
+            unnamed.map_or(separator.name().into(), |byte| char::from(byte).into()),
+        ));
+        all.extend([("quote", quote.name().to_owned()), ("trim", trims.name().to_owned())]);
+    }
+    if !source.has_keys() {
+        let header = if layout.stores_header { 0 } else { layout.header };
+        let counts = [("skip", layout.skip), ("header", header), ("footer", footer)];
+        all.extend(counts.map(|(option, count)| (option, count.to_string())));
+    }
+    for option in ["decimal", "dates"] {
+        let values = columns.iter().filter_map(|column| match (option, &column.conversion) {
+            ("decimal", Conversion::Number { mark, .. }) => Some(mark.name()),
+            ("dates", Conversion::Date(order)) => Some(Some(*order).name()),
+            _ => None,
+        });
+        all.extend(unanimous(values).map(|value| (option, value.to_owned())));
+    }
+    all
+}

@@ -1,0 +1,151 @@
+//! Reads a sheet of an xlsx file, cell by cell.
+
+use super::Choice;
+use super::input::{Input, UNPACKED_BYTES_MAX, Unpacked, damaged};
+use crate::tabular::message::Message;
+use crate::tabular::record::{Kind, Record, Visit};
+use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx};
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::io::{self, BufRead, BufReader, Read};
+use zip::ZipArchive;
+
+/// The library keeps parts other than sheets in memory, above all the shared strings.
+const PART_BYTES_MAX: u64 = 64 << 20;
+/// It also keeps each text of a sheet whole. Excel allows 32,767 characters.
+const TEXT_BYTES_MAX: u64 = 1 << 20;
+/// Sixteen times what Excel allows.
+const ROWS_MAX: u64 = 1 << 24;
+/// So many rows show whether a sheet has a table.
+const GLANCE_ROWS: u64 = 50;
+/// The serial number of the year 10000.
+const DAYS_MAX: f64 = 2_958_466.0;
+
+pub struct Workbook {
+    book: Xlsx<Input>,
+    sheet: String,
+}
+
+fn unreadable(error: impl Display) -> Message {
+    Message::new(format!("the workbook cannot be read: {error}. Save the sheet as CSV"))
+}
+
+impl Workbook {
+    /// Unless a sheet is `wanted`, it chooses the first visible one that has a table.
+    pub fn open(input: Input, wanted: Option<&str>) -> Result<(Workbook, Choice), Message> {
+        check_sizes(input.clone()).map_err(unreadable)?;
+        let book = Xlsx::new(input).map_err(unreadable)?;
+        let mut sheets = book.sheets_metadata().to_vec();
+        sheets.retain(|sheet| sheet.typ == SheetType::WorkSheet);
+        let mut workbook = Workbook { book, sheet: String::new() };
+        let mut ranks = Vec::new();
+        for sheet in sheets.iter().filter(|_| wanted.is_none()) {
+            let (mut rows, mut wide_rows) = (0, 0);
+            workbook.sheet.clone_from(&sheet.name);
+            workbook.read(&mut |record| {
+                rows += u32::from(!record.is_blank());
+                wide_rows += u32::from(record.filled().count() > 1);
+                Ok(record.line < GLANCE_ROWS && wide_rows < 2)
+            })?;
+            let is_visible = sheet.visible == SheetVisible::Visible;
+            ranks.push((is_visible, wide_rows, if wide_rows < 2 { rows } else { 0 }));
+        }
+        let best = (0..ranks.len()).rev().max_by_key(|at| ranks[*at]);
+        let names = sheets.into_iter().map(|sheet| sheet.name).collect();
+        let choice = Choice::new("sheet", names, wanted, best)?;
+        choice.name().clone_into(&mut workbook.sheet);
+        Ok((workbook, choice))
+    }
+
+    /// Visits empty rows too, so that lines are counted as in the spreadsheet.
+    pub fn read(&mut self, visit: &mut Visit) -> Result<(), Message> {
+        let mut cells = self.book.worksheet_cells_reader(&self.sheet).map_err(unreadable)?;
+        let mut record = Record::default();
+        record.reset(1);
+        while let Some(cell) = cells.next_cell().map_err(unreadable)? {
+            let Some((kind, text)) = spelled(cell.get_value()) else { continue };
+            let (row, column) = cell.get_position();
+            let line = u64::from(row) + 1;
+            if !(record.line..=ROWS_MAX).contains(&line) {
+                return Err(unreadable(format!("row {line} is out of place")));
+            }
+            while record.line < line {
+                if !visit(&record)? {
+                    return Ok(());
+                }
+                record.reset(record.line + 1);
+            }
+            record.put(column as usize, kind, &text)?;
+        }
+        visit(&record).map(drop)
+    }
+}
+
+/// Unpacks the XML once without keeping it, since the library has no limits.
+fn check_sizes(input: Input) -> io::Result<()> {
+    let mut archive = ZipArchive::new(input).map_err(damaged)?;
+    let (mut left, mut text) = (UNPACKED_BYTES_MAX, Vec::new());
+    for index in 0..archive.len() {
+        let part = archive.by_index(index).map_err(damaged)?;
+        let name = part.name().map_err(damaged)?.to_lowercase();
+        let in_part = |error: &dyn Display| io::Error::other(format!("{name}: {error}"));
+        let kept = ["sharedstrings.xml", "styles.xml", "workbook.xml", ".rels"];
+        let is_kept = kept.iter().any(|end| name.ends_with(end));
+        let limit = if is_kept { left.min(PART_BYTES_MAX) } else { left };
+        let mut part = BufReader::new(Unpacked::new(part, limit));
+        while is_kept || name.ends_with(".xml") {
+            text.clear();
+            match part.by_ref().take(TEXT_BYTES_MAX).read_until(b'<', &mut text) {
+                Ok(0) => break,
+                Ok(count) if (count as u64) < TEXT_BYTES_MAX => left -= count as u64,
+                Ok(_) => {
+                    return Err(in_part(&format!(
+                        "a text exceeds the limit of {TEXT_BYTES_MAX} bytes"
+                    )));
+                }
+                Err(error) => return Err(in_part(&error)),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn spelled<'a>(value: &'a DataRef) -> Option<(Kind, Cow<'a, str>)> {
+    let (kind, text): (Kind, Cow<str>) = match value {
+        DataRef::Empty => return None,
+        DataRef::Int(integer) => (Kind::Number, integer.to_string().into()),
+        DataRef::Float(real) if real.fract() == 0.0 && real.abs() < 1e18 => {
+            (Kind::Number, real.to_string().into())
+        }
+        DataRef::Float(real) => (Kind::Number, format!("{real:?}").into()),
+        DataRef::Bool(is_true) => (Kind::Number, if *is_true { "1" } else { "0" }.into()),
+        DataRef::SharedString(text) => (Kind::Quoted, (*text).into()),
+        DataRef::String(text) | DataRef::DateTimeIso(text) | DataRef::DurationIso(text) => {
+            (Kind::Quoted, text.into())
+        }
+        DataRef::Error(error) => (Kind::Quoted, error.to_string().into()),
+        DataRef::DateTime(moment) => {
+            let (kind, text) = date_or_time(moment);
+            (kind, text.into())
+        }
+    };
+    (!text.is_empty()).then_some((kind, text))
+}
+
+fn date_or_time(moment: &ExcelDateTime) -> (Kind, String) {
+    let clock = |ms: u64| {
+        let time = format!("{:02}:{:02}:{:02}", ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+        if ms.is_multiple_of(1000) { time } else { format!("{time}.{:03}", ms % 1000) }
+    };
+    let days = moment.as_f64();
+    if !(0.0..DAYS_MAX).contains(&days) {
+        return (Kind::Number, format!("{days:?}"));
+    }
+    if moment.is_duration() || days < 1.0 {
+        return (Kind::Quoted, clock((days * 86_400_000.0).round() as u64));
+    }
+    let (year, month, day, hour, minute, second, ms) = moment.to_ymd_hms_milli();
+    let seconds = (u64::from(hour) * 60 + u64::from(minute)) * 60 + u64::from(second);
+    let time = clock(seconds * 1000 + u64::from(ms));
+    (Kind::Timestamp, format!("{year:04}-{month:02}-{day:02} {time}"))
+}

@@ -1,0 +1,119 @@
+//! A line of CSV, an object of JSON or a row of a sheet.
+
+use super::message::Message;
+
+/// The longest row that the database takes, in hexadecimal digits.
+pub const RECORD_BYTES_MAX: usize = 33 << 20;
+/// As many as a sheet has. Spreadsheets write empty fields up to there.
+pub const FIELDS_MAX: usize = 16_384;
+
+/// What the format itself says about a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Kind {
+    #[default]
+    Null,
+    /// CSV without quotes.
+    Bare,
+    /// CSV in quotes, or a text of a sheet. It may be a number, but no BLOB.
+    Quoted,
+    /// A string of JSON. It may be a BLOB.
+    String,
+    /// A string of JSON with an escape, or nested JSON.
+    Text,
+    /// Spelled as in JSON.
+    Number,
+    /// A date of a sheet in ISO 8601, always with a time.
+    Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cell<'a> {
+    pub kind: Kind,
+    pub text: &'a str,
+}
+
+impl Cell<'_> {
+    pub fn is_blank(self) -> bool {
+        self.text.trim_start().is_empty()
+    }
+}
+
+/// Readers fill the same one again and again, so that a record costs no allocation.
+#[derive(Clone, Debug, Default)]
+pub struct Record {
+    /// The line where it starts.
+    pub line: u64,
+    /// A field starts with a quote that does not enclose it.
+    pub has_stray_quote: bool,
+    /// There are spaces before a field in quotes.
+    pub has_padded_quote: bool,
+    text: String,
+    cells: Vec<(Kind, usize, usize)>,
+}
+
+/// Takes a record, and says whether it wants more.
+pub type Visit<'a> = dyn FnMut(&Record) -> Result<bool, Message> + 'a;
+
+impl Record {
+    pub fn reset(&mut self, line: u64) {
+        (self.line, self.has_stray_quote, self.has_padded_quote) = (line, false, false);
+        self.text.clear();
+        self.cells.clear();
+    }
+
+    #[inline]
+    pub fn push(&mut self, kind: Kind, text: &str) {
+        self.cells.push((kind, self.text.len(), self.text.len() + text.len()));
+        self.text.push_str(text);
+    }
+
+    /// Sets a cell, in any order.
+    pub fn put(&mut self, at: usize, kind: Kind, text: &str) -> Result<(), Message> {
+        if at >= FIELDS_MAX || self.text.len() + text.len() > RECORD_BYTES_MAX {
+            return Err(too_large(self.line));
+        }
+        self.cells.resize(self.len().max(at + 1), Default::default());
+        self.cells[at] = (kind, self.text.len(), self.text.len() + text.len());
+        self.text.push_str(text);
+        Ok(())
+    }
+
+    pub fn len(&self) -> usize {
+        self.cells.len()
+    }
+
+    /// The memory that a copy takes.
+    pub fn bytes(&self) -> usize {
+        self.text.len() + size_of_val(&self.cells[..])
+    }
+
+    /// NULL behind the last cell.
+    #[inline]
+    pub fn get(&self, at: usize) -> Cell<'_> {
+        let (kind, start, end) = self.cells.get(at).copied().unwrap_or_default();
+        Cell { kind, text: &self.text[start..end] }
+    }
+
+    pub fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
+        (0..self.len()).map(|at| self.get(at))
+    }
+
+    /// The cells that are not blank, with their positions and without spaces around them.
+    pub fn filled(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.cells().map(|cell| cell.text.trim()).enumerate().filter(|(_, text)| !text.is_empty())
+    }
+
+    /// The first text.
+    pub fn label(&self) -> &str {
+        self.filled().next().map_or("", |(_, text)| text)
+    }
+
+    pub fn is_blank(&self) -> bool {
+        self.text.trim_start().is_empty()
+    }
+}
+
+pub fn too_large(line: u64) -> Message {
+    let limit = RECORD_BYTES_MAX >> 20;
+    Message::at(line, format!("the row exceeds the limit of {limit} MiB or {FIELDS_MAX} fields"))
+}

@@ -1,0 +1,277 @@
+//! The first pass over a file: tells rows from empty lines and a footer, and collects the evidence
+//! of each column.
+
+use super::evidence::Evidence;
+use super::layout::Layout;
+use super::message::{Message, Sighting, counted, shown};
+use super::number::{self, Mark};
+use super::options::{FOOTER_ROWS_MAX, Format, Options};
+use super::read::Source;
+use super::record::{Kind, RECORD_BYTES_MAX, Record, too_large};
+use super::sample::{is_comment, is_typed};
+use std::collections::VecDeque;
+
+/// Of lines with the same fault, so many are named.
+pub const NAMED_LINES_MAX: usize = 10;
+const PROGRESS_RECORDS: u64 = 4096;
+/// A longer record is no footer, unless the user says so.
+const FOOTER_BYTES_MAX: usize = 16 * 1024;
+const TOTALS: [&str; 12] = [
+    "total",
+    "totals",
+    "grand total",
+    "sum",
+    "summe",
+    "gesamt",
+    "totale",
+    "totaal",
+    "suma",
+    "Итого",
+    "合計",
+    "合计",
+];
+
+/// Is told how much of how much is done. An error ends the work.
+pub type Progress<'a> = dyn FnMut(u64, u64) -> Result<(), Message> + 'a;
+
+/// What a record is. Both passes must agree on it.
+#[derive(PartialEq)]
+pub enum Role {
+    Above,
+    StoredHeader,
+    Empty,
+    Row,
+}
+
+/// A function that gives the role of one record after the other.
+pub fn roles(layout: &Layout, options: &Options, format: Format) -> impl FnMut(&Record) -> Role {
+    let mut count = 0_usize;
+    move |record| {
+        count = count.saturating_add(1);
+        if count <= layout.skip.saturating_add(layout.header) {
+            let is_stored = layout.stores_header && count > layout.skip;
+            return if is_stored { Role::StoredHeader } else { Role::Above };
+        }
+        // In a single column, an empty line is a NULL.
+        let is_row = !record.is_blank()
+            || format == Format::Json
+            || layout.has_one_column
+            || options.keeps_empty_rows && (record.len() > 1 || format == Format::Xlsx)
+            || has_quotes(record) && record.cells().any(|cell| cell.kind == Kind::Null);
+        if is_row { Role::Row } else { Role::Empty }
+    }
+}
+
+fn has_quotes(record: &Record) -> bool {
+    record.cells().any(|cell| cell.kind == Kind::Quoted)
+}
+
+fn is_total(record: &Record) -> bool {
+    let label = record.label().trim_end_matches(':');
+    TOTALS.iter().any(|total| total.eq_ignore_ascii_case(label))
+}
+
+pub struct Survey<'a> {
+    layout: &'a Layout,
+    options: &'a Options,
+    format: Format,
+    is_thorough: bool,
+    pub keys: Vec<String>,
+    pub columns: Vec<Evidence>,
+    pub rows: u64,
+    /// The latest rows, while they may turn out to be a footer.
+    pub footer: VecDeque<Record>,
+    /// Rows with values beyond the last column.
+    pub too_wide: Sighting,
+    ragged: u64,
+    stray_quotes: Sighting,
+    pub notes: Vec<Message>,
+}
+
+impl<'a> Survey<'a> {
+    pub fn of(
+        source: &mut Source,
+        layout: &'a Layout,
+        options: &'a Options,
+        is_new: bool,
+        progress: &mut Progress,
+    ) -> Result<Survey<'a>, Message> {
+        let (format, input) = (source.format(), source.input.clone());
+        let mut survey = Survey {
+            layout,
+            options,
+            format,
+            is_thorough: !is_new || !options.types.is_empty(),
+            keys: Vec::new(),
+            columns: Vec::new(),
+            rows: 0,
+            footer: VecDeque::new(),
+            too_wide: Sighting::default(),
+            ragged: 0,
+            stray_quotes: Sighting::default(),
+            notes: Vec::new(),
+        };
+        let mut role_of = roles(layout, options, format);
+        let (mut count, mut empty, mut is_set_off) = (0_u64, Sighting::default(), false);
+        survey.keys = source.read(&mut |record| {
+            count += 1;
+            if count.is_multiple_of(PROGRESS_RECORDS) {
+                let (done, all) = input.progress();
+                progress(done, all)?;
+            }
+            let role = role_of(record);
+            match role {
+                Role::Row => survey.offer(record, is_set_off)?,
+                Role::StoredHeader => survey.rows += 1,
+                Role::Empty if record.len() > 1 => empty.add(record.line, ""),
+                Role::Empty | Role::Above => {}
+            }
+            is_set_off = role == Role::Empty;
+            Ok(true)
+        })?;
+        if options.footer.is_none() {
+            survey.check_footer();
+        }
+        survey.sum_up(&empty);
+        Ok(survey)
+    }
+
+    /// Takes a row, or holds it back. `is_set_off`: an empty line is above it.
+    fn offer(&mut self, record: &Record, is_set_off: bool) -> Result<(), Message> {
+        let held =
+            self.options.footer.unwrap_or_else(|| match self.may_be_footer(record, is_set_off) {
+                true => FOOTER_ROWS_MAX,
+                false => 0,
+            });
+        self.release(held.saturating_sub(1));
+        if held == 0 {
+            self.take(record);
+        } else if self.footer.iter().map(Record::bytes).sum::<usize>() > RECORD_BYTES_MAX {
+            return Err(too_large(record.line));
+        } else {
+            self.footer.push_back(record.clone());
+        }
+        Ok(())
+    }
+
+    /// Makes rows of all held records but the last ones.
+    fn release(&mut self, kept: usize) {
+        while self.footer.len() > kept
+            && let Some(record) = self.footer.pop_front()
+        {
+            self.take(&record);
+        }
+    }
+
+    fn may_be_footer(&self, record: &Record, is_set_off: bool) -> bool {
+        if self.format == Format::Json || self.rows == 0 || record.bytes() > FOOTER_BYTES_MAX {
+            return false;
+        }
+        let label = record.label();
+        if self.layout.has_one_column {
+            return label == "```"
+                || label.is_empty() && !has_quotes(record) && !self.options.keeps_empty_rows;
+        }
+        let is_apart = is_set_off || !self.footer.is_empty();
+        let is_remark = record.len() == 1
+            && self.format == Format::Csv
+            && (is_comment(record) || label.ends_with(" rows)"))
+            || is_apart
+                && record.filled().count() == 1
+                && !is_typed(label)
+                && (label.contains(':') || label.split(' ').count() > 3);
+        self.layout.names.is_some() && (is_remark || is_total(record))
+    }
+
+    /// A row called "Total" is left out only if it has the sum of a column.
+    fn check_footer(&mut self) {
+        if let Some(at) = self.footer.iter().rposition(is_total) {
+            self.release(self.footer.len() - at);
+            let total = &self.footer[0];
+            let is_sum = |(at, text): (usize, &str)| {
+                [Mark::Point, Mark::Comma].into_iter().any(|mark| {
+                    let found = number::parse(text, mark).zip(self.columns.get(at));
+                    found.is_some_and(|(number, column)| {
+                        number.real != 0.0
+                            && (number.real - column.sum(mark)).abs() <= number.real.abs() * 1e-9
+                    })
+                })
+            };
+            if !total.filled().skip(1).any(is_sum) {
+                let text = format!(
+                    "the row {} is imported: it is not the sum of the others",
+                    shown(total.label())
+                );
+                self.notes.push(Message::at(total.line, text).hint(
+                    "footer",
+                    self.footer.len(),
+                    "leaves it out",
+                ));
+                self.release(self.footer.len() - 1);
+            }
+        }
+        if let Some(first) = self.footer.front() {
+            let lines = counted(self.footer.len() as u64, "line");
+            let what = if first.is_blank() {
+                "empty end".to_owned()
+            } else {
+                format!("footer {}", shown(first.label()))
+            };
+            let text = format!("the {what} is left out ({lines} below the table)");
+            self.notes.push(Message::at(first.line, text).hint("footer", 0, "imports it"));
+        }
+    }
+
+    fn take(&mut self, record: &Record) {
+        self.rows += 1;
+        let (found, line) = (record.len(), record.line);
+        let width = self.layout.width.unwrap_or(found);
+        if self.columns.len() < width {
+            self.columns.resize_with(width, Evidence::default);
+        }
+        for (column, cell) in self.columns.iter_mut().zip(record.cells()) {
+            column.take(cell, line, self.options, self.is_thorough);
+        }
+        if record.has_stray_quote {
+            let stray = record.filled().find(|(_, text)| text.starts_with(['"', '\'']));
+            self.stray_quotes.add(line, stray.map_or("", |(_, text)| text));
+        }
+        let rest = match (width..found).map(|at| record.get(at)).find(|cell| !cell.is_blank()) {
+            Some(extra) => {
+                self.too_wide.add(line, extra.text);
+                "ignored"
+            }
+            None if found < width && self.format == Format::Csv => "NULL",
+            None => return,
+        };
+        self.ragged += 1;
+        if self.ragged <= NAMED_LINES_MAX as u64 {
+            let text = format!("expected {width} columns but found {found}: the rest is {rest}");
+            self.notes.push(Message::at(line, text));
+        }
+    }
+
+    fn sum_up(&mut self, empty: &Sighting) {
+        if self.ragged > NAMED_LINES_MAX as u64 {
+            let (many, few) = (self.too_wide.count, self.ragged - self.too_wide.count);
+            self.notes.push(Message::new(format!(
+                "in all, {many} rows have too many fields and {few} too few"
+            )));
+        }
+        if empty.any() {
+            let text = format!("{} left out", counted(empty.count, "empty row"));
+            self.notes.push(Message::at(empty.line, text).hint(
+                "empty_rows",
+                "yes",
+                "imports such rows",
+            ));
+        }
+        let Sighting { count, line, sample } = &self.stray_quotes;
+        if *count > 0 {
+            let (sample, rows) = (shown(sample), counted(*count, "row"));
+            let text =
+                format!("the quotes in {sample} do not enclose the field, and stay in it ({rows})");
+            self.notes.push(Message::at(*line, text).hint("quote", "none", "keeps all quotes"));
+        }
+    }
+}
