@@ -33,6 +33,8 @@ pub static LARGE_READS: Turnstile = Turnstile::new(1);
 pub static BACKUPS: Turnstile = Turnstile::new(2);
 /// Held by a client's load of a database file. The log takes the parts of one file at a time.
 pub static LOADS: Turnstile = Turnstile::new(1);
+/// Held by an import of a file into a table.
+pub(crate) static IMPORTS: Turnstile = Turnstile::new(2);
 
 /// Lets in a fixed number at a time.
 pub struct Turnstile {

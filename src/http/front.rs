@@ -21,6 +21,7 @@ use crate::coordinator::{Backend, UNPACKED_BYTES_MAX};
 use crate::disco::Source;
 use crate::queue::QueueWrites;
 use crate::reload::Reloader;
+use crate::text::file::to_utf8;
 use crate::vars;
 use std::io;
 use std::sync::Arc;
@@ -63,12 +64,14 @@ pub struct ApiCall {
 }
 
 impl ApiCall {
-    /// Takes the body and returns it in memory.
+    /// Takes the body and returns it in memory, as UTF-8 without a byte order mark if it is text.
     ///
     /// # Errors
     /// The body is in a scratch file that cannot be read.
     pub fn take_body(&mut self) -> io::Result<Vec<u8>> {
-        std::mem::replace(&mut self.request.body, Body::Memory(Vec::new())).into_bytes()
+        std::mem::replace(&mut self.request.body, Body::Memory(Vec::new()))
+            .into_bytes()
+            .map(to_utf8)
     }
 
     /// Seconds since the request arrived, if the client wants timings.
@@ -190,8 +193,8 @@ impl Refused {
 
 impl Handler for Front {
     fn body_bytes_max(&self, path: &str, others_max: u64) -> u64 {
-        let takes_database =
-            params::decode_path(path).is_some_and(|path| router::takes_database(&path));
+        let takes_database = params::decode_path(path)
+            .is_some_and(|path| router::takes_database(&path) || path == router::IMPORT);
         // A database stays in its scratch file, and only a part of it is in memory at a time.
         if takes_database { others_max.max(DATABASE_BYTES_MAX) } else { others_max }
     }

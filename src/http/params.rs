@@ -320,6 +320,13 @@ impl<'a> Pairs<'a> {
     }
 }
 
+/// All names and values of a valid query string, for an endpoint with parameters of its own.
+pub(super) fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
+    let text = |bytes: Bytes| String::from_utf8_lossy(&bytes).into_owned();
+    let pairs = Pairs::parse(query).into_iter().flat_map(|pairs| pairs.0);
+    pairs.map(move |(name, value)| (text(name), text(value)))
+}
+
 /// Decodes the path of a request. In a path, `+` is an ordinary character. `None` if the path is
 /// not valid.
 pub fn decode_path(path: &str) -> Option<Cow<'_, str>> {

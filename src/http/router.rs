@@ -2,8 +2,8 @@
 
 use super::front::ApiCall;
 use super::handlers::{
-    admin, backup, boot, changes, console, debug, execute, leader, licenses, load, metrics, nodes,
-    query, readyz, remove, request, sql, status, verify,
+    admin, backup, boot, changes, console, debug, execute, import, leader, licenses, load, metrics,
+    nodes, query, readyz, remove, request, sql, status, verify,
 };
 use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
@@ -68,6 +68,9 @@ pub fn takes_database(path: &str) -> bool {
     find(path).is_some_and(|route| route.permissions.contains(&Permission::Load))
 }
 
+/// Its body is a file that is never in memory as a whole, like a database.
+pub(super) const IMPORT: &str = "/db/import";
+
 const GET: &[&str] = &["GET"];
 const POST: &[&str] = &["POST"];
 const GET_POST: &[&str] = &["GET", "POST"];
@@ -116,7 +119,7 @@ use Permission::{
 
 /// The first match is used, so that the order matters.
 #[rustfmt::skip]
-static ROUTES: [Route; 24] = [
+static ROUTES: [Route; 25] = [
     route("", Exact, ANY, &[], console::root),
     route("/", Exact, ANY, &[], console::root),
     route("/console", Exact, ANY, &[], console::without_slash),
@@ -127,6 +130,7 @@ static ROUTES: [Route; 24] = [
     route("/db/backup", Prefix, GET, &[Backup], backup::handle).counted(&vars::http::BACKUPS).measured(&BACKUP),
     route("/db/changes", Exact, GET, &[Changes], changes::handle).typed(JSON),
     route("/db/load", Prefix, POST, &[Load], load::handle).counted(&vars::http::LOADS).measured(&LOAD),
+    route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
     route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),
     route("/boot", Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
     route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),

@@ -7,3 +7,4 @@ mod api;
 mod hazards;
 mod hostile;
 mod https;
+mod import;

@@ -21,7 +21,8 @@ impl Conn {
     pub(super) fn refuse(&mut self, worker: &mut Worker, refusal: Refusal) -> NextStep {
         count(&worker.shared.counters.bad_requests);
         self.mode.head_only = false;
-        self.answer_and_close(worker, reply::plain(refusal.0))
+        let response = reply::refusal(refusal.0, worker.shared.config.body_bytes_max);
+        self.answer_and_close(worker, response)
     }
 
     /// Answers a request that was not read completely, and closes the connection.

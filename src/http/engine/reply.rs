@@ -1,5 +1,6 @@
 //! Encodes the head of an answer. Pure functions, except for the current time.
 
+use super::config::{HEAD_BYTES_MAX, HEADERS_MAX, SCRATCH_BYTES_MAX, TRAILER_BYTES_MAX};
 use super::{Response, ResponseBody};
 use crate::text::time::civil_date;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -114,6 +115,23 @@ pub fn plain(status: u16) -> Response {
         headers: vec![("Content-Type", "text/plain; charset=utf-8".to_owned())],
         body: ResponseBody::Bytes(format!("{status} {}", reason(status)).into_bytes()),
     }
+}
+
+/// The answer to a request that the engine refuses. At a limit, it names the limit.
+pub(super) fn refusal(status: u16, body_bytes_max: u64) -> Response {
+    let limit = match status {
+        413 => format!(
+            "a body may have {body_bytes_max} bytes (-http-max-body-size), and a file to load or \
+             import {SCRATCH_BYTES_MAX}"
+        ),
+        431 => format!(
+            "the fixed limits are {HEAD_BYTES_MAX} bytes for the URL with all headers, \
+             {HEADERS_MAX} headers, and {TRAILER_BYTES_MAX} bytes of trailers. Send long SQL with POST"
+        ),
+        _ => return plain(status),
+    };
+    let text = format!("{status} {}: {limit}\n", reason(status));
+    Response { body: ResponseBody::Bytes(text.into_bytes()), ..plain(status) }
 }
 
 /// The usual text for a status.

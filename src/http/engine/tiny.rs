@@ -260,7 +260,10 @@ impl Worker {
                 self.finish(Pending {
                     request,
                     mode,
-                    answer: Answer::Ready(reply::plain(refusal.0)),
+                    answer: Answer::Ready(reply::refusal(
+                        refusal.0,
+                        self.shared.config.body_bytes_max,
+                    )),
                 });
             }
         }

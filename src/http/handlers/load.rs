@@ -11,6 +11,7 @@ use crate::http::errors;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
 use crate::http::results;
+use crate::text::script;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     match start(&call.request.body).map(|start| is_database(&start)) {
@@ -54,15 +55,16 @@ fn load_text(mut call: ApiCall, reply: ApiReply) {
     let bytes_max = call.api.config.http.body_bytes_max;
     if call.request.body.len() > bytes_max {
         let text = format_args!(
-            "SQL of more than {bytes_max} bytes: send it in parts, or as a database file"
+            "SQL of more than {bytes_max} bytes (-http-max-body-size): send it in parts, or as a database file"
         );
         return reply.send(reply::text_error(413, text));
     }
-    let sql = match body(&mut call).map(String::from_utf8) {
+    let sql = match body(&mut call).map(script::decode) {
         Ok(Ok(sql)) => sql,
-        Ok(Err(_)) => {
-            let error =
-                Error::Request("the body is neither a SQLite database nor SQL in UTF-8".to_owned());
+        Ok(Err(why)) => {
+            let error = Error::Request(format!(
+                "the body is neither a SQLite database nor SQL in UTF-8: {why}"
+            ));
             return reply.send(errors::data_endpoint(&call, &error));
         }
         Err(answer) => return reply.send(answer),

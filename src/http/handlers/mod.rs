@@ -8,6 +8,7 @@ pub mod changes;
 pub mod console;
 pub mod debug;
 pub mod execute;
+pub(super) mod import;
 mod interfaces;
 pub mod leader;
 pub mod licenses;
@@ -33,6 +34,7 @@ use crate::command::{Request, Statement};
 use crate::coordinator::{
     AdminOptions, LoadSource, PACKED_START_BYTES, ReadOptions, ReadPurpose, unpacked_start,
 };
+use crate::text::script;
 use std::io;
 
 /// Most bytes of a body that is one small JSON object.
@@ -53,7 +55,8 @@ fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Respon
     if !content_type.starts_with("text/plain") {
         return json_statements(call);
     }
-    let body = body(call)?;
+    let mut body = body(call)?;
+    script::mend_line_ends(&mut body);
     statements::plain_statement(body).map(|statement| vec![statement]).map_err(bad_body)
 }
 

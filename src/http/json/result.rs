@@ -377,7 +377,7 @@ impl ResultSink for ResultEncoder {
         } else if is_full {
             let limit = self.options.bytes_max;
             let error = format!(
-                "result larger than {limit} bytes: select fewer rows or columns, or page with LIMIT"
+                "result larger than {limit} bytes (-db-max-result-size): select fewer rows or columns, or page with LIMIT"
             );
             text::write_string(&mut self.out, error.as_bytes());
         } else {

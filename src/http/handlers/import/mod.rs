@@ -1,0 +1,177 @@
+//! `POST /db/import`: loads the file in the body into a table. This node reads it, and `target`
+//! writes the rows like any client, so the leader need not know the endpoint. The worker serves
+//! only this import until it ends, as for a load.
+
+mod report;
+mod target;
+
+use super::read_options;
+use crate::admission::IMPORTS;
+use crate::cancel::is_work_unwanted;
+use crate::coordinator::{ADVICE_JOINED, ReadOptions, ReadPurpose};
+use crate::http::engine::{Body, Response, ResponseBody};
+use crate::http::front::ApiCall;
+use crate::http::params::{self, Flag};
+use crate::http::reply::{self, ApiReply};
+use crate::http::{errors, headers, json as encoding};
+use crate::tabular::{self, Input, Message, Options, Plan, Source, TableColumn};
+use crate::text::quote;
+use serde_json::{Value, json};
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+use target::Cluster;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// Parameters of all endpoints that make sense here.
+const COMMON: [&str; 7] =
+    ["pretty", "timings", "timeout", "db_timeout", "redirect", "retries", "level"];
+
+#[derive(Default)]
+struct Wish {
+    table: String,
+    /// That of the file.
+    name: String,
+    options: Options,
+    is_dry: bool,
+    shows_progress: bool,
+}
+
+struct Import {
+    wish: Wish,
+    input: Input,
+    existing: Vec<TableColumn>,
+    cluster: Cluster,
+}
+
+/// A misspelled option is refused: the import would store something else without it.
+fn wish(call: &ApiCall) -> Result<Wish, String> {
+    if call.request.headers.get("idempotency-key").is_some() {
+        return Err("Idempotency-Key cannot be used here: an import is many writes".to_owned());
+    }
+    if call.request.headers.get("content-type").is_some_and(|kind| kind.starts_with("multipart/")) {
+        return Err("the body is a form: send the file itself, with --data-binary @FILE".to_owned());
+    }
+    let mut wish = Wish::default();
+    for (name, value) in params::pairs(&call.request.query) {
+        match name.as_str() {
+            "table" => wish.table = value,
+            "name" => wish.name = value,
+            "dry_run" => wish.is_dry = true,
+            "progress" => wish.shows_progress = true,
+            name if COMMON.contains(&name) => {}
+            name if wish.options.set(name, &value).map_err(|why| format!("{name} {why}"))? => {}
+            name => return Err(format!("unknown parameter {}", quote(name))),
+        }
+    }
+    if wish.table.is_empty() {
+        return Err("the parameter table is missing: /db/import?table=NAME".to_owned());
+    }
+    Ok(wish)
+}
+
+pub fn handle(mut call: ApiCall, reply: ApiReply) {
+    let wish = match wish(&call) {
+        Ok(wish) => wish,
+        Err(text) => return reply.send(reply::text_error(400, text)),
+    };
+    let input = match std::mem::replace(&mut call.request.body, Body::Memory(Vec::new())) {
+        Body::Memory(bytes) => Input::memory(bytes),
+        Body::File { file, bytes } => Input::file(file, bytes),
+    };
+    let (backend, options) = (call.api.backend.clone(), read_options(&call, ReadPurpose::Query));
+    // Once begun, an import follows the leader, and each batch is applied once.
+    let cluster = Cluster::new(
+        backend.clone(),
+        ReadOptions { once: true, redirect: false, ..options.clone() },
+    );
+    let done = Box::new(move |permit: Result<_, _>| {
+        reply.send_with(move || {
+            match permit.and_then(|permit| cluster.columns(&permit, &wish.table)) {
+                Ok(existing) => answer(&call, Import { wish, input, existing, cluster }),
+                Err(error) => errors::admin_endpoint(&call, &error, ""),
+            }
+        });
+    });
+    backend.permit_read(&options, done);
+}
+
+fn answer(call: &ApiCall, import: Import) -> Response {
+    let Some(turn) = IMPORTS.enter() else {
+        return reply::text_error(503, "busy with other imports: try again");
+    };
+    if import.wish.shows_progress {
+        let mut answer =
+            reply::with(reply::empty(200), headers::CONTENT_TYPE, "application/x-ndjson");
+        answer.body = ResponseBody::Stream(Box::new(move |out| {
+            let _turn = turn;
+            let (_, report) = import.run(out);
+            writeln!(out, "{report}")
+        }));
+        return answer;
+    }
+    let (status, mut report) = import.run(&mut io::sink());
+    if let Some(time) = call.time() {
+        report["time"] = time.into();
+    }
+    let text = report.to_string().into_bytes();
+    let text = if call.params.has(Flag::Pretty) { encoding::indent(&text) } else { text };
+    reply::body(status, headers::JSON, text)
+}
+
+impl Import {
+    /// Writes lines of progress to `out`. Gives the status and the report.
+    fn run(mut self, out: &mut dyn Write) -> (u16, Value) {
+        let mut report = json!({ "table": self.wish.table, "rows": 0 });
+        let Err(error) = self.work(&mut report, out) else { return (200, report) };
+        report::add_error(&mut report, &error);
+        (self.cluster.failure_status.unwrap_or(400), report)
+    }
+
+    fn work(&mut self, report: &mut Value, out: &mut dyn Write) -> Result<(), Message> {
+        let Wish { table, name, options, is_dry, .. } = &self.wish;
+        let mut source = Source::open(self.input.clone(), name, options)?;
+        report::add_choices(report, &source);
+        if options.header.is_none() && source.lacks_line_ends()? {
+            return Err(Message::new(format!("the file has no line ends. {ADVICE_JOINED}")).hint(
+                "header",
+                0,
+                "imports a single row",
+            ));
+        }
+        let plan = Plan::make(
+            &mut source,
+            options.clone(),
+            table,
+            &self.existing,
+            &mut progress("reading", out),
+        )?;
+        report::add_plan(report, &plan);
+        if *is_dry {
+            report::add_preview(report, &plan.preview(&mut source)?);
+            return plan.obstacle.map_or(Ok(()), Err);
+        }
+        let outcome =
+            tabular::load(&mut source, &plan, &mut self.cluster, &mut progress("writing", out));
+        report::add_outcome(report, &outcome, table);
+        if let (Some(error), 1..) = (&outcome.error, outcome.stored) {
+            // The client may have gone.
+            log::warn!(target: "http", "an import has ended early: {}. {}", error.text, outcome.state(table));
+        }
+        outcome.error.map_or(Ok(()), Err)
+    }
+}
+
+fn progress(phase: &str, out: &mut dyn Write) -> impl FnMut(u64, u64) -> Result<(), Message> {
+    let mut next = Instant::now();
+    move |done, total| {
+        if is_work_unwanted() {
+            return Err(Message::new("the client has gone"));
+        }
+        if Instant::now() >= next {
+            next = Instant::now() + PROGRESS_INTERVAL;
+            writeln!(out, "{}", json!({ "phase": phase, "done": done, "total": total }))?;
+            out.flush()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Writes the batches of an import through the coordinator, and waits for each.
+
+use crate::command::{Parameter, Request, Statement, StatementResult, Value};
+use crate::coordinator::{Backend, Error, ReadOptions, ReadPermit};
+use crate::tabular::{Sql, TableColumn, Target, WriteError};
+use crossbeam_channel::bounded;
+use std::sync::Arc;
+
+pub struct Cluster {
+    backend: Arc<dyn Backend>,
+    options: ReadOptions,
+    /// The HTTP status, if the cluster has failed and not the file.
+    pub failure_status: Option<u16>,
+}
+
+impl Cluster {
+    pub fn new(backend: Arc<dyn Backend>, options: ReadOptions) -> Cluster {
+        Cluster { backend, options, failure_status: None }
+    }
+
+    /// The columns of a table; none if it does not exist.
+    pub fn columns(&self, permit: &ReadPermit, table: &str) -> Result<Vec<TableColumn>, Error> {
+        let values = &[Value::Text(table.into())];
+        let request = Self::encode(vec![Sql { text: TableColumn::QUERY.to_owned(), values }]);
+        let mut results: Vec<StatementResult> = Vec::new();
+        self.backend.read(permit, &request, &self.options, &mut results)?;
+        let text =
+            |value| if let Value::Text(text) = value { String::from_utf8(text).ok() } else { None };
+        let column =
+            |row: Vec<Value>| TableColumn::from_row(row.into_iter().filter_map(text).collect());
+        match results.pop() {
+            Some(StatementResult::Rows { rows, .. }) => {
+                Ok(rows.into_iter().filter_map(column).collect())
+            }
+            Some(StatementResult::Error { text, .. }) => Err(Error::Request(text)),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    fn failed(&mut self, error: &Error) -> WriteError {
+        let failure = WriteError::of_text(error.to_string());
+        let (status, may_have_run) = match error {
+            Error::Unauthorized(_) => (401, false),
+            Error::NoSpace(_) => (507, false),
+            Error::LeaderNotFound | Error::NotLeader | Error::EnqueueTimeout => (503, false),
+            _ if failure.may_have_run => (503, true),
+            _ => (400, false),
+        };
+        self.failure_status = Some(status);
+        WriteError { may_have_run, ..failure }
+    }
+}
+
+impl Target for Cluster {
+    type Request = Request;
+
+    fn encode(statements: Vec<Sql>) -> Request {
+        let parameter = |value: &Value| Parameter { name: None, value: value.clone() };
+        let statement = |sql: Sql| Statement {
+            sql: sql.text,
+            parameters: sql.values.iter().map(parameter).collect(),
+        };
+        Request {
+            statements: statements.into_iter().map(statement).collect(),
+            ..Request::default()
+        }
+    }
+
+    fn write(
+        &mut self,
+        request: Request,
+        transaction: bool,
+    ) -> Result<Vec<Result<u64, String>>, WriteError> {
+        let (done_tx, done_rx) = bounded(1);
+        let done = Box::new(move |written| drop(done_tx.send(written)));
+        self.backend.execute(Request { transaction, ..request }, &self.options, done);
+        let written = done_rx
+            .recv()
+            .unwrap_or_else(|_| Err(Error::Request("the node is stopping".to_owned())));
+        let count = |result| match result {
+            StatementResult::Write { rows_affected, .. } => Ok(i64::unsigned_abs(rows_affected)),
+            StatementResult::Rows { .. } => Ok(0),
+            StatementResult::Error { text, .. } => Err(text),
+        };
+        Ok(written.map_err(|error| self.failed(&error))?.results.into_iter().map(count).collect())
+    }
+}
