@@ -189,7 +189,8 @@ impl Editor {
         // Without them, commands and keywords are still completed.
         let rows = session.query(&sql, &[]).unwrap_or_default();
         let name = |value| match value {
-            Value::Text(name) => Some(name),
+            // Completion would write the name to the terminal as it is.
+            Value::Text(name) if !name.contains(char::is_control) => Some(name),
             _ => None,
         };
         let mut names: Vec<String> = rows.into_iter().flatten().filter_map(name).collect();
@@ -270,7 +271,7 @@ fn files(word: &str) -> Vec<String> {
             let is_shown =
                 name.starts_with(begin) && (!name.starts_with('.') || begin.starts_with('.'));
             let end = if entry.path().is_dir() { "/" } else { "" };
-            is_shown.then(|| format!("{dir}{name}{end}"))
+            (is_shown && !name.contains(char::is_control)).then(|| format!("{dir}{name}{end}"))
         })
         .collect();
     found.sort();

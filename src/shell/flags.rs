@@ -29,7 +29,7 @@ Usage: ferrolite shell [flags] [address] [SQL ...]
   -k, --client-key FILE       its key
   -i, --insecure              accept any certificate of the node
   -t, --http-timeout TIME     the most time for an answer to begin (default 30s)
-  -table, -csv, -tsv, -json, -line, -list, -markdown, -insert, -column
+  -table, -csv, -tsv, -spreadsheet, -json, -line, -list, -markdown, -insert, -column
                               how results are printed
   -noheader                   without the names of the columns
   -bail                       a script ends at its first error

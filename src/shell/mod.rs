@@ -8,7 +8,7 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `nodes` | the node that is asked, and others if it goes away |
-//! | `answer`, `format` | results: how they arrive, and how they are printed |
+//! | `answer`, `format`, `screen` | results: how they arrive, and how they are printed |
 //! | `interrupt` | Ctrl-C |
 //! | `similar` | what a misspelled word may mean |
 
@@ -22,6 +22,7 @@ mod interrupt;
 mod members;
 mod nodes;
 mod output;
+mod screen;
 mod script;
 mod session;
 mod similar;

@@ -1,6 +1,7 @@
 //! Where results go: to stdout, or to the file or program of `.output` and `.once`.
 
 use super::format::Mode;
+use super::screen::Guarded;
 use rustix::termios::{isatty, tcgetwinsize};
 use std::fs::File;
 use std::io::{self, BufWriter, Stdout, Write};
@@ -96,6 +97,11 @@ impl Output {
     /// Whether a person reads the results while they are printed.
     pub fn is_screen(&self) -> bool {
         self.is_terminal && self.file.is_none()
+    }
+
+    /// For text that comes from the database.
+    pub fn guarded(&mut self) -> Guarded<'_> {
+        Guarded { is_screen: self.is_screen(), out: self }
     }
 
     /// What the name of the file says about its content.

@@ -7,9 +7,11 @@ use super::flags::Flags;
 use super::format::{Format, Look, Mode};
 use super::nodes::{Call, Nodes, UNAUTHORIZED};
 use super::output::Output;
+use super::screen::harmless;
 use super::script::Input;
 use super::similar::closest;
 use crate::cancel::Cancel;
+use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::tokens::{Token, Tokens};
 use std::fmt;
 use std::io::{self, Write};
@@ -137,6 +139,7 @@ impl Session {
     pub fn complain(&mut self, text: &str) {
         self.has_failed = true;
         self.has_ended |= self.settings.stops_at_error && !self.is_interactive;
+        let text = harmless(text);
         let text = match self.out.with_colours {
             true => format!("\x1b[31m{text}\x1b[0m\n"),
             false => format!("{text}\n"),
@@ -165,6 +168,7 @@ impl Session {
 
     /// A line for people, which is not part of the results.
     pub fn say(&mut self, text: impl fmt::Display) {
+        let text = harmless(&text.to_string()).into_owned();
         if self.is_interactive || self.manner == Manner::Rqlite {
             let _ = writeln!(io::stdout(), "{text}");
         } else {
@@ -311,6 +315,14 @@ impl Session {
         };
         match unknown.or_else(misspelled) {
             Some(meant) => format!("Error{place}: {text}. Do you mean {meant}?"),
+            None if self.manner == Manner::Ferrolite
+                && matches!(text, "string or blob too big" | "statement too long") =>
+            {
+                let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
+                format!(
+                    "Error{place}: {text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
+                )
+            }
             None => format!("Error{place}: {text}"),
         }
     }
@@ -319,7 +331,8 @@ impl Session {
         let settings = &self.settings;
         // Who has chosen a mode for the screen still wants CSV in a file of that name.
         let is_free = self.manner == Manner::Ferrolite || !settings.mode_is_fixed;
-        let mode_of_file = self.out.mode_of_file().filter(|_| is_free);
+        let is_chosen = |mode: &Mode| (*mode, settings.mode) == (Mode::Csv, Mode::Spreadsheet);
+        let mode_of_file = self.out.mode_of_file().filter(|mode| is_free && !is_chosen(mode));
         Look {
             mode: mode_of_file.unwrap_or(settings.mode),
             with_header: settings.with_header,

@@ -138,9 +138,9 @@ fn print(session: &mut Session, data: &str, is_json: bool) -> io::Result<()> {
     match serde_json::from_str::<Change>(data) {
         Ok(change) if !is_json => {
             let text = change.to_string(if is_screen { VALUE_CHARS_MAX } else { usize::MAX });
-            writeln!(session.out, "{text}")?;
+            writeln!(session.out.guarded(), "{text}")?;
         }
-        _ => writeln!(session.out, "{data}")?,
+        _ => writeln!(session.out.guarded(), "{data}")?,
     }
     session.out.flush()
 }

@@ -4,11 +4,12 @@ use crate::shell::answer::Value as Cell;
 use crate::shell::nodes::Call;
 use crate::shell::script::Script;
 use crate::shell::session::{Manner, Session};
-use crate::text::file::{decode, marked_utf16, not_utf8};
+use crate::text::file::{not_utf8, utf16};
 use crate::text::quote;
+use crate::text::script::{decode, has_cr_lines};
 use serde_json::Value;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
 type Done = Result<(), String>;
@@ -48,11 +49,22 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Done {
         names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
     };
     let Some(name) = file else {
-        let mut answer = session.nodes.send(&Call::get(path).patient())?;
-        return io::copy(&mut answer, &mut session.out).map(drop).map_err(|e| e.to_string());
+        let answer = session.nodes.send(&Call::get(path).patient())?;
+        return copy_lines(BufReader::new(answer), session.out.guarded())
+            .map_err(|e| e.to_string());
     };
     download(session, &path, name)?;
     session.say("SQL text file written successfully");
+    Ok(())
+}
+
+/// Never cuts a character in two.
+fn copy_lines(mut from: impl BufRead, mut to: impl Write) -> io::Result<()> {
+    let mut line = Vec::new();
+    while from.read_until(b'\n', &mut line)? > 0 {
+        to.write_all(&line)?;
+        line.clear();
+    }
     Ok(())
 }
 
@@ -161,14 +173,18 @@ pub fn read(session: &mut Session, arguments: &[String]) -> Done {
 /// Runs a script to its end, or to `.quit`.
 ///
 /// # Errors
-/// It cannot be read, or is not UTF-8.
+/// It cannot be read, or is neither UTF-8 nor UTF-16.
 pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<()> {
-    if marked_utf16(lines.fill_buf()?).is_some() {
-        // Windows writes it.
-        let mut script = Vec::new();
-        lines.read_to_end(&mut script)?;
-        return run_lines(session, decode(&script)?.as_bytes());
+    let mut start = Vec::new();
+    lines.read_until(b'\n', &mut start)?;
+    let is_converted = utf16(&start).is_some() || has_cr_lines(&start);
+    if is_converted {
+        lines.read_to_end(&mut start)?;
+        start = decode(start)?.into_bytes();
     }
+    // A terminal tells the end of its input only once.
+    let has_ended = is_converted || !start.ends_with(b"\n");
+    let mut lines = start.chain(lines.take(if has_ended { 0 } else { u64::MAX }));
     let mut script = Script::new(session.manner == Manner::Rqlite);
     let (mut line, mut number) = (Vec::new(), 0);
     while lines.read_until(b'\n', &mut line)? > 0 {

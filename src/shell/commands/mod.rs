@@ -51,13 +51,13 @@ const COMMANDS: &[Command] = &[
     command(".forcewrites", "[on|off]", "Treat all SQL as writes", settings::force_writes),
     command(".headers", "[on|off]", "Show the names of the columns", settings::headers),
     command(".help", "[COMMAND]", "Show this text", help),
-    command(".import", "FILE TABLE", "Load CSV or JSON lines; .help import", super::import::run),
+    command(".import", "FILE TABLE", "Load CSV, JSON or xlsx; .help import", super::import::run),
     command(".indexes", "[TABLE]", "Show the indexes", schema::indexes),
     command(".leader", "", "Show which node leads", cluster::leader),
     command(".maxrows", "[N]", "Most rows of a table on the screen", settings::rows_max),
     command(
         ".mode",
-        "[table|csv|tsv|json|line|list|markdown|insert [TABLE]|column]",
+        "[table|csv|tsv|spreadsheet|json|line|list|markdown|insert [TABLE]|column]",
         "Show or set how results are printed",
         settings::mode,
     ),
@@ -162,7 +162,7 @@ fn help(session: &mut Session, arguments: &[String]) -> Result<(), String> {
 /// Writes a line to where the results go.
 fn write(session: &mut Session, text: &str) -> Result<(), String> {
     use std::io::Write;
-    writeln!(session.out, "{text}").map_err(|error| error.to_string())
+    writeln!(session.out.guarded(), "{text}").map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ mod table;
 mod tests;
 
 use super::answer::Value;
-use crate::text::quote;
+use super::screen::harmless;
 use std::borrow::Cow;
 use std::io::{self, Write};
 
@@ -18,6 +18,8 @@ pub enum Mode {
     Csv,
     /// CSV with tabs.
     Tsv,
+    /// CSV in which no text is a formula.
+    Spreadsheet,
     Json,
     Line,
     /// The values alone, with `|` between them.
@@ -27,11 +29,12 @@ pub enum Mode {
 }
 
 impl Mode {
-    pub const ALL: [Mode; 9] = [
+    pub const ALL: [Mode; 10] = [
         Mode::Table,
         Mode::Column,
         Mode::Csv,
         Mode::Tsv,
+        Mode::Spreadsheet,
         Mode::Json,
         Mode::Line,
         Mode::List,
@@ -45,6 +48,7 @@ impl Mode {
             Mode::Column => "column",
             Mode::Csv => "csv",
             Mode::Tsv => "tsv",
+            Mode::Spreadsheet => "spreadsheet",
             Mode::Json => "json",
             Mode::Line => "line",
             Mode::List => "list",
@@ -116,7 +120,7 @@ impl Look {
         match (&self.null, self.mode) {
             (Some(text), _) => text,
             // An empty text has quotes there, so that the two differ.
-            (None, Mode::Csv | Mode::Tsv | Mode::List) => "",
+            (None, Mode::Csv | Mode::Tsv | Mode::Spreadsheet | Mode::List) => "",
             (None, _) => "NULL",
         }
     }
@@ -129,7 +133,7 @@ fn list(bytes: &[u8]) -> String {
 }
 
 /// `x'00ff'`, as SQL and the HTTP API read it.
-fn hexadecimal(bytes: &[u8]) -> String {
+pub fn hexadecimal(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len() + 3);
     text.push_str("x'");
     for byte in bytes {
@@ -141,20 +145,10 @@ fn hexadecimal(bytes: &[u8]) -> String {
 
 /// Control characters of the data must not command the terminal.
 pub fn without_controls(text: &str) -> Cow<'_, str> {
-    let is_harmful = |c: char| c.is_control() && c != '\n';
-    if !text.contains(is_harmful) {
-        return Cow::Borrowed(text);
+    match text.contains('\t') {
+        true => Cow::Owned(harmless(text).replace('\t', "    ")),
+        false => harmless(text),
     }
-    let mut clean = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '\t' => clean.push_str("    "),
-            '\r' => clean.push_str("\\r"),
-            c if is_harmful(c) => clean.push_str(quote(&c.to_string()).trim_matches('"')),
-            c => clean.push(c),
-        }
-    }
-    Cow::Owned(clean)
 }
 
 /// A value as SQL that gives exactly this value.
@@ -163,8 +157,9 @@ pub fn literal(value: &Value) -> Cow<'_, str> {
         Value::Null => Cow::Borrowed("NULL"),
         Value::Boolean(value) => Cow::Borrowed(if *value { "1" } else { "0" }),
         Value::Number(digits) => Cow::Borrowed(digits),
-        // SQL text would end at a NUL, and sqlite3 omits a CR at the end of a line.
-        Value::Text(text) if text.contains(['\0', '\r']) => {
+        // SQL text would end at a NUL, sqlite3 omits a CR at the end of a line, and a terminal
+        // would not show the others.
+        Value::Text(text) if harmless(text) != text.as_str() => {
             Cow::Owned(format!("CAST({} AS TEXT)", hexadecimal(text.as_bytes())))
         }
         Value::Text(text) => Cow::Owned(format!("'{}'", text.replace('\'', "''"))),

@@ -3,7 +3,10 @@
 
 use super::{Format, Look, Mode, literal, name, without_controls};
 use crate::shell::answer::Value;
+use crate::shell::screen::Guarded;
+use crate::tabular::is_blob;
 use serde_json::Value as Json;
+use std::borrow::Cow;
 use std::io::{self, Write};
 
 pub struct Rows {
@@ -21,11 +24,24 @@ impl Rows {
         for (at, value) in values.iter().enumerate() {
             let text = self.look.text(value);
             let is_text = matches!(value, Value::Text(_));
-            // Without the quotes, an empty text would be read as NULL.
-            let is_quoted = is_text && (text.is_empty() || text.as_ref() == self.look.null_text());
+            // Without the quotes, these texts would be read as NULL or as a BLOB.
+            let is_quoted =
+                is_text && (text.is_empty() || text == self.look.null_text() || is_blob(&text));
+            let text = if is_text { self.defused(&text) } else { Cow::Borrowed(&*text) };
             self.csv_field(out, at, &text, is_quoted)?;
         }
         writeln!(out)
+    }
+
+    /// A spreadsheet takes what follows an apostrophe for a text.
+    fn defused<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        let is_formula = || {
+            text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@'])
+        };
+        match self.look.mode == Mode::Spreadsheet && is_formula() {
+            true => Cow::Owned(format!("'{text}")),
+            false => Cow::Borrowed(text),
+        }
     }
 
     fn csv_field(
@@ -39,6 +55,9 @@ impl Rows {
         if at > 0 {
             write!(out, "{separator}")?;
         }
+        // Spreadsheets of some countries would divide the field there.
+        let is_quoted =
+            is_quoted || self.look.mode == Mode::Spreadsheet && text.contains([';', '\t']);
         match is_quoted || text.contains([separator, '"', '\n', '\r']) || text.starts_with(' ') {
             true => write!(out, "\"{}\"", text.replace('"', "\"\"")),
             false => write!(out, "{text}"),
@@ -56,6 +75,12 @@ impl Rows {
                 Value::Number(digits) if digits.ends_with("e999") => write!(out, "\"{digits}\"")?,
                 Value::Boolean(_) | Value::Number(_) => write!(out, "{}", self.look.text(value))?,
                 Value::Blob(_) if self.look.blob_array => write!(out, "{}", self.look.text(value))?,
+                // The same string for all readers of JSON, but `.import` takes it for no BLOB.
+                Value::Text(text) if is_blob(text) => write!(
+                    out,
+                    "{}",
+                    Json::from(text.as_str()).to_string().replace('\'', "\\u0027")
+                )?,
                 Value::Text(_) | Value::Blob(_) => {
                     write!(out, "{}", Json::from(self.look.text(value)))?
                 }
@@ -90,16 +115,21 @@ impl Rows {
 
 impl Format for Rows {
     fn begin(&mut self, out: &mut dyn Write, columns: Vec<String>) -> io::Result<()> {
+        let out = &mut Guarded { out, is_screen: self.look.width.is_some() };
         self.columns = columns;
+        if self.look.mode == Mode::Spreadsheet && !out.is_screen {
+            // Without this mark, Excel does not read UTF-8.
+            write!(out, "\u{feff}")?;
+        }
         if !self.look.with_header {
             return Ok(());
         }
         let names = self.columns.iter();
         match self.look.mode {
-            Mode::Csv | Mode::Tsv => {
-                names
-                    .enumerate()
-                    .try_for_each(|(at, name)| self.csv_field(out, at, name, false))?;
+            Mode::Csv | Mode::Tsv | Mode::Spreadsheet => {
+                names.enumerate().try_for_each(|(at, name)| {
+                    self.csv_field(out, at, &self.defused(name), false)
+                })?;
                 writeln!(out)
             }
             Mode::Markdown => {
@@ -111,8 +141,9 @@ impl Format for Rows {
     }
 
     fn row(&mut self, out: &mut dyn Write, values: Vec<Value>) -> io::Result<()> {
+        let out = &mut Guarded { out, is_screen: self.look.width.is_some() };
         match self.look.mode {
-            Mode::Csv | Mode::Tsv => self.csv(out, &values)?,
+            Mode::Csv | Mode::Tsv | Mode::Spreadsheet => self.csv(out, &values)?,
             Mode::Json => self.json(out, &values)?,
             Mode::Line => self.line(out, &values)?,
             Mode::List => self.list(out, &values)?,
@@ -135,6 +166,9 @@ impl Format for Rows {
     }
 }
 
+/// A cell in which nothing is HTML, a link or an image.
 fn markdown(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('|', "\\|").replace('\n', "<br>")
+    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let text = text.replace('\\', "\\\\").replace('|', "\\|").replace("](", "]\\(");
+    text.replace("\r\n", "\n").replace(['\n', '\r'], "<br>")
 }

@@ -128,7 +128,10 @@ impl Table {
 
 impl Format for Table {
     fn begin(&mut self, _: &mut dyn Write, columns: Vec<String>) -> io::Result<()> {
-        self.columns = columns;
+        self.columns = match self.look.width {
+            Some(_) => columns.iter().map(|name| without_controls(name).into_owned()).collect(),
+            None => columns,
+        };
         Ok(())
     }
 

@@ -114,8 +114,9 @@ fn a_long_table_looks_like_a_short_one() {
 #[test]
 fn data_cannot_command_the_terminal() {
     let rows = [vec![text("\x1b[2Jgone\u{9b}")]];
-    for mode in [Mode::Table, Mode::Line] {
-        let shown = printed(&Look { width: Some(80), ..look(mode) }, &["a"], &rows);
-        assert!(!shown.contains(['\x1b', '\u{9b}']) && shown.contains("gone"), "{shown}");
+    for mode in Mode::ALL {
+        let shown = printed(&Look { width: Some(80), ..look(mode) }, &["\x1ba"], &rows);
+        let word = if mode == Mode::Insert { "676f6e65" } else { "gone" };
+        assert!(!shown.contains(['\x1b', '\u{9b}']) && shown.contains(word), "{shown}");
     }
 }

@@ -13,7 +13,7 @@ const CTRL_R: &str = "\x12";
 const UP: &str = "\x1b[A";
 
 impl Place {
-    fn talk(&self, columns: u16) -> Terminal {
+    pub(super) fn talk(&self, columns: u16) -> Terminal {
         let mut command = self.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
         let mut terminal = Terminal::start(command.args(["shell", &self.url()]), columns);
         terminal.see("leader> ");

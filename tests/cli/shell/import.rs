@@ -3,7 +3,7 @@
 use super::Place;
 
 /// Columns and rows of the table `t`, as SQL literals.
-fn content(place: &Place, table: &str) -> String {
+pub(super) fn content(place: &Place, table: &str) -> String {
     let sql = format!(
         "SELECT group_concat(name || ' ' || type, ',') AS c FROM pragma_table_info('{table}')"
     );
@@ -18,13 +18,15 @@ fn content(place: &Place, table: &str) -> String {
 fn awkward_files_give_the_right_rows() {
     let place = Place::new();
     let plain = "id INTEGER,name TEXT(1,'a;b')(2,NULL)";
-    let cases: [(&str, &[u8], &str); 22] = [
+    let cases: [(&str, &[u8], &str); 24] = [
         ("comma.csv", b"id,name\n1,a;b\n2,\n", plain),
         ("crlf.csv", b"id,name\r\n1,a;b\r\n2,\r\n", plain),
         ("bom.csv", b"\xef\xbb\xbfid,name\n1,a;b\n2,", plain),
         ("semicolon.csv", b"id;name\n1;\"a;b\"\n2;\n", plain),
         ("tab.tsv", b"id\tname\n1\ta;b\n2\t\n", plain),
         ("capital.JSONL", b"{\"id\":1,\"name\":\"a;b\"}\n{\"id\":2}\n", plain),
+        ("title.csv", b"Pets 2026\nid,name\n1,a;b\n2,\n", plain),
+        ("infinite.csv", b"f\n1.5\n-inf\n", "f REAL(1.5)(-9e999)"),
         ("mac.csv", b"id,name\r1,a;b\r2,\r", plain),
         ("excel.csv", b"sep=;\r\nid;name\r\n1;\"a;b\"\r\n2;\r\n", plain),
         ("quoted.csv", b"\"id\",\"n\"\n\"1\",\"\"\n\"2\",\"5\"\n", "id INTEGER,n INTEGER(1,NULL)(2,5)"),
@@ -90,7 +92,7 @@ fn a_file_of_a_spreadsheet_keeps_its_letters() {
         let file = format!("{name}.csv");
         place.write(&file, bytes);
         let outcome = place.shell(&[&format!(".import {file}")], "");
-        assert_eq!(content(&place, name), "name TEXT,price, € TEXT('Müller','1,5')");
+        assert_eq!(content(&place, name), "name TEXT,price, € REAL('Müller',1.5)");
         assert!(outcome.status == 0 && outcome.errors.starts_with(note), "{}", outcome.errors);
         assert_eq!(outcome.errors.lines().count(), if note.is_empty() { 1 } else { 2 });
     }
@@ -155,7 +157,7 @@ fn an_unreadable_file_is_refused_with_its_line() {
     let place = Place::new();
     for (file, bytes, expected) in [
         ("quote.csv", &b"a\n\"b\n"[..], "quote.csv:2: a quote has no end"),
-        ("title.csv", b"Pets 2026\nid,name\n1,a\n", "--skip 1"),
+        ("title.csv", b"Pets,of 2026\n1,a,b\n2,c,d\n", "--skip 1"),
         ("zip.csv", b"PK\x03\x04", "compressed"),
         ("empty.csv", b"", "the file is empty"),
         ("bad.jsonl", b"{\"a\":1}\n{\"a\":}\n", "bad.jsonl:2: "),

@@ -2,6 +2,7 @@
 
 mod conversation;
 mod import;
+mod inputs;
 mod rqlite;
 mod script;
 mod terminal;

@@ -1,0 +1,133 @@
+//! The files of `tests/inputs`, through each way in. The console's turn is in `tests/console`.
+
+use super::Place;
+use super::import::content;
+use crate::support::poll;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+impl Place {
+    /// Copies a file into the directory, and gives its bytes.
+    fn input(&self, name: &str) -> Vec<u8> {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/inputs").join(name);
+        let bytes = std::fs::read(path).expect("the file is part of the project");
+        self.write(name, &bytes);
+        bytes
+    }
+
+    fn post(&self, path: &str, body: &[u8]) -> String {
+        let reply = self.node.client().call("POST", path, &[], body).expect("an answer");
+        assert_eq!(reply.status, 200, "{path}: {}", reply.text());
+        reply.text()
+    }
+}
+
+#[test]
+fn the_shell_and_the_endpoint_make_the_same_right_table() {
+    let place = Place::new();
+    let cases: BTreeMap<String, String> =
+        serde_json::from_slice(&place.input("expected.json")).expect("JSON");
+    for (file, expected) in cases {
+        place.post("/db/import?table=posted", &place.input(&file));
+        place.print(&[&format!(".import {file} t")], "");
+        assert_eq!(content(&place, "t"), expected, "{file}");
+        assert_eq!(content(&place, "posted"), expected, "{file}");
+        place.node.execute(r#"["DROP TABLE t", "DROP TABLE posted"]"#);
+    }
+}
+
+#[test]
+fn a_skipped_header_still_names_the_columns() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t(item TEXT, stock INTEGER, price REAL)"], "");
+    for file in ["other-order.csv", "decimal-comma.csv"] {
+        place.input(file);
+        place.print(&[&format!(".import --skip 1 {file} t")], "");
+    }
+    let rows = "('Tea',4,NULL)('Tea',NULL,3.5)('Cake',NULL,12.75)('Jam',NULL,0.99)";
+    assert_eq!(content(&place, "t"), format!("item TEXT,stock INTEGER,price REAL{rows}"));
+}
+
+#[test]
+fn a_dry_run_shows_the_decisions_and_stores_nothing() {
+    let place = Place::new();
+    place.input("title-semicolon.csv");
+    let outcome = place.shell(&["-csv", ".import --dry-run title-semicolon.csv t"], "");
+    assert_eq!((outcome.status, &*outcome.out), (0, "item,stock\nTea,4\nCake,15\n"));
+    for part in ["\"Sales 2024\"", "separator semicolon", "skip 1", "stock INTEGER"] {
+        assert!(outcome.errors.contains(part), "{}", outcome.errors);
+    }
+    assert_eq!(place.print(&[".tables"], ""), "");
+}
+
+#[test]
+fn scripts_and_bodies_are_read_as_editors_save_them() {
+    let place = Place::new();
+    for file in ["mac-lines.sql", "utf16.sql"] {
+        let bytes = place.input(file);
+        for way in [".read", ".restore", "/db/load"] {
+            match way.starts_with('.') {
+                true => place.print(&[&format!("{way} {file}")], ""),
+                false => place.post(way, &bytes),
+            };
+            assert_eq!(
+                place.print(&["-list", "SELECT * FROM t", "DROP TABLE t"], ""),
+                "1\n",
+                "{way}"
+            );
+        }
+    }
+    let marked = String::from_utf8(place.input("bom-body.json")).expect("UTF-8");
+    for body in [marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), marked.into_bytes()] {
+        assert!(place.post("/db/query", &body).contains(r#""values":[[1]]"#));
+    }
+}
+
+#[test]
+fn exported_text_stays_text() {
+    let place = Place::new();
+    place.input("texts.sql");
+    place.print(&[".read texts.sql", "INSERT INTO t VALUES(x'00ff')"], "");
+    for (file, table) in [("a.csv", "a"), ("b.json", "b"), ("c.tsv", "c")] {
+        place.print(&[&format!(".once {file}"), "SELECT * FROM t", &format!(".import {file}")], "");
+        assert_eq!(content(&place, table), content(&place, "t"), "{file}");
+    }
+    assert!(
+        place.print(&["-markdown", "SELECT * FROM t"], "").contains("| &lt;b&gt;x&lt;/b&gt; |")
+    );
+    let sql = "SELECT v AS \"@v\", -1 AS n, 'a;=1' AS s FROM t LIMIT 1";
+    place.print(&["-spreadsheet", ".once sheet.csv", sql], "");
+    assert_eq!(place.read("sheet.csv"), "\u{feff}'@v,n,s\n'=1+1,-1,\"a;=1\"\n");
+    assert_eq!(place.print(&["-csv", sql], ""), "@v,n,s\n=1+1,-1,a;=1\n");
+}
+
+#[test]
+fn no_escape_reaches_the_terminal_or_the_log() {
+    let place = Place::with_flags(&["-slow-ms", "1"]);
+    for file in ["texts.sql", "escape-in-name.sql"] {
+        place.input(file);
+        place.print(&[&format!(".read {file}")], "");
+    }
+    let mut terminal = place.talk(80);
+    let mut shows = |command: &str, text: &str| {
+        terminal.keys(&format!("{command}\r"));
+        terminal.see(text);
+        terminal.see("leader> ");
+    };
+    for command in [".tables", ".schema", ".dump"] {
+        shows(command, "a\\x1b[32mb");
+    }
+    shows("SELECT * FROM t;", "\\x1b[31mred");
+    for mode in ["list", "csv", "tsv", "markdown"] {
+        place.write("mode.sql", format!(".mode {mode}\nSELECT * FROM t;"));
+        shows(".read mode.sql", "\\x1b[31mred");
+    }
+    assert!(place.shell(&["SELECT * FROM \"\x1b\""], "").errors.contains("table: \\x1b"));
+    let slow = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200000)
+                SELECT sum(i + x) FROM n, \"a\x1b[32mb\"";
+    place.print(&[slow], "");
+    let is_logged = || place.node.log().contains("SCAN a\\x1b[32mb").then_some(());
+    poll("the plan in the log", Duration::from_secs(60), is_logged);
+    assert!(!place.node.log().contains('\x1b'));
+}
