@@ -393,18 +393,18 @@ def a_file_of_a_spreadsheet_keeps_its_letters(page, node):
     text = "sep=;\r\nname;price, €\r\nMüller;1,5\r\n"
     for encoding, mark in (("cp1252", b""), ("utf-16-le", b"\xff\xfe"), ("utf-16-be", b"\xfe\xff"), ("utf-8", b"\xef\xbb\xbf")):
         import_file(page, encoding + ".csv", mark + text.encode(encoding))
-        expect(page.get_by_text("It is read as Windows-1252")).to_have_count(1 if encoding == "cp1252" else 0)
+        expect(page.get_by_text("is read as Windows-1252")).to_have_count(1 if encoding == "cp1252" else 0)
         page.get_by_role("button", name="Import", exact=True).click()
         made = encoding.replace("-", "_")
         expect(page.locator("h1")).to_have_text(made)
         found = node.client().query('SELECT name, "price, €" FROM ' + made)
-        assert found == [["Müller", "1,5"]], (encoding, found)
+        assert found == [["Müller", 1.5]], (encoding, found)
 
 
 @story
 def a_broken_byte_does_not_spoil_the_other_letters(page, node):
     import_file(page, "broken.csv", "id,name\n1,Müller\n2,Caf".encode() + b"\xe9\n")
-    expect(page.get_by_text("Some characters in this file are damaged")).to_be_visible()
+    expect(page.get_by_text("some characters are damaged, first in line 3")).to_be_visible()
     page.get_by_role("button", name="Import", exact=True).click()
     expect(page.locator("h1")).to_have_text("broken")
     assert node.client().query("SELECT name FROM broken") == [["Müller"], ["Caf\ufffd"]]
@@ -422,8 +422,91 @@ def a_wrong_file_says_what_is_wrong(page, node):
     page.get_by_role("button", name="Close").click()
     import_file(page, "other.csv", b"nope\n1\n")
     page.get_by_label("Into").select_option("strict_one")
-    page.get_by_role("button", name="Import", exact=True).click()
     expect(page.get_by_text("strict_one has no column nope")).to_be_visible()
+    expect(page.get_by_role("button", name="Import", exact=True)).to_be_disabled()
+
+
+def sample(name):
+    with open(os.path.join(os.path.dirname(HERE), "inputs", name), "rb") as file:
+        return file.read()
+
+
+def import_as(page, node, made):
+    """Ends the dialog of an import. Returns the columns and rows of the new table, and drops it."""
+    page.get_by_label("Name of the new table").fill(made)
+    page.get_by_role("button", name="Import", exact=True).click()
+    expect(page.locator("h1")).to_have_text(made)
+    client = node.client()
+    columns = client.query("SELECT name || ' ' || type FROM pragma_table_info('%s')" % made)
+    rows = json.loads(client.call("GET", "/db/query?exact&q=" + quote("SELECT * FROM " + made))[1])["results"][0]["values"]
+    client.execute(["DROP TABLE " + made])
+    return ",".join(text for text, in columns) + "".join("(%s)" % ",".join(value or "NULL" for value in row) for row in rows)
+
+
+@story
+def files_are_read_as_people_save_them(page, node):
+    for number, (name, expected) in enumerate(json.loads(sample("expected.json")).items()):
+        import_file(page, name, sample(name))
+        found = import_as(page, node, "saved%d" % number)
+        assert found == expected, (name, found)
+
+
+@story
+def each_decision_about_a_file_can_be_changed(page, node):
+    import_file(page, "stock.csv", b"Stock\nitem;stock;day;code\nTea;1.200;01/02/2024;5\n")
+    expect(page.get_by_role("alert")).to_contain_text('"1.200" is ambiguous')
+    found = Axe().run(page)
+    assert found.violations_count == 0, found.generate_report()
+    page.get_by_role("button", name="decimal=comma").click()
+    expect(page.get_by_role("cell", name="1200")).to_be_visible()
+    page.get_by_label("Dates").select_option("mdy")
+    expect(page.get_by_role("cell", name="2024-01-02")).to_be_visible()
+    page.get_by_label("Type of code").select_option("TEXT")
+    assert import_as(page, node, "decided") == "item TEXT,stock INTEGER,day TEXT,code TEXT('Tea',1200,'2024-01-02','5')"
+    import_file(page, "sheets.xlsx", sample("sheets.xlsx"))
+    page.get_by_label("Sheet").select_option("Notes")
+    assert import_as(page, node, "sheet") == "About TEXT('Prices in EUR')"
+
+
+@story
+def an_exported_text_stays_a_text(page, node):
+    node.client().execute(sample("texts.sql").decode().splitlines())
+    saved = {}
+    page.goto(page.url.split("#")[0] + "#/table/t")
+    for kind in ("Spreadsheet", "CSV", "JSON"):
+        page.get_by_text("Export", exact=True).click()
+        expect(page.locator(".menu[open] button").first).to_have_text("Spreadsheet")
+        saved[kind] = download(page, page.get_by_role("button", name=kind).click)
+    assert saved.pop("Spreadsheet").decode().startswith("\ufeffv\r\n'=1+1\r\n")
+    for kind, content in saved.items():
+        import_file(page, "again." + kind, content)
+        found = import_as(page, node, "from_" + kind)
+        assert found == "v TEXT('=1+1')('<b>x</b>')('\x1b[31mred')('x''00ff''')", found
+    node.client().execute(["DROP TABLE t"])
+
+
+@story
+def a_profile_leads_to_rows_and_a_chart_keeps_the_filter(page, node):
+    node.client().execute(["CREATE TABLE sales (town TEXT, price REAL, mixed)", """WITH n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n
+        LIMIT 100) INSERT INTO sales SELECT iif(i < 30, 'Oslo', iif(i < 90, 'Rome', NULL)), i / 10.0, iif(i < 3, '5', 5) FROM n"""])
+    page.reload()
+    table(page, "sales")
+    page.get_by_role("link", name="Profile").click()
+    town = page.get_by_role("region", name="town")
+    expect(town.locator("dd")).to_have_text(["90 text", "10", "2", "Oslo", "Rome"])
+    for link, rows in ((page.get_by_role("link", name="9 to under 10: 10 rows"), "10 rows"),
+                       (page.get_by_role("region", name="mixed").locator("li a").last, "3 rows")):
+        link.click()
+        expect(page.locator(".title .note")).to_have_text(rows)
+        page.go_back()
+    town.locator("li a", has_text="Oslo").click()
+    expect(page.get_by_text("30 rows")).to_be_visible()
+    page.get_by_role("link", name="Chart").click()
+    expect(page.locator(".bars th")).to_have_text(["Oslo"])
+    page.reload()
+    expect(page.locator(".bars th")).to_have_text(["Oslo"])
+    page.get_by_role("button", name=re.compile("^Remove the filter")).click()
+    expect(page.locator(".bars th")).to_have_text(["Rome", "Oslo"])
 
 
 @story
@@ -489,7 +572,8 @@ def everything_fits_a_telephone_and_a_screen_reader(page, node):
     page.set_viewport_size({"width": 360, "height": 700})
     for scheme in ("light", "dark"):
         page.emulate_media(color_scheme=scheme)
-        for address in ("#/", "#/table/planets", "#/table/planets/structure", "#/table/planets/chart", "#/query?sql=select+1&run=", "#/cluster", "#/backups"):
+        for address in ("#/", "#/table/planets", "#/table/planets/structure", "#/table/planets/profile", "#/table/planets/chart",
+                        "#/query?sql=select+1&run=", "#/cluster", "#/backups"):
             page.goto(page.url.split("#")[0] + address)
             expect(page.locator("main h1")).to_be_attached()
             expect(page.locator("main[aria-busy]")).to_have_count(0)
@@ -612,6 +696,7 @@ FROM readings JOIN stations ON stations.id = station
 GROUP BY station
 ORDER BY average DESC;"""), 1200, "light"),
     "chart": ("#/table/readings/chart?show=avg&of=celsius&by=time&each=10", 1200, "dark"),
+    "profile": ("#/table/readings/profile", 1200, "light"),
     "cluster": ("#/cluster", 1200, "dark"),
     "telephone": ("#/table/readings", 380, "light"),
 }

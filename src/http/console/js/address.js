@@ -7,7 +7,7 @@ export function queryAddress(sql, isRun = false) {
 }
 
 /**
- * A table: `#/table/NAME/PART?...`. `part` is empty for its rows, or `structure` or `chart`.
+ * A table: `#/table/NAME/PART?...`. `part` is empty for its rows, or the name of a tab.
  * `state` has the column to sort by, whether it goes down, and `filters` as lists of column,
  * comparison and value.
  */

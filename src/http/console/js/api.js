@@ -112,7 +112,7 @@ async function resultsOf(response) {
 }
 
 /** The texts of an answer as they arrive. Who stops reading ends the query, too. */
-async function* partsOf(response) {
+export async function* partsOf(response) {
   const [decoder, reader] = [new TextDecoder(), response.body.getReader()];
   try {
     for (let part = await reader.read(); !part.done; part = await reader.read())

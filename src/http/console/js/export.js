@@ -2,10 +2,18 @@
 
 import { stream } from "./api.js";
 import { dialog, h, save } from "./dom.js";
-import { count, kindOf, textOf } from "./values.js";
+import { count, kindOf, quote, textOf } from "./values.js";
 
+/** An import takes this for a BLOB, unless it has quotes in CSV or an escape in JSON. */
+const LIKE_BLOB = /^\s*x'[\da-f]*'\s*$/i;
+/** A spreadsheet would compute this. Behind an apostrophe, it is a text. */
+const FORMULA = /^([\t\r]|\s*[=+\-@])/;
+
+const CSV = { ending: "csv", type: "text/csv", between: "", end: "" };
 const FORMATS = {
-  CSV: { ending: "csv", type: "text/csv", first: csvLine, row: csvLine, between: "", end: "" },
+  // Without the byte order mark, Excel does not read UTF-8.
+  Spreadsheet: { ...CSV, first: (names) => `\ufeff${sheetLine(names.map(quote))}`, row: sheetLine },
+  CSV: { ...CSV, first: (names) => csvLine(names.map(quote)), row: (values) => csvLine(values) },
   JSON: {
     ending: "json",
     type: "application/json",
@@ -16,11 +24,22 @@ const FORMATS = {
   },
 };
 
+/** The names of the formats. The first one is the default. */
+export const EXPORTS = Object.keys(FORMATS);
+
+/** One line of CSV in which no text is a formula, also where a semicolon separates. */
+function sheetLine(values) {
+  const isFormula = (literal) => kindOf(literal) === "text" && FORMULA.test(textOf(literal));
+  const safe = values.map((value) => (isFormula(value) ? quote(`'${textOf(value)}`) : value));
+  return csvLine(safe, /[",;\t\r\n]|^ /);
+}
+
 /** One line of CSV (RFC 4180). NULL is an empty field, and an empty text is `""`. */
-function csvLine(values) {
+function csvLine(values, special = /[",\r\n]|^ /) {
   const fields = values.map((literal) => {
     const text = textOf(literal);
-    return literal === "''" || /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+    const isQuoted = literal === "''" || special.test(text) || LIKE_BLOB.test(text);
+    return isQuoted ? `"${text.replaceAll('"', '""')}"` : text;
   });
   return `${fields.join(",")}\r\n`;
 }
@@ -30,7 +49,8 @@ function jsonLine(values, columns) {
   const members = values.map((literal, at) => {
     const isNumber = ["integer", "real"].includes(kindOf(literal)) && !literal.includes("9e999");
     const value = literal === null ? "null" : isNumber ? literal : JSON.stringify(textOf(literal));
-    return `${JSON.stringify(columns[at])}: ${value}`;
+    const exact = LIKE_BLOB.test(textOf(literal)) ? value.replaceAll("'", "\\u0027") : value;
+    return `${JSON.stringify(columns[at])}: ${exact}`;
   });
   return `  {${members.join(", ")}}`;
 }

@@ -6,7 +6,7 @@ import { ApiError, query, request, split } from "./api.js";
 import { chartPanel, isChartable } from "./chart.js";
 import { failure, h, menu, say, select } from "./dom.js";
 import { editor } from "./editor.js";
-import { saveAll, saveRows } from "./export.js";
+import { EXPORTS, saveAll, saveRows } from "./export.js";
 import { grid } from "./grid.js";
 import { remember, showHistory } from "./history.js";
 import { planTree } from "./plan.js";
@@ -180,10 +180,7 @@ function result(statement, answer, isOpen) {
       rows.length > 0
         ? menu(
             "Export",
-            ["CSV", "JSON"].map((format) => [
-              isCut ? `All rows as ${format}` : format,
-              () => save(format),
-            ]),
+            EXPORTS.map((format) => [isCut ? `All rows as ${format}` : format, () => save(format)]),
           )
         : null,
     ),

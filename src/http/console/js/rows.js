@@ -1,9 +1,9 @@
 // The rows of a table, with sorting and filters. All of that is in the address of the page, so that
 // a link shows the same rows.
 
-import { queryAddress, tableAddress } from "./address.js";
+import { currentAddress, queryAddress, tableAddress } from "./address.js";
 import { empty, failure, h, menu, say, select } from "./dom.js";
-import { saveAll } from "./export.js";
+import { EXPORTS, saveAll } from "./export.js";
 import { COLUMNS_MAX, grid } from "./grid.js";
 import { orderBy, pager } from "./pages.js";
 import { newRow, openRow } from "./row.js";
@@ -19,20 +19,24 @@ const COMPARISONS = {
   "≤": "<=",
   ">": ">",
   "≥": ">=",
+  is: "IS",
   "is NULL": "IS NULL",
   "is not NULL": "IS NOT NULL",
 };
+/** With `is`, the value may be an SQL literal, which tells `5` from `'5'`. */
+const LITERAL = /^(-?\d+(\.\d+)?(e[+-]?\d+)?|x'([\da-f]{2})*'|'([^']|'')*')$/i;
 const needsValue = (comparison) => !comparison.endsWith("NULL");
 
 function conditionOf(about, [column, comparison, value]) {
   const start = `${name(column)} ${COMPARISONS[comparison]}`;
   if (!needsValue(comparison)) return start;
+  if (comparison === "is" && LITERAL.test(value)) return `${start} ${value}`;
   if (comparison === "contains") {
     return `${start} ${quote(`%${value.replace(/[\\%_]/g, "\\$&")}%`)} ESCAPE '\\'`;
   }
   // SQLite converts a text to the type of the column. Without a type, a number must look like one.
   const type = about.columns.find((known) => known.name === column)?.type ?? "";
-  const isNumber = /^-?\d+(\.\d+)?$/.test(value) && (type === "" || /BLOB/i.test(type));
+  const isNumber = /^-?\d+(\.\d+)?(e[+-]\d+)?$/.test(value) && /^$|^ANY$|BLOB/i.test(type);
   return `${start} ${isNumber ? value : quote(value)}`;
 }
 
@@ -46,6 +50,19 @@ function stateOf(parameters) {
     }
   });
   return { sort: parameters.get("sort"), isDown: parameters.has("down"), filters };
+}
+
+/** The filters of the address for another part of a table: as lists, as SQL, and as a form. */
+export function filteringOf(about, parameters) {
+  const { filters } = stateOf(parameters);
+  const go = (change) => {
+    const now = currentAddress().parameters;
+    now.delete("filter");
+    for (const filter of change.filters) now.append("filter", JSON.stringify(filter));
+    location.hash = `${location.hash.split("?")[0]}?${now}`;
+  };
+  const conditions = filters.map((filter) => conditionOf(about, filter));
+  return { filters, conditions, bar: filterBar(about, { filters }, go) };
 }
 
 /** `total` is the place for the number of rows. */
@@ -106,7 +123,7 @@ export async function showRows(place, about, parameters, total) {
             )
           : empty(
               "No rows yet",
-              "Add one here, or drop a CSV or JSON file to fill the table.",
+              "Add one here, or drop a CSV, JSON or xlsx file to fill the table.",
               about.key.length > 0
                 ? h("button", { class: "main", onclick: () => newRow(about, changed) }, "New row")
                 : null,
@@ -161,10 +178,7 @@ export async function showRows(place, about, parameters, total) {
         : null,
       menu(
         "Export",
-        ["CSV", "JSON"].map((format) => [
-          format,
-          () => saveAll(about.name, format, statement, known),
-        ]),
+        EXPORTS.map((format) => [format, () => saveAll(about.name, format, statement, known)]),
       ),
       h(
         "a",

@@ -20,8 +20,8 @@ const PERIODS = [
   ["", "moment"],
 ];
 
-/** A chart of a whole table: "average of delay by month". */
-export async function showSummary(place, about, parameters) {
+/** A chart of all rows that pass the filters: "average of delay by month". */
+export async function showSummary(place, about, parameters, { filters, conditions, bar }) {
   const sample = await rowsOf(
     `SELECT ${about.columns.map((column) => name(column.name)).join(", ")} FROM ${name(about.name)} LIMIT 200`,
   );
@@ -62,6 +62,7 @@ export async function showSummary(place, about, parameters) {
   const periodLabel = h("label", { class: "inline" }, "each", period);
   const sqlLink = h("a", { class: "button" }, "Edit as SQL");
   place.replaceChildren(
+    h("div", { class: "bar" }, bar),
     h(
       "div",
       { class: "bar" },
@@ -87,7 +88,7 @@ export async function showSummary(place, about, parameters) {
     const order = kind === "text" ? "2 DESC" : "1";
     const sql = `SELECT ${group} AS ${name(by.value)}, ${value} AS ${name(measure.value === "count" ? "rows" : `${measure.value} of ${of.value}`)}
 FROM ${name(about.name)}
-WHERE ${name(by.value)} IS NOT NULL
+WHERE ${[`${name(by.value)} IS NOT NULL`, ...conditions].join(" AND ")}
 GROUP BY 1
 ORDER BY ${order}
 LIMIT ${POINTS_MAX}`;
@@ -98,13 +99,19 @@ LIMIT ${POINTS_MAX}`;
       ...(ofLabel.hidden ? {} : { of: of.value }),
       ...(periodLabel.hidden ? {} : { each: period.value }),
     };
-    history.replaceState(null, "", `${location.hash.split("?")[0]}?${new URLSearchParams(chosen)}`);
+    const address = new URLSearchParams(chosen);
+    for (const filter of filters) address.append("filter", JSON.stringify(filter));
+    history.replaceState(null, "", `${location.hash.split("?")[0]}?${address}`);
     const shown = measure.selectedOptions[0].textContent;
     const title = `${shown}${ofLabel.hidden ? "" : ` of ${of.value}`} by ${by.value}`;
     result.setAttribute("aria-busy", "true");
     try {
       const rows = await rowsOf(sql);
-      result.replaceChildren(chart(rows, 0, 1, title));
+      result.replaceChildren(
+        rows.length > 0
+          ? chart(rows, 0, 1, title)
+          : empty("Nothing to draw", "No row passes all filters."),
+      );
     } catch (error) {
       result.replaceChildren(failure(error));
     }

@@ -1,17 +1,20 @@
-// One table: its rows, its structure, and a chart of it.
+// One table: its rows, its structure, a profile and a chart of it.
 
 import { tableAddress } from "./address.js";
 import { h } from "./dom.js";
-import { showRows } from "./rows.js";
+import { showProfile } from "./profile.js";
+import { filteringOf, showRows } from "./rows.js";
 import { describe } from "./schema.js";
 import { showStructure } from "./structure.js";
 import { showSummary } from "./summary.js";
 
-/** Shows a table. `part` is empty for its rows, or `structure` or `chart`. */
+/** Shows a table. `part` is empty for its rows, or `structure`, `profile` or `chart`. */
 export async function showTable(place, [table, part = ""], parameters) {
   const about = await describe(table);
+  const filtering = filteringOf(about, parameters);
+  const address = (to) => tableAddress(table, to, { filters: filtering.filters });
   const tab = (to, text) =>
-    h("a", { href: tableAddress(table, to), "aria-current": part === to ? "page" : null }, text);
+    h("a", { href: address(to), "aria-current": part === to ? "page" : null }, text);
   const total = h("span", { class: "note", role: "status" });
   const content = h("div", { class: "content" });
   place.replaceChildren(
@@ -25,12 +28,14 @@ export async function showTable(place, [table, part = ""], parameters) {
         { class: "tabs", "aria-label": "Parts of the table" },
         tab("", "Rows"),
         tab("structure", "Structure"),
+        tab("profile", "Profile"),
         tab("chart", "Chart"),
       ),
     ),
     content,
   );
   if (part === "structure") return showStructure(content, about);
-  if (part === "chart") return showSummary(content, about, parameters);
+  if (part === "profile") return showProfile(content, about, filtering);
+  if (part === "chart") return showSummary(content, about, parameters, filtering);
   return showRows(content, about, parameters, total);
 }

@@ -135,7 +135,7 @@ export async function showStart(place) {
     place.replaceChildren(
       empty(
         "This database is empty",
-        "Drop a CSV or JSON file anywhere on this page, and it becomes a table.",
+        "Drop a CSV, JSON or xlsx file anywhere on this page, and it becomes a table.",
         importButton("Choose a file…", { class: "main" }),
         h(
           "a",
@@ -170,7 +170,7 @@ export async function showStart(place) {
       h(
         "p",
         {},
-        "Choose a table from the list. Or drop a CSV or JSON file anywhere on this page, and it becomes a table.",
+        "Choose a table from the list. Or drop a CSV, JSON or xlsx file anywhere on this page, and it becomes a table.",
       ),
       h(
         "div",

@@ -1,4 +1,4 @@
-// Reads the text of a file in parts, also out of a gzip or zip file.
+// Takes a database or a script for `/db/load` out of a gzip or zip file.
 
 const ENTRY = 0x02014b50;
 const END = 0x06054b50;
@@ -7,10 +7,8 @@ const LOCAL_BYTES = 30;
 const DEFLATED = 8;
 
 /**
- * `{ name, size, isDatabase, encoding, isDamaged, parts(read), whole() }`. `parts` gives the texts
- * one after the other, and calls `read` with the number of bytes of the file so far. It fails if a
- * text does not have the encoding, unless `isDamaged` is set. `whole` is for the node. Of a zip file,
- * the largest file in it is taken.
+ * `{ name, size, isDatabase, whole() }`. `whole` is for the node. Of a zip file, the largest file in
+ * it is taken.
  */
 export async function openFile(file) {
   let [name, content, format] = [file.name, file, null];
@@ -25,12 +23,6 @@ export async function openFile(file) {
       .replace(/\.(gz|zip)$/i, ""),
     size: content.size,
     isDatabase: false,
-    encoding: "utf-8",
-    isDamaged: false,
-    parts: (read) => {
-      const decoder = new TextDecoderStream(opened.encoding, { fatal: !opened.isDamaged });
-      return partsOf(unpacked(content, format, read).pipeThrough(decoder));
-    },
     // The node unpacks a compressed database itself.
     whole: () =>
       format === null || (format === "gzip" && opened.isDatabase)
@@ -39,24 +31,13 @@ export async function openFile(file) {
   };
   for await (const part of partsOf(unpacked(content, format))) {
     opened.isDatabase = new TextDecoder().decode(part.subarray(0, 15)) === "SQLite format 3";
-    // Spreadsheets also write UTF-16, and say so with the first bytes.
-    if (part[0] === 0xff && part[1] === 0xfe) opened.encoding = "utf-16le";
-    if (part[0] === 0xfe && part[1] === 0xff) opened.encoding = "utf-16be";
     break;
   }
   return opened;
 }
 
-function unpacked(content, format, read = () => {}) {
-  let done = 0;
-  const stream = content.stream().pipeThrough(
-    new TransformStream({
-      transform: (part, to) => {
-        read((done += part.length));
-        to.enqueue(part);
-      },
-    }),
-  );
+function unpacked(content, format) {
+  const stream = content.stream();
   return format ? stream.pipeThrough(new DecompressionStream(format)) : stream;
 }
 

@@ -1,0 +1,125 @@
+// Sends a file to `/db/import`, which reads it, and shows how far the node is.
+
+import { tableAddress } from "./address.js";
+import { call, execute, partsOf } from "./api.js";
+import { dialog, failure, h, say } from "./dom.js";
+import { schemaChanged } from "./schema.js";
+import { count, name, rows } from "./values.js";
+
+/**
+ * @typedef {{ option: string, value: string, effect: string }} Hint
+ * @typedef {{ line: number | null, text: string, hints: Hint[] }} Message
+ * @typedef {{ phase: string, done: number, total: number }} Progress
+ * @typedef {object} Report
+ * @property {number} rows
+ * @property {number} [rows_in_file]
+ * @property {number} [refused]
+ * @property {number} [ignored]
+ * @property {boolean} [created]
+ * @property {string} [state]
+ * @property {Message} [cause]
+ * @property {Message[]} [notes]
+ * @property {Message[]} [refusals]
+ * @property {{ name: string, type: string }[]} [columns]
+ * @property {(string | null)[][]} [preview]
+ * @property {Record<string, string>} [decisions]
+ * @property {Record<string, string[]>} [choices]
+ */
+
+/**
+ * @param {File} file
+ * @param {string} query
+ * @param {AbortSignal} signal
+ * @param {(progress: Progress) => void} show
+ * @returns {Promise<Report>}
+ */
+export async function upload(file, query, signal, show) {
+  const path = `db/import?progress&name=${encodeURIComponent(file.name)}&${query}`;
+  const headers = { "Content-Type": "application/octet-stream" };
+  const response = await call(path, { method: "POST", body: file, headers, signal });
+  let rest = "";
+  let report = null;
+  for await (const part of partsOf(response)) {
+    const lines = (rest + part).split("\n");
+    rest = lines.pop() ?? "";
+    for (const event of lines.map((line) => JSON.parse(line))) {
+      if (event.phase) show(event);
+      else report = event;
+    }
+  }
+  if (report === null) throw new Error("The answer of the node is not complete.");
+  return report;
+}
+
+/** @param {Message} message */
+export const sentence = ({ line, text }) => `${line === null ? "" : `Line ${line}: `}${text}.`;
+
+/**
+ * Imports the file. Unless every row is stored, the dialog stays and says what is.
+ * @param {File} file
+ * @param {string} table
+ * @param {string} query
+ */
+export async function runImport(file, table, query) {
+  const stop = new AbortController();
+  const bar = h("progress", { "aria-label": "Imported" });
+  const note = h("p", { role: "status" }, "Sending…");
+  const button = h("button", { onclick: () => stop.abort() }, "Stop");
+  const actions = h("div", { class: "actions" }, button);
+  const content = [h("h2", {}, `Importing into ${table}`), bar, note, actions];
+  const box = dialog("Import", () => content, "small");
+  box.addEventListener("cancel", (/** @type {Event} */ event) => event.preventDefault());
+  const began = performance.now();
+  /** @param {...Node} result */
+  const stay = (...result) => {
+    box.close();
+    const close = h("button", { onclick: () => end.close() }, "Close");
+    const end = dialog("Import", () => [content[0], ...result, actions], "small");
+    button.replaceWith(close);
+    close.focus();
+    return end;
+  };
+  let written = 0;
+  try {
+    const report = await upload(file, query, stop.signal, ({ phase, done, total }) => {
+      Object.assign(bar, { max: total, value: done });
+      written = phase === "writing" ? done : 0;
+      note.textContent = phase === "writing" ? `${count(done)} of ${rows(total)}` : "Reading…";
+    });
+    const seconds = ((performance.now() - began) / 1000).toFixed(1);
+    const success = `${rows(report.rows)} imported in ${seconds} s.`;
+    const { cause, refused, ignored, refusals = [], state = "Nothing was imported" } = report;
+    if (cause || refused || ignored) {
+      const causes = cause ? [...refusals, cause] : refusals;
+      const texts = [
+        cause ? `${state}.` : success,
+        refused ? `${rows(refused)} refused.` : "",
+        ignored ? `${rows(ignored)} went to a conflict clause or a trigger.` : "",
+      ];
+      const errors = causes.map((message) => failure(new Error(sentence(message))));
+      const end = stay(...errors, h("p", {}, texts.join(" ")));
+      if (report.created) actions.append(undoButton(table, () => end.close()));
+    } else {
+      box.close();
+      say(success);
+      location.hash = tableAddress(table);
+    }
+  } catch (error) {
+    const text = `The node had confirmed ${rows(written)}. It may have stored more: see ${table}.`;
+    stay(failure(stop.signal.aborted ? new Error("Stopped.") : error), h("p", {}, text));
+  }
+  schemaChanged();
+}
+
+/**
+ * @param {string} table
+ * @param {() => void} close
+ */
+function undoButton(table, close) {
+  const undo = async () => {
+    await execute([`DROP TABLE ${name(table)}`], {}).catch((error) => say(error.message));
+    schemaChanged();
+    close();
+  };
+  return h("button", { class: "danger end", onclick: undo }, `Delete ${table} again`);
+}
