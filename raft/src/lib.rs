@@ -2,8 +2,8 @@
 //!
 //! Reading order: [`types`] (terms, indexes, entries), [`message`] and [`effects`] (what goes in
 //! and out), [`replica`] (the state machine and its invariants). Then by topic: `election`,
-//! `follower`, `replication`, `reads`, `transfer`, `change`, `snapshot`, `contacts`, `thrift`. These
-//! use `role`, `progress`, `log`, `wal_progress`, `apply_progress`, `quorum` and `clock`.
+//! `follower`, `replication`, `reads`, `transfer`, `change`, `snapshot`, `contacts`, `thrift`.
+//! These use `role`, `progress`, `log`, `wal_progress`, `apply_progress`, `quorum` and `clock`.
 //!
 //! Beside the replica: [`wire`] (the bytes of messages) and [`wal`] (the log on disk), which does
 //! all its IO through [`disk`]. `sim` runs everything in a simulated cluster.

@@ -28,7 +28,7 @@ struct Partial {
     expires: Instant,
 }
 
-/// The large entries that have begun to arrive at this node, the one that was opened first in front.
+/// The large entries that have begun to arrive at this node, oldest first.
 #[derive(Default)]
 pub(super) struct Partials(Mutex<Vec<Partial>>);
 

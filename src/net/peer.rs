@@ -326,8 +326,8 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Sends the first messages of `batch`, on a new connection if needed. Returns false if the peer
-    /// cannot be reached now.
+    /// Sends the first messages of `batch`, on a new connection if needed. Returns false if the
+    /// peer cannot be reached now.
     fn send_some(
         &mut self,
         cluster: ClusterId,

@@ -23,8 +23,8 @@ pub(super) struct Advance {
 }
 
 impl Advance {
-    /// `receipts` rises while a large entry or a snapshot reaches the peer. Returns whether the peer
-    /// has advanced, or needs nothing.
+    /// `receipts` rises while a large entry or a snapshot reaches the peer. Returns whether the
+    /// peer has advanced, or needs nothing.
     pub(super) fn note(
         &mut self,
         now_ms: u64,
