@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "support"))
-from pynode import Node  # noqa: E402
+from pynode import Node
 
 
 def write_files(folder: Path) -> list[Path]:
