@@ -43,10 +43,11 @@ class Archives(Case):
 
     def test_a_backtrace_has_names(self):
         flags = ["-http-addr=127.0.0.1:5001", "-raft-addr=127.0.0.1:5002"]
-        node = self.spawn(self.unpack() / "bin/ferrolite", "serve", *flags, self.dir / "data")
+        program = self.unpack() / "bin/ferrolite"
+        node = self.spawn(program, "serve", *flags, self.dir / "data")
         api = Api("http://127.0.0.1:5001").ready()
         endless = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT count(*) FROM c"
-        self.spawn(self.unpack() / "bin/ferrolite", "shell", api.url, endless)
+        self.spawn(program, "shell", api.url, endless)
 
         def stacks():
             return run("gdb", "-batch", "-p", node.pid, "-ex", "thread apply all bt")
