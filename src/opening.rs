@@ -6,20 +6,21 @@
 use crate::backup::Restore;
 use crate::cluster::peers_json::Peers;
 use crate::cluster::{
-    Cluster, FormError, Formation, SurvivorStanding, claimed, identity, peers_json,
+    Cluster, FormError, Formation, NO_DATA, SurvivorStanding, claimed, identity, peers_json,
 };
 use crate::config::Config;
 use crate::coordinator::Coordinator;
 use crate::coordinator::upgrade::UpgradeReport;
+use crate::db::sqlite::keep_temporary_files_in;
 use crate::import::first_start;
 use crate::net::{Claimant, Net};
-use crate::node::extensions;
 use crate::node::open::Lock;
 use crate::node::quarantine::Quarantine;
 use crate::node::upgrade::Upgrade;
 use crate::node::{Node, NodeOptions, OpenError, Origin, Store, known_incarnation, set_aside};
+use crate::node::{change_list, extensions};
 use crate::vars;
-use raft::{Index, Member, NodeId, Suffrage};
+use raft::{Index, LogId, Member, NodeId, Suffrage};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,21 +57,22 @@ impl Opening<'_> {
     pub fn run(&self) -> Result<Node, String> {
         let dir = &self.config.data_dir;
         let name = self.name();
+        keep_temporary_files_in(dir);
         let by_hand = peers_json::find(dir).map_err(failed)?;
         if by_hand.is_some() {
             identity::rename(dir, &name).map_err(failed)?;
         }
         let exists = Node::exists(dir).map_err(failed)?;
         let (mut store, mut formation) = match (by_hand, claimed::read(dir).map_err(failed)?) {
-            (Some(_), _) if !exists => {
-                return Err(failed(
-                    "peers.json recovers what is there, and this directory is empty: remove it, and start with -join",
-                ));
-            }
+            (Some(peers), _) if !exists => self.join_survivors(&peers)?,
             (Some(peers), _) => self.recover_by_hand(&peers)?,
             (None, Some(claim)) => self.follow_claim(&claim, exists)?,
             (None, None) => self.open(exists)?,
         };
+        let changes = change_list::wanted(self.config);
+        if let Origin::Formed { membership, .. } = &formation.origin {
+            store.found(membership, changes).map_err(failed)?;
+        }
         if store.is_restored().map_err(failed)? {
             self.begin_restored(&mut store)?;
         }
@@ -86,6 +88,10 @@ impl Opening<'_> {
         let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config.cluster.level_max)
             .map_err(failed)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
+        self.coordinator.watch_clock(node.handle(), self.net.handle()).map_err(failed)?;
+        if let Some(changes) = changes {
+            node.handle().require_changes(changes);
+        }
         self.cluster.refuse_to_join_elsewhere(&node.handle(), &formation).map_err(unplaced)?;
         upgrade.start(node.handle()).map_err(failed)?;
         self.coordinator.attach_service(Arc::new(UpgradeReport {
@@ -177,9 +183,31 @@ impl Opening<'_> {
             identity::settle(dir, &name, store.cluster(), None, false).map_err(failed)?;
         let address = self.config.raft.adv_addr.as_str().into();
         let member = Member { id: name, incarnation, suffrage: Suffrage::Voter, address };
+        store.start_history(change_list::wanted(self.config)).map_err(failed)?;
         store.recover_by_hand(vec![member], true).map_err(failed)?;
         log::info!(target: "store", "a new cluster begins with the restored data, up to {}", store.log_end());
         Ok(())
+    }
+
+    /// `peers.json` on a node without data: it joins when the nodes with data have a leader.
+    fn join_survivors(&self, peers: &Peers) -> Result<(Store, Formation), String> {
+        log::info!(target: "store", "[recovery] this node has no data: waiting for a leader among the nodes of {}", peers.path.display());
+        self.coordinator.seeks_cluster();
+        self.coordinator.recovers(NO_DATA, LogId::default());
+        match self.cluster.await_survivors(&peers.members).map_err(unplaced)? {
+            Some(address) => self.join_recovered(peers, &address),
+            None => Err(failed(
+                "peers.json recovers what is there, and this directory is empty, as are those of all voters in the file: remove it, and \
+                 start with -join, or restore a backup",
+            )),
+        }
+    }
+
+    fn join_recovered(&self, peers: &Peers, address: &str) -> Result<(Store, Formation), String> {
+        let made = self.make(self.cluster.join_at(address).map_err(unplaced)?)?;
+        // Not earlier: after a crash, an empty node without the file might found a cluster.
+        peers.used().map_err(failed)?;
+        Ok(made)
     }
 
     /// Continues with the members that the operator has named in `peers.json`.
@@ -189,19 +217,34 @@ impl Opening<'_> {
         log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
         // It knows its own incarnation. The leader fills in those of the other nodes when it hears
         // from them.
-        let known = known_incarnation(&store.recovered().map_err(failed)?, &name);
+        let recovered = store.recovered().map_err(failed)?;
+        let known = known_incarnation(&recovered, &name);
         let own = identity::settle(dir, &name, store.cluster(), known, false).map_err(failed)?;
         self.coordinator.recovers(store.cluster(), store.log_end());
-        let standing = self
+        let survey = self
             .cluster
-            .compare_logs(&peers.members, store.cluster(), store.log_end())
+            .survey(&peers.members, store.cluster(), store.log_end())
             .map_err(unplaced)?;
         let quarantine = Quarantine::open(dir).map_err(failed)?;
-        let members = peers.members_with(&name, own);
-        match standing {
+        let mut members = peers.members_with(&name, own);
+        members.retain(|member| !survey.left_out.contains(&member.id));
+        match survey.standing {
             SurvivorStanding::Furthest => {
+                // Lost voters may have handed out changes that no survivor has.
+                let former = recovered.memberships.last().map_or(&[][..], |(_, it)| it.members());
+                let voters = former.iter().filter(|it| it.suffrage == Suffrage::Voter).count();
+                let forks =
+                    survey.survivors < voters && store.has_stream_to_protect().map_err(failed)?;
+                match survey.senior {
+                    Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),
+                    _ => {
+                        if forks {
+                            store.start_history(None).map_err(failed)?;
+                        }
+                        quarantine.end_if(BEHIND);
+                    }
+                }
                 store.recover_by_hand(members, true).map_err(failed)?;
-                quarantine.end_if(BEHIND);
             }
             SurvivorStanding::Behind(by) => {
                 store.recover_by_hand(members, false).map_err(failed)?;
@@ -215,8 +258,7 @@ impl Opening<'_> {
                     "[recovery] the others have gone on without this node, which joins them as one without data. What it had is in {}",
                     aside.display()
                 );
-                peers.used().map_err(failed)?;
-                return self.make(self.cluster.join_at(&address).map_err(unplaced)?);
+                return self.join_recovered(peers, &address);
             }
         }
         peers.used().map_err(failed)?;

@@ -8,7 +8,9 @@ use crate::cancel::Cancel;
 use crate::client::{Answer, Client, ClientSettings, TlsSettings};
 use crate::machine::process;
 use crate::vars;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -32,6 +34,7 @@ pub struct OtlpSettings {
 pub struct Otlp {
     stopped: Cancel,
     join: JoinHandle<()>,
+    error: Arc<Mutex<Option<String>>>,
 }
 
 impl Otlp {
@@ -48,13 +51,20 @@ impl Otlp {
             "reporting metrics to {} every {:?}", settings.endpoint, settings.interval
         );
         let stopped = Cancel::default();
-        let ends = stopped.clone();
+        let error = Arc::default();
+        let (ends, shown) = (stopped.clone(), Arc::clone(&error));
         let join = Builder::new()
             .name("otlp".into())
             .stack_size(512 * 1024)
-            .spawn(move || run(&client, &settings, &ends))
+            .spawn(move || run(&client, &settings, &ends, &shown))
             .map_err(|error| error.to_string())?;
-        Ok(Otlp { stopped, join })
+        Ok(Otlp { stopped, join, error })
+    }
+
+    /// A function that tells why the last report has failed.
+    pub(crate) fn last_error(&self) -> impl Fn() -> Option<String> + use<> {
+        let error = Arc::clone(&self.error);
+        move || error.lock().clone()
     }
 
     /// Sends a last report.
@@ -64,23 +74,22 @@ impl Otlp {
     }
 }
 
-fn run(client: &Client, settings: &OtlpSettings, stopped: &Cancel) {
+fn run(client: &Client, settings: &OtlpSettings, stopped: &Cancel, shown: &Mutex<Option<String>>) {
     let scheme = if settings.tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}/v1/metrics", settings.endpoint);
-    let mut is_failing = false;
     loop {
         let is_last = stopped.sleep(settings.interval);
         let body = report(settings, SystemTime::now()).to_string();
         let request = client.post(&url).header("Content-Type", "application/json");
         let sent = request.body(body.as_bytes()).timeout(REPORT_TIME_MAX).attempts(1).send();
         let failed = sent.and_then(Answer::ok).err();
-        if let Some(error) = failed.as_ref().filter(|_| !is_failing) {
+        if let Some(error) = failed.as_ref().filter(|_| shown.lock().is_none()) {
             log::warn!(
                 target: "otlp",
                 "error exporting metrics: {error}. The collector must take OTLP over HTTP there, usually at port 4318"
             );
         }
-        is_failing = failed.is_some();
+        *shown.lock() = failed.map(|error| format!("metrics are not exported: {error}"));
         if is_last {
             return;
         }
@@ -92,7 +101,8 @@ fn report(settings: &OtlpSettings, now: SystemTime) -> Value {
     let nanos = |time: SystemTime| {
         time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().to_string()
     };
-    let (began, now) = (nanos(settings.started_at), nanos(now));
+    // The clock may have been set back since the start.
+    let (began, now) = (nanos(settings.started_at.min(now)), nanos(now));
     let metric = |name: String, unit: &str, is_gauge: bool, value: u64| {
         let point = json!({
             "startTimeUnixNano": began, "timeUnixNano": now, "asInt": value.to_string(),

@@ -7,15 +7,12 @@ use crate::archive::{self, Archive, Archiving, History};
 use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser};
 use crate::backup::{Backups, Plan, Restore};
 use crate::cancel::Cancel;
-use crate::cdc::{self, Cdc, Sending};
+use crate::cdc::{Cdc, Sending};
 use crate::changes::Following;
 use crate::client::TlsSettings;
 use crate::cluster::{self, Cluster, NetAsk, place};
-use crate::command::KeepChanges;
 use crate::config::address::{is_only_here, split_host_port};
-use crate::config::{
-    CDC_OFF, ChangesConfig, Config, Launch, NodeProtection, OtlpConfig, build_info,
-};
+use crate::config::{CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, build_info};
 use crate::coordinator::inbound::Inbound;
 use crate::coordinator::space::SpaceWatch;
 use crate::coordinator::timer::Timer;
@@ -29,6 +26,7 @@ use crate::http::json::DEFAULT_RESULT_BYTES_MAX;
 use crate::import::first_start;
 use crate::machine::systemd;
 use crate::net::{Net, NetOptions};
+use crate::node::change_list;
 use crate::node::crash_note::blame_machine;
 use crate::node::slow_log::SlowLog;
 use crate::node::space::{self, Disk};
@@ -339,6 +337,13 @@ fn start(
     let slow_log = slow_log.transpose().map_err(context("failed to log slow statements"))?;
     let otlp = config.services.otlp.as_ref().map(|otlp| start_otlp(otlp, config, launch));
     let otlp = otlp.transpose().map_err(context("failed to start OTLP metrics reporting"))?;
+    if let Some(otlp) = &otlp {
+        coordinator.watch_outside("otlp", otlp.last_error());
+    }
+    if config.cluster.disco.is_some() {
+        let cluster = Arc::clone(&cluster);
+        coordinator.watch_outside("discovery", move || cluster.discovery_error());
+    }
     let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
         .map_err(context("failed to start maintenance"))?;
     let start = |cdc: Cdc| cdc.start(&coordinator, node.handle(), following.hub(), &config.node_id);
@@ -663,21 +668,11 @@ fn maintenance_options(config: &Config) -> MaintenanceOptions {
     MaintenanceOptions {
         vacuum: config.db.auto_vacuum_interval,
         optimize: config.db.auto_optimize_interval,
-        changes: changes_kept(config),
+        changes: change_list::limits(config),
         receiver: match config.services.cdc.as_deref() {
             None => ReceiverOfChanges::Unknown,
             Some(CDC_OFF) => ReceiverOfChanges::Gone,
             Some(_) => ReceiverOfChanges::Named,
         },
     }
-}
-
-/// How much the nodes shall keep of the list of changes. Who sends changes needs a list.
-fn changes_kept(config: &Config) -> Option<KeepChanges> {
-    let Some(ChangesConfig { bytes_max, age_max }) = config.db.changes else {
-        let sends = config.services.cdc.as_deref().is_some_and(|value| value != CDC_OFF);
-        return sends.then_some(KeepChanges { bytes_max: cdc::KEPT_BYTES, age_max: 0 });
-    };
-    let seconds = age_max.map_or(0, |age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX));
-    Some(KeepChanges { bytes_max, age_max: seconds })
 }

@@ -8,9 +8,9 @@ use crate::changes::{Follower, Hub, Next};
 use crate::client::{Client, ClientSettings};
 use crate::command::Action;
 use crate::coordinator::{Coordinator, Service};
-use crate::db::changes::{self, Place};
-use crate::node::NodeHandle;
+use crate::db::changes::{self, Delivery, Place};
 use crate::node::applier_thread::now_us;
+use crate::node::{NodeHandle, change_list};
 use crate::vars::cdc_service as vars;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
@@ -27,7 +27,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Most bytes of one message, unless a single entry has more.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// How much is kept of the list of changes if no flag says so.
-pub const KEPT_BYTES: u64 = 256_000_000;
+pub const KEPT_BYTES: u64 = change_list::KEPT_BYTES;
+/// A leader that has the flag begins to keep changes within this time.
+const START_TIME: Duration = Duration::from_secs(3);
+const TEXT_NOT_KEPT: &str = "changes are not kept for the receiver: the leader needs -cdc-config, and -changes-size must not be 0";
 
 /// What is configured, before it runs.
 pub struct Cdc {
@@ -151,6 +154,12 @@ impl Service for Reporter {
     }
 
     fn alarms(&self) -> Vec<String> {
+        let node = self.node.state();
+        let is_settled =
+            self.node.known_leader().is_some() && node.facts.started.elapsed() > START_TIME;
+        if is_settled && *node.change_list.delivery.lock() != Some(Delivery::Running) {
+            return vec![TEXT_NOT_KEPT.to_owned()];
+        }
         let problem = self.state.lock().problem.clone();
         problem.map(|why| format!("changes wait for their receiver: {why}")).into_iter().collect()
     }
@@ -238,8 +247,8 @@ impl Transmitter {
         }
         let kept = changes::kept(self.node.readers()).ok()??;
         let Some(sent) = kept.sent else {
-            // The first leader with a receiver: everything from now on.
-            self.note(self.node.applied());
+            // The delivery begins before the next entry: see `node::change_list`.
+            self.propose(Action::Barrier);
             return None;
         };
         log::info!(
@@ -252,13 +261,13 @@ impl Transmitter {
         Some(Way { term, follower, groups, done: sent, is_news: false, noted_at })
     }
 
-    /// Lets all nodes know what was sent.
-    fn note(&self, sent: Index) -> bool {
+    /// Returns whether the action was applied.
+    fn propose(&self, action: Action) -> bool {
         let (done_tx, done_rx) = bounded(1);
         let done = Box::new(move |applied: Result<_, _>| {
             let _ = done_tx.send(applied.is_ok());
         });
-        self.node.propose(Action::ChangesSent(sent), done);
+        self.node.propose(action, done);
         while !self.cdc.cancel.is_cancelled() {
             if let Ok(is_done) = done_rx.recv_timeout(LOOK_INTERVAL) {
                 return is_done;
@@ -290,7 +299,7 @@ impl Transmitter {
         self.show(way);
         let since = way.noted_at.elapsed();
         if way.is_news && since >= settings.note_interval {
-            way.is_news = !(self.note(way.done) && way.groups.is_empty());
+            way.is_news = !(self.propose(Action::ChangesSent(way.done)) && way.groups.is_empty());
             way.noted_at = Instant::now();
         }
         match way.groups.is_empty() {

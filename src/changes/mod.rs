@@ -34,6 +34,10 @@ const REST_PER_CHANGE: Duration = Duration::from_micros(8);
 /// After an error, the thread tries again after this time.
 const RETRY_TIME: Duration = Duration::from_millis(100);
 
+/// How many entries a reader may be ahead of the leader's applied index, and of a replica's.
+const LEADER_LAG_MAX: u64 = 1 << 16;
+const REPLICA_LAG_MAX: u64 = 1 << 24;
+
 /// Called once when there may be something new. It must return at once.
 pub type Wake = Box<dyn FnOnce() + Send>;
 
@@ -198,6 +202,15 @@ impl Hub {
         let number = self.followers.fetch_add(1, Ordering::Relaxed);
         self.live.fetch_add(1, Ordering::Relaxed);
         Some(Follower { hub: Arc::clone(self), number, place })
+    }
+
+    /// The applied index, if `place` is so far ahead of it that it belongs to another cluster.
+    pub(crate) fn ends_long_before(&self, place: Place) -> Option<Index> {
+        let node = self.node.get()?;
+        let applied = node.applied();
+        let is_current = node.is_leader() && applied >= node.leads_from();
+        let lag_max = if is_current { LEADER_LAG_MAX } else { REPLICA_LAG_MAX };
+        (place.index.0 > applied.0 + lag_max).then_some(applied)
     }
 
     /// The last entry that could change data.

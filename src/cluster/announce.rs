@@ -165,7 +165,7 @@ impl Cluster {
     /// of `-join` may be as old as the node. The node itself is not, though all nodes may have the
     /// same list.
     fn others(&self, control: &dyn NodeControl) -> Vec<String> {
-        let mut targets = self.source.targets(&self.cancel).unwrap_or_else(|error| {
+        let mut targets = self.look_up().unwrap_or_else(|error| {
             log::warn!(target: "cluster-join", "provider lookup failed {error}");
             Vec::new()
         });
@@ -174,6 +174,25 @@ impl Cluster {
         let mut seen = HashSet::from([self.settings.address.clone()]);
         targets.retain(|target| seen.insert(target.clone()));
         targets
+    }
+
+    fn look_up(&self) -> Result<Vec<String>, String> {
+        let found = self.source.targets(&self.cancel);
+        // The leader watches a registry, because only it writes there.
+        if self.source.registry().is_none() {
+            *self.source_error.lock() = found.as_ref().err().cloned();
+        }
+        found
+    }
+
+    /// Tries the source once, and again for as long as it fails, so that the alarm is up to date.
+    pub(super) fn retry_lookups(&self) {
+        let mut is_tried = false;
+        while !self.cancel.sleep(KEEP_ASKING_INTERVAL) {
+            if !std::mem::replace(&mut is_tried, true) || self.discovery_error().is_some() {
+                let _ = self.look_up();
+            }
+        }
     }
 
     /// Asks until this node is added, hears a leader, or hears that an operator has removed it.

@@ -63,7 +63,8 @@ impl NodeControl for NodeHandle {
             Ok(0) | Err(_) => self.state().facts.started.elapsed(),
             Ok(created_us) => {
                 let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                since_epoch.saturating_sub(Duration::from_micros(created_us))
+                // A clock that is far behind must not make an old cluster look new.
+                since_epoch.abs_diff(Duration::from_micros(created_us))
             }
         }
     }

@@ -43,6 +43,7 @@ pub use control::{CurrentMembership, NodeControl};
 pub use form::{FormError, Formation};
 pub use join::JoinError;
 pub use leave::LEAVE_TIME_MAX;
+pub(crate) use survivors::NO_DATA;
 pub use survivors::SurvivorStanding;
 
 use crate::cancel::Cancel;
@@ -103,6 +104,8 @@ pub struct Cluster {
     ask: Arc<dyn Ask>,
     /// Where to look for other nodes.
     source: Arc<dyn Source>,
+    /// Why the last request to `source` failed.
+    source_error: Mutex<Option<String>>,
     hosts: Hosts,
     /// Exists until the database is opened, on a node without a cluster.
     lobby: Mutex<Option<Lobby>>,
@@ -137,6 +140,7 @@ impl Cluster {
             settings,
             ask,
             source,
+            source_error: Mutex::default(),
             hosts: Hosts::default(),
             lobby: Mutex::new(None),
             lobby_changed: Condvar::new(),
@@ -170,7 +174,14 @@ impl Cluster {
         self.watch();
         if self.source.registry().is_some() {
             self.spawn("report", Cluster::report_leader);
+        } else if self.settings.flags.disco.is_some() {
+            self.spawn("report", Cluster::retry_lookups);
         }
+    }
+
+    /// Why the discovery service cannot be used. Members do without it, but new nodes cannot.
+    pub(crate) fn discovery_error(&self) -> Option<String> {
+        self.source_error.lock().clone()
     }
 
     /// Ends the threads of this module. Calls from other nodes are still answered.

@@ -79,10 +79,9 @@ impl Cluster {
             return;
         };
         let mut reported: Option<Instant> = None;
-        let mut told = String::new();
         while !self.cancel.sleep(LOOK_INTERVAL) {
             if !control.is_leader() {
-                reported = None;
+                (reported, *self.source_error.lock()) = (None, None);
                 continue;
             }
             if reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
@@ -94,14 +93,15 @@ impl Cluster {
                         let url = registry.api_url();
                         log::info!(target: TARGET, "updated Leader API address to {url} due to leadership change");
                     }
-                    (reported, told) = (Some(Instant::now()), String::new());
+                    (reported, *self.source_error.lock()) = (Some(Instant::now()), None);
                 }
                 // Another node leads, or has just written. The next look shows which.
                 Ok(false) => {}
-                Err(error) if error == told || self.cancel.is_cancelled() => {}
+                Err(_) if self.cancel.is_cancelled() => {}
                 Err(error) => {
-                    log::warn!(target: TARGET, "failed to update discovery service with Leader details: {error}");
-                    told = error;
+                    if self.source_error.lock().replace(error.clone()).as_ref() != Some(&error) {
+                        log::warn!(target: TARGET, "failed to update discovery service with Leader details: {error}");
+                    }
                 }
             }
         }

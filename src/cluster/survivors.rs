@@ -10,13 +10,17 @@
 //!
 //! A node that comes when the others already run without it has nothing to add. It joins them like
 //! a node that has lost its directory.
+//!
+//! So does a node of the file that has no data. It never votes in the recovery, and it does not
+//! count towards the majority that may go on without the rest: a missing node may be the only one
+//! with the last writes.
 
 use super::Cluster;
 use super::ask::ask_all;
 use super::form::FormError;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
 use raft::{ClusterId, LogId, Member, NodeId, Suffrage};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The result of the comparison for this node.
@@ -28,6 +32,20 @@ pub enum SurvivorStanding {
     Behind(NodeId),
     /// The others already have a leader, at this address.
     Late(String),
+}
+
+/// What a node without data names as the cluster that it recovers.
+pub(crate) const NO_DATA: ClusterId = ClusterId(u128::MAX);
+
+/// What a survivor has learned from the others.
+pub(crate) struct Survey {
+    pub standing: SurvivorStanding,
+    /// How many voters of the file have data.
+    pub survivors: usize,
+    /// The node that goes first among those with the same log as this one, unless this one does.
+    pub senior: Option<NodeId>,
+    /// Voters without data that must be left out, because no leader could be elected otherwise.
+    pub left_out: BTreeSet<NodeId>,
 }
 
 /// When a majority is present, the other nodes are awaited for this long.
@@ -46,14 +64,18 @@ struct Known {
     /// Nodes that were already running when they first answered: the last entry of their log, and
     /// whether they lead.
     running: BTreeMap<NodeId, (LogId, bool)>,
+    /// Nodes that have the file and no data.
+    empty: BTreeSet<NodeId>,
 }
 
 impl Known {
     fn hear(&mut self, id: &NodeId, cluster: ClusterId, meta: &NodeInfo) {
-        if *meta.id != *id.0 {
-            return;
-        }
-        if meta.recovering == Some(cluster) {
+        self.empty.remove(id);
+        if meta.recovering == Some(NO_DATA) {
+            self.running.remove(id);
+            self.ends.remove(id);
+            self.empty.insert(id.clone());
+        } else if meta.recovering == Some(cluster) {
             self.running.remove(id);
             self.ends.insert(id.clone(), meta.log_end);
         } else if meta.cluster == Some(cluster) && !self.ends.contains_key(id) {
@@ -95,36 +117,82 @@ impl Cluster {
         cluster: ClusterId,
         own: LogId,
     ) -> Result<SurvivorStanding, FormError> {
-        let is_voter = |member: &&Member| member.suffrage == Suffrage::Voter;
-        let others: Vec<&Member> = members
-            .iter()
-            .filter(is_voter)
-            .filter(|member| member.id != self.settings.node)
-            .collect();
-        let quorum = members.iter().filter(is_voter).count() / 2 + 1;
+        self.survey(members, cluster, own).map(|survey| survey.standing)
+    }
+
+    fn other_voters<'a>(&self, members: &'a [Member]) -> Vec<&'a Member> {
+        members.iter().filter(|it| is_voter(it) && it.id != self.settings.node).collect()
+    }
+
+    /// What those of `others` that answer say about themselves.
+    fn hear_from<'a>(&self, others: &[&'a Member]) -> Vec<(&'a Member, NodeInfo)> {
+        let questions = others.iter().map(|it| (it.address.to_string(), Call::Meta)).collect();
+        let answers = others.iter().zip(ask_all(&*self.ask, questions, ASK_TIMEOUT));
+        let heard = answers.filter_map(|(other, answer)| match answer {
+            Ok(CallAnswer::Meta(meta)) if *meta.id == *other.id.0 => Some((*other, meta)),
+            _ => None,
+        });
+        heard.collect()
+    }
+
+    /// Waits until another node of the file leads, and returns its address. `None`: no other voter
+    /// has data.
+    pub(crate) fn await_survivors(&self, members: &[Member]) -> Result<Option<String>, FormError> {
+        let others = self.other_voters(members);
+        loop {
+            let heard = self.hear_from(&others);
+            if let Some((leader, _)) = heard.iter().find(|(_, meta)| meta.is_leader) {
+                return Ok(Some(leader.address.to_string()));
+            }
+            let empty = heard.iter().filter(|(_, meta)| meta.recovering == Some(NO_DATA));
+            if empty.count() == others.len() {
+                // The others must hear this node before it ends.
+                self.cancel.sleep(2 * ROUND_INTERVAL);
+                return Ok(None);
+            }
+            if self.cancel.sleep(ROUND_INTERVAL) {
+                return Err(FormError::BootCancelled);
+            }
+        }
+    }
+
+    /// [`Cluster::compare_logs`], with everything that it finds.
+    pub(crate) fn survey(
+        &self,
+        members: &[Member],
+        cluster: ClusterId,
+        own: LogId,
+    ) -> Result<Survey, FormError> {
+        let others = self.other_voters(members);
+        let voters = members.iter().filter(|member| is_voter(member)).count();
+        let (quorum, votes) = (voters / 2 + 1, voters > others.len());
         let (mut known, mut majority_since, mut told) = (Known::default(), None, false);
-        while known.ends.len() < others.len() {
-            let questions =
-                others.iter().map(|other| (other.address.to_string(), Call::Meta)).collect();
-            for (other, answer) in others.iter().zip(ask_all(&*self.ask, questions, ASK_TIMEOUT)) {
-                if let Ok(CallAnswer::Meta(meta)) = answer {
-                    known.hear(&other.id, cluster, &meta);
-                }
+        // No voter looks at the log of a read replica. If it is the longest, its end is lost.
+        let must_wait = |known: &Known| !votes && known.ends.values().all(|end| *end < own);
+        while known.ends.len() + known.empty.len() < others.len() || must_wait(&known) {
+            if must_wait(&known) {
+                known.ends.clear();
+            }
+            for (other, meta) in self.hear_from(&others) {
+                known.hear(&other.id, cluster, &meta);
             }
             known.settle_equal(own);
             let leads =
                 |other: &&&Member| known.running.get(&other.id).is_some_and(|(_, leads)| *leads);
             if let Some(leader) = others.iter().find(leads) {
-                return Ok(SurvivorStanding::Late(leader.address.to_string()));
+                let standing = SurvivorStanding::Late(leader.address.to_string());
+                return Ok(Survey { standing, survivors: 0, senior: None, left_out: known.empty });
             }
-            if known.running.is_empty() && known.ends.len() + 1 >= quorum {
+            if known.running.is_empty() && known.ends.len() + 1 >= quorum && !must_wait(&known) {
                 let since = *majority_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= PATIENCE {
                     break;
                 }
             }
             if !told {
-                let missing = others.iter().filter(|other| !known.ends.contains_key(&other.id));
+                let missing = others.iter().filter(|other| {
+                    !known.ends.contains_key(&other.id) && !known.empty.contains(&other.id)
+                });
                 let missing: Vec<String> =
                     missing.map(|other| format!("{} at {}", other.id, other.address)).collect();
                 log::info!(
@@ -142,8 +210,20 @@ impl Cluster {
         if !others.is_empty() && self.cancel.sleep(2 * ROUND_INTERVAL) {
             return Err(FormError::BootCancelled);
         }
-        Ok(known.standing(own))
+        let survivors = known.ends.len() + usize::from(votes);
+        let first_equal = known.ends.iter().find(|(_, end)| **end == own).map(|(id, _)| id.clone());
+        Ok(Survey {
+            standing: known.standing(own),
+            survivors,
+            senior: first_equal.filter(|id| !votes || *id < self.settings.node),
+            // Without a majority of survivors, all voters have answered: each finds the same set.
+            left_out: if survivors < quorum { known.empty } else { BTreeSet::new() },
+        })
     }
+}
+
+fn is_voter(member: &Member) -> bool {
+    member.suffrage == Suffrage::Voter
 }
 
 #[cfg(test)]

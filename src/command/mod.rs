@@ -14,6 +14,7 @@ pub mod request_id;
 pub mod result;
 mod settings;
 pub mod statement;
+pub(crate) mod time;
 pub mod value;
 
 pub use codec::DecodeError;

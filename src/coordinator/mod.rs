@@ -11,6 +11,7 @@
 mod access;
 pub mod admin;
 pub mod backup;
+mod clock;
 pub mod error;
 pub mod inbound;
 mod leader;
@@ -18,6 +19,7 @@ mod leaderless;
 mod links;
 pub mod load;
 pub mod options;
+mod outside;
 pub mod peers;
 pub mod read;
 pub mod space;

@@ -1,15 +1,16 @@
-//! Reads the list of changes (`apply::changes`) for clients that follow them. Any thread.
+//! Reads the list of changes (`apply::changes`) for clients that follow them, and starts a new
+//! history of it. Any thread.
 
 use crate::command::KeepChanges;
 use crate::command::change::{Change, Changes, ChunkHead};
-use crate::db::Readers;
 use crate::db::own_table::changes::{
     Chunks, ROW_CHUNK_BEHIND, Setting, index_of, row_of, unreadable,
 };
 use crate::db::own_table::record;
 use crate::db::read::pool::ReadError;
 use crate::db::sqlite::{Connection, SqliteError};
-use raft::Index;
+use crate::db::{Fatal, Readers, Writer};
+use raft::{Index, LogId};
 
 /// A place in the list: behind this change. Changes are numbered from 0 within their entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +55,72 @@ pub struct Kept {
     pub sent: Option<Index>,
 }
 
+/// The list has room for the entries below this index.
+pub(crate) const INDEX_END: u64 = 1 << 49;
+/// A bit in the index of the last entry that was sent. It also lets all changes be removed.
+const STOPPED: u64 = 1 << 63;
+
+/// Whether somebody receives the changes in the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    Never,
+    Running,
+    /// It was turned off after this entry. From feature level 2 on.
+    Stopped(Index),
+}
+
+impl Delivery {
+    /// The value of `Action::ChangesSent` for [`Delivery::Stopped`].
+    pub fn stop_after(sent: Index) -> Index {
+        Index(sent.0 | STOPPED)
+    }
+}
+
+/// What the flags of a node ask of the list.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    pub limits: KeepChanges,
+    pub has_receiver: bool,
+}
+
+impl Writer {
+    /// `None`: no changes are kept.
+    pub(crate) fn delivery(&self) -> Option<Delivery> {
+        Some(match self.applier.observers.changes.setting()?.sent.0 {
+            u64::MAX => Delivery::Never,
+            sent @ STOPPED.. => Delivery::Stopped(Index(sent - STOPPED)),
+            _ => Delivery::Running,
+        })
+    }
+
+    /// Makes the database a snapshot at the later entry `id`, durably. If it has data, the list
+    /// tells its readers that they were replaced.
+    pub(crate) fn skip_to(
+        &mut self,
+        id: LogId,
+        time_us: i64,
+        wanted: Option<Wanted>,
+    ) -> Result<(), Fatal> {
+        let (delivery, before) = (self.delivery(), Index(id.index.0 - 1));
+        self.applier.in_context(|applier| {
+            applier.begin()?;
+            if let Some(Wanted { limits, has_receiver }) = wanted {
+                applier.keep_changes(before, limits)?;
+                if has_receiver && matches!(delivery, None | Some(Delivery::Never)) {
+                    applier.observers.changes.note_sent(before);
+                }
+            }
+            if applier.record.applied.index > Index(0) {
+                applier.observers.changes.add_replaced(id.index, time_us);
+            }
+            applier.record.applied = id;
+            applier.with_foreign_keys_off(|it| record::write_installed(&it.connection, id))?;
+            applier.commit("starting a new history")
+        })?;
+        self.commit_full().map(drop)
+    }
+}
+
 /// `None`: no changes are kept.
 ///
 /// # Errors
@@ -64,7 +131,7 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
             bytes_max: setting.bytes_max,
             age_max: u32::try_from(setting.age_us_max / 1_000_000).unwrap_or(u32::MAX),
         },
-        sent: Some(setting.sent).filter(|sent| sent.0 != u64::MAX),
+        sent: Some(setting.sent).filter(|sent| sent.0 < STOPPED),
     }))
 }
 

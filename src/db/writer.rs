@@ -33,7 +33,7 @@ pub struct WriterOptions {
 pub struct AppliedState {
     /// The last applied entry.
     pub id: LogId,
-    /// The highest entry time so far, microseconds since the Unix epoch.
+    /// The time of the last entry, microseconds since the Unix epoch.
     pub time_us: i64,
     /// The last entry that could change data.
     pub changed: Index,

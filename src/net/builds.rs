@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raft::NodeId;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+use std::time::{Instant, UNIX_EPOCH};
 
 const LEVEL_SHIFT: u32 = 24;
 /// For the features of each hello and welcome.
@@ -33,6 +34,8 @@ pub(crate) struct Profile {
     pub skips_entry: bool,
     /// Differs for each process.
     pub run: u64,
+    /// Its wall clock in microseconds since the Unix epoch, and when this node heard that.
+    pub clock: Option<(i64, Instant)>,
 }
 
 impl Profile {
@@ -69,6 +72,7 @@ impl Profile {
             foreign_keys: told["foreign_keys"].as_bool(),
             has_new_engine: told["new_engine"] == true,
             skips_entry: told["skips_entry"] == true,
+            clock: told["clock_us"].as_i64().map(|clock_us| (clock_us, Instant::now())),
             run,
         })
     }
@@ -112,7 +116,12 @@ impl Builds {
     /// The fingerprint for the welcome that answers `hello`.
     pub(super) fn present(&self, fingerprint: &str, hello: &Hello) -> String {
         match self.own().filter(|_| newest_level(hello.features) > Level::FIRST) {
-            Some(own) => format!("{fingerprint}\n{}", own.to_json()),
+            Some(own) => {
+                let mut told = own.to_json();
+                told["clock_us"] =
+                    json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64);
+                format!("{fingerprint}\n{told}")
+            }
             None => fingerprint.to_owned(),
         }
     }

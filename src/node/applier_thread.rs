@@ -494,6 +494,7 @@ impl ApplierThread {
         state.applier.created_us.store(now.created_us, Ordering::Relaxed);
         state.applier.applied_time_us.store(now_us(), Ordering::Relaxed);
         state.applier.applied_term.store(last.term.0, Ordering::Relaxed);
+        *state.change_list.delivery.lock() = self.writer.delivery();
         state.applier.applied.publish(last.index);
         self.tell_raft();
     }

@@ -1,6 +1,7 @@
-//! The time and the random seed that a leader writes into each entry. The time never goes back.
+//! The time and the random seed that a leader writes into each entry.
 
 use super::applier_thread::now_us;
+use crate::command::time;
 
 /// Belongs to the raft thread.
 pub struct EntryClock {
@@ -16,10 +17,14 @@ impl EntryClock {
         EntryClock { last_us, seed }
     }
 
-    /// Microseconds since the Unix epoch; never earlier than the last result, even when the clock
-    /// was set back.
+    /// Microseconds since the Unix epoch. Small steps back of the clock are smoothed.
     pub fn next_time_us(&mut self) -> i64 {
-        self.last_us = self.last_us.max(now_us());
+        let now_us = now_us();
+        if now_us < time::PLAUSIBLE_FROM_US {
+            // The replicas then keep the time of the entry before, which may be another leader's.
+            return now_us;
+        }
+        self.last_us = time::after(self.last_us, now_us);
         self.last_us
     }
 
@@ -37,10 +42,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_was_set_back_does_not_take_the_entries_back() {
+    fn a_corrected_clock_gives_the_right_time_again() {
         let future_us = now_us() + 3_600_000_000;
         let mut clock = EntryClock::new(future_us, 1);
-        assert_eq!(clock.next_time_us(), future_us);
+        assert!(clock.next_time_us() <= now_us());
         let mut clock = EntryClock::new(0, 1);
         let first_us = clock.next_time_us();
         assert!(first_us > 0 && clock.next_time_us() >= first_us);

@@ -4,8 +4,8 @@
 
 use super::NodeHandle;
 use super::applier_thread::now_us;
-use crate::command::{Action, KeepChanges};
-use crate::db::changes;
+use crate::command::{Action, KeepChanges, Level};
+use crate::db::changes::{self, Delivery};
 use crate::vars;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
 use raft::Index;
@@ -83,6 +83,7 @@ impl Maintenance {
 
 fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
     let (started, mut sleep) = (Instant::now(), Duration::ZERO);
+    let mut jobs = [(Job::Vacuum, started), (Job::Optimize, started)];
     while stop_rx.recv_timeout(sleep) == Err(RecvTimeoutError::Timeout) {
         node.readers().close_surplus();
         sleep = match keeps_changes(node, options, stop_rx) {
@@ -90,13 +91,14 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
             // At the start, clients may already wait for it.
             false => started.elapsed().clamp(LEADER_INTERVAL_MIN, LEADER_INTERVAL),
         };
-        for job in [Job::Vacuum, Job::Optimize] {
+        for (job, ran) in &mut jobs {
             let Some(interval) = job.interval(options) else { continue };
-            let wait = job.due_in(node, interval);
+            let wait = job.due_in(node, interval, *ran);
             if wait.is_zero() {
                 sleep = sleep.min(if !node.is_leader() {
                     LEADER_INTERVAL
                 } else if job.run(node, stop_rx) {
+                    *ran = Instant::now();
                     interval
                 } else {
                     interval.min(RETRY_INTERVAL)
@@ -119,7 +121,9 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
     let missing = match options.changes {
         Some(wanted) if wanted != limits => Action::KeepChanges(wanted),
         _ if wait && options.receiver == ReceiverOfChanges::Gone => {
-            Action::ChangesSent(Index(u64::MAX))
+            // If a receiver comes back, it must learn what it has missed.
+            let sent = kept.and_then(|kept| kept.sent).filter(|_| node.level() >= Level::SECOND);
+            Action::ChangesSent(sent.map_or(Index(u64::MAX), Delivery::stop_after))
         }
         _ => return true,
     };
@@ -160,20 +164,23 @@ impl Job {
         }
     }
 
-    /// Time until the next run. The interval counts from the last run, or from the first write.
-    fn due_in(self, node: &NodeHandle, interval: Duration) -> Duration {
+    /// Time until the next run. The interval counts from the last run, or from the first write. If
+    /// that lies in the future, a clock was wrong, and it counts from `ran`.
+    fn due_in(self, node: &NodeHandle, interval: Duration, ran: Instant) -> Duration {
         let state = node.state();
         let last_us = match self {
             Job::Vacuum => state.applier.last_vacuum_us.load(Ordering::Relaxed),
             Job::Optimize => state.applier.last_optimize_us.load(Ordering::Relaxed),
         };
-        let base_us = last_us.max(state.applier.created_us.load(Ordering::Relaxed));
+        let base_us =
+            if last_us > 0 { last_us } else { state.applier.created_us.load(Ordering::Relaxed) };
         if base_us == 0 {
             // Nothing was ever written: there is nothing to do.
             return interval;
         }
         let since_us = now_us().saturating_sub(base_us);
-        interval.saturating_sub(Duration::from_micros(u64::try_from(since_us).unwrap_or(0)))
+        interval
+            .saturating_sub(u64::try_from(since_us).map_or(ran.elapsed(), Duration::from_micros))
     }
 
     fn run(self, node: &NodeHandle, stop_rx: &Receiver<()>) -> bool {

@@ -8,6 +8,7 @@
 pub mod applied;
 pub mod applier_thread;
 pub mod backup;
+pub(crate) mod change_list;
 pub mod clock;
 pub mod crash_note;
 pub mod database;

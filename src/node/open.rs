@@ -3,6 +3,7 @@
 
 use super::applied::AppliedIndex;
 use super::applier_thread::{APPLIER_INBOX_MAX, ApplierThread, CompactionPolicy};
+use super::change_list::ChangeList;
 use super::clock::EntryClock;
 use super::crash_note::CrashNote;
 use super::handle::NodeHandle;
@@ -370,5 +371,6 @@ fn node_state(
         // Nothing is dropped until the copy elsewhere says what it has.
         archive_needs_from: AtomicU64::new(u64::from(options.is_archived)),
         changes_stuck: AtomicBool::default(),
+        change_list: ChangeList::new(writer.delivery()),
     })
 }

@@ -146,7 +146,9 @@ impl RaftThread {
             let waits_for_settings = self.state.upgrade.is_founding()
                 && self.replica.is_leader()
                 && !codec::is_configure(&held.payload);
-            if waits_for_skip || waits_for_settings {
+            let is_urgent =
+                codec::skipped(&held.payload).is_some() || codec::is_configure(&held.payload);
+            if waits_for_skip || waits_for_settings || !is_urgent && !self.prepare_change_list() {
                 self.proposals.held.push_front(held);
                 break;
             }

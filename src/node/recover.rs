@@ -8,8 +8,8 @@ use super::crash_note;
 use super::database::Database;
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::skips::Skips;
-use crate::command::Command;
-use crate::db::sqlite::keep_temporary_files_in;
+use crate::command::{Command, Level};
+use crate::db::changes::Wanted;
 use crate::db::{Fatal, Item, Writer, WriterOptions};
 use crate::random;
 use raft::wal::{Batch, Wal, WalError, WalOptions};
@@ -133,7 +133,6 @@ impl Store {
     /// See [`OpenError`]. Then nothing was changed, except that a torn end of the log was
     /// cut off.
     pub fn open(lock: Lock, options: NodeOptions, origin: Origin) -> Result<Store, OpenError> {
-        keep_temporary_files_in(&options.data_dir);
         let path = options.data_dir.join(DATABASE_FILE);
         let (mut wal, found) = open_wal(lock, &options, &origin, path.exists())?;
         let writer_options =
@@ -175,8 +174,29 @@ impl Store {
     /// The database cannot be read.
     pub fn is_restored(&self) -> Result<bool, OpenError> {
         let applied = self.writer.applied().id;
-        let is_all = applied.index > Index(0) && applied == self.found.last;
+        let is_all = applied.index > Index(0) && applied.index >= self.found.last.index;
         Ok(is_all && self.writer.membership()?.is_empty())
+    }
+
+    /// Founds a cluster whose log starts as [`Store::start_history`] says, unless that is done.
+    pub(crate) fn found(
+        &mut self,
+        members: &Membership,
+        wanted: Option<Wanted>,
+    ) -> Result<(), OpenError> {
+        // After a crash between the two steps, the store looks like a restored one.
+        if self.is_restored()? || wanted.is_some() && self.found.last == LogId::default() {
+            self.start_history(wanted)?;
+            self.writer.force_membership(&members.encode())?;
+        }
+        Ok(())
+    }
+
+    /// Whether a recovery that may lose entries must start a new history. It treats the whole log
+    /// as committed, so nodes with the same log give the same answer.
+    pub(crate) fn has_stream_to_protect(&mut self) -> Result<bool, OpenError> {
+        self.apply_all()?;
+        Ok(self.writer.delivery().is_some() && self.writer.settings().level >= Level::SECOND)
     }
 
     /// Whether clients have written to this store. It treats the whole log as committed, so call it

@@ -5,6 +5,7 @@
 //! comment says so.
 
 use super::applied::AppliedIndex;
+use super::change_list::ChangeList;
 use super::crash_note::Suspect;
 use super::pins::Pins;
 use super::quarantine::Quarantine;
@@ -37,6 +38,7 @@ pub struct NodeState {
     /// Changes wait until they are sent on, and the flags of this node do not say to whom. The
     /// maintenance thread writes it.
     pub changes_stuck: AtomicBool,
+    pub(crate) change_list: ChangeList,
 }
 
 /// Known at the start, and the same until the end.

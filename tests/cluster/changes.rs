@@ -21,7 +21,7 @@ type Event = (String, Value);
 type Refusal = (u16, String);
 
 impl Listener {
-    fn connect(node: &Node, target: &str) -> Result<Listener, Refusal> {
+    pub fn connect(node: &Node, target: &str) -> Result<Listener, Refusal> {
         Listener::open(node.port(), target, "").expect("it answers")
     }
 
@@ -76,7 +76,7 @@ impl Listener {
     }
 }
 
-fn read_head(reader: &mut impl BufRead) -> io::Result<String> {
+pub fn read_head(reader: &mut impl BufRead) -> io::Result<String> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head)? == 0 {

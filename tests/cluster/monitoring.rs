@@ -263,3 +263,16 @@ fn a_collector_gets_the_counters_and_a_last_report_at_the_stop() {
     assert!(report.starts_with("POST /v1/metrics HTTP/1.1\r\n"), "{report}");
     assert!(report.contains(r#""name":"rqlite.http.executions""#), "{report}");
 }
+
+#[test]
+fn a_collector_that_fails_raises_an_alarm_and_stops_nothing() {
+    let collector = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let endpoint = format!("-otlp-endpoint={}", collector.local_addr().expect("it is bound"));
+    std::thread::spawn(move || collector.incoming().for_each(drop));
+    let group = Group::start("otlp-fails", 1, &[&endpoint, "-otlp-interval=1s"]);
+    poll("the alarm", LIMIT, || {
+        let alarms = group.node(0).client().get("/readyz?alarms").ok()?.text();
+        alarms.contains("otlp: metrics are not exported").then_some(())
+    });
+    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
+}

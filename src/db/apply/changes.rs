@@ -21,9 +21,9 @@
 //! fail because of what a client writes: without a list, the same entry would succeed.
 
 use crate::command::change::{ChunkHead, encode_replaced, encode_schema, split_record};
-use crate::command::{KeepChanges, ValueRef};
+use crate::command::{KeepChanges, ValueRef, time};
 use crate::db::apply::changed_tables::{self, ChangedTables};
-use crate::db::apply::entry_changes::{DOING, EntryChanges, damaged, failed};
+use crate::db::apply::entry_changes::{DOING, EntryChanges, Listed, damaged, failed};
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
 use crate::db::apply::schema::{StatementInfo, may_fail_partly};
 use crate::db::fatal::Fatal;
@@ -204,6 +204,19 @@ impl Changes {
         }
     }
 
+    /// `None`: there is no list.
+    pub fn setting(&self) -> Option<Setting> {
+        self.list.as_ref().map(|list| list.setting)
+    }
+
+    /// Adds that the database is another one from `index` on, which is no entry of the log.
+    pub fn add_replaced(&mut self, index: Index, time_us: i64) {
+        let mut records = Vec::new();
+        encode_replaced(&mut records);
+        self.entry = EntryChanges { index, time_us, ..EntryChanges::default() };
+        self.entry.add(records, Listed::default());
+    }
+
     /// Copies the list into a database that replaces this one with the entry `index`, and adds that
     /// change to it.
     pub fn carry_over(
@@ -287,7 +300,11 @@ impl List {
     /// removed together, and those of `newest` stay.
     fn trim(&mut self, connection: &Connection, newest: Index, now_us: i64) -> Result<(), Fatal> {
         let Setting { bytes_max, age_us_max, .. } = self.setting;
-        let is_too_old = |time_us: i64| age_us_max > 0 && now_us - time_us > age_us_max;
+        // A change from a clock that was far ahead must not keep all later ones for years.
+        let ahead_us_max = age_us_max.max(time::JUMP_US.cast_signed());
+        let is_too_old = |time_us: i64| {
+            age_us_max > 0 && !(-ahead_us_max..=age_us_max).contains(&(now_us - time_us))
+        };
         let mut removed = 0;
         while removed < TRIM_ROWS_MAX {
             if self.setting.bytes <= bytes_max && self.oldest_us.is_some_and(|t| !is_too_old(t)) {

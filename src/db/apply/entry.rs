@@ -1,6 +1,6 @@
 //! Applies one entry: inside the transaction of its batch, or alone in transactions of its own.
 
-use crate::command::{Action, Command, KeepChanges, Outcome, Repeat, StatementResult};
+use crate::command::{Action, Command, KeepChanges, Outcome, Repeat, StatementResult, time};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
@@ -119,7 +119,7 @@ impl Applier {
         }
     }
 
-    fn keep_changes(&mut self, index: Index, wanted: KeepChanges) -> Result<(), Fatal> {
+    pub fn keep_changes(&mut self, index: Index, wanted: KeepChanges) -> Result<(), Fatal> {
         self.with_foreign_keys_off(|applier| {
             applier.observers.changes.keep(&applier.connection, index, wanted)
         })?;
@@ -181,6 +181,7 @@ impl Applier {
         }
         let entry = EntryEnd {
             id,
+            level: self.record.level,
             time_us: self.record.time_us,
             command,
             outcome,
@@ -398,7 +399,7 @@ impl Applier {
     }
 
     fn note_time(&mut self, unix_time_us: i64) {
-        self.record.time_us = self.record.time_us.max(unix_time_us);
+        self.record.time_us = time::after_at(self.record.level, self.record.time_us, unix_time_us);
         if self.record.created_us == 0 {
             self.record.created_us = self.record.time_us;
         }

@@ -149,7 +149,7 @@ impl Observer for LoadParts {
     /// Removes the parts of a load that has not continued for long.
     fn entry_ended(&mut self, _: &Connection, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
         match self.under_way {
-            Some(load) if entry.time_us.saturating_sub(load.time_us) > LOAD_KEPT_US => {
+            Some(load) if entry.time_us.abs_diff(load.time_us) > LOAD_KEPT_US.unsigned_abs() => {
                 self.forget()
             }
             _ => Ok(()),

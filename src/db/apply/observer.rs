@@ -4,7 +4,7 @@
 //! is an [`Observer`], and `applier` tells all of them about each event. Observers do not use each
 //! other. A new one needs an `impl Observer` and a field in `observers`.
 
-use crate::command::{Command, Outcome, RequestId};
+use crate::command::{Command, Level, Outcome, RequestId};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record::EntryProgress;
 use crate::db::sqlite::Connection;
@@ -13,7 +13,7 @@ use raft::{Index, LogId};
 /// An entry whose statements are about to run.
 pub struct EntryStart<'a> {
     pub index: Index,
-    /// The highest entry time so far, microseconds since the Unix epoch.
+    /// The time of the entry, microseconds since the Unix epoch.
     pub time_us: i64,
     pub command: &'a Command,
     /// What was committed of it before a crash. Empty for nearly all entries.
@@ -25,7 +25,8 @@ pub struct EntryStart<'a> {
 /// An entry that has been applied. The transaction that holds its last effects is still open.
 pub struct EntryEnd<'a> {
     pub id: LogId,
-    /// The highest entry time so far, microseconds since the Unix epoch.
+    pub(crate) level: Level,
+    /// The time of the entry, microseconds since the Unix epoch.
     pub time_us: i64,
     /// `None`: the entry holds no command.
     pub command: Option<&'a Command>,

@@ -13,6 +13,8 @@
 //! - Ids that clients have chosen are kept for [`CLIENT_IDS_KEPT_US`] of entry time. There are at
 //!   most [`CLIENT_IDS_MAX`] of them. If a client does not say since when its key exists
 //!   (`issued_after` 0), it is protected for that time only.
+//! - From feature level 2 on, an age that may come from a clock jump does not count. Such an id is
+//!   kept for [`SERVER_IDS_KEPT_ENTRIES`] entries.
 //!
 //! Rows of the reserved table: the rowid is the index of the entry plus [`ROW_FIRST`], and below
 //! [`ROW_CHUNK_FIRST`]. The value is: version u8, outcome kept u8, key length u16 and bytes,
@@ -20,7 +22,7 @@
 //! little-endian). One more row, [`ROW_TRIMMED`], tells up to which index ids of either kind were
 //! removed.
 
-use crate::command::{Outcome, Repeat, RequestId, ValueRef};
+use crate::command::{Level, Outcome, Repeat, RequestId, ValueRef, time};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
@@ -379,14 +381,19 @@ impl RequestIds {
     }
 
     /// Removes old ids inside the entry's transaction. The connection's counters change.
-    fn trim(&mut self, connection: &Connection, index: Index, time_us: i64) -> Result<(), Fatal> {
+    fn trim(&mut self, connection: &Connection, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
+        let (index, time_us) = (entry.id.index, entry.time_us);
         if !index.0.is_multiple_of(TRIM_INTERVAL) {
             return Ok(());
         }
         let age_us = |kept: &Kept| time_us.saturating_sub(kept.time_us);
-        let is_old_server = |kept: &Kept| {
-            index.0 - kept.index.0 >= SERVER_IDS_KEPT_ENTRIES && age_us(kept) >= SERVER_IDS_KEPT_US
+        let is_far = |kept: &Kept| index.0 - kept.index.0 >= SERVER_IDS_KEPT_ENTRIES;
+        let has_lasted = |kept: &Kept, kept_us| {
+            let may_have_jumped =
+                entry.level >= Level::SECOND && time_us.abs_diff(kept.time_us) > time::JUMP_US;
+            if may_have_jumped { is_far(kept) } else { age_us(kept) >= kept_us }
         };
+        let is_old_server = |kept: &Kept| is_far(kept) && has_lasted(kept, SERVER_IDS_KEPT_US);
         let mut any = false;
         for class in [Class::Server, Class::Client] {
             for _ in 0..TRIM_ROWS_MAX {
@@ -395,7 +402,7 @@ impl RequestIds {
                 let is_old = match class {
                     Class::Server => is_old_server(oldest) || queue.len() > SERVER_IDS_MAX,
                     Class::Client => {
-                        age_us(oldest) >= CLIENT_IDS_KEPT_US || queue.len() > CLIENT_IDS_MAX
+                        has_lasted(oldest, CLIENT_IDS_KEPT_US) || queue.len() > CLIENT_IDS_MAX
                     }
                 };
                 if !is_old {
@@ -432,7 +439,7 @@ impl Observer for RequestIds {
             let outcome = (!entry.is_incomplete).then_some(entry.outcome);
             self.keep(request, entry.id, entry.time_us, outcome)?;
         }
-        self.trim(connection, entry.id.index, entry.time_us)
+        self.trim(connection, entry)
     }
 
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {

@@ -2,7 +2,7 @@
 //!
 //! Applier thread only. The old database is only read, so after a crash all of it is repeated.
 
-use crate::command::{Action, Command, LoadCommit, Outcome};
+use crate::command::{Action, Command, LoadCommit, Outcome, time};
 use crate::db::apply::load_parts;
 use crate::db::apply::request_ids;
 use crate::db::copy::swap::{dir_of, remove_database, settle, step};
@@ -107,7 +107,8 @@ impl Writer {
         let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY; \
                         PRAGMA mmap_size = 0; PRAGMA cell_size_check = ON; PRAGMA foreign_keys = OFF";
         connection.execute(settings).map_err(failed)?;
-        let time_us = self.applier.record.time_us.max(command.unix_time_us);
+        let before = &self.applier.record;
+        let time_us = time::after_at(before.level, before.time_us, command.unix_time_us);
         let record = Record {
             applied: id,
             time_us,

@@ -38,7 +38,7 @@ pub struct Setting {
     /// All changes of the entries after this one are there.
     pub after: Index,
     /// The changes of the entries after this one must still be sent on, and stay until then.
-    /// `u64::MAX`: nobody receives them.
+    /// `u64::MAX`: nobody receives them. See also `db::changes::Delivery`.
     pub sent: Index,
 }
 

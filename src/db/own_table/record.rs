@@ -54,7 +54,7 @@ pub struct Record {
     pub(crate) level: Level,
     pub cluster: ClusterId,
     pub applied: LogId,
-    /// The highest time of all applied entries: microseconds since the Unix epoch.
+    /// The time of the last entry (`command::time`): microseconds since the Unix epoch.
     pub time_us: i64,
     /// The last entry that could change data.
     pub changed: Index,

@@ -10,13 +10,14 @@ use crate::auth::{Credentials, Origin, Permission, Verdict};
 use crate::changes::{Basis, Follower, Next};
 use crate::command::{Request, Statement};
 use crate::coordinator::{Level, ReadOptions, ReadPurpose};
-use crate::db::changes::Place;
+use crate::db::changes::{INDEX_END, Place};
 use crate::http::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
 use crate::http::front::{Api, ApiCall};
 use crate::http::json::{Values, write_change};
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use crate::http::{headers, results};
+use crate::node::change_list;
 use raft::Index;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -76,7 +77,7 @@ fn parse_place(text: &str) -> Option<Place> {
         Some((index, number)) => (index, number.parse().ok()?),
         None => (text, u32::MAX),
     };
-    Some(Place { index: Index(index.parse().ok()?), number })
+    Some(Place { index: Index(index.parse().ok().filter(|index| *index < INDEX_END)?), number })
 }
 
 fn write_place(out: &mut Vec<u8>, place: Place) {
@@ -171,7 +172,7 @@ impl Changes {
     fn of(call: ApiCall, mut follower: Follower, is_new: bool) -> Result<Box<dyn Feed>, Response> {
         let place = follower.place();
         // The leader begins the list when it has the flag and everything else runs.
-        let is_list_coming = call.api.config.db.changes.is_some_and(|list| list.bytes_max > 0);
+        let is_list_coming = change_list::wanted(&call.api.config).is_some();
         match follower.next(Box::new(|| {})) {
             Next::Off if is_list_coming && is_new => {}
             Next::Off if is_list_coming => return Err(reply::text_error(503, TEXT_COMING)),
@@ -180,6 +181,13 @@ impl Changes {
             Next::Gone(after) => return Err(reply::text_error(410, gone(after))),
             Next::NotReady => return Err(reply::text_error(503, "store not open")),
             Next::Changes(_) | Next::Nothing => {}
+        }
+        if let Some(end) = call.api.changes.ends_long_before(place) {
+            let text = format!(
+                "entry {} is not part of this cluster's history: read the tables again, then follow with since={end} or later",
+                place.index
+            );
+            return Err(reply::text_error(410, text));
         }
         follower.go_back_to(place);
         let values = match (call.params.row_ids_only, call.params.has(Flag::Exact)) {
@@ -229,6 +237,8 @@ impl Feed for Changes {
                 }
             }
             Next::Nothing => {
+                // It gets an id now, so it must hear of any gap after that.
+                self.is_new = false;
                 let silent = self.heard.map_or(HEARTBEAT, |heard| now.duration_since(heard));
                 if silent >= HEARTBEAT || !self.knows_place {
                     write_place(out, self.follower.place());
@@ -362,7 +372,9 @@ mod tests {
             write_place(&mut out, place);
             assert_eq!(String::from_utf8(out).expect("ASCII"), format!("id: {text}\n"));
         }
-        for text in ["", "-", "1-", "-1", "x", "1-2-3", "99999999999999999999"] {
+        for text in
+            ["", "-", "1-", "-1", "x", "1-2-3", "9999999999999999999", "99999999999999999999"]
+        {
             assert_eq!(parse_place(text), None, "{text}");
         }
     }

@@ -129,6 +129,7 @@ impl Upgrade {
                 && engine_after >= hashed.min(store.found.first.index),
             skips_entry: store.skip.is_some(),
             run: 0,
+            clock: None,
         });
         net.builds().require(level);
         let build = LastBuild { version, level, engine, engine_after };

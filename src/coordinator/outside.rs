@@ -1,0 +1,35 @@
+//! Shows the failures of an outside service that the database can do without.
+
+use super::{Coordinator, Service};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+struct Outside<F> {
+    name: &'static str,
+    error: F,
+}
+
+impl Coordinator {
+    /// While `error` returns a text, it is in `/status` and among the alarms. It must not block.
+    pub(crate) fn watch_outside(
+        &self,
+        name: &'static str,
+        error: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) {
+        self.attach_service(Arc::new(Outside { name, error }));
+    }
+}
+
+impl<F: Fn() -> Option<String> + Send + Sync> Service for Outside<F> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn status(&self) -> Value {
+        json!({"error": (self.error)()})
+    }
+
+    fn alarms(&self) -> Vec<String> {
+        (self.error)().into_iter().collect()
+    }
+}

@@ -1,0 +1,147 @@
+//! Keeps the change stream free of silent gaps where it begins, and where the history forks.
+//!
+//! A leader whose flags ask for a list or a receiver puts that into the log before any write.
+//!
+//! Readers know a change by its log index. A cluster that is rebuilt would use the same indexes
+//! again for other changes, and it cannot know how far the lost log went. So its log skips ahead to
+//! an index that comes from the clock, and that grows faster than any log.
+
+use super::NodeHandle;
+use super::applier_thread::now_us;
+use super::raft_thread::RaftThread;
+use super::recover::{OpenError, Store};
+use crate::command::time::PLAUSIBLE_FROM_US;
+use crate::command::{Action, Command, KeepChanges, codec};
+use crate::config::{CDC_OFF, ChangesConfig, Config};
+use crate::db::changes::{Delivery, INDEX_END, Wanted};
+use crate::random;
+use parking_lot::Mutex;
+use raft::wal::Batch;
+use raft::{HardState, Index, LogId, Term};
+use std::sync::OnceLock;
+
+/// How much is kept for a receiver if no flag says so.
+pub const KEPT_BYTES: u64 = 256_000_000;
+/// A log may grow by 100,000 entries a second, on average since its start.
+const US_PER_INDEX: i64 = 10;
+/// Without a usable clock, the log skips a random number of entries between this and its double.
+const BLIND_SKIP: u64 = 1 << 36;
+
+/// The part of the node's state that belongs to this module.
+#[derive(Default)]
+pub struct ChangeList {
+    wanted: OnceLock<Wanted>,
+    /// At the applied index; `None`: there is no list. The applier writes it.
+    pub delivery: Mutex<Option<Delivery>>,
+}
+
+impl ChangeList {
+    pub fn new(delivery: Option<Delivery>) -> ChangeList {
+        ChangeList { wanted: OnceLock::new(), delivery: Mutex::new(delivery) }
+    }
+}
+
+fn has_receiver(config: &Config) -> bool {
+    config.services.cdc.as_deref().is_some_and(|value| value != CDC_OFF)
+}
+
+/// How much the nodes shall keep. `None`: as much as now.
+pub fn limits(config: &Config) -> Option<KeepChanges> {
+    let Some(ChangesConfig { bytes_max, age_max }) = config.db.changes else {
+        return has_receiver(config).then_some(KeepChanges { bytes_max: KEPT_BYTES, age_max: 0 });
+    };
+    let seconds = age_max.map_or(0, |age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX));
+    Some(KeepChanges { bytes_max, age_max: seconds })
+}
+
+/// `None`: the flags ask for no list.
+pub fn wanted(config: &Config) -> Option<Wanted> {
+    let limits = limits(config).filter(|limits| limits.bytes_max > 0)?;
+    Some(Wanted { limits, has_receiver: has_receiver(config) })
+}
+
+impl NodeHandle {
+    /// Call it before anybody can write.
+    pub(crate) fn require_changes(&self, wanted: Wanted) {
+        let _ = self.state.change_list.wanted.set(wanted);
+    }
+}
+
+impl RaftThread {
+    /// Whether the changes of the next entry would be kept as the flags ask. If not, proposes what
+    /// is missing; ask again when more is applied.
+    pub(super) fn prepare_change_list(&mut self) -> bool {
+        let list = &self.state.change_list;
+        let (Some(wanted), Some(term_start)) = (list.wanted.get(), self.replica.term_start())
+        else {
+            return true;
+        };
+        if self.state.copy.quarantine.is_on() {
+            return true;
+        }
+        let applied = self.replica.applied_index();
+        // Entries of earlier leaders may turn it on or off.
+        if applied < term_start {
+            return false;
+        }
+        let missing = match (*list.delivery.lock(), wanted.has_receiver) {
+            (None, _) => Action::KeepChanges(wanted.limits),
+            (Some(Delivery::Never), true) => Action::ChangesSent(applied),
+            (Some(Delivery::Stopped(sent)), true) => Action::ChangesSent(sent),
+            _ => return true,
+        };
+        if applied == self.replica.last().index {
+            let mut payload = Command::encode_unstamped(&missing, None);
+            codec::stamp(&mut payload, self.clock.next_time_us(), self.clock.next_seed());
+            // If it is refused, the next round tries again.
+            let _ = self.replica.propose(payload.as_slice().into());
+        }
+        false
+    }
+}
+
+impl Store {
+    /// Skips all indexes that another history may have used, if changes are kept or `wanted`. The
+    /// whole log must be applied. Other members then need a snapshot of this store.
+    pub(crate) fn start_history(&mut self, wanted: Option<Wanted>) -> Result<(), OpenError> {
+        if wanted.is_none() && self.writer.delivery().is_none() {
+            return Ok(());
+        }
+        let last = self.writer.applied().id;
+        let index = unused_index(last.index, now_us(), random::u64()?);
+        let id = LogId { term: last.term.max(Term(1)), index };
+        if self.found.hard_state.term < id.term {
+            self.found.hard_state = HardState { term: id.term, voted_for: None };
+            self.wal
+                .append(&Batch { hard_state: Some(&self.found.hard_state), ..Batch::default() })?;
+            self.wal.sync()?;
+        }
+        self.writer.skip_to(id, now_us(), wanted)?;
+        self.wal.reset_to(id)?;
+        (self.found.first, self.found.last) = (id, id);
+        log::info!(target: "store", "the log continues at index {index}, so that no change has the index of an earlier one");
+        Ok(())
+    }
+}
+
+fn unused_index(last: Index, now_us: i64, random: u64) -> Index {
+    let by_clock = u64::try_from((now_us - PLAUSIBLE_FROM_US) / US_PER_INDEX).ok();
+    let by_clock = by_clock.filter(|index| (last.0 + 1..INDEX_END / 2).contains(index));
+    Index(by_clock.unwrap_or(last.0 + BLIND_SKIP + random % BLIND_SKIP))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_history_starts_above_the_old_one_whatever_the_clock_says() {
+        let now_us = 1_800_000_000_000_000;
+        let first = unused_index(Index(0), now_us, 0);
+        assert_eq!(unused_index(Index(0), now_us + 1_000_000, 0).0, first.0 + 100_000);
+        for wrong_us in [0, now_us - 1, i64::MAX] {
+            let next = unused_index(first, wrong_us, u64::MAX).0;
+            assert!((first.0 + BLIND_SKIP..INDEX_END / 2).contains(&next), "{wrong_us}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Wrong clocks: writes get the right time again, and the operator is told.
+
+use crate::support::fault::shift_clock;
+use crate::support::group::LIMIT;
+use crate::support::{Launch, Node, TempDir, poll};
+use std::time::UNIX_EPOCH;
+
+const DECADE_S: i64 = 3650 * 24 * 3600;
+
+fn now_s() -> i64 {
+    UNIX_EPOCH.elapsed().expect("the clock is set").as_secs().cast_signed()
+}
+
+fn assert_writes_are_ahead(node: &Node, ahead_s: i64) {
+    node.execute(r#"["CREATE TABLE IF NOT EXISTS t(at)", "INSERT INTO t VALUES(unixepoch())"]"#);
+    let found_s = node.number("SELECT at FROM t ORDER BY rowid DESC") - now_s();
+    assert!((found_s - ahead_s).abs() < 600, "{found_s} s ahead, not {ahead_s} s");
+}
+
+fn wait_for_alarm(node: &Node, part: &str) {
+    poll(part, LIMIT, || {
+        node.client().get("/readyz?alarms").ok()?.text().contains(part).then_some(())
+    });
+}
+
+#[test]
+fn writes_follow_a_corrected_clock_but_not_one_that_was_never_set() {
+    let dir = TempDir::new("clocks-restart");
+    let start = |shift_s, flags: &[&str]| {
+        shift_clock(Launch::new(&dir.path().join("n1"), flags), shift_s).start()
+    };
+    assert_writes_are_ahead(&start(DECADE_S, &["-feature-level-max=1"]), DECADE_S);
+    let node = start(0, &["-feature-level-max=1", "-auto-vacuum-int=1s"]);
+    assert_writes_are_ahead(&node, DECADE_S);
+    wait_for_alarm(&node, "at feature level 1");
+    poll("a VACUUM", LIMIT, || (node.counter("store", "num_auto_vacuums") > 0).then_some(()));
+    drop(node);
+    for (shift_s, alarm) in [(0, "days behind the last write"), (60 - now_s(), "is not set")] {
+        let node = start(shift_s, &[]);
+        assert_writes_are_ahead(&node, 0);
+        wait_for_alarm(&node, alarm);
+    }
+}
+
+#[test]
+fn a_jump_raises_an_alarm_and_expires_no_idempotency_key() {
+    let dir = TempDir::new("clocks-jump");
+    let (file, next) = (dir.path().join("shift"), dir.path().join("next"));
+    let launch = shift_clock(Launch::new(&dir.path().join("n1"), &[]), 0);
+    let node = launch.env("CLOCK_SHIFT_FILE", &file).start();
+    node.execute(r#"["CREATE TABLE once(x)"]"#);
+    for (shift_s, alarm) in [(0, "no alarms"), (DECADE_S, "days ahead of"), (0, "days behind")] {
+        std::fs::write(&next, shift_s.to_string()).expect("writable");
+        std::fs::rename(&next, &file).expect("writable");
+        wait_for_alarm(&node, alarm);
+        // Old keys are removed at every 256th entry.
+        (0..130).for_each(|_| assert_writes_are_ahead(&node, shift_s));
+        let (key, body) = ([("Idempotency-Key", "k")], br#"["INSERT INTO once VALUES(1)"]"#);
+        node.client().call("POST", "/db/execute", &key, body).expect("an answer");
+        assert_eq!(node.number("SELECT count(*) FROM once"), 1);
+    }
+}

@@ -1,0 +1,215 @@
+//! The change stream has no silent gap where it begins, nor when its cluster is rebuilt.
+
+use crate::changes::{Listener, read_head};
+use crate::recovery::lose_volumes;
+use crate::support::group::{Group, LIMIT, applied, execute_until_done, status};
+use crate::support::{Launch, Node, TempDir, poll};
+use serde_json::{Value, json};
+use std::io::{self, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+const CREATE: &str = r#"["CREATE TABLE t(n INTEGER PRIMARY KEY)"]"#;
+/// Stands for an event that says to read everything again.
+const GAP: i64 = -1;
+
+#[derive(Default)]
+struct Received {
+    last_index: u64,
+    rows: Vec<i64>,
+    connections: usize,
+}
+
+/// A receiver behind a redirect. It drops every index up to the highest that it has seen.
+struct Hook {
+    flag: String,
+    received: Arc<Mutex<Received>>,
+}
+
+impl Hook {
+    fn start() -> Hook {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let flag = format!("-cdc-config=http://{}/old", listener.local_addr().expect("bound"));
+        let hook = Hook { flag, received: Arc::default() };
+        let received = Arc::clone(&hook.received);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let received = Arc::clone(&received);
+                std::thread::spawn(move || serve(BufReader::new(stream), &received));
+            }
+        });
+        hook
+    }
+
+    fn expect(&self, rows: impl IntoIterator<Item = i64>) {
+        let rows: Vec<i64> = rows.into_iter().collect();
+        let found = poll("the last row", LIMIT, || {
+            let found = &mut self.received.lock().expect("no panic").rows;
+            (found.last() == rows.last()).then(|| std::mem::take(found))
+        });
+        assert_eq!(found, rows);
+    }
+}
+
+fn serve(mut stream: BufReader<TcpStream>, received: &Mutex<Received>) -> io::Result<()> {
+    received.lock().expect("no panic").connections += 1;
+    loop {
+        let head = read_head(&mut stream)?.to_ascii_lowercase();
+        let length = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        let mut body = vec![0; length.expect("a length")];
+        stream.read_exact(&mut body)?;
+        let mut status = "307 Moved\r\nLocation: /new";
+        if head.starts_with("post /new ") {
+            status = "200 OK";
+            let message: Value = serde_json::from_slice(&body)?;
+            let mut received = received.lock().expect("no panic");
+            for entry in message["payload"].as_array().expect("a list") {
+                let index = entry["index"].as_u64().expect("an index");
+                if index > received.last_index {
+                    received.last_index = index;
+                    let events = entry["events"].as_array().expect("a list").iter();
+                    received.rows.extend(events.map(|it| it["after"]["n"].as_i64().unwrap_or(GAP)));
+                }
+            }
+        }
+        let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 2\r\n\r\nok");
+        stream.get_mut().write_all(answer.as_bytes())?;
+    }
+}
+
+fn insert(node: &Node, rows: Range<i64>) {
+    rows.for_each(|n| execute_until_done(node, &format!("INSERT OR IGNORE INTO t VALUES({n})")));
+}
+
+/// Both kinds of readers hear of the new history, and the receiver gets its rows.
+fn assert_told(node: &Node, hook: &Hook, old_index: u64) {
+    let first = node.number("SELECT 100 + ifnull(max(n), 0) FROM t");
+    insert(node, first..first + 30);
+    hook.expect([GAP].into_iter().chain(first..first + 30));
+    match Listener::connect(node, &format!("/db/changes?since={old_index}-0")) {
+        Ok(mut listener) => assert_eq!(listener.next().expect("an event").1["op"], "REPLACED"),
+        Err((status, text)) => assert_eq!(status, 410, "{text}"),
+    }
+}
+
+#[test]
+fn the_first_writes_are_sent_and_all_on_one_connection() {
+    for before in [None, Some(&[][..]), Some(&["-changes-size=32MB"])] {
+        let (dir, hook) = (TempDir::new("gaps-first"), Hook::start());
+        let data = dir.path().join("n1");
+        if let Some(flags) = before {
+            Node::start(&data, flags)
+                .execute(r#"["CREATE TABLE u(n)", "INSERT INTO u VALUES(7)"]"#);
+        }
+        let node = Node::start(&data, &[&hook.flag]);
+        node.execute(CREATE);
+        insert(&node, 0..300);
+        hook.expect(0..300);
+        assert_eq!(hook.received.lock().expect("no panic").connections, 1);
+    }
+}
+
+#[test]
+fn a_receiver_that_was_turned_off_gets_what_it_has_missed_or_hears_of_the_gap() {
+    let (dir, hook) = (TempDir::new("gaps-off"), Hook::start());
+    let start = |flags: &[&str]| Node::start(&dir.path().join("n1"), flags);
+    start(&[&hook.flag]).execute(CREATE);
+    insert(&start(&["-cdc-config=off"]), 0..30);
+    let node = start(&[&hook.flag]);
+    hook.expect(0..30);
+    drop(node);
+    let node = start(&["-cdc-config=off", "-changes-size=32MB", "-changes-age=1s"]);
+    let place = format!("/db/changes?since={}", applied(&node));
+    insert(&node, 30..31);
+    poll("the change to be removed", LIMIT, || {
+        node.number("SELECT 1");
+        matches!(Listener::connect(&node, &place), Err((410, _))).then_some(())
+    });
+    drop(node);
+    let node = start(&[&hook.flag]);
+    insert(&node, 31..32);
+    hook.expect([GAP, 31]);
+}
+
+#[test]
+fn each_restore_to_an_earlier_index_is_announced() {
+    let (dir, hook) = (TempDir::new("gaps-restore"), Hook::start());
+    let [config, place, data] = ["backup.json", "place", "n1"].map(|name| dir.path().join(name));
+    let settings = json!({
+        "version": 1, "type": "file", "continuous": true, "lag": "100ms", "sub": {"dir": place}
+    });
+    std::fs::write(&config, settings.to_string()).expect("writable");
+    let mut node = Node::start(&data, &[&hook.flag, &format!("-auto-backup={}", config.display())]);
+    node.execute(CREATE);
+    poll("a base", LIMIT, || status(&node, "continuous_backups")["copy_index"].as_u64());
+    let moment = applied(&node);
+    poll("the log", LIMIT, || {
+        status(&node, "continuous_backups")["sent_index"].as_u64().filter(|sent| *sent >= moment)
+    });
+    insert(&node, 0..20);
+    hook.expect(0..20);
+    for name in ["first", "second"] {
+        let (old_index, data) = (applied(&node), dir.path().join(name));
+        node.terminate();
+        let mut restore = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+        restore.args(["restore", "-to-index", &moment.to_string()]).args([&place, &data]);
+        let output = restore.output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        node = Node::start(&data, &[&hook.flag]);
+        assert_told(&node, &hook, old_index);
+    }
+}
+
+#[test]
+fn a_cluster_that_is_rebuilt_from_a_backup_file_is_announced() {
+    let (old, hook) = (TempDir::new("gaps-old"), Hook::start());
+    let node = Node::start(&old.path().join("n1"), &[&hook.flag]);
+    node.execute(CREATE);
+    let backup = node.client().get("/db/backup").expect("an answer").body;
+    std::fs::write(old.path().join("backup"), backup).expect("writable");
+    insert(&node, 0..20);
+    hook.expect(0..20);
+    let config = old.path().join("restore.json");
+    let settings =
+        json!({"version": 1, "type": "file", "sub": {"dir": old.path(), "name": "backup"}});
+    std::fs::write(&config, settings.to_string()).expect("writable");
+    let mut group = Group::plan("gaps-rebuilt");
+    group.launches = (0..3).map(|at| Launch::new(&group.data(at), &[])).collect();
+    let join = format!("-join={}", [0, 1, 2].map(|at| group.raft_address(at)).join(","));
+    let restore = format!("-auto-restore={}", config.display());
+    for at in 0..3 {
+        group.replan(at, &[&hook.flag, &join, &restore, "-bootstrap-expect=3"]);
+        group.nodes.push(Some(group.launches[at].spawn()));
+    }
+    group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());
+    assert_told(group.node(group.leader()), &hook, applied(&node));
+    group.assert_equal_copies(&["t"]);
+    let foreign = format!("/db/changes?since={}", applied(&node) + (1 << 30));
+    assert!(matches!(Listener::connect(&node, &foreign), Err((410, _))));
+}
+
+#[test]
+fn a_recovery_with_lost_nodes_is_announced() {
+    let hook = Hook::start();
+    let mut group = Group::start("gaps-recovery", 3, &[&hook.flag]);
+    group.node(0).execute(CREATE);
+    // First a survivor that lacks the last writes, then two that have them.
+    for lost in [&[0, 1][..], &[1]] {
+        group.assert_equal_copies(&["t"]);
+        if lost.len() == 2 {
+            group.kill(2);
+        }
+        insert(group.node(0), 0..20);
+        hook.expect(0..20);
+        group.assert_equal_copies(&["t"]);
+        let old_index = applied(group.node(0));
+        lose_volumes(&mut group, lost);
+        (0..3).for_each(|at| group.spawn(at));
+        group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());
+        group.wait_voters(3);
+        assert_told(group.node(group.leader()), &hook, old_index);
+    }
+    group.assert_equal_copies(&["t"]);
+}

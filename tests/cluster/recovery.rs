@@ -1,0 +1,55 @@
+//! `peers.json` on all nodes, of which some have lost their volumes.
+
+use crate::support::group::{Group, LIMIT, local_rows};
+use crate::support::poll;
+use serde_json::json;
+
+/// Stops all nodes, empties some, and gives all the full file.
+pub fn lose_volumes(group: &mut Group, lost: &[usize]) {
+    let peer = |at| json!({"id": format!("n{}", at + 1), "address": group.raft_address(at)});
+    let peers: Vec<_> = (0..group.nodes.len()).map(peer).collect();
+    for at in 0..peers.len() {
+        group.nodes[at] = None;
+        if lost.contains(&at) {
+            std::fs::remove_dir_all(group.data(at)).expect("it is there");
+        }
+        let dir = group.data(at).join("raft");
+        std::fs::create_dir_all(&dir).expect("writable");
+        std::fs::write(dir.join("peers.json"), json!(peers).to_string()).expect("writable");
+    }
+}
+
+#[test]
+fn empty_nodes_wait_for_the_survivors_and_get_their_data() {
+    let mut group = Group::start("recovery-empty", 3, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
+    group.assert_equal_copies(&["t"]);
+    let join = format!("-join={}", [0, 1, 2].map(|at| group.raft_address(at)).join(","));
+    (0..3).for_each(|at| group.replan(at, &[&join, "-bootstrap-expect=3"]));
+    for lost in [&[0, 1][..], &[2]] {
+        lose_volumes(&mut group, lost);
+        for at in lost {
+            group.spawn(*at);
+            poll("it to wait", LIMIT, || {
+                group.node(*at).log().contains("has no data").then_some(())
+            });
+        }
+        (0..3).filter(|at| !lost.contains(at)).for_each(|at| group.spawn(at));
+        group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());
+        group.wait_voters(3);
+        group.assert_equal_copies(&["t"]);
+        assert_eq!(local_rows(group.node(lost[0]), "t"), json!([[1]]));
+        assert!(!group.data(lost[0]).join("raft/peers.json").exists());
+    }
+}
+
+#[test]
+fn without_a_survivor_no_empty_cluster_begins() {
+    let mut group = Group::start("recovery-none", 2, &[]);
+    lose_volumes(&mut group, &[0, 1]);
+    (0..2).for_each(|at| group.spawn(at));
+    let log = poll("a node to give up", LIMIT, || {
+        group.nodes.iter_mut().flatten().find_map(|node| node.try_exit().map(|_| node.log()))
+    });
+    assert!(log.contains("restore a backup"), "{log}");
+}
