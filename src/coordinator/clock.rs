@@ -141,15 +141,19 @@ impl Watch {
     }
 
     fn compare(&mut self, peer: &Member, factor: u32) -> Option<String> {
-        let (ahead_us, heard) = self.ahead_of(&peer.id)?;
+        // A node that has just joined has forgotten what it heard before it knew the members.
+        let is_unheard = self.net.builds().of(&peer.id).is_none();
+        let (ahead_us, heard) =
+            if is_unheard { (0, Instant::now()) } else { self.ahead_of(&peer.id)? };
         let text =
             |us| format!("the clock of this node is {} that of node {}", relation(us), peer.id);
         let seems_wrong = ahead_us.abs() > SMOOTHED_US;
-        let interval = factor * if seems_wrong { RECHECK_INTERVAL } else { CHECK_INTERVAL };
+        let is_doubtful = seems_wrong || is_unheard;
+        let interval = factor * if is_doubtful { RECHECK_INTERVAL } else { CHECK_INTERVAL };
         let last = self.asked.get(&peer.id).copied();
         let differed = last.is_some_and(|(_, differed)| differed);
         if !last
-            .map_or(seems_wrong || heard.elapsed() > interval, |(at, _)| at.elapsed() > interval)
+            .map_or(is_doubtful || heard.elapsed() > interval, |(at, _)| at.elapsed() > interval)
         {
             return (seems_wrong && differed).then(|| text(ahead_us));
         }

@@ -1,7 +1,7 @@
 //! Wrong clocks: writes get the right time again, and the operator is told.
 
 use crate::support::fault::shift_clock;
-use crate::support::group::LIMIT;
+use crate::support::group::{Group, LIMIT};
 use crate::support::{Launch, Node, TempDir, poll};
 use std::time::UNIX_EPOCH;
 
@@ -59,4 +59,27 @@ fn a_jump_raises_an_alarm_and_expires_no_idempotency_key() {
         node.client().call("POST", "/db/execute", &key, body).expect("an answer");
         assert_eq!(node.number("SELECT count(*) FROM once"), 1);
     }
+}
+
+#[test]
+fn a_leader_with_another_clock_is_reported_and_its_time_ends_with_it() {
+    let dir = TempDir::new("clocks-key");
+    let key = ferrolite::tls::ClusterKey::generate().expect("random numbers");
+    std::fs::write(dir.path().join("key"), key.to_line()).expect("writable");
+    let flag = format!("-cluster-key={}", dir.path().join("key").display());
+    let mut group = Group::plan("clocks-peers");
+    group.launches.push(shift_clock(Launch::new(&group.data(0), &[&flag]), DECADE_S));
+    group.nodes.push(Some(group.launches[0].start()));
+    assert_writes_are_ahead(group.node(0), DECADE_S);
+    group.add(&[&flag]);
+    wait_for_alarm(group.node(0), "days ahead of that of node n2");
+    wait_for_alarm(group.node(1), "days behind that of node n1");
+    group.add(&[&flag]);
+    group.wait_voters(3);
+    group.stop(0);
+    assert_writes_are_ahead(group.node(group.leader()), 0);
+    group.replan(0, &[&flag]);
+    group.restart(0);
+    group.assert_equal_copies(&["t"]);
+    wait_for_alarm(group.node(1), "no alarms");
 }

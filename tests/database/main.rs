@@ -10,4 +10,5 @@ mod poison;
 mod read_costs;
 mod reads;
 mod replay;
+mod temporary;
 mod wal_growth;

@@ -1,9 +1,10 @@
 //! `-disco-mode=etcd-kv`, with a real etcd.
 
 use super::registry::{Service, forms_and_follows_its_leader};
-use super::tool::Tool;
+use super::tool::{Tool, wait_for_alarm, wait_for_line};
 use crate::support::group::LIMIT;
-use crate::support::{Client, TempDir, needs, poll};
+use crate::support::pki::Pki;
+use crate::support::{Client, Launch, TempDir, needs, poll};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -19,7 +20,11 @@ struct Etcd {
 
 impl Etcd {
     fn start() -> Etcd {
-        let etcd = Etcd::run("http", &[]);
+        Etcd::start_with(&[])
+    }
+
+    fn start_with(more: &[String]) -> Etcd {
+        let etcd = Etcd::run("http", more);
         poll("etcd", LIMIT, || {
             let answer = etcd.try_ask("kv/range", &json!({"key": "eA=="}))?;
             answer.get("header").is_some().then_some(())
@@ -32,11 +37,14 @@ impl Etcd {
         let (port, peer) = (crate::support::node::free_port(), crate::support::node::free_port());
         let client = format!("{scheme}://127.0.0.1:{port}");
         let peer = format!("http://127.0.0.1:{peer}");
+        // URLs among the flags are further addresses for clients.
+        let (more, urls): (Vec<_>, Vec<_>) = more.iter().partition(|word| word.starts_with("--"));
+        let also: String = urls.iter().flat_map(|url| [",", url.as_str()]).collect();
         let mut command = Command::new("etcd");
         command
             .args(["--name=e", "--unsafe-no-fsync", "--log-level=error", "--data-dir"])
             .arg(dir.path())
-            .arg(format!("--listen-client-urls={client}"))
+            .arg(format!("--listen-client-urls={client}{also}"))
             .arg(format!("--advertise-client-urls={client}"))
             .args([format!("--listen-peer-urls={peer}"), format!("--initial-cluster=e={peer}")])
             .arg(format!("--initial-advertise-peer-urls={peer}"))
@@ -44,6 +52,13 @@ impl Etcd {
             .stdout(Stdio::null())
             .stderr(File::create(dir.path().join("log")).expect("writable"));
         Etcd { _tool: Tool::start(&mut command), _dir: dir, port }
+    }
+
+    fn enable_authentication(&self) {
+        self.ask("auth/user/add", &json!({"name": "root", "password": "s3cret"}));
+        self.ask("auth/role/add", &json!({"name": "root"}));
+        self.ask("auth/user/grant", &json!({"user": "root", "role": "root"}));
+        self.ask("auth/enable", &json!({}));
     }
 
     fn try_ask(&self, path: &str, question: &Value) -> Option<Value> {
@@ -79,11 +94,7 @@ fn a_cluster_forms_and_follows_its_leader() {
 fn a_user_with_a_password_is_logged_in() {
     needs!("etcd");
     let etcd = Etcd::start();
-    let user = json!({"name": "root", "password": "s3cret"});
-    etcd.ask("auth/user/add", &user);
-    etcd.ask("auth/role/add", &json!({"name": "root"}));
-    etcd.ask("auth/user/grant", &json!({"user": "root", "role": "root"}));
-    etcd.ask("auth/enable", &json!({}));
+    etcd.enable_authentication();
     let endpoint = format!("127.0.0.1:{}", etcd.port);
     let config = |password: &str| {
         let config = json!({"endpoints": [endpoint], "username": "root", "password": password});
@@ -132,4 +143,56 @@ fn both_sides_show_certificates() {
     let flags = ["-disco-mode=etcd-kv", &format!("-disco-config={config}")];
     let node = crate::support::Launch::new(&dir.path().join("n1"), &flags).start();
     node.execute(r#"["CREATE TABLE t(x)"]"#);
+}
+
+fn launch(dir: &TempDir, config: &Value) -> Launch {
+    let flags = ["-disco-mode=etcd-kv", &format!("-disco-config={config}")];
+    Launch::new(&dir.path().join("n1"), &flags)
+}
+
+#[test]
+fn a_needless_user_and_a_tiny_timeout_do_no_harm_and_neither_does_an_outage() {
+    needs!("etcd");
+    let (etcd, dir) = (Etcd::start(), TempDir::new("etcd-lenient"));
+    let config = json!({
+        "endpoints": [format!("127.0.0.1:{}", etcd.port)],
+        "username": "root", "password": "s3cret", "dial-timeout": 30000,
+    });
+    let mut node = launch(&dir, &config).start();
+    assert!(etcd.read("rqlite/leader").is_some());
+    node.kill9();
+    drop(etcd);
+    let node = node.launch().start();
+    node.execute(r#"["CREATE TABLE t(x)"]"#);
+    wait_for_alarm(&node, "[-]discovery: ");
+}
+
+#[test]
+fn a_gateway_that_is_off_is_named() {
+    needs!("etcd");
+    let etcd = Etcd::run("http", &["--enable-grpc-gateway=false".to_owned()]);
+    let dir = TempDir::new("etcd-gateway");
+    let node = launch(&dir, &json!({"endpoints": [format!("127.0.0.1:{}", etcd.port)]})).spawn();
+    wait_for_line(&node, "--enable-grpc-gateway=true");
+}
+
+#[test]
+fn a_common_name_that_the_gateway_refuses_is_named() {
+    needs!("etcd", "openssl");
+    let (pki, dir) = (Pki::new(), TempDir::new("etcd-name"));
+    let (server, client) = (pki.server("etcd"), pki.client("root"));
+    let url = format!("https://127.0.0.1:{}", crate::support::node::free_port());
+    let etcd = Etcd::start_with(&[
+        url.clone(),
+        format!("--cert-file={}", server.certificate),
+        format!("--key-file={}", server.key),
+        format!("--trusted-ca-file={}", pki.path("ca.pem")),
+        "--client-cert-auth".to_owned(),
+    ]);
+    etcd.enable_authentication();
+    let tls = json!({
+        "ca_file": pki.path("ca.pem"), "cert_file": client.certificate, "key_file": client.key,
+    });
+    let node = launch(&dir, &json!({"endpoints": [url], "tls_config": tls})).spawn();
+    wait_for_line(&node, "refuses a client certificate that has a common name");
 }

@@ -25,6 +25,13 @@ pub fn wait_for_line(node: &Node, part: &str) {
     poll(&format!("the log line {part:?}"), LIMIT, || node.log().contains(part).then_some(()));
 }
 
+/// Waits until `/readyz?alarms` has this text.
+pub fn wait_for_alarm(node: &Node, part: &str) {
+    poll(&format!("{part:?} among the alarms"), LIMIT, || {
+        node.client().get("/readyz?alarms").ok()?.text().contains(part).then_some(())
+    });
+}
+
 impl Drop for Tool {
     fn drop(&mut self) {
         // It may have ended already.
