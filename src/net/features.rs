@@ -15,13 +15,24 @@ pub(super) const TIMED: u32 = 1 << 3;
 /// The node pays for every byte. Unlike the others, this holds if either end says it.
 pub(super) const METERED: u32 = 1 << 4;
 
+/// Not sent, but concluded: no proxy or tunnel ends TCP between the nodes. The tags of hello and
+/// welcome hold the port of the caller as each end sees it, and they are equal.
+pub(super) const DIRECT: u32 = 1 << 5;
+
 /// The bits that this node sends.
 pub(super) fn offered(shared: &NetState) -> u32 {
     PACED | DELTA | TIMED | if shared.traffic.is_metered() { METERED } else { 0 }
 }
 
 /// Sets up a connection after the handshake with `peer`, which has sent the bits `theirs`.
-pub(super) fn agree(shared: &NetState, stream: &Stream, lane: Lane, peer: &NodeId, theirs: u32) {
+pub(super) fn agree(
+    shared: &NetState,
+    stream: &Stream,
+    lane: Lane,
+    peer: &NodeId,
+    theirs: u32,
+    is_direct: bool,
+) {
     if lane == Lane::Probe {
         return;
     }
@@ -30,7 +41,8 @@ pub(super) fn agree(shared: &NetState, stream: &Stream, lane: Lane, peer: &NodeI
     if lane == Lane::Control {
         traffic.forget_route();
     }
-    stream.agree((ours & theirs) | ((ours | theirs) & METERED), traffic);
+    let direct = if is_direct { DIRECT } else { 0 };
+    stream.agree(direct | (ours & theirs) | ((ours | theirs) & METERED), traffic);
     if stream.has(METERED) {
         stream.probe_rarely();
     }

@@ -236,7 +236,6 @@ impl Connection {
             return;
         }
         let from = hello.node_id.clone();
-        features::agree(&self.shared, &self.stream, hello.lane, &from, hello.features);
         self.limit_connections(&from, hello.lane);
         let ended = match hello.lane {
             Lane::Control => self.messages(&hello, CONTROL_FRAME_BYTES_MAX),
@@ -288,6 +287,8 @@ impl Connection {
             return Err(Some("connection closed: it does not begin with a greeting".to_owned()));
         }
         let cluster = frame.cluster;
+        let port = self.stream.remote().map_or(0, |remote| remote.port().into());
+        let is_direct = frame.tag == port;
         let hello = Hello::decode(frame.payload);
         // Members connect as soon as this node is in their configuration. That may be before this
         // node has opened its log.
@@ -318,7 +319,9 @@ impl Connection {
                 let features = LEVEL_BITS | features::offered(&self.shared);
                 let welcome = Welcome { features, incarnation, run, node_id, fingerprint };
                 welcome.encode(&mut out);
-                frame::finish(&mut out, at, FrameKind::Welcome, own_cluster, 0);
+                frame::finish(&mut out, at, FrameKind::Welcome, own_cluster, port);
+                let Hello { lane, node_id, features, .. } = &hello;
+                features::agree(&self.shared, &self.stream, *lane, node_id, *features, is_direct);
                 self.stream.write_all(&[&out], WRITE_STALL_MAX).map_err(|_| None)?;
                 Ok(hello)
             }

@@ -79,7 +79,8 @@ pub fn connect(
     let mut out = Vec::new();
     let at = frame::begin(&mut out);
     hello.encode(&mut out);
-    frame::finish(&mut out, at, FrameKind::Hello, cluster, 0);
+    let port = stream.local().map_or(0, |local| local.port().into());
+    frame::finish(&mut out, at, FrameKind::Hello, cluster, port);
     stream
         .write_all(&[&out], WRITE_STALL_MAX)
         .map_err(|(_, error)| unreachable(error.to_string()))?;
@@ -131,7 +132,7 @@ pub fn connect(
     if lane.is_for_members() {
         shared.builds.judge(&welcome.node_id, welcome.features).map_err(DialError::Refused)?;
     }
-    features::agree(shared, &stream, lane, &welcome.node_id, welcome.features);
+    features::agree(shared, &stream, lane, &welcome.node_id, welcome.features, frame.tag == port);
     let round_trip = greeted.elapsed();
     Ok(Connected { stream, reader, run, round_trip, incarnation: welcome.incarnation })
 }

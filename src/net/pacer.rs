@@ -4,7 +4,7 @@
 //! all bytes that the connection has brought. They come from the node and not from its kernel, so
 //! they also work through tunnels and proxies.
 
-use super::features::{METERED, PACED};
+use super::features::{DIRECT, METERED, PACED};
 use super::frame::{self, Frame, FrameError, FrameKind, FrameReader, Header};
 use super::limits::{PACED_CALL_BYTES, RECEIPT_WAIT_MAX, WRITE_STALL_MAX};
 use super::stream::Stream;
@@ -18,6 +18,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 const RECALIBRATION_S: u64 = 10;
 /// A receipt that is found this soon after the last look has just arrived.
 const FRESH: Duration = Duration::from_millis(5);
+
+/// If the kernels see a shorter round trip, the link has no queue, however late a receipt is.
+const LOCAL: Duration = Duration::from_millis(10);
 
 /// Returns the next receipt, if there is one. With `true`, it may wait for about `IO_TICK`.
 pub(super) type Receipts<'a> = dyn FnMut(bool) -> io::Result<Option<u64>> + 'a;
@@ -75,7 +78,10 @@ impl Pacer {
 
     pub(super) fn receipt(&mut self, stream: &Stream, position: u64, is_fresh: bool) {
         self.waits_since = None;
-        self.window.receipt(position, is_fresh, Instant::now());
+        // A busy node must not pass for a narrow link: compression would make it busier still.
+        let kernel = stream.has(DIRECT).then(|| stream.kernel_round_trip()).flatten();
+        let at_most = kernel.filter(|time| *time < LOCAL).unwrap_or(Duration::MAX);
+        self.window.receipt(position, is_fresh, at_most, Instant::now());
         stream.count_receipt();
     }
 }

@@ -205,9 +205,8 @@ impl LaneOut {
 
     /// Whether messages with so many bytes of entries must be paced.
     fn needs_pacing(&self, bytes: usize) -> bool {
-        bytes > DIRECT_BYTES_MAX
-            || (bytes > UNPACED_BYTES_MAX && self.direct.lock().fast_until < Instant::now())
-            || (bytes > 0 && self.traffic.is_congested())
+        let may_queue = bytes > UNPACED_BYTES_MAX || (bytes > 0 && self.traffic.is_congested());
+        bytes > DIRECT_BYTES_MAX || (may_queue && self.direct.lock().fast_until < Instant::now())
     }
 
     fn tag(&self, shared: &NetState, stream: &Stream) -> u64 {

@@ -397,6 +397,28 @@ impl Stream {
         }
     }
 
+    /// The smoothed round-trip time between the kernels, which busy processes do not lengthen.
+    #[cfg(target_os = "linux")]
+    pub(super) fn kernel_round_trip(&self) -> Option<Duration> {
+        let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
+        // SAFETY: the struct holds only integers, and the call writes at most `length` bytes of it.
+        let (status, info) = unsafe {
+            let mut info: libc::tcp_info = std::mem::zeroed();
+            let (socket, to) = (self.socket().as_raw_fd(), (&raw mut info).cast());
+            (libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, to, &raw mut length), info)
+        };
+        (status == 0 && info.tcpi_rtt > 0).then(|| Duration::from_micros(info.tcpi_rtt.into()))
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn kernel_round_trip(&self) -> Option<Duration> {
+        None
+    }
+
+    pub(super) fn local(&self) -> Option<SocketAddr> {
+        self.socket().local_addr().ok()
+    }
+
     /// The address of the other end.
     pub fn remote(&self) -> Option<SocketAddr> {
         self.socket().peer_addr().ok()

@@ -97,12 +97,18 @@ impl Window {
     }
 
     /// The peer has everything up to `position`. Unless `is_fresh`, the receipt may have lain here
-    /// unread, and a long round trip means nothing.
-    pub(super) fn receipt(&mut self, position: u64, is_fresh: bool, now: Instant) {
+    /// unread, and a long round trip means nothing. The link itself has taken `at_most`.
+    pub(super) fn receipt(
+        &mut self,
+        position: u64,
+        is_fresh: bool,
+        at_most: Duration,
+        now: Instant,
+    ) {
         let is_used = 2 * self.in_flight >= self.bytes;
         let arrived = self.pieces.partition_point(|piece| piece.end <= position);
         let Some(last) = arrived.checked_sub(1) else { return };
-        let round_trip = now.saturating_duration_since(self.pieces[last].sent);
+        let round_trip = now.saturating_duration_since(self.pieces[last].sent).min(at_most);
         let bytes: usize = self.pieces.drain(..arrived).map(|piece| piece.bytes).sum();
         self.in_flight -= bytes;
         if !is_fresh && round_trip >= self.base.unwrap_or_default() + PROMPT {
@@ -159,7 +165,7 @@ mod tests {
             }
             let position;
             (now, position) = receipts.pop_front().expect("a full window waits for something");
-            window.receipt(position, true, now);
+            window.receipt(position, true, Duration::MAX, now);
         }
         (sent as f64 / 60.0 / bytes_per_s, longest)
     }
@@ -173,6 +179,20 @@ mod tests {
                 assert!(is_good, "{bytes_per_s} B/s, {route_ms} ms: {share}, {wait:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_busy_receiver_on_a_fast_link_gets_a_large_window_and_no_compression() {
+        let (mut window, mut now, mut sent) = (Window::default(), Instant::now(), 0);
+        for round in 0..10 {
+            while let bytes @ 1.. = window.room() {
+                sent += bytes as u64;
+                window.sent(bytes, sent, now);
+            }
+            now += Duration::from_millis(50 * round);
+            window.receipt(sent, true, Duration::from_micros(300), now);
+        }
+        assert!(window.is_fast() && window.bytes > 1 << 20);
     }
 
     #[test]
