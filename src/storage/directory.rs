@@ -22,7 +22,8 @@ const TEMPORARY_PREFIX: &str = ".upload-";
 /// A temporary file that has not grown for so long belongs to a process that died.
 const TEMPORARY_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 const METADATA_BYTES_MAX: u64 = 64 * 1024;
-/// Describes one object of its directory: `name`, `bytes` and `metadata`, among others.
+/// Describes one object of its directory: `name`, `bytes` and `metadata`, among others. The list
+/// `earlier` describes a few more objects with the same keys.
 pub const DESCRIPTION: &str = "METADATA.json";
 
 #[derive(Debug)]
@@ -212,6 +213,10 @@ impl Storage for Directory {
         let until = Instant::now().checked_add(timeout);
         self.write(&temporary.0, &mut &b"probe"[..], None, until).map(|_| ())
     }
+
+    fn last_upload(&self) -> Option<String> {
+        described_name(&read_json(&self.root.join(DESCRIPTION))?).map(str::to_owned)
+    }
 }
 
 /// A file that is removed at the end, unless it was renamed.
@@ -257,11 +262,16 @@ fn metadata_path(path: &Path) -> PathBuf {
 fn read_metadata(path: &Path, bytes: u64) -> Option<Metadata> {
     let mut found = read_json(&metadata_path(path)).or_else(|| {
         let described = read_json(&path.with_file_name(DESCRIPTION))?;
-        let name = Path::new(described["name"].as_str()?).file_name();
-        (name == path.file_name()).then_some(described)
+        let (name, earlier) = (path.file_name()?.to_str(), described["earlier"].as_array());
+        let mut all = std::iter::once(&described).chain(earlier.into_iter().flatten());
+        all.find(|object| described_name(object) == name).cloned()
     })?;
     let is_same = found["bytes"].as_u64() == Some(bytes);
     is_same.then(|| serde_json::from_value(found["metadata"].take()).ok())?
+}
+
+fn described_name(object: &Value) -> Option<&str> {
+    Path::new(object["name"].as_str()?).file_name()?.to_str()
 }
 
 fn read_json(path: &Path) -> Option<Value> {

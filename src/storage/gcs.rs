@@ -3,8 +3,10 @@
 //! An object is uploaded in pieces, and it appears when the last one is there. The service forgets
 //! an unfinished upload after a week.
 
+use super::download::Download;
 use super::web::{
-    self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, encode, end_of, left, limit,
+    self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, left,
+    limit, now_s,
 };
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
 use crate::cancel::Cancel;
@@ -18,7 +20,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::fmt;
 use std::io::Read;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 const ENDPOINT: &str = "https://storage.googleapis.com";
 const TOKEN_URL: &str = "https://oauth2.googleapis.com/token";
@@ -43,7 +46,7 @@ pub struct GcsSettings {
 }
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Gcs {
     clients: Clients,
     endpoint: String,
@@ -51,29 +54,23 @@ pub struct Gcs {
     /// Stands before the name of every object.
     prefix: String,
     account: Account,
-    token: Mutex<Option<Token>>,
+    token: Arc<Mutex<Option<Token>>>,
 }
 
+#[derive(Clone, Debug)]
 enum Account {
     /// An emulator asks for nothing.
     Nobody,
     Machine,
-    Service {
-        email: String,
-        key_pem: String,
-        token_url: String,
-    },
+    /// The file is read for each token, because keys are rotated.
+    KeyFile(String),
 }
 
-impl fmt::Debug for Account {
-    /// Without the key.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Account::Nobody => "Nobody",
-            Account::Machine => "Machine",
-            Account::Service { email, .. } => email,
-        })
-    }
+/// The key of a service account.
+struct Key {
+    email: String,
+    key_pem: String,
+    token_url: String,
 }
 
 struct Token {
@@ -103,10 +100,10 @@ impl Gcs {
         let GcsSettings { endpoint, bucket, credentials_path } = settings;
         let file = || std::env::var("GOOGLE_APPLICATION_CREDENTIALS").ok();
         let account = match (credentials_path.clone(), endpoint) {
-            (Some(file), _) => read_account(&file)?,
+            (Some(file), _) => read_key(&file).map(|_| Account::KeyFile(file))?,
             (None, Some(_)) => Account::Nobody,
             (None, None) => match file().filter(|file| !file.is_empty()) {
-                Some(file) => read_account(&file)?,
+                Some(file) => read_key(&file).map(|_| Account::KeyFile(file))?,
                 None => Account::Machine,
             },
         };
@@ -119,7 +116,7 @@ impl Gcs {
             bucket: bucket.clone(),
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
             account,
-            token: Mutex::new(None),
+            token: Arc::default(),
         })
     }
 
@@ -138,6 +135,13 @@ impl Gcs {
 
     /// Sends a request. The answer may have any status.
     fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
+        let answer = self.send_once(client, call, until)?;
+        // A token may be revoked, or expire while the machine is suspended.
+        let was_stale = answer.status() == 401 && self.token.lock().take().is_some();
+        if was_stale { self.send_once(client, call, until) } else { Ok(answer) }
+    }
+
+    fn send_once(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
         let authorization = self.authorization(until)?;
         let mut request = client
             .request(call.method, call.url)
@@ -155,20 +159,12 @@ impl Gcs {
         if !call.body.is_empty() {
             request = request.body(call.body);
         }
-        let answer = request.send().map_err(|error| web::failure(&error))?;
-        if answer.status() == 401 {
-            *self.token.lock() = None;
-        }
-        Ok(answer)
+        request.send().map_err(|error| web::failure(&error))
     }
 
     fn succeed(&self, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
         let answer = self.send(&self.clients.usual, call, until)?;
         if (200..300).contains(&answer.status()) { Ok(answer) } else { Err(self.refused(answer)) }
-    }
-
-    fn json(&self, call: &Call<'_>, until: Instant) -> Result<Value, Error> {
-        self.read_json(self.succeed(call, until)?)
     }
 
     fn read_json(&self, answer: Answer) -> Result<Value, Error> {
@@ -177,7 +173,14 @@ impl Gcs {
     }
 
     fn get_json(&self, url: &str, until: Instant) -> Result<Value, Error> {
-        self.json(&Call { method: "GET", url, headers: &[], body: &[] }, until)
+        let call = Call { method: "GET", url, headers: &[], body: &[] };
+        let mut retries = self.clients.retries(until);
+        loop {
+            let found = self.read_json(self.succeed(&call, until)?);
+            if found.is_ok() || !retries.wait() {
+                return found;
+            }
+        }
     }
 
     fn misunderstood(&self, error: impl fmt::Display) -> Error {
@@ -213,16 +216,24 @@ impl Gcs {
                 .header("metadata-flavor", "Google")
                 .timeout(limit)
                 .send(),
-            Account::Service { email, key_pem, token_url } => {
-                let assertion = assertion(email, key_pem, token_url)?;
-                let grant = encode("urn:ietf:params:oauth:grant-type:jwt-bearer");
-                let body = format!("grant_type={grant}&assertion={assertion}");
-                let request = self
-                    .clients
-                    .usual
-                    .post(token_url)
-                    .header("content-type", "application/x-www-form-urlencoded");
-                request.body(body.as_bytes()).repeatable().timeout(limit).send()
+            Account::KeyFile(file) => {
+                let key = read_key(file)?;
+                let ask = |assertion: String| {
+                    let grant = encode("urn:ietf:params:oauth:grant-type:jwt-bearer");
+                    let body = format!("grant_type={grant}&assertion={assertion}");
+                    let request = self
+                        .clients
+                        .usual
+                        .post(&key.token_url)
+                        .header("content-type", "application/x-www-form-urlencoded");
+                    request.body(body.as_bytes()).repeatable().timeout(limit).send()
+                };
+                let answer = ask(assertion(&key, now_s())?);
+                let refusal = answer.as_ref().ok().filter(|answer| answer.status() != 200);
+                match refusal.and_then(|refusal| clock_error_s(refusal, 0)) {
+                    Some(error_s) => ask(assertion(&key, now_s() + error_s)?),
+                    None => answer,
+                }
             }
         };
         let answer = answer.map_err(|error| {
@@ -235,7 +246,9 @@ impl Gcs {
         let Some(text) = found["access_token"].as_str() else {
             let reason = found["error_description"].as_str().unwrap_or("no reason is given");
             let text = format!("no token for gs://{}: HTTP status {status}: {reason}", self.bucket);
-            return Err(Error::new(web::by_status(status), text));
+            // A 404 of another service must not look like a missing object.
+            let kind = Some(web::by_status(status)).filter(|kind| *kind != ErrorKind::NotFound);
+            return Err(Error::new(kind.unwrap_or(ErrorKind::Refused), text));
         };
         let lives = Duration::from_secs(found["expires_in"].as_u64().unwrap_or(0));
         let new = Token { text: text.to_owned(), ends: end_of(lives) };
@@ -289,7 +302,7 @@ impl Gcs {
             if is_last {
                 web::check_size(bytes, end)?;
             }
-            let mut rest = &part[..];
+            let (mut rest, mut retries) = (&part[..], self.clients.retries(until));
             loop {
                 let total = if is_last { end.to_string() } else { "*".to_owned() };
                 let range = match rest.len() {
@@ -312,7 +325,7 @@ impl Gcs {
                 // The service says how much it has; it need not take all of a piece.
                 let has = answer.header("range").and_then(|range| range.rsplit_once('-'));
                 let has = has.and_then(|(_, last)| last.parse::<u64>().ok()).map_or(0, |n| n + 1);
-                if has <= sent || has > end {
+                if has < sent || has > end || has == sent && !retries.wait() {
                     return Err(self.misunderstood("it has not taken the bytes that were sent"));
                 }
                 rest = &part[part.len() - (end - has) as usize..];
@@ -345,8 +358,12 @@ impl Storage for Gcs {
 
     fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
         let url = format!("{}?alt=media", self.object(name)?);
-        let call = Call { method: "GET", url: &url, headers: &[], body: &[] };
-        Ok(Box::new(self.succeed(&call, end_of(timeout))?))
+        let (storage, until) = (self.clone(), end_of(timeout));
+        let get = move |headers: &[(&str, &str)]| {
+            storage.succeed(&Call { method: "GET", url: &url, headers, body: &[] }, until)
+        };
+        let (answer, retries) = (get(&[])?, self.clients.retries(until));
+        Ok(Box::new(Download::new(answer, retries, move |range: &str| get(&[("range", range)]))))
     }
 
     fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
@@ -414,7 +431,7 @@ fn size(object: &Value) -> u64 {
     object["size"].as_str().and_then(|size| size.parse().ok()).unwrap_or(0)
 }
 
-fn read_account(file: &str) -> Result<Account, Error> {
+fn read_key(file: &str) -> Result<Key, Error> {
     let refuse = |why: String| Error::new(ErrorKind::Refused, format_args!("{file}: {why}"));
     let text = read_text(file).map_err(|error| refuse(error.to_string()))?;
     let found: Value = serde_json::from_str(&text).map_err(|error| refuse(error.to_string()))?;
@@ -424,20 +441,18 @@ fn read_account(file: &str) -> Result<Account, Error> {
             refuse(format!("{name:?} is missing: is it the key of a service account?"))
         })
     };
-    let account = Account::Service {
+    let key = Key {
         email: part("client_email")?,
         key_pem: part("private_key")?,
         token_url: part("token_uri").unwrap_or_else(|_| TOKEN_URL.to_owned()),
     };
-    if let Account::Service { key_pem, .. } = &account {
-        digest::sign_rs256(key_pem, b"").map_err(refuse)?;
-    }
-    Ok(account)
+    digest::sign_rs256(&key.key_pem, b"").map_err(refuse)?;
+    Ok(key)
 }
 
 /// The signed text (a JSON web token) for which Google gives a token.
-fn assertion(email: &str, key_pem: &str, token_url: &str) -> Result<String, Error> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+fn assertion(key: &Key, now: i64) -> Result<String, Error> {
+    let Key { email, key_pem, token_url } = key;
     let claims = json!({
         "iss": email, "scope": SCOPE, "aud": token_url, "iat": now, "exp": now + 3600,
     });

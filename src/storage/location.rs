@@ -122,11 +122,18 @@ impl Location {
     /// # Errors
     /// The path names no object, or the settings cannot be used. Nothing is asked over the network.
     pub fn open_object(&self, cancel: &Cancel) -> Result<(Arc<dyn Storage>, String), Error> {
+        let (directory, name) = self.directory_and_name()?;
+        Ok((directory.open_directory(cancel)?, name))
+    }
+
+    /// # Errors
+    /// The path names no object.
+    pub(crate) fn directory_and_name(&self) -> Result<(Location, String), Error> {
         let (above, name) = self.split();
         if name.is_empty() {
             return Err(Error::new(ErrorKind::Refused, format_args!("{self} names no object")));
         }
-        Ok((self.open(above, cancel)?, name.to_owned()))
+        Ok((Location { service: self.service.clone(), path: above.to_owned() }, name.to_owned()))
     }
 
     fn split(&self) -> (&str, &str) {
@@ -214,6 +221,13 @@ fn from_path(path: &str) -> Result<Location, String> {
     Ok(Location { service: Service::File, path: path.trim_matches('/').to_owned() })
 }
 
+fn with_scheme(endpoint: String) -> String {
+    match endpoint.contains("://") {
+        true => endpoint.trim_end_matches('/').to_owned(),
+        false => format!("https://{endpoint}"),
+    }
+}
+
 fn from_s3_settings(sub: &Map<String, Value>) -> Result<Location, String> {
     check(
         sub,
@@ -227,10 +241,6 @@ fn from_s3_settings(sub: &Map<String, Value>) -> Result<Location, String> {
             "force_path_style",
         ],
     )?;
-    let with_scheme = |endpoint: String| match endpoint.contains("://") {
-        true => endpoint.trim_end_matches('/').to_owned(),
-        false => format!("https://{endpoint}"),
-    };
     let settings = S3Settings {
         endpoint: text(sub, "endpoint").map(with_scheme),
         region: text(sub, "region"),
@@ -245,7 +255,7 @@ fn from_s3_settings(sub: &Map<String, Value>) -> Result<Location, String> {
 fn from_gcs_settings(sub: &Map<String, Value>) -> Result<Location, String> {
     check(sub, &["endpoint", "project_id", "bucket", "name", "credentials_path"])?;
     let settings = GcsSettings {
-        endpoint: text(sub, "endpoint"),
+        endpoint: text(sub, "endpoint").map(with_scheme),
         bucket: demand(sub, "bucket")?,
         credentials_path: text(sub, "credentials_path"),
     };
@@ -267,7 +277,8 @@ fn from_url(scheme: &str, rest: &str) -> Result<Location, String> {
         let value = value.and_then(|value| String::from_utf8(value.into_owned()).ok());
         let value = value.ok_or_else(|| format!("{name:?} is not percent-encoded"))?;
         match (scheme, name) {
-            (_, "endpoint") => {
+            ("gs", "endpoint") => drop(sub.insert("endpoint".to_owned(), value.into())),
+            ("s3", "endpoint") => {
                 // Services that are not Amazon's rarely have a name for each bucket.
                 sub.entry("force_path_style").or_insert(true.into());
                 sub.insert("endpoint".to_owned(), value.into());
@@ -325,6 +336,11 @@ mod tests {
             (
                 r#"{"type": "gcs", "sub": {"bucket": "b", "name": "d", "project_id": "p"}}"#,
                 "gs://b/d",
+                "gs://b/d",
+            ),
+            (
+                r#"{"type": "gcs", "sub": {"bucket": "b", "name": "d", "endpoint": "http://nas"}}"#,
+                "gs://b/d?endpoint=http://nas",
                 "gs://b/d",
             ),
         ] {

@@ -22,7 +22,9 @@
 //! Every call may wait for a disk or a network, up to its limit of time. Only a thread for which
 //! nobody waits may call.
 
+mod deferred;
 mod directory;
+mod download;
 mod error;
 mod gcs;
 mod location;
@@ -31,6 +33,7 @@ mod s3;
 mod strangers_tests;
 mod web;
 
+pub(crate) use deferred::Deferred;
 pub use directory::DESCRIPTION;
 pub use error::{Error, ErrorKind};
 pub use location::{Kind, Location};
@@ -120,6 +123,11 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// # Errors
     /// If it says that trying again makes no sense, the configuration is wrong.
     fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error>;
+
+    /// The object that [`DESCRIPTION`] names. Only a directory has one.
+    fn last_upload(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Like [`Storage::probe`], but it returns in time also if a file system hangs.

@@ -2,7 +2,9 @@
 
 use super::{Error, ErrorKind};
 use crate::cancel::Cancel;
-use crate::client::{self, Client, ClientSettings, Proxies, TlsSettings};
+use crate::client::{self, Answer, Client, ClientSettings, Proxies, TlsSettings};
+use crate::random;
+use crate::text::time::parse_http;
 use std::fmt;
 use std::io::{self, Read};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -17,9 +19,13 @@ pub const ATTEMPTS: u32 = 5;
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 /// The limit for undoing an upload that has failed.
 pub const CLEANUP_TIME_MAX: Duration = Duration::from_secs(3);
+/// The shortest pause before a request is repeated.
+const PAUSE_MIN_MS: u64 = 100;
+/// The services refuse signatures from clocks that are wrong by some minutes.
+const CLOCK_ERROR_MAX_S: i64 = 120;
 
 /// The clients of one storage. Only the usual one is always there.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Clients {
     pub usual: Client,
     tls: TlsSettings,
@@ -38,6 +44,10 @@ impl Clients {
         Ok(Clients { usual: client(settings)?, tls, cancel: cancel.clone() })
     }
 
+    pub fn retries(&self, until: Instant) -> Retries {
+        Retries { failures: 0, until, cancel: self.cancel.clone() }
+    }
+
     /// For undoing an upload, also after the storage was cancelled.
     pub fn cleaner(&self) -> Result<Client, Error> {
         client(ClientSettings { tls: self.tls.clone(), ..ClientSettings::default() })
@@ -54,6 +64,44 @@ impl Clients {
             ..ClientSettings::default()
         })
     }
+}
+
+/// Exponential backoff with jitter, for failures that only the body of an answer shows. The HTTP
+/// client repeats a request after the others.
+pub struct Retries {
+    failures: u32,
+    until: Instant,
+    cancel: Cancel,
+}
+
+impl Retries {
+    /// Waits for the next attempt. False: there is none.
+    pub fn wait(&mut self) -> bool {
+        let least_ms = PAUSE_MIN_MS << self.failures.min(ATTEMPTS);
+        let pause = Duration::from_millis(least_ms + random::u64().unwrap_or(0) % least_ms);
+        self.failures += 1;
+        self.failures < ATTEMPTS && pause < left(self.until) && !self.cancel.sleep(pause)
+    }
+
+    pub fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+/// The clock of this machine, in seconds since 1970.
+pub fn now_s() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
+}
+
+pub fn service_time_s(answer: &Answer) -> Option<i64> {
+    answer.header("date").and_then(parse_http)
+}
+
+/// How far the service is ahead of this machine's clock plus `offset_s`, if that matters to a
+/// signature.
+pub fn clock_error_s(answer: &Answer, offset_s: i64) -> Option<i64> {
+    Some(service_time_s(answer)? - now_s() - offset_s).filter(|it| it.abs() > CLOCK_ERROR_MAX_S)
 }
 
 fn client(settings: ClientSettings) -> Result<Client, Error> {

@@ -1,45 +1,32 @@
-//! Finds the keys for S3 where Amazon's own programs look for them, in the same order: the
-//! environment, the shared files, a token of the platform (Kubernetes), a container, the machine.
+//! Finds the keys for S3 in the order of the AWS SDK for Go: variables, web identity (Kubernetes),
+//! the profile, a container, the machine.
 //!
-//! Keys that end are replaced some minutes before.
+//! A source that is configured and fails is an error. The next one would be another identity.
 
-use super::super::web::{self, Clients, encode, left};
+use super::super::web::{self, Clients, end_of, left};
 use super::super::{Error, ErrorKind};
-use super::xml::element;
-use crate::client::{Answer, Client};
+use super::environment::{Environment, Section, amazon, default_address};
+use super::keys::Keys;
+use super::sts::{Proof, Sts};
+use crate::client::{self, Answer, Client};
 use crate::text::file::read_text;
-use crate::text::time::parse_utc;
 use parking_lot::Mutex;
-use serde_json::Value;
 use std::fmt;
-use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-/// Keys are replaced when less than this is left.
-const SPARE_S: i64 = 300;
 /// A service on the machine or in the platform answers fast, or is not there.
 const ASK_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// An access key.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Keys {
-    pub id: String,
-    pub secret: String,
-    pub token: Option<String>,
-    /// Seconds since 1970. `None`: they do not end.
-    ends_s: Option<i64>,
-}
-
-impl Keys {
-    /// Keys that do not end.
-    pub fn lasting(id: String, secret: String) -> Keys {
-        Keys { id, secret, token: None, ends_s: None }
-    }
-}
+/// In a container, the hop limit of the machine may drop the answer with the IMDSv2 token.
+const TOKEN_TIME_MAX: Duration = Duration::from_secs(2);
+/// Between two attempts to renew keys that S3 still accepts.
+const RENEW_PAUSE: Duration = Duration::from_secs(30);
+/// A longer chain of `source_profile` is a cycle.
+const CHAIN_MAX: usize = 8;
 
 /// Gives the keys for each request. `Debug` shows none.
 pub struct Source {
     given: Option<Keys>,
+    environment: Environment,
     found: Mutex<Option<Keys>>,
 }
 
@@ -49,13 +36,11 @@ impl fmt::Debug for Source {
     }
 }
 
-type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
-
 impl Source {
     /// `given`: the id and the secret from the configuration.
-    pub fn new(given: Option<(String, String)>) -> Source {
+    pub fn new(given: Option<(String, String)>, environment: Environment) -> Source {
         let given = given.map(|(id, secret)| Keys::lasting(id, secret));
-        Source { given, found: Mutex::new(None) }
+        Source { given, environment, found: Mutex::new(None) }
     }
 
     /// The keys that are valid now.
@@ -67,15 +52,20 @@ impl Source {
             return Ok(given.clone());
         }
         let mut found = self.found.lock();
-        let is_valid = |keys: &&Keys| keys.ends_s.is_none_or(|ends_s| ends_s - now_s() > SPARE_S);
-        if let Some(keys) = found.as_ref().filter(is_valid) {
+        let is_fresh = |keys: &&Keys| keys.renew_at.is_none_or(|at| Instant::now() < at);
+        if let Some(keys) = found.as_ref().filter(is_fresh) {
             return Ok(keys.clone());
         }
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let finder = Finder { variable: &variable, clients, region, until };
-        let keys = finder.find()?;
-        *found = Some(keys.clone());
-        Ok(keys)
+        let finder = Finder { environment: &self.environment, clients, region, until };
+        let keys = match (finder.find(), found.take()) {
+            (Ok(keys), _) => keys,
+            // They serve until S3 refuses them.
+            (Err(_), Some(old)) => Keys { renew_at: Some(end_of(RENEW_PAUSE)), ..old },
+            // A 404 of another service must not look like a missing object.
+            (Err(error), None) if error.kind() == ErrorKind::NotFound => return Err(none(error)),
+            (Err(error), None) => return Err(error),
+        };
+        Ok(found.insert(keys).clone())
     }
 
     /// The service does not accept the keys any more. Returns whether there may be others.
@@ -85,138 +75,177 @@ impl Source {
     }
 }
 
-/// The clock of this machine, in seconds since 1970.
-pub fn now_s() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
-}
-
-/// The region that the environment or the shared file names.
-pub fn region(variable: Variable<'_>) -> Option<String> {
-    variable("AWS_REGION")
-        .or_else(|| variable("AWS_DEFAULT_REGION"))
-        .or_else(|| shared(variable, "AWS_CONFIG_FILE", "config", "region"))
-}
-
 struct Finder<'a> {
-    variable: Variable<'a>,
+    environment: &'a Environment,
     clients: &'a Clients,
     region: &'a str,
     until: Instant,
 }
 
 impl Finder<'_> {
+    fn variable(&self, name: &str) -> Option<String> {
+        self.environment.variable(name)
+    }
+
     fn find(&self) -> Result<Keys, Error> {
-        let variable = self.variable;
-        if let (Some(id), Some(secret)) =
-            (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY"))
-        {
-            return Ok(Keys { id, secret, token: variable("AWS_SESSION_TOKEN"), ends_s: None });
-        }
-        if let Some(keys) = from_files(variable) {
+        if let Some(keys) = self.in_variables() {
             return Ok(keys);
         }
-        if let (Some(file), Some(role)) =
-            (variable("AWS_WEB_IDENTITY_TOKEN_FILE"), variable("AWS_ROLE_ARN"))
-        {
-            return self.web_identity(&file, &role);
+        let Some(file) = self.variable("AWS_WEB_IDENTITY_TOKEN_FILE") else {
+            return self.profile(&self.environment.profile_name(), 0);
+        };
+        let role = self.environment.setting("role_arn");
+        let role = role.ok_or_else(|| none("AWS_WEB_IDENTITY_TOKEN_FILE needs AWS_ROLE_ARN"))?;
+        let session = self.variable("AWS_ROLE_SESSION_NAME");
+        let options =
+            Section::from_iter(session.map(|name| ("role_session_name".to_owned(), name)));
+        self.sts().assume(&role, &options, &Proof::WebIdentity(read(&file)?))
+    }
+
+    fn in_variables(&self) -> Option<Keys> {
+        let either = |name, older| self.variable(name).or_else(|| self.variable(older));
+        let id = either("AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY")?;
+        let secret = either("AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY")?;
+        Some(Keys { token: self.variable("AWS_SESSION_TOKEN"), ..Keys::lasting(id, secret) })
+    }
+
+    /// `depth`: how many profiles have led here through `source_profile`.
+    fn profile(&self, name: &str, depth: usize) -> Result<Keys, Error> {
+        let wrong = |why: &str| none(format_args!("the profile {name:?} {why}"));
+        let profile = match self.environment.profile(name) {
+            _ if depth > CHAIN_MAX => return Err(wrong("is in a cycle of source_profile")),
+            Some(profile) => profile,
+            None if name == "default" && depth == 0 => Section::new(),
+            None => return Err(wrong("is in no shared file")),
+        };
+        let value = |key: &str| profile.get(key).cloned();
+        let own = match (value("aws_access_key_id"), value("aws_secret_access_key")) {
+            (Some(id), Some(secret)) => {
+                Some(Keys { token: value("aws_session_token"), ..Keys::lasting(id, secret) })
+            }
+            (None, None) => None,
+            _ => return Err(wrong("needs both aws_access_key_id and aws_secret_access_key")),
+        };
+        let role = value("role_arn");
+        // A source profile with keys ends the chain. So a profile can be its own source.
+        if let Some(keys) = own.as_ref().filter(|_| depth > 0 || role.is_none()) {
+            return Ok(keys.clone());
         }
-        let relative = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
-        let relative = relative.map(|path| format!("http://169.254.170.2{path}"));
-        if let Some(url) = relative.or_else(|| variable("AWS_CONTAINER_CREDENTIALS_FULL_URI")) {
-            return self.container(&url);
+        let unsupported =
+            ["credential_process", "sso_session", "sso_start_url", "login_session", "mfa_serial"];
+        if let Some(key) = unsupported.iter().find(|key| profile.contains_key(**key)) {
+            return Err(wrong(&format!("uses {key}, which is not supported")));
         }
-        if variable("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value == "true") {
-            return Err(none("they are not in the environment or in a shared file"));
-        }
-        self.machine()
+        let Some(role) = role else {
+            return if depth == 0 { self.platform() } else { Err(wrong("has no credentials")) };
+        };
+        let proof = if let Some(source) = value("source_profile") {
+            Proof::Keys(self.profile(&source, depth + 1)?)
+        } else if let Some(source) = value("credential_source") {
+            let keys = match source.as_str() {
+                "Environment" => self.in_variables().map(Ok),
+                "EcsContainer" => self.container_url().map(|url| self.container(&url)),
+                "Ec2InstanceMetadata" => Some(self.machine()),
+                _ => None,
+            };
+            Proof::Keys(
+                keys.ok_or_else(|| wrong(&format!("gets none from credential_source {source}")))??,
+            )
+        } else if let Some(file) = value("web_identity_token_file") {
+            Proof::WebIdentity(read(&file)?)
+        } else {
+            Proof::Keys(own.map_or_else(|| self.platform(), Ok)?)
+        };
+        self.sts().assume(&role, &profile, &proof)
     }
 
     fn limit(&self) -> Duration {
         left(self.until).min(ASK_TIME_MAX)
     }
 
-    /// Exchanges the token of the platform for keys.
-    fn web_identity(&self, file: &str, role: &str) -> Result<Keys, Error> {
-        let token = read(file)?;
-        let session = (self.variable)("AWS_ROLE_SESSION_NAME");
-        let session = session.unwrap_or_else(|| "ferrolite".to_owned());
-        let amazon = || format!("https://sts.{}.amazonaws.com", self.region);
-        let endpoint = (self.variable)("AWS_ENDPOINT_URL_STS").unwrap_or_else(amazon);
-        let body = format!(
-            "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleArn={}&RoleSessionName={}&WebIdentityToken={}",
-            encode(role),
-            encode(&session),
-            encode(&token)
-        );
-        let answer = self
-            .clients
-            .usual
-            .post(&endpoint)
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body(body.as_bytes())
-            .repeatable()
-            .timeout(self.limit())
-            .send()
-            .map_err(|error| web::failure(&error))?;
-        let status = answer.status();
-        let text = answer.text().map_err(|error| web::failure(&error))?;
-        let part = |name| element(&text, name).map(str::to_owned);
-        let keys = part("AccessKeyId").zip(part("SecretAccessKey")).map(|(id, secret)| Keys {
-            id,
-            secret,
-            token: part("SessionToken"),
-            ends_s: part("Expiration").and_then(|time| parse_utc(&time)),
-        });
-        keys.ok_or_else(|| {
-            let reason = part("Message").unwrap_or_else(|| format!("HTTP status {status}"));
-            let text = format!("role {role} is not given to this node: {reason}");
-            Error::new(web::by_status(status), text)
-        })
+    fn sts(&self) -> Sts<'_> {
+        let endpoint =
+            self.environment.endpoint("sts").unwrap_or_else(|| amazon("sts", self.region));
+        Sts { clients: self.clients, endpoint, region: self.region, until: end_of(self.limit()) }
+    }
+
+    fn platform(&self) -> Result<Keys, Error> {
+        self.container_url().map_or_else(|| self.machine(), |url| self.container(&url))
+    }
+
+    fn container_url(&self) -> Option<String> {
+        let relative = self.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
+        let relative = relative.map(|path| default_address("http://169.254.170.2") + &path);
+        relative.or_else(|| self.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI"))
     }
 
     fn container(&self, url: &str) -> Result<Keys, Error> {
-        let token = match (self.variable)("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
+        let token = match self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
             Some(file) => Some(read(&file)?),
-            None => (self.variable)("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
+            None => self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
         };
-        let token: Vec<_> = token.iter().map(|token| ("authorization", token.as_str())).collect();
-        from_json(&self.ask(&self.clients.direct()?, "GET", url, &token)?)
+        let header = token.as_deref().map(|token| ("authorization", token));
+        keys_in(self.get(&self.clients.direct()?, url, header)?)
     }
 
-    /// Asks the metadata service of the machine (IMDSv2).
+    /// Asks the instance metadata service (IMDS).
     fn machine(&self) -> Result<Keys, Error> {
-        let endpoint = (self.variable)("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-        let endpoint = endpoint.unwrap_or_else(|| "http://169.254.169.254".to_owned());
+        let environment = self.environment;
+        if environment.is_set_to("ec2_metadata_disabled", "true") {
+            return Err(none("they are not in the environment or in a shared file"));
+        }
+        let endpoint = environment.setting("ec2_metadata_service_endpoint").unwrap_or_else(|| {
+            let is_v6 = environment.is_set_to("ec2_metadata_service_endpoint_mode", "IPv6");
+            default_address(if is_v6 { "http://[fd00:ec2::254]" } else { "http://169.254.169.254" })
+        });
         let endpoint = endpoint.trim_end_matches('/');
-        let client = self.clients.direct()?;
-        let url = format!("{endpoint}/latest/api/token");
-        let seconds = [("x-aws-ec2-metadata-token-ttl-seconds", "300")];
-        let token = self.ask(&client, "PUT", &url, &seconds).map_err(|error| {
-            // This is the last place: the reason is usually that the others are empty.
+        // This is the last source: the reason is usually that the others are empty.
+        let absent = |error: &dyn fmt::Display| {
             let why = "they are not in the configuration, the environment or a shared file, and this machine gives none";
             none(format_args!("{why}: {error}"))
-        })?;
-        let token = [("x-aws-ec2-metadata-token", token.trim())];
+        };
+        let client = self.clients.direct()?;
+        let token = self.machine_token(&client, endpoint).map_err(|error| absent(&error))?;
+        let header = token.as_deref().map(|token| ("x-aws-ec2-metadata-token", token.trim()));
         let url = format!("{endpoint}/latest/meta-data/iam/security-credentials/");
-        let roles = self.ask(&client, "GET", &url, &token)?;
+        let roles = self.get(&client, &url, header);
+        let roles = roles.map_err(|error| if token.is_some() { error } else { absent(&error) })?;
+        let roles = roles.text().map_err(|error| web::failure(&error))?;
         let role = roles.lines().next().unwrap_or_default().trim();
-        from_json(&self.ask(&client, "GET", &format!("{url}{role}"), &token)?)
+        keys_in(self.get(&client, &format!("{url}{role}"), header)?)
     }
 
-    fn ask(
+    /// The token for IMDSv2. `None`: fall back to IMDSv1.
+    fn machine_token(
         &self,
         client: &Client,
-        method: &str,
+        endpoint: &str,
+    ) -> Result<Option<String>, client::Error> {
+        use client::ErrorKind::{Broken, Status, Timeout};
+        let request = client
+            .put(&format!("{endpoint}/latest/api/token"))
+            .header("x-aws-ec2-metadata-token-ttl-seconds", "300")
+            .timeout(self.limit().min(TOKEN_TIME_MAX));
+        let has_v1 = !self.environment.is_set_to("ec2_metadata_v1_disabled", "true");
+        match request.send().and_then(Answer::ok).and_then(Answer::text) {
+            Err(error) if has_v1 && matches!(error.kind(), Status(401..) | Timeout | Broken) => {
+                Ok(None)
+            }
+            token => token.map(Some),
+        }
+    }
+
+    fn get(
+        &self,
+        client: &Client,
         url: &str,
-        headers: &[(&str, &str)],
-    ) -> Result<String, Error> {
-        let mut request = client.request(method, url).timeout(self.limit());
-        for (name, value) in headers {
+        header: Option<(&str, &str)>,
+    ) -> Result<Answer, Error> {
+        let mut request = client.get(url).timeout(self.limit());
+        if let Some((name, value)) = header {
             request = request.header(name, value);
         }
-        let answer = request.send().and_then(Answer::ok);
-        answer.and_then(Answer::text).map_err(|error| web::failure(&error))
+        request.send().and_then(Answer::ok).map_err(|error| web::failure(&error))
     }
 }
 
@@ -230,86 +259,6 @@ fn read(file: &str) -> Result<String, Error> {
     Ok(text.trim().to_owned())
 }
 
-/// The answer of a container or a machine.
-fn from_json(text: &str) -> Result<Keys, Error> {
-    let found: Value = serde_json::from_str(text).unwrap_or_default();
-    let part = |name: &str| found[name].as_str().map(str::to_owned);
-    let keys = part("AccessKeyId").zip(part("SecretAccessKey")).map(|(id, secret)| Keys {
-        id,
-        secret,
-        token: part("Token"),
-        ends_s: part("Expiration").and_then(|time| parse_utc(&time)),
-    });
-    keys.ok_or_else(|| none("the answer of this machine's service holds none"))
-}
-
-fn from_files(variable: Variable<'_>) -> Option<Keys> {
-    let from = |file_variable, file| {
-        let value = |key| shared(variable, file_variable, file, key);
-        Some(Keys {
-            id: value("aws_access_key_id")?,
-            secret: value("aws_secret_access_key")?,
-            token: value("aws_session_token"),
-            ends_s: None,
-        })
-    };
-    from("AWS_SHARED_CREDENTIALS_FILE", "credentials").or_else(|| from("AWS_CONFIG_FILE", "config"))
-}
-
-/// A value of the chosen profile in a shared file. The file is named by a variable, or lies in
-/// `~/.aws`.
-fn shared(variable: Variable<'_>, file_variable: &str, file: &str, key: &str) -> Option<String> {
-    let in_home = || Some(PathBuf::from(variable("HOME")?).join(".aws").join(file));
-    let path = variable(file_variable).map(PathBuf::from).or_else(in_home)?;
-    let text = read_text(path).ok()?;
-    let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-    value_in(&text, &profile, key)
-}
-
-fn value_in(text: &str, profile: &str, key: &str) -> Option<String> {
-    let mut is_chosen = false;
-    for line in text.lines().map(str::trim) {
-        if let Some(section) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
-            let section = section.trim();
-            is_chosen = section.strip_prefix("profile ").unwrap_or(section).trim() == profile;
-        } else if is_chosen
-            && let Some((name, value)) = line.split_once('=')
-            && name.trim() == key
-        {
-            return Some(value.trim().to_owned());
-        }
-    }
-    None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_profile_is_read_from_a_shared_file() {
-        let text = "
-            # a comment
-            [default]
-            aws_access_key_id = one
-            [profile other]
-            region=eu-central-1
-            aws_access_key_id=two = 2
-            ";
-        assert_eq!(value_in(text, "default", "aws_access_key_id").as_deref(), Some("one"));
-        assert_eq!(value_in(text, "other", "aws_access_key_id").as_deref(), Some("two = 2"));
-        assert_eq!(value_in(text, "other", "region").as_deref(), Some("eu-central-1"));
-        assert_eq!(value_in(text, "default", "region"), None);
-        assert_eq!(value_in(text, "none", "region"), None);
-    }
-
-    #[test]
-    fn the_answer_of_a_machine_holds_keys_that_end() {
-        let text = r#"{"Code": "Success", "AccessKeyId": "a", "SecretAccessKey": "b", "Token": "c",
-                       "Expiration": "2026-01-02T03:04:05Z"}"#;
-        let keys = from_json(text).unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!((&*keys.id, &*keys.secret, keys.token.as_deref()), ("a", "b", Some("c")));
-        assert_eq!(keys.ends_s, Some(1_767_323_045));
-        assert!(from_json(r#"{"Code": "Failed"}"#).is_err() && from_json("").is_err());
-    }
+fn keys_in(answer: Answer) -> Result<Keys, Error> {
+    Keys::read(answer)?.0.ok_or_else(|| none("the answer of this machine's service holds none"))
 }

@@ -6,39 +6,49 @@
 //! until a rule of the bucket deletes them.
 
 mod credentials;
+mod environment;
+mod keys;
+mod refusal;
 mod sign;
+mod sts;
+#[cfg(test)]
+mod tests;
 mod xml;
 
-use super::web::{self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, encode, end_of, limit};
+use super::download::Download;
+use super::web::{
+    self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, limit,
+    now_s,
+};
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
 use crate::cancel::Cancel;
 use crate::client::{Answer, Client};
-use crate::text::time::{parse_http, parse_utc};
+use crate::text::time::parse_utc;
 use crate::tls::digest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use credentials::{Source, now_s};
+use credentials::Source;
+use environment::{Environment, amazon};
 use parking_lot::Mutex;
-use sign::Unsigned;
+use refusal::Refusal;
+use sign::{Unsigned, split_url};
 use std::fmt;
 use std::io::Read;
 use std::net::IpAddr;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 use xml::element;
 
-/// The services refuse requests from clocks that are wrong by more than 15 minutes.
-const CLOCK_ERROR_MAX_S: i64 = 300;
 const METADATA_PREFIX: &str = "x-amz-meta-";
 /// An object has at most 10,000 parts. So their size doubles each time after so many. Up to 16 GiB
 /// all parts are equal, as some services demand.
 const EQUAL_PARTS: usize = 2000;
 const PARTS_MAX: usize = 10_000;
-const ERROR_BYTES_MAX: u64 = 64 * 1024;
 
 /// Where the bucket is, and perhaps the keys for it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct S3Settings {
-    /// `https://host`; `None`: Amazon.
+    /// `https://host`; `None`: that of the environment, or Amazon.
     pub endpoint: Option<String>,
     /// `None`: it is found out.
     pub region: Option<String>,
@@ -60,14 +70,14 @@ impl fmt::Debug for S3Settings {
 }
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct S3 {
     clients: Clients,
     settings: S3Settings,
     /// Stands before the name of every object.
     prefix: String,
-    credentials: Source,
-    learned: Mutex<Learned>,
+    credentials: Arc<Source>,
+    learned: Arc<Mutex<Learned>>,
 }
 
 /// What answers of the service have corrected.
@@ -104,44 +114,51 @@ struct Object<'a> {
     metadata: &'a Metadata,
 }
 
-/// What the service says about a request that it does not execute.
-struct Refusal {
-    status: u16,
-    /// Such as `NoSuchBucket`; empty if the answer has none.
-    code: String,
-    message: String,
-}
-
 impl S3 {
     /// `prefix`: the path that all names are relative to, without slashes at its ends.
     ///
     /// # Errors
     /// The settings are not valid. Nothing is asked over the network.
     pub fn new(settings: S3Settings, prefix: &str, cancel: &Cancel) -> Result<S3, Error> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let region = settings.region.clone().or_else(|| credentials::region(&variable));
+        S3::within(Environment::of_process(), settings, prefix, cancel)
+    }
+
+    fn within(
+        environment: Environment,
+        mut settings: S3Settings,
+        prefix: &str,
+        cancel: &Cancel,
+    ) -> Result<S3, Error> {
+        if settings.endpoint.is_none()
+            && let Some(url) = environment.endpoint("s3")
+        {
+            // A host such as `localhost` has no name for each bucket.
+            settings.path_style |=
+                environment.wants_path_style() || !split_url(&url).1.contains('.');
+            settings.endpoint = Some(url);
+        }
+        if settings
+            .endpoint
+            .as_ref()
+            .is_some_and(|url| !matches!(split_url(url).0, "http" | "https"))
+        {
+            let text = "the endpoint must begin with http:// or https://";
+            return Err(Error::new(ErrorKind::Refused, text));
+        }
+        let region = settings.region.clone().or_else(|| environment.region());
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
         let read = |file: String| {
             let text = |error| format!("AWS_CA_BUNDLE: {file}: {error}");
             std::fs::read(&file).map_err(|error| Error::new(ErrorKind::Refused, text(error)))
         };
-        let authorities = variable("AWS_CA_BUNDLE").map(read).transpose()?;
-        let storage = S3 {
+        let authorities = environment.setting("ca_bundle").map(read).transpose()?;
+        Ok(S3 {
             clients: Clients::new(cancel, authorities)?,
-            credentials: Source::new(settings.keys.clone()),
+            credentials: Arc::new(Source::new(settings.keys.clone(), environment)),
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
-            learned: Mutex::new(Learned { region, clock_s: 0 }),
+            learned: Arc::new(Mutex::new(Learned { region, clock_s: 0 })),
             settings,
-        };
-        let region = storage.learned.lock().region.clone();
-        let url = storage.bucket(&region).scheme_and_host;
-        match url.starts_with("http://") || url.starts_with("https://") {
-            true => Ok(storage),
-            false => {
-                let text = "the endpoint must begin with http:// or https://";
-                Err(Error::new(ErrorKind::Refused, text))
-            }
-        }
+        })
     }
 
     /// Most services that are not Amazon's have no host with the name of the bucket.
@@ -160,19 +177,16 @@ impl S3 {
     /// The URL of the bucket.
     fn bucket(&self, region: &str) -> BucketUrl {
         let S3Settings { endpoint, bucket, path_style, .. } = &self.settings;
-        let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
-        let amazon = || format!("https://s3.{region}.amazonaws.com{suffix}");
-        let endpoint = endpoint.clone().unwrap_or_else(amazon);
-        let (scheme, rest) = endpoint.split_once("://").unwrap_or_default();
-        let (host, base) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        // A client leaves out the usual port when it names the host, and the signature covers that.
-        let usual_port = if scheme == "https" { ":443" } else { ":80" };
-        let host = host.strip_suffix(usual_port).unwrap_or(host);
+        // The global endpoint only redirects to the region of the bucket.
+        let endpoint = endpoint
+            .clone()
+            .filter(|url| url != "https://s3.amazonaws.com" || region == "us-east-1");
+        let endpoint = endpoint.unwrap_or_else(|| amazon("s3", region));
+        let (scheme, host, base) = split_url(&endpoint);
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
         // An address cannot have a name before it, and no certificate is valid for a bucket with a
         // dot before the host.
         let is_address = name.parse::<IpAddr>().is_ok() || name.starts_with('[');
-        let base = base.trim_end_matches('/');
         match *path_style || bucket.contains('.') || is_address {
             true => BucketUrl {
                 scheme_and_host: format!("{scheme}://{host}"),
@@ -191,26 +205,29 @@ impl S3 {
 
     /// Sends a request and demands success.
     fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
-        const TRIES: u32 = 4;
-        let mut tries = 1;
+        let (mut retries, mut has_renewed) = (self.clients.retries(until), false);
         loop {
             let learned = self.learned.lock().clone();
             let answer = self.try_once(client, call, &learned, until)?;
-            if (200..300).contains(&answer.status()) {
+            let is_success = (200..300).contains(&answer.status());
+            // An upload without a tag may have an error in its body.
+            if is_success && (call.method != "PUT" || answer.header("etag").is_some()) {
                 return Ok(answer);
             }
-            let may_improve = self.learn(&answer, &learned);
+            let was_skewed = self.learn_clock(&answer, &learned);
             let refusal = Refusal::read(answer);
-            let is_outdated = match refusal.code.as_str() {
-                // Somebody may have changed them in the shared file.
-                "InvalidAccessKeyId" | "SignatureDoesNotMatch" => tries == 1,
-                code => code.starts_with("ExpiredToken"),
-            };
-            let has_others = is_outdated && self.credentials.forget();
-            if tries == TRIES || !(may_improve || has_others) {
-                return Err(self.refused(call.key, refusal));
+            if is_success && refusal.code.is_empty() {
+                return Err(self.misunderstood("no ETag"));
             }
-            tries += 1;
+            let may_improve = was_skewed
+                || refusal.needs_retry()
+                || self.learn_region(client, &refusal, &learned, until)
+                || refusal.may_be_stale_keys()
+                    && !std::mem::replace(&mut has_renewed, true)
+                    && self.credentials.forget();
+            if !(may_improve && retries.wait()) {
+                return Err(self.refused(call.key, &refusal));
+            }
         }
     }
 
@@ -228,6 +245,7 @@ impl S3 {
         let pairs = call.query.iter().map(|(name, value)| format!("{name}={}", encode(value)));
         let query = pairs.collect::<Vec<_>>().join("&");
         let unsigned = Unsigned {
+            service: "s3",
             method: call.method,
             host: scheme_and_host.split_once("://").map_or("", |(_, host)| host),
             path: &path,
@@ -257,53 +275,67 @@ impl S3 {
         request.send().map_err(|error| web::failure(&error))
     }
 
-    /// Takes the region and the time from a refusal. Returns whether the request should be sent
-    /// again because of that.
-    fn learn(&self, answer: &Answer, before: &Learned) -> bool {
-        if !matches!(answer.status(), 301 | 307 | 400 | 403) {
-            return false;
-        }
-        let mut learned = self.learned.lock();
-        if let Some(region) = answer.header("x-amz-bucket-region")
-            && region != before.region
-        {
-            region.clone_into(&mut learned.region);
-            return true;
-        }
-        let Some(date_s) = answer.header("date").and_then(parse_http) else { return false };
-        let error_s = date_s - (now_s() + before.clock_s);
-        if error_s.abs() <= CLOCK_ERROR_MAX_S {
-            return false;
-        }
-        learned.clock_s = before.clock_s + error_s;
+    /// Takes the time from a refusal. Returns whether the request was signed with a wrong one.
+    fn learn_clock(&self, answer: &Answer, before: &Learned) -> bool {
+        let error_s = clock_error_s(answer, before.clock_s);
+        let (400 | 401 | 403, Some(error_s)) = (answer.status(), error_s) else { return false };
+        let clock_s = before.clock_s + error_s;
+        self.learned.lock().clock_s = clock_s;
         log::warn!(
             target: "uploader",
-            "the clock of this machine differs by {}s from that of {}", learned.clock_s, self.place("")
+            "the clock of this machine differs by {clock_s}s from that of {}", self.place("")
         );
         true
     }
 
-    fn refused(&self, key: &str, refusal: Refusal) -> Error {
-        let Refusal { status, code, message } = refusal;
-        let kind = match code.as_str() {
-            "NoSuchBucket" => ErrorKind::Refused,
-            "SlowDown" | "RequestTimeout" => ErrorKind::Temporary,
-            _ => web::by_status(status),
+    /// Takes the region from a refusal, or asks the bucket. Returns whether it is another one.
+    fn learn_region(
+        &self,
+        client: &Client,
+        refusal: &Refusal,
+        before: &Learned,
+        until: Instant,
+    ) -> bool {
+        let ask = |method, query| {
+            let call = Call { method, key: "", query, headers: &[], body: &[] };
+            Refusal::read(self.try_once(client, &call, before, until).ok()?).region
         };
-        let place = self.place(key);
-        match code.as_str() {
-            "" => Error::new(kind, format_args!("{place}: HTTP status {status}")),
-            code => Error::new(kind, format_args!("{place}: {code}: {message}")),
-        }
+        let region = match &refusal.region {
+            // Some services name it only in a body, and `HEAD` gets none.
+            None if refusal.may_be_wrong_region() => ask("HEAD", &[][..])
+                .or_else(|| ask("GET", &[("list-type", "2"), ("max-keys", "1")])),
+            region => region.clone(),
+        };
+        let Some(region) = region.filter(|region| *region != before.region) else { return false };
+        self.learned.lock().region = region;
+        true
+    }
+
+    fn refused(&self, key: &str, refusal: &Refusal) -> Error {
+        Error::new(refusal.kind(), format_args!("{}: {refusal}", self.place(key)))
     }
 
     fn place(&self, key: &str) -> String {
         place(&self.settings, key)
     }
 
-    fn text(&self, call: &Call<'_>, until: Instant) -> Result<String, Error> {
-        let answer = self.send(&self.clients.usual, call, until)?;
-        answer.text().map_err(|error| web::failure(&error))
+    /// The XML of an answer, which must hold the whole element `wanted`. The service may send
+    /// "200 OK" before it knows the result, and then an error or nothing.
+    fn text(&self, call: &Call<'_>, wanted: &str, until: Instant) -> Result<String, Error> {
+        let mut retries = self.clients.retries(until);
+        loop {
+            let error = match self.send(&self.clients.usual, call, until)?.text() {
+                Ok(text) if element(&text, "Code").is_some() => {
+                    self.refused(call.key, &Refusal::of(500, &text))
+                }
+                Ok(text) if text.contains(&format!("</{wanted}>")) => return Ok(text),
+                Ok(_) => self.misunderstood(format_args!("no {wanted}")),
+                Err(error) => web::failure(&error),
+            };
+            if !retries.wait() {
+                return Err(error);
+            }
+        }
     }
 
     fn misunderstood(&self, error: impl fmt::Display) -> Error {
@@ -336,7 +368,8 @@ impl S3 {
     /// Begins an upload in parts and returns its id.
     fn begin(&self, key: &str, headers: &[(&str, &str)], until: Instant) -> Result<String, Error> {
         let query = &[("uploads", "")];
-        let answer = self.text(&Call { method: "POST", key, query, headers, body: &[] }, until)?;
+        let answer =
+            self.text(&Call { method: "POST", key, query, headers, body: &[] }, "UploadId", until)?;
         let id = element(&answer, "UploadId").ok_or_else(|| self.misunderstood("no UploadId"))?;
         Ok(xml::unescape(id))
     }
@@ -388,22 +421,16 @@ impl S3 {
         let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         let query = &[("uploadId", id)];
         let call = Call { method: "POST", key, query, headers: &[], body: body.as_bytes() };
-        let answer = match self.text(&call, until) {
+        match self.text(&call, "ETag", until) {
             // It was done already, and the answer was lost.
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return if self.is_last_upload(key, sent, metadata, until) {
-                    Ok(sent)
-                } else {
-                    Err(error)
-                };
+            Err(error)
+                if error.kind() == ErrorKind::NotFound
+                    && self.is_last_upload(key, sent, metadata, until) =>
+            {
+                Ok(sent)
             }
-            answer => answer?,
-        };
-        // The service may begin its answer with "200 OK" before it knows the result.
-        if element(&answer, "ETag").is_none() {
-            return Err(self.refused(key, Refusal::of(500, &answer)));
+            answer => answer.map(|_| sent),
         }
-        Ok(sent)
     }
 }
 
@@ -441,8 +468,7 @@ impl Storage for S3 {
             headers.sort_unstable();
             let call =
                 Call { method: "PUT", key: &key, query: &[], headers: &headers, body: &part };
-            let answer = self.send(&self.clients.usual, &call, until)?;
-            return self.tag(&answer).map(|_| part.len() as u64);
+            return self.send(&self.clients.usual, &call, until).map(|_| part.len() as u64);
         }
         let id = self.begin(&key, &headers, until)?;
         let object = Object { first: part, content, bytes, metadata };
@@ -459,9 +485,13 @@ impl Storage for S3 {
     }
 
     fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
-        let key = self.key(name)?;
-        let call = Call { method: "GET", key: &key, query: &[], headers: &[], body: &[] };
-        Ok(Box::new(self.send(&self.clients.usual, &call, end_of(timeout))?))
+        let (storage, key, until) = (self.clone(), self.key(name)?, end_of(timeout));
+        let get = move |headers: &[(&str, &str)]| {
+            let call = Call { method: "GET", key: &key, query: &[], headers, body: &[] };
+            storage.send(&storage.clients.usual, &call, until)
+        };
+        let (answer, retries) = (get(&[])?, self.clients.retries(until));
+        Ok(Box::new(Download::new(answer, retries, move |range: &str| get(&[("range", range)]))))
     }
 
     fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
@@ -477,10 +507,7 @@ impl Storage for S3 {
             query.extend(token.as_deref().map(|token| ("continuation-token", token)));
             query.extend([("encoding-type", "url"), ("list-type", "2"), ("prefix", &*prefix)]);
             let call = Call { method: "GET", key: "", query: &query, headers: &[], body: &[] };
-            let page = self.text(&call, until)?;
-            if !page.contains("<ListBucketResult") {
-                return Err(self.misunderstood("no ListBucketResult"));
-            }
+            let page = self.text(&call, "ListBucketResult", until)?;
             let is_encoded = element(&page, "EncodingType") == Some("url");
             for found in xml::elements(&page, "Contents") {
                 let key = element(found, "Key").unwrap_or_default();
@@ -515,6 +542,17 @@ impl Storage for S3 {
         let call = Call { method: "DELETE", key: &key, query: &[], headers: &[], body: &[] };
         match self.send(&self.clients.usual, &call, end_of(timeout)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            Ok(answer) if answer.header("x-amz-delete-marker") == Some("true") => {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    log::warn!(
+                        target: "uploader",
+                        "{} is versioned: deleting old backups frees no space unless a lifecycle rule expires noncurrent versions",
+                        self.place("")
+                    );
+                });
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -533,20 +571,4 @@ impl Storage for S3 {
 /// The value of `Content-MD5`. `None`: this machine permits no MD5.
 fn md5(bytes: &[u8]) -> Option<String> {
     digest::md5(bytes).map(|sum| STANDARD.encode(sum))
-}
-
-impl Refusal {
-    /// Takes only the reason: the rest may repeat a token of the request.
-    fn read(answer: Answer) -> Refusal {
-        let status = answer.status();
-        let mut text = Vec::new();
-        // The status is more important than an error here.
-        let _ = answer.take(ERROR_BYTES_MAX).read_to_end(&mut text);
-        Refusal::of(status, &String::from_utf8_lossy(&text))
-    }
-
-    fn of(status: u16, text: &str) -> Refusal {
-        let part = |name| element(text, name).unwrap_or_default().to_owned();
-        Refusal { status, code: part("Code"), message: part("Message") }
-    }
 }

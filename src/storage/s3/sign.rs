@@ -1,16 +1,26 @@
-//! Signs requests for S3 (AWS Signature Version 4, in the header `Authorization`). A pure function.
+//! Signs requests (AWS Signature Version 4, in the header `Authorization`). A pure function.
 
-use super::credentials::Keys;
+use super::keys::Keys;
 use crate::text::time::compact_utc;
 use crate::tls::digest::{hex, hmac_sha256, sha256};
 
 /// A request. The path is percent-encoded; so are names and values in the query.
 pub struct Unsigned<'a> {
+    pub service: &'a str,
     pub method: &'a str,
     pub host: &'a str,
     pub path: &'a str,
     pub query: &'a str,
     pub body: &'a [u8],
+}
+
+/// The scheme, the host as it is signed, and the path without a slash at its end.
+pub fn split_url(url: &str) -> (&str, &str, &str) {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    // A client leaves out the usual port when it names the host, and the signature covers that.
+    let usual_port = if scheme == "https" { ":443" } else { ":80" };
+    (scheme, host.strip_suffix(usual_port).unwrap_or(host), path.trim_end_matches('/'))
 }
 
 /// Adds to `headers` what proves that the request is ours. All of them must be sent, and no other
@@ -25,7 +35,7 @@ pub fn sign(
     region: &str,
     unix_s: i64,
 ) -> Result<(), String> {
-    let Unsigned { method, host, path, query, body } = request;
+    let Unsigned { service, method, host, path, query, body } = request;
     let time = compact_utc(unix_s);
     let body_hash = hex(&sha256(body));
     headers.push(("x-amz-date".to_owned(), time.clone()));
@@ -42,10 +52,10 @@ pub fn sign(
     let names = names.join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{body_hash}");
     let day = &time[..8];
-    let scope = format!("{day}/{region}/s3/aws4_request");
+    let scope = format!("{day}/{region}/{service}/aws4_request");
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&sha256(canonical.as_bytes())));
     let mut key = format!("AWS4{}", keys.secret).into_bytes();
-    for part in [day, region, "s3", "aws4_request"] {
+    for part in [day, region, *service, "aws4_request"] {
         key = hmac_sha256(&key, part.as_bytes())?;
     }
     let signature = hex(&hmac_sha256(&key, text.as_bytes())?);
@@ -65,6 +75,7 @@ mod tests {
     #[test]
     fn the_signature_is_that_of_the_published_example() {
         let request = Unsigned {
+            service: "s3",
             method: "GET",
             host: "examplebucket.s3.amazonaws.com",
             path: "/test.txt",

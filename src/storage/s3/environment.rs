@@ -1,0 +1,161 @@
+//! The settings that all AWS tools share: `AWS_*` variables, `~/.aws/config` and
+//! `~/.aws/credentials`. The files are read at each use, because keys in them are rotated.
+
+use crate::text::file::read_text;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The keys of a section. One that is nested under `s3 =` is named `s3.KEY`.
+pub type Section = BTreeMap<String, String>;
+
+/// Variables by their names.
+pub struct Environment(pub BTreeMap<String, String>);
+
+/// An address that is used when none is configured. No unit test may reach it.
+pub fn default_address(url: &str) -> String {
+    if cfg!(test) { "unreachable://in-tests" } else { url }.to_owned()
+}
+
+/// Amazon's own endpoint of a service.
+pub fn amazon(service: &str, region: &str) -> String {
+    let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
+    default_address(&format!("https://{service}.{region}.amazonaws.com{suffix}"))
+}
+
+impl Environment {
+    pub fn of_process() -> Environment {
+        let texts = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Environment(texts.filter(|(name, _)| name.starts_with("AWS_") || name == "HOME").collect())
+    }
+
+    pub fn variable(&self, name: &str) -> Option<String> {
+        self.0.get(name).filter(|value| !value.is_empty()).cloned()
+    }
+
+    pub fn profile_name(&self) -> String {
+        let name = self.variable("AWS_PROFILE").or_else(|| self.variable("AWS_DEFAULT_PROFILE"));
+        name.unwrap_or_else(|| "default".to_owned())
+    }
+
+    /// A profile from both files. The credentials file takes precedence.
+    pub fn profile(&self, name: &str) -> Option<Section> {
+        let files = [self.config(), self.file("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
+        files.iter().filter_map(|text| section(text, name)).reduce(|mut config, credentials| {
+            if credentials.contains_key("aws_access_key_id") {
+                // A token is valid only with its own key.
+                config.remove("aws_session_token");
+            }
+            config.extend(credentials);
+            config
+        })
+    }
+
+    fn in_profile(&self, key: &str) -> Option<String> {
+        self.profile(&self.profile_name())?.remove(key)
+    }
+
+    /// The variable `AWS_KEY`, or else `key` in the profile.
+    pub fn setting(&self, key: &str) -> Option<String> {
+        self.variable(&format!("AWS_{}", key.to_uppercase())).or_else(|| self.in_profile(key))
+    }
+
+    pub fn is_set_to(&self, key: &str, value: &str) -> bool {
+        self.setting(key).is_some_and(|found| found.eq_ignore_ascii_case(value))
+    }
+
+    pub fn region(&self) -> Option<String> {
+        let variable = self.variable("AWS_REGION").or_else(|| self.variable("AWS_DEFAULT_REGION"));
+        variable.or_else(|| self.in_profile("region"))
+    }
+
+    /// The configured endpoint of `s3` or `sts`.
+    pub fn endpoint(&self, service: &str) -> Option<String> {
+        if self.is_set_to("ignore_configured_endpoint_urls", "true") {
+            return None;
+        }
+        let in_services = || {
+            let name = format!("services {}", self.in_profile("services")?);
+            section(&self.config(), &name)?.remove(&format!("{service}.endpoint_url"))
+        };
+        self.variable(&format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()))
+            .or_else(|| self.variable("AWS_ENDPOINT_URL"))
+            .or_else(in_services)
+            .or_else(|| self.in_profile("endpoint_url"))
+            .map(|url| url.trim_end_matches('/').to_owned())
+    }
+
+    pub fn wants_path_style(&self) -> bool {
+        self.in_profile("s3.addressing_style").is_some_and(|style| style == "path")
+    }
+
+    fn config(&self) -> String {
+        self.file("AWS_CONFIG_FILE", "config")
+    }
+
+    fn file(&self, variable: &str, name: &str) -> String {
+        let in_home = || Some(PathBuf::from(self.variable("HOME")?).join(".aws").join(name));
+        let path = self.variable(variable).map(PathBuf::from).or_else(in_home);
+        path.and_then(|path| read_text(path).ok()).unwrap_or_default()
+    }
+}
+
+fn section(text: &str, name: &str) -> Option<Section> {
+    let (mut found, mut is_chosen) = (None::<Section>, false);
+    // A key without a value, and its indentation.
+    let mut parent = None::<(String, usize)>;
+    for line in text.lines() {
+        let indent = line.len() - line.trim_start().len();
+        let line = without_comment(line.trim());
+        if let Some((title, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
+            let title = title.trim();
+            let title = title.strip_prefix("profile ").unwrap_or(title);
+            (is_chosen, parent) = (title.trim().trim_matches('"') == name, None);
+            if is_chosen {
+                found.get_or_insert_default();
+            }
+        } else if is_chosen
+            && let Some((keys, (key, value))) = found.as_mut().zip(line.split_once('='))
+        {
+            let (key, value) = (key.trim().to_lowercase(), value.trim().trim_matches('"'));
+            parent = parent.filter(|(_, outer)| indent > *outer);
+            match &parent {
+                Some((parent, _)) => drop(keys.insert(format!("{parent}.{key}"), value.to_owned())),
+                None if value.is_empty() => parent = Some((key, indent)),
+                None => drop(keys.insert(key, value.to_owned())),
+            }
+        }
+    }
+    found
+}
+
+fn without_comment(line: &str) -> &str {
+    let mut marks = line.match_indices(['#', ';']).map(|(at, _)| &line[..at]);
+    marks.find(|before| before.is_empty() || before.ends_with([' ', '\t'])).unwrap_or(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_profile_is_read_from_a_shared_file() {
+        let text = "
+            # a comment
+            [default] ; another
+            AWS_ACCESS_KEY_ID = one # the old one
+            s3 =
+              region = nested
+            [profile other]
+            region=eu-central-1
+            aws_access_key_id=two = 2
+            ";
+        let value = |profile, key: &str| section(text, profile)?.remove(key);
+        assert_eq!(value("default", "aws_access_key_id").as_deref(), Some("one"));
+        assert_eq!(value("default", "s3.region").as_deref(), Some("nested"));
+        assert_eq!(value("other", "aws_access_key_id").as_deref(), Some("two = 2"));
+        assert_eq!(value("other", "region").as_deref(), Some("eu-central-1"));
+        assert_eq!(value("default", "region"), None);
+        assert_eq!(value("none", "region"), None);
+    }
+}

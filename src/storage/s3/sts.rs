@@ -1,0 +1,81 @@
+//! Gets the temporary keys of a role from the AWS Security Token Service.
+
+use super::super::web::{self, Clients, clock_error_s, encode, left, now_s};
+use super::super::{Error, ErrorKind};
+use super::environment::Section;
+use super::keys::Keys;
+use super::refusal::Refusal;
+use super::sign::{self, Unsigned, split_url};
+use crate::client::Answer;
+use std::time::Instant;
+
+/// What entitles this node to a role.
+pub enum Proof {
+    WebIdentity(String),
+    Keys(Keys),
+}
+
+pub struct Sts<'a> {
+    pub clients: &'a Clients,
+    pub endpoint: String,
+    pub region: &'a str,
+    pub until: Instant,
+}
+
+impl Sts<'_> {
+    /// `options`: named as in a profile.
+    pub fn assume(&self, role: &str, options: &Section, proof: &Proof) -> Result<Keys, Error> {
+        let body = form(role, options, proof);
+        let (mut retries, mut clock_s) = (self.clients.retries(self.until), 0);
+        loop {
+            let answer = self.send(&body, proof, now_s() + clock_s)?;
+            let (status, error_s) = (answer.status(), clock_error_s(&answer, clock_s));
+            let refusal = match Keys::read(answer)? {
+                (Some(keys), _) => return Ok(keys),
+                (None, text) => Refusal::of(status, &text),
+            };
+            clock_s += error_s.unwrap_or(0);
+            if !((error_s.is_some() || refusal.needs_retry()) && retries.wait()) {
+                let text = format!("role {role} is not given to this node: {refusal}");
+                return Err(Error::new(refusal.kind(), text));
+            }
+        }
+    }
+
+    fn send(&self, body: &str, proof: &Proof, time_s: i64) -> Result<Answer, Error> {
+        let (scheme, host, path) = split_url(&self.endpoint);
+        let (path, body) = (if path.is_empty() { "/" } else { path }, body.as_bytes());
+        let mut headers =
+            vec![("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
+        if let Proof::Keys(keys) = proof {
+            let unsigned = Unsigned { service: "sts", method: "POST", host, path, query: "", body };
+            sign::sign(&unsigned, &mut headers, keys, self.region, time_s)
+                .map_err(|text| Error::new(ErrorKind::Refused, text))?;
+        }
+        let mut request = self.clients.usual.post(&format!("{scheme}://{host}{path}"));
+        for (name, value) in &headers {
+            request = request.header(name, value);
+        }
+        let answer = request.body(body).repeatable().timeout(left(self.until)).send();
+        answer.map_err(|error| web::failure(&error))
+    }
+}
+
+fn form(role: &str, options: &Section, proof: &Proof) -> String {
+    let option = |key: &str| options.get(key).map(String::as_str);
+    let (action, evidence) = match proof {
+        Proof::WebIdentity(token) => {
+            ("AssumeRoleWithWebIdentity", ("WebIdentityToken", Some(token.as_str())))
+        }
+        Proof::Keys(_) => ("AssumeRole", ("ExternalId", option("external_id"))),
+    };
+    let fields = [
+        ("RoleArn", Some(role)),
+        ("RoleSessionName", option("role_session_name").or(Some("ferrolite"))),
+        ("DurationSeconds", option("duration_seconds")),
+        evidence,
+    ];
+    let field = |(name, value): (&str, Option<&str>)| Some(format!("&{name}={}", encode(value?)));
+    let fields: String = fields.into_iter().filter_map(field).collect();
+    format!("Action={action}&Version=2011-06-15{fields}")
+}
