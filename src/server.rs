@@ -5,7 +5,7 @@
 use crate::admission::LARGE_RESULTS_MAX;
 use crate::archive::{self, Archive, Archiving, History};
 use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser};
-use crate::backup::{Backups, Plan, Restore};
+use crate::backup::{Backups, Plan};
 use crate::cancel::Cancel;
 use crate::cdc::{Cdc, Sending};
 use crate::changes::Following;
@@ -233,7 +233,7 @@ fn start(
     let backups = backups.map_err(context("failed to start auto-backups"))?;
     let cdc = services.cdc.as_deref().filter(|value| *value != CDC_OFF).map(Cdc::read).transpose();
     let cdc = cdc.map_err(context("failed to create CDC Service: failed to create CDC config"))?;
-    let restore = services.auto_restore.as_deref().map(Restore::read).transpose()?;
+    let restore = services.auto_restore.as_deref().map(archive::auto_restore).transpose()?;
     let tls = protect(config, reloader)?;
     // A second process must fail before it disturbs anything.
     let lock = Node::lock(&config.data_dir).map_err(context("failed to open store"))?;
@@ -305,11 +305,13 @@ fn start(
         config.queue.capacity, config.queue.batch_size, config.queue.timeout.unwrap_or_default(),
     );
 
-    // Before this node joins anything: a wrong configuration must not be found out later.
-    if let Some(backups) = &backups {
+    // Before this node joins anything: a wrong configuration must not be found out later. A node
+    // with data serves whatever the destination says, and raises an alarm.
+    let is_new = !Node::exists(&config.data_dir).map_err(context("failed to open store"))?;
+    if is_new && let Some(backups) = &backups {
         backups.check().map_err(context("failed to start auto-backups"))?;
     }
-    if let Some(archive) = &archive {
+    if is_new && let Some(archive) = &archive {
         archive.check().map_err(context("failed to start auto-backups"))?;
     }
     let opening = Opening {

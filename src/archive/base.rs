@@ -9,7 +9,7 @@
 use super::name::BaseName;
 use super::place::{Place, Trouble};
 use super::rules::Rules;
-use crate::db::{CopyMeta, LogicalHash};
+use crate::db::{CopyMeta, LogicalHash, hash};
 use crate::machine::threads::give_way;
 use crate::machine::unnamed::UnnamedFile;
 use crate::machine::writeback::free;
@@ -58,6 +58,7 @@ impl Description {
             "copy": hex(&self.meta.encode()),
             "checksum": hex(&self.checksum),
             "content": hex(&self.content),
+            "content_format": hash::FORMAT,
             "parts": self.parts.iter().map(part).collect::<Vec<_>>(),
         });
         let check = blake3::hash(content.to_string().as_bytes()).to_hex();
@@ -74,7 +75,9 @@ impl Description {
         if object.get("hash").and_then(Value::as_str) != Some(check.as_str()) {
             return Err("it is damaged: its checksum does not match".to_owned());
         }
-        if content.get("format").and_then(Value::as_u64) != Some(FORMAT) {
+        if content.get("format").and_then(Value::as_u64) != Some(FORMAT)
+            || content.get("content_format").is_some_and(|it| *it != hash::FORMAT)
+        {
             return Err("its format is not known: a newer version has written it".to_owned());
         }
         let found = parse(content).ok_or("it cannot be read")?;
@@ -105,7 +108,7 @@ fn parse(content: &Value) -> Option<Description> {
     })
 }
 
-fn hash_of(part: &[u8]) -> [u8; 32] {
+pub fn hash_of(part: &[u8]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     for step in part.chunks(STEP_BYTES) {
         give_way();

@@ -131,8 +131,7 @@ impl Catalog {
         self.clusters.values().flat_map(of).collect()
     }
 
-    /// The cluster in whose backups the moment is looked for: the one that has written last before
-    /// it.
+    /// The cluster that has written last before the moment, by the clock alone.
     pub fn cluster_at(&self, moment: Moment) -> Option<ClusterId> {
         let limit = if let Moment::Time(time_us) = moment { time_us } else { i64::MAX };
         let last_before = |backups: &Backups| {
@@ -162,10 +161,8 @@ pub fn log_after(base: &BaseName, found: Vec<Entry>) -> Vec<Segment> {
     let segments = segments(found).filter(is_later).collect();
     let mut backups = Backups { bases: Vec::new(), segments };
     backups.sort();
-    let mut rules: Vec<_> = backups.segments.iter().map(|segment| segment.name.rules).collect();
-    rules.dedup();
     let base = Base { name: base.clone(), bytes: 0 };
-    backups.follow(&base, Moment::Newest, &rules, &BadObjects::new()).0
+    backups.follow(&base, Moment::Newest, &backups.rules(), &BadObjects::new()).0
 }
 
 impl Backups {
@@ -176,8 +173,21 @@ impl Backups {
         self.segments.sort_by_key(|segment| (segment.name.before.index, segment.name.last.index));
     }
 
+    /// The last entry that any object holds.
+    pub(super) fn end(&self) -> Option<LogId> {
+        let bases = self.bases.iter().map(|base| base.name.applied);
+        bases.chain(self.segments.iter().map(|segment| segment.name.last)).max()
+    }
+
+    /// The rules of all segments, for a plan that replays the entries of any build.
+    pub(super) fn rules(&self) -> Vec<RulesDigest> {
+        let mut rules: Vec<_> = self.segments.iter().map(|segment| segment.name.rules).collect();
+        rules.dedup();
+        rules
+    }
+
     /// Chooses what is needed for a moment: the newest base before it from which the log goes on
-    /// without a gap. `rules`: of this program, with and without foreign keys.
+    /// without a gap. `rules`: those whose entries may be replayed.
     ///
     /// # Errors
     /// See [`NoPlan`].
@@ -243,7 +253,7 @@ impl Backups {
                 return (taken, end, None);
             }
             taken.push(next.clone());
-            (at, time_us) = (next.name.last, next.name.to_us.max(time_us));
+            (at, time_us) = (next.name.last, next.name.to_us);
             // Keep those that still reach further. They are few.
             let behind = rest.iter().take_while(|next| next.name.last.index <= at.index).count();
             rest = &rest[behind..];

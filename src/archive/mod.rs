@@ -7,10 +7,13 @@
 //! - [`Command`] are the commands that look there, and make a data directory of a moment.
 //!
 //! Reading order: `name` (what lies at the place), `segment` and `base` (the objects), `archivist`
-//! (how they get there), `catalog` (which of them a moment needs), `replay` and `restored` (the way
-//! back). `rules` says which build may replay an entry.
+//! (how they get there), `audit` (whether they stay), `source` and `timeline` (which backup a
+//! restore takes), `catalog` (which objects a moment needs), `recovery`, `replay` and `restored`
+//! (the way back). `rules` says which build has applied an entry.
 
 mod archivist;
+mod audit;
+mod auto_restore;
 mod base;
 mod calls;
 pub mod catalog;
@@ -18,25 +21,32 @@ mod checks;
 mod command;
 mod name;
 mod old;
+mod output;
 mod pace;
 mod place;
+mod recovery;
 pub mod replay;
 mod report;
 mod restored;
 mod rules;
 mod segment;
+mod set_back;
 mod settings;
 mod single;
+mod source;
 mod table;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod trial;
+mod verify;
 
 use crate::node::applier_thread::now_us;
 
 pub use archivist::{Archive, Archiving};
+pub(crate) use auto_restore::auto_restore;
 pub use command::Command;
 pub use place::{Place, Trouble};
 pub use restored::refusal;

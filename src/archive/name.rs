@@ -117,7 +117,7 @@ pub struct SegmentName {
     /// The entry before the first one.
     pub before: LogId,
     pub last: LogId,
-    /// The highest entry time up to `before`, and up to `last`.
+    /// The time of the log at `before` and at `last`. It falls where a clock was set back.
     pub from_us: i64,
     pub to_us: i64,
     /// The rules by which the entries were applied.

@@ -3,13 +3,14 @@
 
 use super::calls::Calls;
 use super::name::{BaseName, PAGES, SegmentName, base_of_page};
+use crate::backup::age;
 use crate::node::applier_thread::now_us;
 use crate::storage::{Entry, Error};
-use raft::ClusterId;
+use raft::{ClusterId, Index};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Objects that are deleted before the log goes on.
+/// Objects that are deleted with one call.
 const DELETE_MAX: usize = 20;
 
 /// What is to be deleted.
@@ -34,9 +35,6 @@ impl Old {
                 Ok(()) => self.refused = None,
                 Err(error) if error.may_pass() => return Err(error),
                 Err(error) => {
-                    if self.refused.is_none() {
-                        log::warn!(target: "archive", "old objects cannot be deleted: {error}");
-                    }
                     // The backups go on. The next search finds the objects again.
                     self.names.clear();
                     self.refused = Some(error.to_string());
@@ -60,30 +58,36 @@ impl Old {
         keep: Duration,
         bases: &mut Vec<BaseName>,
     ) -> Result<(), Error> {
-        let oldest_us =
-            now_us().saturating_sub(i64::try_from(keep.as_micros()).unwrap_or(i64::MAX));
+        let oldest_us = now_us().saturating_sub(age::micros(keep));
         let found = calls.list(&BaseName::prefix(cluster))?;
         let stored = |base: &BaseName| {
             found.iter().find(|found| found.name == base.text()).map(|found| found.modified)
         };
-        let newest = bases.last().and_then(stored);
-        let is_old = |base: &BaseName| {
+        let present = bases.iter().enumerate().filter_map(|(at, base)| Some((at, stored(base)?)));
+        let (present, times): (Vec<usize>, Vec<_>) = present.unzip();
+        let is_old = |(at, is_expired): &(usize, bool)| {
             // If the clock of this node is ahead, everything looks old. So the place's must agree.
             // It decides alone when the clock of an earlier leader was ahead.
-            let looks_old = base.time_us <= oldest_us || super::is_to_come(base.time_us);
-            let age = newest.zip(stored(base));
-            let age = age.and_then(|(newest, stored)| newest.duration_since(stored).ok());
-            looks_old && age.is_some_and(|age| age >= keep)
+            *is_expired
+                && (bases[*at].time_us <= oldest_us || super::is_to_come(bases[*at].time_us))
         };
-        let Some(kept) = bases.iter().rposition(is_old) else { return Ok(()) };
+        let Some((kept, _)) = present.into_iter().zip(age::expired(&times, keep)).rfind(is_old)
+        else {
+            return Ok(());
+        };
         let (first, kept_since) = (bases[kept].applied, stored(&bases[kept]));
         let named = found.iter().filter_map(|found| BaseName::parse(&found.name));
         let (staying, old): (Vec<_>, Vec<_>) = named.partition(|base| base.applied >= first);
         let staying: BTreeSet<_> = staying.iter().map(|it| (it.applied.index, it.id)).collect();
         // The index does not tell what is old: after a recovery by hand, the log may go on from an
-        // earlier entry. There may also be parts of bases that were never completed.
+        // earlier entry. There may also be parts of bases that were never completed, and of
+        // one that is being sent.
         let is_old_page = |page: &Entry| {
-            let is_old = |base| !staying.contains(&base) && Some(page.modified) < kept_since;
+            let is_old = |base: (Index, u64)| {
+                let is_abandoned = base.0 <= first.index && Some(page.modified) < kept_since;
+                old.iter().any(|it| (it.applied.index, it.id) == base)
+                    || is_abandoned && !staying.contains(&base)
+            };
             base_of_page(&page.name).is_some_and(is_old)
         };
         let is_old_log = |entry: &Entry| {
@@ -112,7 +116,7 @@ mod tests {
     use crate::archive::testing::{Scratch, id};
     use crate::cancel::Cancel;
     use crate::storage::Location;
-    use raft::{Index, LogId};
+    use raft::LogId;
     use std::fs::File;
     use std::sync::Arc;
     use std::time::SystemTime;

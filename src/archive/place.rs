@@ -1,14 +1,14 @@
 //! Reads objects for a restore. A place that does not answer is asked again for a while.
 
 use crate::cancel::Cancel;
-use crate::storage::{ErrorKind, Storage};
+use crate::storage::{Error, ErrorKind, Storage};
 use std::fmt;
 use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit for one object.
-const READ_TIME_MAX: Duration = Duration::from_secs(600);
+/// The limit for one object. A silent connection ends much earlier.
+const READ_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 2 });
 
@@ -38,6 +38,24 @@ pub struct Place {
 }
 
 impl Place {
+    /// Reads an object without which backups can go on. `None`: it is missing, or the credentials
+    /// cannot read.
+    pub(super) fn read_if_permitted(
+        &self,
+        name: &str,
+        bytes_max: u64,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let input = match self.storage.get(name, READ_TIME_MAX) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Refused) => {
+                return Ok(None);
+            }
+            input => input?,
+        };
+        let mut content = Vec::new();
+        let read = input.take(bytes_max).read_to_end(&mut content);
+        read.map(|_| Some(content)).map_err(|error| Error::new(ErrorKind::Temporary, error))
+    }
+
     /// Reads a whole object.
     ///
     /// # Errors
@@ -63,6 +81,6 @@ impl Place {
 }
 
 fn is_missing(error: &std::io::Error) -> bool {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<crate::storage::Error>());
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     inner.is_some_and(|error| error.kind() == ErrorKind::NotFound)
 }

@@ -11,10 +11,11 @@ use super::name::EntryHash;
 use super::place::{Place, Trouble};
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::command::{Action, Command, codec};
-use crate::db::{CopyTarget, Fatal, Item, Writer, WriterOptions};
+use crate::db::{CopyTarget, Fatal, Item, LogicalHash, Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::open::DATABASE_FILE;
 use raft::{Entry, EntryKind, LogId};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -57,6 +58,18 @@ pub fn restore(
     dir: &Path,
     progress: Progress<'_>,
 ) -> Result<Replay, Trouble> {
+    restore_and_compare(place, plan, moment, BTreeMap::new(), dir, progress)
+}
+
+/// Like [`restore`]. `hashes`: the content after some entries, as it is known from elsewhere.
+pub(super) fn restore_and_compare(
+    place: &Place,
+    plan: &Plan,
+    moment: Moment,
+    hashes: BTreeMap<LogId, LogicalHash>,
+    dir: &Path,
+    progress: Progress<'_>,
+) -> Result<Replay, Trouble> {
     let mut replay = Replay::begin(place, plan, dir, progress)?;
     for segment in &plan.segments {
         let name = segment.name.text();
@@ -65,7 +78,7 @@ pub fn restore(
         progress(object.len() as u64);
         let segment = Segment::open(&segment.name, object).map_err(bad)?;
         replay.set_foreign_keys(segment.head.rules.foreign_keys)?;
-        if replay.apply(&segment, moment).map_err(|trouble| match trouble {
+        if replay.apply(&segment, moment, &hashes).map_err(|trouble| match trouble {
             ApplyError::Bad(text) => bad(text),
             ApplyError::Failed(trouble) => trouble,
         })? {
@@ -148,7 +161,12 @@ impl Replay {
     }
 
     /// Applies what follows in this object, up to the moment. True: the moment is reached.
-    fn apply(&mut self, segment: &Segment, moment: Moment) -> Result<bool, ApplyError> {
+    fn apply(
+        &mut self,
+        segment: &Segment,
+        moment: Moment,
+        hashes: &BTreeMap<LogId, LogicalHash>,
+    ) -> Result<bool, ApplyError> {
         let head = &segment.head;
         let foreign = foreign_engine(&head.rules);
         let differs = |at: LogId| {
@@ -188,6 +206,11 @@ impl Replay {
                 self.checks.note_foreign(entry.id.index, engine);
             }
             self.add(&entry, head.skipped.contains(&entry.id))?;
+            if let Some(hash) = hashes.get(&entry.id) {
+                self.flush()?;
+                self.checks.compute(&self.database).map_err(fatal)?;
+                self.checks.compare(entry.id.index, hash);
+            }
         }
         Ok(false)
     }

@@ -1,10 +1,12 @@
 //! What `/status` and the alarms tell of continuous backups.
 
+use crate::backup::access::Access;
 use crate::coordinator::Service;
 use crate::text::time::utc_us;
 use parking_lot::Mutex;
 use raft::Index;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A call that takes longer is worth an alarm. Even a slow connection needs less time for what is
@@ -15,6 +17,7 @@ const CALL_TIME_USUAL: Duration = Duration::from_secs(120);
 pub struct Report {
     /// Without anything secret.
     pub place: String,
+    pub access: Arc<Access>,
     pub state: Mutex<State>,
     /// Since when the place has not answered a call.
     waiting: Mutex<Option<Instant>>,
@@ -43,7 +46,7 @@ pub struct Trial {
 
 impl Report {
     pub fn new(place: String) -> Report {
-        Report { place, state: Mutex::default(), waiting: Mutex::default() }
+        Report { place, access: Arc::default(), state: Mutex::default(), waiting: Mutex::default() }
     }
 
     /// Calls the place, and notes how long it takes.
@@ -56,6 +59,7 @@ impl Report {
 
     fn problems(&self) -> Vec<String> {
         let mut problems = self.state.lock().failures.clone();
+        problems.extend(self.access.alarm());
         let waiting = self.waiting.lock().map(|since| since.elapsed());
         if let Some(time) = waiting.filter(|time| *time > CALL_TIME_USUAL) {
             problems.push(format!("{} has not answered for {} s", self.place, time.as_secs()));

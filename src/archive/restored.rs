@@ -4,6 +4,7 @@
 //! So after a crash it tells that they must not be used.
 
 use super::place::Trouble;
+use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::{Action, Command, LoadChunk, LoadCommit};
 use crate::db::load::{Source, Upload};
 use crate::db::{Fatal, Item, Writer, WriterOptions};
@@ -59,7 +60,9 @@ impl Target {
             for file in std::fs::read_dir(dir).map_err(&failed)? {
                 let name = file.map_err(&failed)?.file_name();
                 // A restore that was killed leaves these.
-                let is_left = [WORK_DIR, DATABASE_FILE, WAL_DIR].iter().any(|left| name == *left);
+                let is_left = [WORK_DIR, DATABASE_FILE, WAL_DIR, ORIGIN_FILE]
+                    .iter()
+                    .any(|left| name == *left);
                 if !(is_ours && is_left) {
                     let text = format!("{} is not empty: name a new directory", dir.display());
                     return Err(Trouble::Failed(text));
@@ -78,16 +81,6 @@ impl Target {
         self.dir.join(WORK_DIR)
     }
 
-    /// Removes what an earlier attempt has left.
-    ///
-    /// # Errors
-    /// The directory cannot be changed.
-    pub fn start_anew(&self) -> Result<(), Trouble> {
-        let failed = failed("the directory cannot be emptied");
-        std::fs::remove_dir_all(self.work_dir()).map_err(&failed)?;
-        std::fs::create_dir(self.work_dir()).map_err(&failed)
-    }
-
     /// The work directory goes last: while it is there, no node starts here.
     fn clear(&self) -> io::Result<()> {
         if !self.work_dir().exists() {
@@ -97,6 +90,7 @@ impl Target {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         };
+        left(std::fs::remove_file(self.dir.join(ORIGIN_FILE)))?;
         left(std::fs::remove_file(self.dir.join(DATABASE_FILE)))?;
         left(std::fs::remove_dir_all(self.dir.join(WAL_DIR)))?;
         left(std::fs::remove_dir_all(self.work_dir()))
@@ -107,7 +101,7 @@ impl Target {
     ///
     /// # Errors
     /// The machine failed.
-    pub fn finish(self, mut database: Database) -> Result<(), Trouble> {
+    pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), Trouble> {
         let on_disk = failed("the restored files cannot be kept");
         let cluster = ClusterId(random::u128().map_err(&on_disk)?);
         let applied = database.begin_cluster(cluster).map_err(of_database)?;
@@ -117,7 +111,8 @@ impl Target {
         create_log(&work.join(WAL_DIR), cluster, applied).map_err(Trouble::Failed)?;
         let keep = || {
             File::open(work.join(DATABASE_FILE))?.sync_all()?;
-            for name in [WAL_DIR, DATABASE_FILE] {
+            origin.write(&work, cluster)?;
+            for name in [ORIGIN_FILE, WAL_DIR, DATABASE_FILE] {
                 std::fs::rename(work.join(name), self.dir.join(name))?;
             }
             File::open(&self.dir)?.sync_all()?;

@@ -6,11 +6,13 @@
 //! check   = BLAKE3 of all before it, 32 bytes
 //! ```
 //!
-//! Integers are little-endian. Pure functions.
+//! Integers are little-endian.
 
 use super::base::PART_BYTES;
 use super::name::{EntryHash, SegmentName, kind_byte};
+use super::place::{Place, Trouble};
 use super::rules::Rules;
+use crate::backup::schedule::CLOCK_SET_US;
 use crate::command::codec;
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
@@ -21,6 +23,8 @@ pub const OBJECT_BYTES_MAX: u64 = raft::wal::PAYLOAD_BYTES_MAX + 2 * PART_BYTES 
 const FORMAT: u64 = 1;
 const LEVEL: i32 = 3;
 const CHECK_BYTES: usize = 32;
+/// Smaller steps back are differences between the clocks of leaders.
+const SET_BACK_US: i64 = 60 * 1_000_000;
 
 /// What is known of the entries apart from themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,12 +96,14 @@ impl Builder {
     }
 }
 
-/// The highest entry time, when it was `before` and this entry follows.
+/// The time of the log, when it was `before` and this entry follows: the highest entry time since
+/// the clock was last set back.
 pub fn time_after(before: i64, entry: &Entry) -> i64 {
     match entry.kind {
-        EntryKind::Command => {
-            codec::unix_time_us(&entry.payload).map_or(before, |us| us.max(before))
-        }
+        EntryKind::Command => match codec::unix_time_us(&entry.payload) {
+            Some(us) if us > before || (CLOCK_SET_US..before - SET_BACK_US).contains(&us) => us,
+            _ => before,
+        },
         EntryKind::Noop | EntryKind::Membership => before,
     }
 }
@@ -110,6 +116,11 @@ pub struct Segment {
 }
 
 impl Segment {
+    pub fn fetch(place: &Place, name: &SegmentName) -> Result<Segment, Trouble> {
+        let object = place.read(&name.text(), OBJECT_BYTES_MAX)?;
+        Segment::open(name, object).map_err(|text| Trouble::Bad { name: name.text(), text })
+    }
+
     /// # Errors
     /// What is wrong with the object.
     pub fn open(name: &SegmentName, object: Vec<u8>) -> Result<Segment, String> {

@@ -1,6 +1,6 @@
 //! The settings of continuous backups, in the configuration file of `-auto-backup`.
 
-use crate::backup::settings::{Keep, check_keys, flag, keep, object, read, time};
+use crate::backup::settings::{CONTINUOUS_KEYS, Keep, check_keys, flag, keep, object, read, time};
 use crate::storage::Location;
 use std::path::Path;
 use std::time::Duration;
@@ -38,9 +38,7 @@ impl Settings {
         if !flag(&keys, "continuous")? {
             return Ok(None);
         }
-        let known =
-            ["version", "type", "continuous", "lag", "base_interval", "keep", "verify", "sub"];
-        check_keys(&keys, &known)?;
+        check_keys(&keys, &CONTINUOUS_KEYS)?;
         let lag = time(&keys, "lag")?.unwrap_or(LAG);
         if lag < LAG_MIN {
             return Err(format!("\"lag\" must be at least {LAG_MIN:?}"));

@@ -1,15 +1,17 @@
 //! Single backups, as `-auto-backup` makes them without `continuous`, for the commands.
 
 use super::table;
+use crate::backup::lineage::Timeline;
+use crate::backup::survey::{Single, Survey};
 use crate::backup::{objects, trial};
 use crate::cancel::Cancel;
 use crate::node::open::WAL_DIR;
-use crate::storage::{Entry, Error, Location, Storage};
+use crate::storage::{Error, Location, Storage};
 use crate::text::size::friendly;
 use crate::text::time::utc_us;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 const LIST_TIME_MAX: Duration = Duration::from_secs(600);
 /// The limit for reading one.
@@ -28,8 +30,8 @@ pub enum Verdict {
 /// The object that a location names, and those that have a time before this name.
 pub struct Singles {
     pub storage: Arc<dyn Storage>,
-    /// From the oldest to the newest.
-    pub found: Vec<Entry>,
+    name: String,
+    pub survey: Survey,
 }
 
 impl Singles {
@@ -37,17 +39,32 @@ impl Singles {
     /// The place cannot be asked.
     pub fn find(location: &Location, cancel: &Cancel) -> Result<Singles, Error> {
         let (storage, name) = location.open_object(cancel)?;
-        let mut found = objects::all_stamped(&*storage, &name)?;
-        // What was named exactly is preferred.
-        let exact = storage.list(&name, LIST_TIME_MAX)?.into_iter().find(|it| it.name == name);
-        found.extend(exact);
-        Ok(Singles { storage, found })
+        Ok(Singles { survey: Survey::take(&*storage, &name)?, storage, name })
+    }
+
+    /// If the location names one backup with its time: the timelines of all beside it.
+    pub fn family(&self) -> Vec<Timeline> {
+        let all = objects::split_stamp(&self.name)
+            .and_then(|(_, name)| Survey::take(&*self.storage, name).ok());
+        all.map(|all| all.timelines).unwrap_or_default()
+    }
+
+    /// Why there may be a newer one than those that are known.
+    pub fn warning(&self) -> Option<String> {
+        if let Some(why) = &self.survey.unlisted {
+            return Some(format!(
+                "Attention: backups with a time in their names cannot be listed: {why}"
+            ));
+        }
+        let last = self.survey.last_upload.as_deref()?;
+        let is_ours = objects::split_stamp(last).map_or(last, |(_, name)| name) == self.name;
+        (is_ours && self.survey.named(last).is_none())
+            .then(|| format!("Attention: the backup that was made last, {last}, is missing."))
     }
 
     /// A table of them. `verdicts`: one for each; `None`: nobody has looked.
     pub fn table(&self, verdicts: Option<&[Verdict]>) -> String {
-        let row = |(at, entry): (usize, &Entry)| {
-            let stored = entry.modified.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
+        let row = |(at, single): (usize, &Single)| {
             let verified = match verdicts.map(|verdicts| &verdicts[at]) {
                 None => "no",
                 Some(Verdict::Good) => "yes",
@@ -55,27 +72,25 @@ impl Singles {
                 Some(Verdict::Bad(_)) => "damaged",
             };
             [
-                entry.name.clone(),
-                utc_us(i64::try_from(stored).unwrap_or(i64::MAX)),
-                friendly(entry.bytes),
+                single.entry.name.clone(),
+                utc_us(single.stored_us()),
+                friendly(single.entry.bytes),
                 verified.to_owned(),
             ]
         };
-        table::of_singles(&self.found.iter().enumerate().map(row).collect::<Vec<_>>())
+        table::of_singles(&self.survey.backups.iter().enumerate().map(row).collect::<Vec<_>>())
     }
 
     /// Restores each into a temporary file, and compares its content with what the node has noted.
     pub fn verify(&self) -> Vec<Verdict> {
-        let verify = |entry: &Entry| {
-            let head = self.storage.head(&entry.name, LIST_TIME_MAX);
-            let head = head.map_err(|error| error.to_string())?;
-            let content = head.and_then(|head| objects::content(&head.metadata));
+        let verify = |Single { entry, metadata, .. }: &Single| {
+            let content = objects::content(metadata);
             let (dir, limit) = (std::env::temp_dir(), READ_TIME_MAX);
             trial::try_out(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
                 .map_err(|failure| failure.text)?;
             Ok(if content.is_some() { Verdict::Good } else { Verdict::Readable })
         };
-        self.found.iter().map(|entry| verify(entry).unwrap_or_else(Verdict::Bad)).collect()
+        self.survey.backups.iter().map(|entry| verify(entry).unwrap_or_else(Verdict::Bad)).collect()
     }
 }
 

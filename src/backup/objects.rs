@@ -3,10 +3,12 @@
 //! With `timestamp`, an object is named `YYYYMMDDHHMMSS_NAME` (in UTC), by the clock of the leader.
 //! That clock may have been wrong, so the name alone does not tell which backup is the newest.
 
+use super::age;
 use super::settings::Keep;
-use crate::db::LogicalHash;
-use crate::storage::{Entry, Error, Kind, Metadata, Storage};
-use crate::text::time::compact_utc;
+use super::survey::Survey;
+use crate::db::{LogicalHash, hash};
+use crate::storage::{Entry, Error, ErrorKind, Kind, Metadata, Storage};
+use crate::text::time::{compact_utc, parse_utc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// For questions about objects, and for small ones.
@@ -21,6 +23,8 @@ const FOREIGN_MAX: usize = 20;
 const CLUSTER: &str = "ferrolite-cluster";
 /// The metadata with the hash of the content. Without `verify` there is none.
 const CONTENT: &str = "ferrolite-content";
+/// The version of that hash. Without it, 1.
+const CONTENT_FORMAT: &str = "ferrolite-content-format";
 
 /// What the metadata of a backup say: up to which entry of which cluster it goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,8 +42,11 @@ pub struct Newest {
     pub content: Option<LogicalHash>,
 }
 
-/// The hash of what a backup must contain.
+/// The hash of what a backup must contain. `None` too if a newer release has computed it.
 pub fn content(metadata: &Metadata) -> Option<LogicalHash> {
+    if metadata.get(CONTENT_FORMAT).is_some_and(|format| format.parse() != Ok(hash::FORMAT)) {
+        return None;
+    }
     blake3::Hash::from_hex(metadata.get(CONTENT)?).ok().map(Into::into)
 }
 
@@ -51,13 +58,14 @@ impl Id {
     pub fn to_metadata(&self, kind: Kind, content: Option<LogicalHash>) -> Metadata {
         let index_key = if kind == Kind::S3 { INDEX_S3 } else { INDEX };
         let index = (index_key.to_owned(), self.index.to_string());
+        let format = content.map(|_| (CONTENT_FORMAT.to_owned(), hash::FORMAT.to_string()));
         let content =
             content.map(|hash| (CONTENT.to_owned(), blake3::Hash::from(hash).to_hex().to_string()));
         let known = [index, (CLUSTER.to_owned(), self.cluster.clone())];
-        known.into_iter().chain(content).collect()
+        known.into_iter().chain(content).chain(format).collect()
     }
 
-    fn from_metadata(metadata: &Metadata) -> Option<Id> {
+    pub(super) fn from_metadata(metadata: &Metadata) -> Option<Id> {
         let index = metadata.get(INDEX).or_else(|| metadata.get(INDEX_S3))?.parse().ok()?;
         Some(Id { index, cluster: metadata.get(CLUSTER)?.clone() })
     }
@@ -70,70 +78,36 @@ pub fn stamped(name: &str, now: SystemTime) -> String {
     format!("{}_{name}", time.replace(['T', 'Z'], ""))
 }
 
-fn is_stamped(entry: &str, name: &str) -> bool {
-    let stamp = entry.strip_suffix(name).and_then(|rest| rest.strip_suffix('_'));
-    stamp.is_some_and(|stamp| {
-        stamp.len() == STAMP_DIGITS && stamp.bytes().all(|byte| byte.is_ascii_digit())
-    })
-}
-
-/// When a backup was made, in the form of its name. The clock of the leader may have been ahead of
-/// the storage's. Somebody may copy backups: then the storage's times are later.
-fn made_at(entry: &Entry, name: &str) -> String {
-    stamped(name, entry.modified).min(entry.name.clone())
+/// The time at the start of a name, in microseconds since 1970, and the rest of the name.
+pub(crate) fn split_stamp(name: &str) -> Option<(i64, &str)> {
+    let (stamp, rest) = name.split_once('_')?;
+    if stamp.len() != STAMP_DIGITS || !stamp.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(|at| &stamp[at..at + 2]);
+    let time = format!("{}-{month}-{day}T{hour}:{minute}:{second}Z", &stamp[..4]);
+    Some((parse_utc(&time)? * 1_000_000, rest))
 }
 
 /// All backups with a time in their name, from the oldest to the newest.
 pub fn all_stamped(storage: &dyn Storage, name: &str) -> Result<Vec<Entry>, Error> {
-    // Every time of this millennium begins like this. Other objects need not be listed.
-    let mut entries = storage.list("2", ASK_TIME_MAX)?;
-    entries.retain(|entry| is_stamped(&entry.name, name));
-    entries.sort_by_cached_key(|entry| made_at(entry, name));
-    let last_stored = (0..entries.len()).max_by_key(|at| entries[*at].modified);
-    if let (Some(last), Some(at)) = (entries.last(), last_stored)
-        && last.name != entries[at].name
-        && is_later(storage, &entries[at], last)?
-    {
-        let newest = entries.remove(at);
-        entries.push(newest);
-    }
-    Ok(entries)
+    let entries = Survey::take(storage, name)?.backups.into_iter().map(|backup| backup.entry);
+    Ok(entries.filter(|entry| entry.name != name).collect())
 }
 
-/// Whether the log has gone on from `other` to `entry`. This decides where the times disagree.
-fn is_later(storage: &dyn Storage, entry: &Entry, other: &Entry) -> Result<bool, Error> {
-    let id = |entry: &Entry| -> Result<Option<Id>, Error> {
-        let head = storage.head(&entry.name, ASK_TIME_MAX)?;
-        Ok(head.and_then(|head| Id::from_metadata(&head.metadata)))
-    };
-    Ok(match (id(entry)?, id(other)?) {
-        (Some(id), Some(other)) => id.cluster == other.cluster && id.index > other.index,
-        _ => false,
-    })
-}
-
-/// The object `name`, or the newest of those that have a time before this name.
+/// The newest among the object `name` and those that have a time before this name.
 pub fn named(storage: &dyn Storage, name: String) -> Result<String, Error> {
-    if storage.head(&name, ASK_TIME_MAX)?.is_some() {
-        return Ok(name);
-    }
-    let newest = all_stamped(storage, &name)?.pop();
-    Ok(newest.map_or(name, |entry| entry.name))
+    let survey = Survey::take(storage, &name)?;
+    let newest = survey.newest().map_err(|choices| Error::new(ErrorKind::Refused, choices))?;
+    Ok(newest.map_or(name, |newest| newest.entry.name.clone()))
 }
 
 /// What the newest backup is. `None`: there is none, or somebody else has made it.
 pub fn newest(storage: &dyn Storage, name: &str, timestamp: bool) -> Result<Option<Newest>, Error> {
-    let newest = match timestamp {
-        false => name.to_owned(),
-        true => match all_stamped(storage, name)?.pop() {
-            Some(newest) => newest.name,
-            None => return Ok(None),
-        },
-    };
-    let head = storage.head(&newest, ASK_TIME_MAX)?;
-    Ok(head.and_then(|head| {
-        let id = Id::from_metadata(&head.metadata)?;
-        Some(Newest { name: newest, id, content: content(&head.metadata) })
+    let mut backups = Survey::take(storage, name)?.backups.into_iter();
+    let newest = backups.rfind(|backup| backup.stamp_us.is_some() == timestamp);
+    Ok(newest.and_then(|it| {
+        Some(Newest { name: it.entry.name, id: it.id?, content: content(&it.metadata) })
     }))
 }
 
@@ -148,8 +122,25 @@ pub fn delete_old(
     keep: Keep,
     now: SystemTime,
 ) -> Result<usize, Error> {
+    delete_among(&Survey::take(storage, name)?, storage, made, cluster, keep, now)
+}
+
+/// See [`delete_old`].
+pub(super) fn delete_among(
+    survey: &Survey,
+    storage: &dyn Storage,
+    made: &str,
+    cluster: &str,
+    keep: Keep,
+    now: SystemTime,
+) -> Result<usize, Error> {
+    let mut stamped: Vec<_> = survey.backups.iter().filter(|it| it.stamp_us.is_some()).collect();
+    // The backups of others must not take the places of those that stay.
+    stamped.retain(|it| it.id.is_none() || it.is_of(cluster));
+    stamped.sort_by_key(|it| (it.entry.name == made, it.is_of(cluster)));
+    let entries = stamped.into_iter().map(|it| it.entry.clone()).collect();
     let (mut deleted, mut foreign) = (0, 0);
-    for old in too_old(all_stamped(storage, name)?, name, made, keep, now).into_iter().rev() {
+    for old in too_old(entries, made, keep, now).into_iter().rev() {
         let head = storage.head(&old, ASK_TIME_MAX)?;
         let id = head.and_then(|head| Id::from_metadata(&head.metadata));
         if id.is_some_and(|id| id.cluster == cluster) {
@@ -165,29 +156,23 @@ pub fn delete_old(
     Ok(deleted)
 }
 
-/// `entries`: from the oldest to the newest, see [`all_stamped`]. The storage's times alone do not
-/// tell the order: copied backups have the times of their copies.
-fn too_old(
-    mut entries: Vec<Entry>,
-    name: &str,
-    made: &str,
-    keep: Keep,
-    now: SystemTime,
-) -> Vec<String> {
-    let newest = entries.iter().map(|entry| entry.modified).max();
-    entries.retain(|entry| entry.name != made);
+/// `entries`: from the oldest to `made`. If that is missing, all are needed.
+fn too_old(mut entries: Vec<Entry>, made: &str, keep: Keep, now: SystemTime) -> Vec<String> {
+    let stored: Vec<_> = entries.iter().map(|entry| entry.modified).collect();
+    if entries.pop().is_none_or(|newest| newest.name != made) {
+        return Vec::new();
+    }
     match keep {
-        // `made` is one of them.
-        Keep::Newest(count) => entries.truncate((entries.len() + 1).saturating_sub(count)),
+        Keep::Newest(count) => entries.truncate(stored.len().saturating_sub(count)),
         Keep::Younger(age) => {
-            // If the clock of this node is ahead, everything looks old. The storage's must agree.
-            let oldest = now.checked_sub(age).unwrap_or(UNIX_EPOCH);
-            let oldest = stamped(name, oldest);
-            let is_old = |entry: &Entry| {
-                let stored = newest.and_then(|newest| newest.duration_since(entry.modified).ok());
-                made_at(entry, name) < oldest && stored.is_some_and(|before| before >= age)
-            };
-            entries.retain(is_old);
+            // The clock of this node and that of the storage must agree that it is not recent.
+            let recent = age::unix_us(now) - age::micros(age)..=age::unix_us(now);
+            let mut expired = age::expired(&stored, age).into_iter();
+            entries.retain(|entry| {
+                let is_recent =
+                    split_stamp(&entry.name).is_some_and(|(at, _)| recent.contains(&at));
+                expired.next() == Some(true) && !is_recent
+            });
         }
     }
     entries.into_iter().map(|entry| entry.name).collect()
@@ -215,7 +200,11 @@ mod tests {
             ("2024010203040x_b.gz", false),
             ("x/20240102030405_b.gz", false),
         ] {
-            assert_eq!(is_stamped(entry, "b.gz"), is_ours, "{entry}");
+            assert_eq!(
+                split_stamp(entry) == Some((age::unix_us(time), "b.gz")),
+                is_ours,
+                "{entry}"
+            );
         }
     }
 
@@ -231,7 +220,7 @@ mod tests {
         };
         let old = |keep, now| {
             let entries = names.into_iter().zip([2, 1, 0]).map(entry).collect();
-            too_old(entries, "b", names[2], keep, now)
+            too_old(entries, names[2], keep, now)
         };
         assert_eq!(stamped("b", now), "20240103120000_b");
         assert_eq!(old(Keep::Newest(2), now), names[..1]);
@@ -244,7 +233,7 @@ mod tests {
         assert_eq!(old(hours(24 * 7), ahead), [""; 0], "only the clock of this node is ahead");
         let named_ahead = entry(("20990101000000_b", 9));
         let entries = vec![named_ahead, entry((names[2], 0))];
-        let old = too_old(entries, "b", names[2], hours(24 * 7), now);
+        let old = too_old(entries, names[2], hours(24 * 7), now);
         assert_eq!(old, ["20990101000000_b"], "its leader's clock was ahead");
     }
 

@@ -5,16 +5,18 @@
 //! looks healthy. The node that leads loads the backup through the log, and the others wait for it.
 //! After a crash, the next start begins again, unless the load was applied.
 
-use super::objects;
+use super::lineage::{ORIGIN_FILE, Origin};
 use super::settings::RestoreSettings;
+use super::survey::Survey;
 use super::trial::{self, Fetched};
 use crate::auth::Callers;
 use crate::cancel::Cancel;
 use crate::coordinator::{
     Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic,
 };
+use crate::durable;
 use crate::node::NodeHandle;
-use crate::storage::Error;
+use crate::storage::{Location, Storage};
 use crate::text::duration;
 use crate::vars;
 use crossbeam_channel::{RecvTimeoutError, bounded};
@@ -32,9 +34,17 @@ const LEADER_TIME_MAX: Duration = Duration::from_secs(1);
 const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 /// Without a limit by the operator. A silent connection ends much earlier.
 const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// A download that cannot be resumed begins again.
+const DOWNLOADS_MAX: u32 = 3;
+
+/// Makes a database file in a directory of the newest state at a location.
+type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin), String>;
 
 /// See the module.
-pub struct Restore(RestoreSettings);
+pub struct Restore {
+    settings: RestoreSettings,
+    fetch: Fetch,
+}
 
 impl Restore {
     /// Reads the configuration file. Nothing is asked over the network.
@@ -42,10 +52,18 @@ impl Restore {
     /// # Errors
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<Restore, String> {
-        let settings = RestoreSettings::read(path)?;
-        let opened = settings.location.open_object(&Cancel::default());
-        opened.map_err(|error| format!("failed to create storage client: {error}"))?;
-        Ok(Restore(settings))
+        Restore::read_with(path, |location, dir, cancel| {
+            let (storage, name) =
+                location.open_object(cancel).map_err(|error| error.to_string())?;
+            let survey = Survey::take(&*storage, &name).map_err(|error| error.to_string())?;
+            let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
+            Ok((fetch_single(&*storage, name, dir)?, Origin::of(&survey.timelines)))
+        })
+    }
+
+    /// Like [`Restore::read`], for a module that knows more kinds of backup.
+    pub(crate) fn read_with(path: &Path, fetch: Fetch) -> Result<Restore, String> {
+        Ok(Restore { settings: RestoreSettings::read(path)?, fetch })
     }
 
     /// Blocks until the cluster has its data, or does not need any. `dir` is the data directory.
@@ -72,6 +90,8 @@ impl Restore {
         // What another leader has committed when it served already. This node must have it too
         // before anybody reads here.
         let mut goal = None;
+        let is_new =
+            !dir.join(ORIGIN_FILE).exists() && applier.created_us.load(Ordering::Acquire) == 0;
         loop {
             let leads = node.is_leader() && applier.caught_up.load(Ordering::Acquire);
             if !leads && goal.is_none() {
@@ -83,9 +103,15 @@ impl Restore {
                 log::info!(
                     target: "store", "different node became leader, not performing auto-restore"
                 );
+                // This node may come to lead before the cluster has made its first backup.
+                if is_new && has_data() && !self.settings.continue_on_failure {
+                    note(&Origin::default(), dir, node)?;
+                }
                 return Ok(());
             }
             if leads {
+                let opened = self.settings.location.open_directory(cancel);
+                opened.map_err(|error| format!("failed to create storage client: {error}"))?;
                 match self.restore(dir, coordinator, node, cancel) {
                     Ok(true) => {
                         vars::store::NUM_AUTO_RESTORES.add(1);
@@ -99,9 +125,11 @@ impl Restore {
                     }
                     Err(error) => {
                         vars::store::NUM_AUTO_RESTORES_FAILED.add(1);
-                        if !self.0.continue_on_failure {
+                        if !self.settings.continue_on_failure {
                             return Err(error);
                         }
+                        // An empty cluster replaces nothing.
+                        durable::remove(dir, ORIGIN_FILE).map_err(|error| error.to_string())?;
                         log::error!(
                             target: "rqlited", "{error}, continuing with node startup anyway"
                         );
@@ -123,10 +151,10 @@ impl Restore {
         node: &NodeHandle,
         cancel: &Cancel,
     ) -> Result<bool, String> {
-        let location = &self.0.location;
+        let location = &self.settings.location;
         log::info!(target: "rqlited", "auto-restore requested, initiating download");
         let began = Instant::now();
-        let fetched = self.download(dir, cancel).map_err(|error| {
+        let (fetched, origin) = self.download(dir, cancel).map_err(|error| {
             vars::downloader::NUM_DOWNLOADS_FAIL.add(1);
             format!("failed to download auto-restore file: {error}")
         })?;
@@ -150,19 +178,62 @@ impl Restore {
             return Ok(false);
         }
         log::info!(target: "store", "this node is now leader, auto-restoring from {location}");
+        note(&origin, dir, node)?;
         load(&loader, fetched, cancel)
             .map_err(|error| format!("failed to auto-restore from {location}: {error}"))?;
         log::info!(target: "store", "node auto-restored successfully from {location}");
         Ok(true)
     }
 
-    /// Fetches the object, or the newest of those that have a time before this name.
-    fn download(&self, dir: &Path, cancel: &Cancel) -> Result<Fetched, Error> {
-        let (storage, name) = self.0.location.open_object(cancel)?;
-        let timeout = self.0.timeout.unwrap_or(DOWNLOAD_TIME_MAX);
-        let name = objects::named(&*storage, name)?;
-        trial::fetch(&*storage, &name, dir, timeout)
+    /// Fetches the newest state within the operator's `timeout`, however many requests it takes.
+    fn download(&self, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {
+        let (timeout, end) =
+            (self.settings.timeout.unwrap_or(DOWNLOAD_TIME_MAX), Cancel::default());
+        let watch = || {
+            crossbeam_channel::select! {
+                recv(cancel.closed()) -> _ => {}
+                recv(end.closed()) -> _ => {}
+                default(timeout) => {}
+            }
+            end.cancel();
+        };
+        std::thread::scope(|scope| {
+            let watching = Builder::new().name("restore".into()).spawn_scoped(scope, watch);
+            watching.map_err(|error| error.to_string())?;
+            let fetched =
+                (self.fetch)(&self.settings.location, dir, &end).map_err(|error| {
+                    match end.is_cancelled() {
+                        true => format!(
+                            "it is not done within the timeout of {}: {error}",
+                            duration::format(timeout)
+                        ),
+                        false => error,
+                    }
+                });
+            end.cancel();
+            fetched
+        })
     }
+}
+
+/// Fetches a periodic backup for a restore.
+pub(crate) fn fetch_single(
+    storage: &dyn Storage,
+    name: &str,
+    dir: &Path,
+) -> Result<Fetched, String> {
+    let mut attempt = 1;
+    loop {
+        match trial::fetch(storage, name, dir, DOWNLOAD_TIME_MAX) {
+            Err(error) if error.may_pass() && attempt < DOWNLOADS_MAX => attempt += 1,
+            fetched => return fetched.map_err(|error| format!("{name}: {error}")),
+        }
+    }
+}
+
+fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), String> {
+    let written = origin.write(dir, node.state().facts.cluster);
+    written.map_err(|error| format!("{}: {error}", dir.join(ORIGIN_FILE).display()))
 }
 
 /// Waits until this node has applied everything that any leader has committed.

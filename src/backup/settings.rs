@@ -29,6 +29,20 @@ const KEYS: [&str; 12] = [
     "continuous",
 ];
 
+/// The same for continuous backups.
+pub(crate) const CONTINUOUS_KEYS: [&str; 10] = [
+    "version",
+    "type",
+    "continuous",
+    "lag",
+    "base_interval",
+    "keep",
+    "verify",
+    "timeout",
+    "continue_on_failure",
+    "sub",
+];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSettings {
     pub location: Location,
@@ -117,16 +131,15 @@ impl RestoreSettings {
 
     fn parse(text: &str) -> Result<RestoreSettings, String> {
         let keys = object(text)?;
-        if flag(&keys, "continuous")? {
-            let text = "a new cluster cannot begin by itself with continuous backups: make a data directory with";
-            return Err(format!("{text} ferrolite restore, and start the first node on it"));
-        }
-        check_keys(&keys, &KEYS)?;
-        Ok(RestoreSettings {
-            timeout: time(&keys, "timeout")?,
-            continue_on_failure: flag(&keys, "continue_on_failure")?,
-            location: Location::object_from_json(&keys)?,
-        })
+        let continuous = flag(&keys, "continuous")?;
+        check_keys(&keys, if continuous { &CONTINUOUS_KEYS } else { &KEYS })?;
+        let continue_on_failure = flag(&keys, "continue_on_failure")?;
+        // Continuous backups need no name. But a forgotten one must not start an empty database.
+        let location = match continue_on_failure && !continuous {
+            true => Location::object_from_json(&keys)?,
+            false => Location::from_json(&keys)?,
+        };
+        Ok(RestoreSettings { timeout: time(&keys, "timeout")?, continue_on_failure, location })
     }
 }
 

@@ -145,7 +145,7 @@ impl Gcs {
         let authorization = self.authorization(until)?;
         let mut request = client
             .request(call.method, call.url)
-            .timeout(limit(call.method, until))
+            .timeout(limit(call.method, call.body, until))
             .attempts(ATTEMPTS)
             // Whatever is done twice here has the same result.
             .repeatable()

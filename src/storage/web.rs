@@ -14,9 +14,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub const PART_BYTES: usize = 8 * 1024 * 1024;
 /// How often a request is sent at most.
 pub const ATTEMPTS: u32 = 5;
-/// The limit for one request that is not a download. A service may ask for a long pause, and the
-/// content that is uploaded meanwhile may hold up something.
-pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
+/// The limit for one request that is not a download, apart from the time for its body. A service
+/// may ask for a long pause, and the content that is uploaded meanwhile may hold up something.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
+/// No usable link is slower. A silent connection ends much earlier.
+const BYTES_PER_SECOND_MIN: u64 = 100;
 /// The limit for undoing an upload that has failed.
 pub const CLEANUP_TIME_MAX: Duration = Duration::from_secs(3);
 /// The shortest pause before a request is repeated.
@@ -114,8 +116,9 @@ pub fn left(until: Instant) -> Duration {
 }
 
 /// The limit for a request of a call that ends at `until`.
-pub fn limit(method: &str, until: Instant) -> Duration {
-    if method == "GET" { left(until) } else { left(until).min(REQUEST_TIME_MAX) }
+pub fn limit(method: &str, body: &[u8], until: Instant) -> Duration {
+    let sending = Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
+    if method == "GET" { left(until) } else { left(until).min(REQUEST_TIME_MAX + sending) }
 }
 
 /// The end of a call that may take `timeout`.
@@ -147,6 +150,7 @@ pub fn failure(error: &client::Error) -> Error {
 pub fn by_status(status: u16) -> ErrorKind {
     match status {
         404 | 410 => ErrorKind::NotFound,
+        501 => ErrorKind::Refused,
         408 | 425 | 429 | 500..=599 => ErrorKind::Temporary,
         _ => ErrorKind::Refused,
     }

@@ -5,6 +5,7 @@ mod support;
 
 mod backups;
 mod crash;
+mod destinations;
 mod disk_faults;
 mod loads;
 mod releases;

@@ -54,6 +54,9 @@ fn advice(program: &str) -> Option<String> {
     if std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
         return None;
     }
+    if program == "minio" {
+        return Some("minio is missing: install minio-server from conda-forge".to_owned());
+    }
     if program == "consul" {
         return Some("consul is missing: install it from conda-forge".to_owned());
     }

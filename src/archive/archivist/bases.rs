@@ -4,15 +4,18 @@
 use super::segments::Small;
 use super::{Archivist, Failure, Known, Position, RETRY_MIN, failure};
 use crate::archive::base::{Copying, Sending};
-use crate::archive::name::BaseName;
-use crate::archive::place::{Place, Trouble};
+use crate::archive::name::{BaseName, SegmentName};
+use crate::archive::place::Trouble;
 use crate::archive::report::Trial;
+use crate::archive::timeline;
 use crate::archive::trial::{self, User};
+use crate::backup::age;
+use crate::backup::lineage::Origin;
+use crate::backup::schedule::Wait;
 use crate::machine::threads::work_in_background;
 use crate::node::applier_thread::now_us;
 use crate::vars::archive as counters;
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::Builder as ThreadBuilder;
 use std::time::{Duration, Instant};
@@ -43,6 +46,7 @@ impl Archivist {
             BaseWork::None => self.begin_work(known),
             BaseWork::Copying(copied_rx) => match copied_rx.try_recv() {
                 Ok(Ok(sending)) => {
+                    known.uncopied = None;
                     known.work = BaseWork::Sending(Box::new(sending));
                     Ok(true)
                 }
@@ -58,6 +62,7 @@ impl Archivist {
                         "the database could not be copied for continuous backups, next attempt in {pause:?}: {why}"
                     );
                     counters::NUM_FAILURES.add(1);
+                    known.uncopied = Some(format!("no base backup can be made: {why}"));
                     known.next_base = Instant::now() + pause;
                     Ok(false)
                 }
@@ -103,10 +108,7 @@ impl Archivist {
 
     fn is_outdated(&self, newest: &BaseName, known: &Known) -> bool {
         let changed = self.node.state().applier.changed_index.load(Ordering::Acquire);
-        let age_us = u64::try_from(now_us().saturating_sub(newest.time_us)).unwrap_or(0);
-        // The clock may have been ahead when that base was made.
-        let age = Duration::from_micros(age_us).max(known.base_since.elapsed());
-        let is_old = age >= self.archive.settings.base_interval;
+        let is_old = known.base_wait.left().is_zero();
         let is_far =
             known.base_bytes.is_some_and(|bytes| known.log_bytes > LOG_BYTES_MIN.max(2 * bytes));
         changed > newest.applied.index.0 && (is_old || is_far)
@@ -143,6 +145,7 @@ impl Archivist {
         }
         // The next leader goes on after the newest base. So nothing before it may be missing.
         self.send_log(known)?;
+        self.send_timeline(&sending.name)?;
         self.calls.put(&sending.name.text(), &sending.description())?;
         counters::NUM_BASES.add(1);
         let applied = sending.name.applied;
@@ -151,7 +154,11 @@ impl Archivist {
             "a copy of the database up to {applied} is at {} ({} bytes)", self.calls.report.place, sending.bytes()
         );
         known.bases.push(sending.name.clone());
-        known.base_since = Instant::now();
+        known.base_wait = Wait::new(self.base_rest(&sending.name));
+        known
+            .upkeep
+            .segments
+            .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
         // If the log has broken off meanwhile, this base does not lead to what follows.
         known.is_broken = known.position.is_none();
         (known.base_bytes, known.log_bytes) = (Some(sending.bytes()), 0);
@@ -168,10 +175,27 @@ impl Archivist {
         Ok(false)
     }
 
+    /// Comes before the description, so that no base backup is ever without its ancestry.
+    fn send_timeline(&mut self, base: &BaseName) -> Result<(), Failure> {
+        let (place, origin) = (self.archive.place(), Origin::read(&self.dir, base.cluster));
+        let is_empty = self.node.state().applier.changed_index.load(Ordering::Acquire) == 0;
+        let empty_at = is_empty.then_some(base.applied.index);
+        let since_us = now_us() - age::micros(self.started.elapsed());
+        let record = || timeline::record(&place, base.cluster, origin.as_ref(), since_us, empty_at);
+        let record = self.calls.report.watched(record)?;
+        Ok(self.calls.put(&timeline::name(base.cluster), record.as_bytes())?)
+    }
+
+    /// What is left of `base_interval`, counted from the last write in this base backup.
+    pub(super) fn base_rest(&self, base: &BaseName) -> Duration {
+        // The clock may have been ahead when it was made.
+        let age_us = u64::try_from(now_us().saturating_sub(base.time_us)).unwrap_or(0);
+        self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
+    }
+
     fn begin_trial(&self, name: BaseName) -> Result<Receiver<Result<(), Trouble>>, Failure> {
         let (tried_tx, tried_rx) = bounded(1);
-        let (storage, cancel) = (Arc::clone(&self.archive.storage), self.archive.cancel.clone());
-        let (place, dir) = (Place { storage, cancel }, self.dir.clone());
+        let (place, dir) = (self.archive.place(), self.dir.clone());
         let try_out = move || {
             work_in_background();
             let _ = tried_tx.send(trial::try_out(&place, &name, &dir, User::Node).map(drop));
@@ -217,7 +241,7 @@ impl Archivist {
 
 impl Known {
     /// The pause after one more failure.
-    fn base_retry(&mut self) -> Duration {
+    pub(super) fn base_retry(&mut self) -> Duration {
         self.base_failures += 1;
         (BASE_RETRY_MIN * 2_u32.pow(self.base_failures.min(10) - 1)).min(BASE_RETRY_MAX)
     }

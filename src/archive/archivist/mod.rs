@@ -11,24 +11,30 @@
 //! - `resume`: where the last leader has stopped
 //! - `segments`: sends the log
 //! - `bases`: makes, sends and tries out copies of the database
+//! - `upkeep`: retention and audits
 
 mod bases;
 mod resume;
 mod segments;
+mod upkeep;
 
 use crate::archive::calls::Calls;
 use crate::archive::name::{BASES, BaseName, EntryHash};
 use crate::archive::old::Old;
 use crate::archive::pace::Pace;
+use crate::archive::place::Place;
 use crate::archive::report::{Report, State, Trial};
 use crate::archive::rules::{History, Rules};
 use crate::archive::settings::Settings;
 use crate::archive::trial;
+use crate::backup::access::PROBE_TIME_MAX;
+use crate::backup::age;
+use crate::backup::schedule::Wait;
 use crate::cancel::Cancel;
 use crate::coordinator::Coordinator;
 use crate::machine::threads::work_in_background;
 use crate::node::NodeHandle;
-use crate::storage::{self, Error, Storage};
+use crate::storage::{self, Deferred, Error, Storage};
 use crate::text::time::utc_us;
 use crate::vars::archive as counters;
 use bases::BaseWork;
@@ -42,11 +48,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::Builder as ThreadBuilder;
 use std::time::{Duration, Instant};
+use upkeep::Upkeep;
 
 /// Between two looks whether this node leads.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the place may take to answer at the start.
-const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
+/// So long after its start, a node with data looks more often: they may not be backed up yet.
+const EAGER_TIME: Duration = Duration::from_secs(10);
 /// Between two looks whether the database is copied.
 const COPY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses after failures: the first, and the longest.
@@ -65,6 +72,7 @@ pub struct Archive {
     settings: Settings,
     storage: Arc<dyn Storage>,
     cancel: Cancel,
+    report: Arc<Report>,
 }
 
 /// The running thread.
@@ -85,11 +93,13 @@ impl Archive {
     pub fn read(path: &Path) -> Result<Option<Archive>, String> {
         let Some(settings) = Settings::read(path)? else { return Ok(None) };
         let cancel = Cancel::default();
-        let storage = settings
-            .location
-            .open_directory(&cancel)
-            .map_err(|error| format!("failed to create storage client: {error}"))?;
-        Ok(Some(Archive { settings, storage, cancel }))
+        let storage = Arc::new(Deferred::new(settings.location.clone(), &cancel));
+        let report = Arc::new(Report::new(settings.location.to_string()));
+        Ok(Some(Archive { settings, storage, cancel, report }))
+    }
+
+    fn place(&self) -> Place {
+        Place { storage: Arc::clone(&self.storage), cancel: self.cancel.clone() }
     }
 
     /// Checks that the place can be written to. A place that cannot be reached now must not keep a
@@ -100,7 +110,10 @@ impl Archive {
     pub fn check(&self) -> Result<(), String> {
         let place = &self.settings.location;
         match storage::probe_in_time(&self.storage, &format!("{BASES}probe"), PROBE_TIME_MAX) {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                self.report.access.prove();
+                Ok(())
+            }
             Err(error) if error.may_pass() => {
                 log::warn!(target: "archive", "{place} cannot be reached now: {error}");
                 Ok(())
@@ -129,7 +142,10 @@ impl Archive {
         let cancel = self.cancel.clone();
         let (place, lag) = (self.settings.location.to_string(), self.settings.lag);
         log::info!(target: "archive", "continuous backups go to {place}, every {lag:?}");
-        let report = Arc::new(Report::new(place));
+        age::watch_clock();
+        let no_thread = |error| format!("there is no thread for continuous backups: {error}");
+        let report = Arc::clone(&self.report);
+        report.access.watch(&self.storage, format!("{BASES}probe"), &cancel).map_err(no_thread)?;
         coordinator.attach_service(Arc::clone(&report) as _);
         let calls = Calls { storage: Arc::clone(&self.storage), report, pace: Pace::default() };
         let archivist = Archivist {
@@ -139,7 +155,7 @@ impl Archive {
             dir: dir.to_owned(),
             history,
             known: None,
-            is_new: applied == Index(0),
+            started: Instant::now(),
             doubtful: None,
             trial: None,
             failures: 0,
@@ -153,7 +169,7 @@ impl Archive {
                 archivist.run(&send_rx);
                 drop(done_tx);
             })
-            .map_err(|error| format!("there is no thread for continuous backups: {error}"))?;
+            .map_err(no_thread)?;
         Ok(Archiving { send_tx, done_rx, cancel })
     }
 }
@@ -172,11 +188,10 @@ impl Archiving {
     pub fn stop(self) {
         drop(self.send_tx);
         let is_done = |time| self.done_rx.recv_timeout(time) == Err(RecvTimeoutError::Disconnected);
-        if !is_done(STOP_TIME_MAX) {
-            self.cancel.cancel();
-            // A file system that does not answer can hold the thread for ever. It may be left.
-            is_done(LOOK_INTERVAL);
-        }
+        is_done(STOP_TIME_MAX);
+        self.cancel.cancel();
+        // A file system that does not answer can hold the thread for ever. It may be left.
+        is_done(LOOK_INTERVAL);
     }
 }
 
@@ -212,8 +227,7 @@ struct Archivist {
     history: History,
     /// What this node has found out as the leader. `None`: it has not looked yet.
     known: Option<Known>,
-    /// The cluster had no data before this node led, so there are no backups of it.
-    is_new: bool,
+    started: Instant,
     /// When it has not found an end of the log at the place that it can continue.
     doubtful: Option<Instant>,
     /// The last one of this leader.
@@ -231,8 +245,13 @@ struct Known {
     position: Option<Position>,
     /// Complete ones, in log order.
     bases: Vec<BaseName>,
-    /// When this leader has learned of the newest one.
-    base_since: Instant,
+    /// Until the next one is due.
+    base_wait: Wait,
+    /// Why the last one could not be made.
+    uncopied: Option<String>,
+    /// The destination had this entry before the node: its data directory is an older copy.
+    ahead: Option<LogId>,
+    upkeep: Upkeep,
     work: BaseWork,
     /// A base is needed although there is one.
     is_broken: bool,
@@ -317,7 +336,11 @@ impl Archivist {
     fn step(&mut self) -> Duration {
         if !self.leads() {
             self.follow();
-            return LOOK_INTERVAL.min(self.archive.settings.lag);
+            let has_data = self.node.state().applier.changed_index.load(Ordering::Acquire) > 0;
+            return match has_data && self.started.elapsed() < EAGER_TIME {
+                true => COPY_LOOK_INTERVAL,
+                false => LOOK_INTERVAL.min(self.archive.settings.lag),
+            };
         }
         let done = match self.known.take() {
             Some(mut known) => {
@@ -359,8 +382,6 @@ impl Archivist {
         }
         let oldest = self.applied.front().map(|(_, index)| *index);
         self.node.keep_log_after(oldest);
-        let changed = self.node.state().applier.changed_index.load(Ordering::Acquire);
-        self.is_new &= changed == 0;
         (self.told, self.failures, self.trial, self.doubtful) = (None, 0, None, None);
         self.show(false);
     }
@@ -369,6 +390,9 @@ impl Archivist {
         self.failures = 0;
         if self.told.take().is_some() {
             log::info!(target: "archive", "continuous backups go on");
+            if let Some(known) = &mut self.known {
+                known.upkeep.audit_anew();
+            }
         }
     }
 
@@ -384,7 +408,7 @@ impl Archivist {
         } else if let Some((told, _)) = &mut self.told {
             *told = text;
         }
-        (RETRY_MIN * 2_u32.pow(self.failures.min(10) - 1)).min(RETRY_MAX)
+        retry_pause(self.failures)
     }
 
     fn show(&self, is_active: bool) {
@@ -399,15 +423,16 @@ impl Archivist {
         let ahead = ahead.map(|time_us| {
             format!("a clock was ahead, and a write has the time {}: until then, restore with -to-index and not with -to-time", utc_us(time_us))
         });
-        let refused = known.and_then(|known| known.old.refused.clone());
-        // Also without `keep`, small objects must go. Otherwise there are soon too many to list.
-        let refused = refused.map(|why| format!("old objects cannot be deleted: {why}"));
         let failure = self.told.as_ref().map(|(text, _)| text.clone());
         *self.calls.report.state.lock() = State {
             is_active,
             sent: position.map(|position| (position.last.index, position.time_us)),
             base: known.and_then(|known| known.bases.last()).map(|base| base.applied.index),
-            failures: [failure, trial, refused, ahead].into_iter().flatten().collect(),
+            failures: [failure, trial, ahead]
+                .into_iter()
+                .flatten()
+                .chain(known.into_iter().flat_map(Known::alarms))
+                .collect(),
             trial: self.trial.clone(),
         };
     }
@@ -419,25 +444,34 @@ impl Archivist {
             self.join_small(known)?;
             known.next_log = next_log;
         }
-        if self.work_on_base(known)? {
-            return Ok(Duration::ZERO);
-        }
-        if known.old.is_search_due {
-            if let Some(keep) = self.archive.settings.keep {
-                let cluster = self.node.state().facts.cluster;
-                known.old.find(&self.calls, cluster, keep, &mut known.bases)?;
-            }
-            known.old.is_search_due = false;
-        }
-        if known.old.delete(&self.calls)? {
+        self.audit(known)?;
+        let has_more = self.work_on_base(known)?;
+        self.delete_old(known)?;
+        if has_more {
             return Ok(Duration::ZERO);
         }
         let wait = known.next_log.saturating_duration_since(Instant::now());
         Ok(match known.work {
             BaseWork::Copying(_) => wait.min(COPY_LOOK_INTERVAL),
+            _ if known.upkeep.is_busy() => wait.min(COPY_LOOK_INTERVAL),
             _ => wait,
         })
     }
+}
+
+impl Known {
+    fn alarms(&self) -> impl Iterator<Item = String> {
+        let ahead =
+            self.ahead.filter(|ahead| self.bases.last().is_none_or(|it| it.applied <= *ahead));
+        let ahead = ahead.map(|ahead| {
+            format!("a restore would not give this node's data, because the destination has a later state of its cluster ({ahead}): move that away")
+        });
+        self.upkeep.alarms().chain(self.uncopied.clone()).chain(ahead)
+    }
+}
+
+fn retry_pause(failures: u32) -> Duration {
+    (RETRY_MIN * 2_u32.pow(failures.min(10) - 1)).min(RETRY_MAX)
 }
 
 fn tell_break(why: &str) {

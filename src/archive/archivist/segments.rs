@@ -3,7 +3,7 @@
 use super::{Archivist, Failure, Known, Position, failure, tell_break};
 use crate::archive::base::PART_BYTES;
 use crate::archive::name::SegmentName;
-use crate::archive::segment::{Builder, Head};
+use crate::archive::segment::{Builder, Head, time_after};
 use crate::node::log_read::LogReadError;
 use raft::{Index, LogId, LogRange};
 
@@ -54,6 +54,7 @@ impl Archivist {
                 }
             };
             self.calls.put(&made.name, &made.object)?;
+            known.upkeep.segments.insert(made.name.clone(), made.object.len() as u64);
             known.log_bytes += made.object.len() as u64;
             known.position = Some(made.position);
             known.small.add(position, &made);
@@ -79,7 +80,7 @@ impl Archivist {
         let upto = upto.min(rules_upto);
         let mut builder = Builder::new(position.time_us).map_err(failure)?;
         let mut next = first;
-        while next <= upto && builder.bytes < bytes_max as u64 {
+        'segment: while next <= upto && builder.bytes < bytes_max as u64 {
             let piece = match node.read_log(LogRange { first: next, last: upto }) {
                 Ok(piece) => piece,
                 Err(LogReadError::Dropped(_)) => {
@@ -93,7 +94,15 @@ impl Archivist {
                 return Ok(Err(Break("the log does not continue what is there")));
             }
             for entry in &piece.entries {
+                // Such an entry has a segment to itself: see `set_back`.
+                let steps_back = time_after(builder.time_us, entry) < builder.time_us;
+                if steps_back && next > first {
+                    break 'segment;
+                }
                 builder.add(entry).map_err(failure)?;
+                if steps_back {
+                    break 'segment;
+                }
                 next = entry.id.index.next();
             }
         }
@@ -139,7 +148,11 @@ impl Archivist {
             let objects = known.small.objects.iter();
             let replaced = objects.filter(|(_, last)| *last <= made.position.last.index);
             let replaced = replaced.map(|(name, _)| name.clone());
-            known.old.names.extend(replaced.filter(|name| *name != made.name));
+            for name in replaced.filter(|name| *name != made.name) {
+                known.upkeep.segments.remove(&name);
+                known.old.names.push_back(name);
+            }
+            known.upkeep.segments.insert(made.name, made.object.len() as u64);
         }
         known.small = Small::default();
         Ok(())

@@ -261,7 +261,7 @@ impl S3 {
         let question = if query.is_empty() { "" } else { "?" };
         let mut request = client
             .request(call.method, &format!("{scheme_and_host}{path}{question}{query}"))
-            .timeout(limit(call.method, until))
+            .timeout(limit(call.method, call.body, until))
             .attempts(ATTEMPTS)
             // Whatever is done twice here has the same result.
             .repeatable()

@@ -1,0 +1,99 @@
+//! Reads every object of the backups, for `ferrolite verify`.
+
+use super::catalog::{Backups, Catalog, Segment};
+use super::name::SegmentName;
+use super::output::{Meter, say};
+use super::place::{Place, Trouble};
+use super::segment;
+use super::single::{Singles, Verdict};
+use super::source::Source;
+use super::table::{self, Damage};
+use super::trial::{self, User};
+use crate::text::size::friendly;
+
+/// Prints what it finds. If all is good, gives the lines that say so.
+pub fn verify_objects(source: &Source) -> Result<Vec<String>, String> {
+    let Source { place, catalog, singles, .. } = source;
+    let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(place, catalog));
+    continuous.into_iter().chain(singles.as_ref().map(verify_singles)).collect()
+}
+
+fn verify_continuous(place: &Place, catalog: &Catalog) -> Result<String, String> {
+    let sizes = catalog.clusters.values().map(|backups| {
+        backups.bases.iter().map(|base| base.bytes).sum::<u64>()
+            + backups.segments.iter().map(|segment| segment.bytes).sum::<u64>()
+    });
+    let mut meter = Meter::new(sizes.sum());
+    let (mut objects, mut found) = (0, Vec::new());
+    // `listed`: the object that the catalog names. What is wrong may be a part of it.
+    let mut note = |checked: Result<(), Trouble>, listed: String, damage| {
+        objects += 1;
+        found.extend(checked.err().map(|trouble| (trouble, listed, damage)));
+    };
+    for (cluster, backups) in &catalog.clusters {
+        let damage = |first, last| Damage { cluster: *cluster, first, last };
+        for base in &backups.bases {
+            let index = base.name.applied.index;
+            let checked = trial::try_out(place, &base.name, &std::env::temp_dir(), User::Command)
+                .map(|bytes| meter.add(bytes));
+            note(checked, base.name.text(), damage(index, index));
+        }
+        for Segment { name, bytes } in &backups.segments {
+            let checked = verify_segment(name, place);
+            meter.add(*bytes);
+            note(checked, name.text(), damage(name.first(), name.last.index));
+        }
+    }
+    let bytes = meter.done;
+    drop(meter);
+    if !found.is_empty() {
+        // A node that runs deletes objects when others have replaced them.
+        let names = Catalog::read(&*place.storage).map_err(|error| error.to_string())?.names();
+        found.retain(|(_, listed, _)| names.contains(listed));
+    }
+    let damages: Vec<Damage> = found.iter().map(|(_, _, damage)| *damage).collect();
+    say(table::of_catalog(catalog, Some(&damages)));
+    for (trouble, ..) in &found {
+        say(trouble);
+    }
+    let ranges = catalog.clusters.values().flat_map(Backups::ranges);
+    let gaps: Vec<_> = ranges.filter_map(|range| range.gap).collect();
+    for (first, last) in &gaps {
+        say(format_args!(
+            "No moment from entry {first} to {last} can be restored: the log is missing."
+        ));
+    }
+    match (found.len(), gaps.len()) {
+        (0, 0) => Ok(format!("Objects read: {objects}, with {}: all are good.", friendly(bytes))),
+        (0, _) => Err(format!("{objects} objects are good, but others are missing.")),
+        (count, _) => Err(format!("{count} of {objects} objects are not good.")),
+    }
+}
+
+fn verify_singles(singles: &Singles) -> Result<String, String> {
+    let verdicts = singles.verify();
+    say(singles.table(Some(&verdicts)));
+    let mut damaged = 0;
+    for (single, verdict) in singles.survey.backups.iter().zip(&verdicts) {
+        if let Verdict::Bad(problem) = verdict {
+            say(format_args!("{}: {problem}", single.entry.name));
+            damaged += 1;
+        }
+    }
+    if verdicts.contains(&Verdict::Readable) {
+        say(
+            "\"readable\": it is a sound database. It was made without \"verify\" or by a newer release, so nobody knows what it must contain.",
+        );
+    }
+    match (verdicts.len(), damaged) {
+        (all, 0) => Ok(format!("Backups restored: {all}, all are good.")),
+        (all, _) => Err(format!("{damaged} of {all} backups are not good.")),
+    }
+}
+
+fn verify_segment(name: &SegmentName, place: &Place) -> Result<(), Trouble> {
+    let bad = |text: String| Trouble::Bad { name: name.text(), text };
+    let segment = segment::Segment::fetch(place, name)?;
+    let mut entries = segment.entries().map_err(bad)?;
+    entries.try_for_each(|entry| entry.map(drop)).map_err(bad)
+}

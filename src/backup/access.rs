@@ -1,0 +1,66 @@
+//! Tests in the background whether this node can write to the destination. A node with data must
+//! serve whatever the destination says, and a follower must not find out only when it leads.
+
+use crate::cancel::Cancel;
+use crate::storage::Storage;
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::Builder;
+use std::time::Duration;
+
+/// How long the destination may take to answer a probe.
+pub const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub struct Access {
+    is_proven: AtomicBool,
+    problem: Mutex<Option<String>>,
+}
+
+impl Access {
+    /// A probe or an upload has succeeded.
+    pub fn prove(&self) {
+        self.is_proven.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_proven(&self) -> bool {
+        self.is_proven.load(Ordering::Relaxed)
+    }
+
+    pub fn alarm(&self) -> Option<String> {
+        self.problem.lock().clone().filter(|_| !self.is_proven())
+    }
+
+    /// Probes the object `name` until access is proven.
+    pub fn watch(
+        self: &Arc<Self>,
+        storage: &Arc<dyn Storage>,
+        name: String,
+        cancel: &Cancel,
+    ) -> io::Result<()> {
+        let (access, storage, cancel) = (Arc::clone(self), Arc::clone(storage), cancel.clone());
+        let watch = move || {
+            let mut pause = PAUSE_MIN;
+            while !access.is_proven() {
+                let Err(error) = storage.probe(&name, PROBE_TIME_MAX) else {
+                    return access.prove();
+                };
+                let problem = format!("this node cannot write to the destination: {error}");
+                if access.problem.lock().replace(problem.clone()).is_none()
+                    && !cancel.is_cancelled()
+                {
+                    log::error!(target: "uploader", "{problem}. It serves, and keeps trying");
+                }
+                if cancel.sleep(pause) {
+                    return;
+                }
+                pause = (2 * pause).min(PAUSE_MAX);
+            }
+        };
+        Builder::new().name("probe".into()).spawn(watch).map(drop)
+    }
+}

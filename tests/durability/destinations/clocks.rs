@@ -1,0 +1,59 @@
+//! Schedules, retention and point-in-time recovery across restarts and wrong clocks.
+
+use super::*;
+use crate::support::fault::shift_clock;
+use ferrolite::text::time::utc_us;
+use std::time::UNIX_EPOCH;
+
+const DAY_S: i64 = 24 * 3600;
+
+fn now_us() -> i64 {
+    UNIX_EPOCH.elapsed().expect("a clock").as_micros() as i64
+}
+
+pub fn now() -> String {
+    utc_us(now_us())
+}
+
+#[test]
+fn an_overdue_backup_is_made_at_the_start_and_is_the_newest() {
+    let site = Site::new(&json!({"interval": "24h", "timestamp": true, "keep": 2}));
+    let launch = site.launch("node");
+    write(&launch.start(), 1);
+    let to_1970_s = 60 - now_us() / 1_000_000;
+    for (rows, shift_s) in (1..).zip([0, 2 * DAY_S, 3650 * DAY_S, to_1970_s, 0]) {
+        let node = shift_clock(launch.clone(), shift_s).start();
+        backed_up(&node);
+        write(&node, rows + 1);
+        let count = || site.files("nas").iter().filter(|name| name.ends_with("_db")).count();
+        poll("retention", LIMIT, || (count() <= 2).then_some(()));
+        assert_eq!(site.restore(&[]), Ok(rows), "{shift_s} s");
+    }
+    let older = site.files("nas").into_iter().find(|name| name.starts_with("nas/1970"));
+    assert_eq!(site.restore(&["-backup", &older.expect("it has stayed")[4..]]), Ok(4));
+}
+
+#[test]
+fn times_after_a_corrected_clock_can_be_restored() {
+    let site = Site::new(&continuous());
+    let (launch, mut times) = (site.launch("node"), Vec::new());
+    for (rows, shift_s) in (1..).zip([0, 3650 * DAY_S, 0, 0]) {
+        back_up(&shift_clock(launch.clone(), shift_s).start(), rows);
+        times.push(now());
+    }
+    for rows in [1, 3, 4] {
+        assert_eq!(site.restore(&["-to-time", &times[rows as usize - 1]]), Ok(rows));
+    }
+}
+
+#[test]
+fn a_time_that_the_clock_has_shown_twice_leaves_the_choice() {
+    let site = Site::new(&continuous());
+    let launch = site.launch("node");
+    for (rows, days) in (1..).zip([0, 2, 0, 2]) {
+        back_up(&shift_clock(launch.clone(), days * DAY_S).start(), rows);
+    }
+    let said =
+        site.restore(&["-to-time", &utc_us(now_us() + DAY_S * 1_000_000)]).expect_err("twice");
+    assert_eq!(said.matches("  -to-index ").count(), 2, "{said}");
+}

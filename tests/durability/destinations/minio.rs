@@ -1,0 +1,193 @@
+//! Backups to a real MinIO on loopback, which checks signatures, regions and clocks.
+
+use super::*;
+use crate::support::fault::shift_clock;
+use crate::support::needs;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::process::{Child, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+const USER: &str = "tester";
+const SECRET: &str = "test-secret";
+/// The nodes are not told, and must find it.
+const REGION: &str = "eu-west-3";
+
+struct Minio {
+    process: Child,
+    port: u16,
+    _dir: TempDir,
+}
+
+impl Minio {
+    /// With the bucket `backups`.
+    fn start() -> Minio {
+        let (dir, port) = (TempDir::new("minio"), free_port());
+        let process = Command::new("minio")
+            .args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")])
+            .arg(dir.path().join("data"))
+            .envs(sealed())
+            .env("HOME", dir.path())
+            .envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", SECRET)])
+            .envs([
+                ("MINIO_SITE_REGION", REGION),
+                ("MINIO_UPDATE", "off"),
+                ("MINIO_BROWSER", "off"),
+            ])
+            .stdout(Stdio::null())
+            .spawn();
+        let minio = Minio { process: process.expect("it runs"), port, _dir: dir };
+        poll("MinIO to listen", LIMIT, || TcpStream::connect(("127.0.0.1", port)).ok());
+        minio.call("PUT", "", &[]);
+        minio
+    }
+
+    /// A request about the bucket, signed by curl.
+    fn call(&self, method: &str, query: &str, more: &[&str]) {
+        let mut curl = Command::new("curl");
+        curl.args(["-sf", "--aws-sigv4", &format!("aws:amz:{REGION}:s3"), "-X", method])
+            .args([
+                "-u",
+                &format!("{USER}:{SECRET}"),
+                "-H",
+                "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+            ])
+            .args(more)
+            .arg(format!("http://127.0.0.1:{}/backups{query}", self.port))
+            .envs(sealed());
+        poll(method, LIMIT, || curl.output().ok().filter(|output| output.status.success()));
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+impl Site {
+    /// Endpoint and credentials come from the environment.
+    fn at(port: u16, keys: &Value) -> Site {
+        let mut site = Site::new(keys);
+        let path = format!("some where/{}/a+ü.db", free_port());
+        site.destination = json!({"type": "s3", "sub": {"bucket": "backups", "path": path}});
+        site.configure(keys);
+        site.environment.extend([
+            ("AWS_ENDPOINT_URL".into(), format!("http://127.0.0.1:{port}")),
+            ("AWS_CONFIG_FILE".into(), site.path("aws").display().to_string()),
+        ]);
+        site.set_profile(SECRET, "");
+        site
+    }
+
+    fn set_profile(&self, secret: &str, more: &str) {
+        let text =
+            format!("[default]\naws_access_key_id={USER}\naws_secret_access_key={secret}\n{more}");
+        std::fs::write(self.path("aws"), text).expect("a file");
+    }
+}
+
+/// A bad link to `port`. It breaks each connection after 1 MB of answers, and swallows and counts
+/// requests to delete objects.
+fn bad_link(port: u16) -> (u16, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let (own, deletes) = (listener.local_addr().unwrap().port(), Arc::new(AtomicUsize::new(0)));
+    let counter = Arc::clone(&deletes);
+    std::thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (mut client, mut server) =
+                (listener.accept()?.0, TcpStream::connect(("127.0.0.1", port))?);
+            let (mut to_client, answers) = (client.try_clone()?, server.try_clone()?);
+            std::thread::spawn(move || {
+                let _ = io::copy(&mut answers.take(1_000_000), &mut to_client);
+                to_client.shutdown(Shutdown::Both)
+            });
+            let (deletes, mut chunk) = (Arc::clone(&counter), vec![0; 65536]);
+            std::thread::spawn(move || {
+                while let count @ 1.. = client.read(&mut chunk)? {
+                    let sent = &chunk[..count];
+                    if sent.starts_with(b"DELETE ") && !sent.contains(&b'?') {
+                        deletes.fetch_add(1, Ordering::Relaxed);
+                    } else {
+                        server.write_all(sent)?;
+                    }
+                }
+                server.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    (own, deletes)
+}
+
+#[test]
+fn backups_outlast_a_revoked_key_and_an_emptied_bucket() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    for keys in [verified(), continuous()] {
+        let site = Site::at(minio.port, &keys);
+        back_up(&site.launch("old").start(), 1);
+        let launch = site.rebuild("new");
+        back_up(&launch.start(), 2);
+        assert_eq!(site.restore(&[]), Ok(2));
+
+        site.set_profile("revoked", "");
+        let node = launch.start();
+        write(&node, 3);
+        wait_for_alarms(&node, "SignatureDoesNotMatch");
+        site.set_profile(SECRET, "");
+        backed_up(&node);
+        wait_for_alarms(&node, "no alarms");
+
+        minio.call("DELETE", "", &["-H", "x-minio-force-delete: true"]);
+        wait_for_alarms(&node, "NoSuchBucket");
+        minio.call("PUT", "", &[]);
+        wait_for_alarms(&node, "no alarms");
+        assert_eq!(site.restore(&[]), Ok(3));
+    }
+}
+
+#[test]
+fn a_role_with_a_wrong_clock_keeps_backups_in_a_versioned_bucket() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    minio.call("PUT", "?versioning=", &["-d", enabled, "-H", "content-type: text/xml"]);
+    let site = Site::at(minio.port, &json!({"interval": "1s", "timestamp": true, "keep": 1}));
+    site.set_profile(
+        SECRET,
+        &format!("role_arn=arn:aws:iam::1:role/a\nsource_profile=default\nregion={REGION}"),
+    );
+    let launch = site.launch("node");
+    back_up(&shift_clock(launch.clone(), 3650 * 24 * 3600).start(), 1);
+    let node = launch.start();
+    back_up(&node, 2);
+    poll("a warning", LIMIT, || node.log().contains("is versioned").then_some(()));
+    assert_eq!(site.restore(&[]), Ok(2));
+}
+
+#[test]
+fn a_bad_link_costs_no_restore_and_holds_up_no_log() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    let (port, deletes) = bad_link(minio.port);
+    let keys = json!({"interval": "1s", "no_compress": true, "continue_on_failure": true});
+    let site = Site::at(port, &keys);
+    let node = site.launch("old").start();
+    node.execute(r#"["CREATE TABLE t AS SELECT randomblob(9000000) AS x"]"#);
+    backed_up(&node);
+    let copy = site.launch_with("new", &["-auto-restore"]).start();
+    let digest = "SELECT length(x), hex(substr(x, 8000000, 16)) FROM t";
+    assert_eq!(copy.rows(digest), node.rows(digest));
+
+    let keys = json!({"continuous": true, "lag": "100ms", "base_interval": "1s", "keep": "1s"});
+    let site = Site::at(port, &keys);
+    let node = site.launch("node").start();
+    poll("retention", LIMIT, || {
+        back_up(&node, 1);
+        (deletes.load(Ordering::Relaxed) > 0).then_some(())
+    });
+    back_up(&node, 2);
+    assert_eq!(deletes.load(Ordering::Relaxed), 1, "the first DELETE still waits for its answer");
+}

@@ -1,0 +1,114 @@
+//! A restore gives the newest data, or lists the choices.
+
+use super::*;
+use std::time::UNIX_EPOCH;
+
+#[test]
+fn the_newest_backup_is_restored_whatever_the_settings_were() {
+    for settings in [[periodic(), stamped(), periodic()], [verified(), continuous(), stamped()]] {
+        let site = Site::new(&settings[0]);
+        let launch = site.launch("node");
+        for (keys, rows) in settings.iter().zip([1, 100, 7]) {
+            site.configure(keys);
+            back_up(&launch.start(), rows);
+            assert_eq!(site.restore(&[]), Ok(rows), "{keys}");
+            let copy = site.launch_with(&format!("copy{rows}"), &["-auto-restore"]).start();
+            assert_eq!(copy.number(COUNT), i64::from(rows), "{keys}");
+        }
+    }
+}
+
+#[test]
+fn rescued_rows_are_newer_than_the_abandoned_history() {
+    let site = Site::new(&continuous());
+    let mut old = site.launch("old").start();
+    let index = back_up(&old, 3).to_string();
+    back_up(&old, 0);
+    assert_eq!(site.restore_as("rescued", &["-to-index", &index]), Ok(3));
+    // The old cluster works while the operator looks at the rescued rows.
+    back_up(&old, 1);
+    let rescued = site.launch("rescued").start();
+    backed_up(&rescued);
+    assert_eq!(site.restore(&[]), Ok(3));
+    assert_eq!(site.restore(&["-to-time", &clocks::now()]), Ok(3));
+
+    // A strong read is an entry of the log, but no write.
+    assert_eq!(old.number(COUNT), 1);
+    old.terminate();
+    assert_eq!(site.restore(&[]), Ok(3));
+
+    // Release 0.1 has not recorded any ancestry.
+    std::fs::rename(site.path("nas/db/timelines"), site.path("aside")).expect("it is there");
+    assert_eq!(site.restore(&[]), Ok(3));
+    std::fs::rename(site.path("aside"), site.path("nas/db/timelines")).expect("it is there");
+
+    let old = old.launch().start();
+    back_up(&old, 2);
+    assert_eq!(choices(&site), [2, 3]);
+    wait_for_alarms(&old, "a restore would not choose this cluster");
+}
+
+/// The rows of each backup that a refused restore offers.
+fn choices(site: &Site) -> Vec<u32> {
+    let said = site.restore(&[]).expect_err("it is ambiguous");
+    assert!(said.contains("cannot tell which") && !site.path("restored").exists(), "{said}");
+    let offers =
+        said.lines().filter(|line| line.starts_with("  -cluster") || line.starts_with("  -backup"));
+    let restore = |line: &str| site.restore(&line.split_whitespace().take(2).collect::<Vec<_>>());
+    let mut rows: Vec<_> = offers.map(|line| restore(line).expect(line)).collect();
+    rows.sort_unstable();
+    rows
+}
+
+#[test]
+fn each_rebuilt_cluster_replaces_those_before_it() {
+    for keys in [stamped(), verified(), continuous()] {
+        let site = Site::new(&keys);
+        back_up(&site.launch("first").start(), 1);
+        for rows in 2..=3 {
+            let node = site.rebuild(&format!("node{rows}")).start();
+            assert_eq!(node.number(COUNT), i64::from(rows - 1), "{keys}");
+            back_up(&node, rows);
+            wait_for_alarms(&node, "no alarms");
+        }
+        // A copy of the destination has other file times.
+        for (name, second) in site.files("nas").iter().rev().zip(2_000_000_000..) {
+            let file = std::fs::File::open(site.path(name)).expect("it is there");
+            file.set_modified(UNIX_EPOCH + Duration::from_secs(second)).expect("a time");
+        }
+        assert_eq!(site.restore(&[]), Ok(3), "{keys}");
+    }
+}
+
+#[test]
+fn unrelated_clusters_leave_the_choice_to_the_operator() {
+    for keys in [stamped(), continuous()] {
+        let site = Site::new(&keys);
+        back_up(&site.launch("first").start(), 100);
+        let mut second = site.launch("second").start();
+        second.terminate();
+        assert_eq!(site.restore(&[]), Ok(100), "an empty cluster does not count");
+        let second = second.launch().start();
+        back_up(&second, 1);
+        wait_for_alarms(&second, "a restore would not choose this cluster");
+        drop(second);
+        let exit = site.rebuild("third").spawn().wait_exit();
+        assert!(exit.code == Some(1) && exit.log.contains("cannot tell which"), "{}", exit.log);
+        assert!(site.run(&["verify", "backup.json"]).is_err_and(|it| it.contains("cannot tell")));
+        assert_eq!(choices(&site), [1, 100]);
+        // The choice holds from then on.
+        back_up(&site.launch("restored").start(), 5);
+        assert_eq!(site.restore(&[]), Ok(5), "{keys}");
+    }
+}
+
+#[test]
+fn a_restored_node_that_stops_at_once_has_sent_its_writes() {
+    let site = Site::new(&continuous());
+    back_up(&site.launch("old").start(), 1);
+    site.restore_as("new", &[]).expect("a backup");
+    let mut node = site.launch("new").start();
+    write(&node, 2);
+    node.terminate();
+    assert_eq!(site.restore(&[]), Ok(2));
+}
