@@ -66,7 +66,7 @@ groups:
           summary: "{{ $labels.instance }} answers requests with errors."
 
       - alert: FerroliteBackupFails
-        expr: increase(ferrolite_backups_total{result="failed"}[1h]) > 2 or increase(ferrolite_archive_failures_total[1h]) > 100
+        expr: increase(ferrolite_backups_total{result="failed"}[1h]) > 2 or increase(ferrolite_archive_failures_total[1h]) > 20
         labels: {severity: warning}
         annotations:
           summary: "The backups of {{ $labels.instance }} fail. Its /readyz?alarms says why."

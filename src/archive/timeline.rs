@@ -67,6 +67,8 @@ pub fn read(place: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error
         return Ok(all);
     }
     let records: Vec<Replaced> = all.iter().filter_map(|it| it.replaces.clone()).collect();
+    let unrecorded = all.iter().filter(|it| it.replaces.is_none());
+    let beginnings: Vec<i64> = unrecorded.map(|it| it.began_us).collect();
     // The log also grows by elections, strong reads and divergence checks.
     for (timeline, found) in all.iter_mut().zip(clusters.values()) {
         let mut seen: Vec<_> = records.iter().filter_map(|it| it.get(&timeline.cluster)).collect();
@@ -75,6 +77,12 @@ pub fn read(place: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error
             timeline.last_write = 0;
         } else if let Some(index) = seen.into_iter().find(|it| found.is_idle_after(**it, place)) {
             timeline.last_write = timeline.last_write.min(*index);
+        }
+        for began_us in beginnings.iter().copied().filter(|it| *it > timeline.began_us) {
+            let index = found.index_at(began_us).filter(|_| began_us < timeline.ended_us);
+            if index.is_some_and(|index| found.is_idle_after(index, place)) {
+                timeline.ended_us = began_us;
+            }
         }
     }
     Ok(lineage::ordered(all))
@@ -134,6 +142,12 @@ impl Found {
             began_us: active.chain(self.record["began_us"].as_i64()).min().unwrap_or(0),
             ended_us: last.map_or(0, |(_, time_us, stored_us)| time_us.min(stored_us)),
         }
+    }
+
+    /// The last entry that was stored by this time.
+    fn index_at(&self, time_us: i64) -> Option<u64> {
+        let stored = self.segments.iter().filter(|(_, stored_us)| *stored_us <= time_us);
+        stored.map(|(name, _)| name.last.index.0).max()
     }
 
     fn empty_at(&self) -> Option<u64> {
