@@ -147,7 +147,8 @@ mod tests {
         let packed = compressed(&good);
         let mut damaged = packed.clone();
         let middle = damaged.len() / 2;
-        damaged[middle] ^= 1;
+        // One bit may only change a distance within a run of zeros, which unpacks the same.
+        damaged[middle..middle + 8].iter_mut().for_each(|byte| *byte = !*byte);
         for (what, bytes) in [
             ("other content", &other[..]),
             ("a missing end", &good[..good.len() / 2]),

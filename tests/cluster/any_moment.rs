@@ -339,6 +339,7 @@ fn nothing_is_missing_before_a_copy() {
 /// The place is gone while it gets a copy of the database, for longer than the log can be kept.
 #[test]
 fn backups_begin_again_after_the_log_was_dropped() {
+    crate::support::cores::alone();
     let scratch = TempDir::new("any-moment-dropped");
     let (flag, dir) = configure(scratch.path(), &json!({}));
     let flags: Vec<&str> = SHORT_LOG.into_iter().chain([flag.as_str()]).collect();

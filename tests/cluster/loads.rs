@@ -310,6 +310,7 @@ fn clients_that_stop_reading_do_not_hold_up_a_load() {
 /// The copy needs a snapshot of the database that is replaced.
 #[test]
 fn a_node_that_hangs_while_it_gets_a_copy_does_not_hold_up_a_load() {
+    crate::support::cores::alone();
     let mut group = Group::start("cluster-load-hanging", 3, &[]);
     let (leader, victim) = (group.leader(), group.follower());
     let load =

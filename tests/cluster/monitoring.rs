@@ -136,7 +136,9 @@ impl Prometheus {
     /// Watches these ports with our alerts. They fire at once, without the usual minutes.
     fn start(dir: &Path, ports: &[u16]) -> Prometheus {
         let rules = text(ALERTS);
-        let at_once = rules.lines().filter(|line| !line.trim_start().starts_with("for: "));
+        // The forecast for the disk keeps its hour: other programs write to the same disk.
+        let is_pause = |line: &str| line.starts_with("for: ") && line != "for: 1h";
+        let at_once = rules.lines().filter(|line| !is_pause(line.trim()));
         let rules = at_once.collect::<Vec<_>>().join("\n");
         fs::write(dir.join("alerts.yml"), rules).expect("it can be written");
         let targets: Vec<String> = ports.iter().map(|port| format!("'127.0.0.1:{port}'")).collect();

@@ -92,6 +92,7 @@ fn what_is_too_old_is_deleted_and_the_rest_stays_whole() {
 /// Old copies are deleted only after a newer one has passed its trial.
 #[test]
 fn copies_that_take_longer_than_their_interval_are_still_tried_out() {
+    crate::support::cores::alone();
     let scratch = TempDir::new("slow-copies");
     let (flag, _) = configure(scratch.path(), &json!({"base_interval": "1s"}));
     let group = Group::start("slow-copies-nodes", 1, &[flag.as_str()]);

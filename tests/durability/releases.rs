@@ -143,7 +143,6 @@ fn backups_of_3bd25ad_verify_and_restore() {
         frozen.succeed(&["verify", backup]);
         frozen.succeed(&["restore", backup, "restored"]);
         frozen.assert_content(&frozen.launch("restored", &[]).start(), backup);
-        let backup = BACKUPS[0];
         let node = frozen.launch("new", &[&frozen.flag("-auto-restore", backup)]).start();
         frozen.assert_content(&node, backup);
     }

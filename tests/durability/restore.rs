@@ -30,13 +30,17 @@ fn text(path: &Path) -> &str {
 
 /// A node with continuous backups, their configuration and their directory.
 fn start(scratch: &Path) -> (Node, PathBuf, PathBuf) {
+    start_with(scratch, &[])
+}
+
+fn start_with(scratch: &Path, flags: &[&str]) -> (Node, PathBuf, PathBuf) {
     let (config, place) = (scratch.join("backup.json"), scratch.join("place"));
     let settings = json!({
         "version": 1, "type": "file", "continuous": true, "lag": "100ms", "sub": {"dir": place}
     });
     std::fs::write(&config, settings.to_string()).expect("the directory can be written");
     let flag = format!("-auto-backup={}", config.display());
-    (Node::start(&scratch.join("data"), &[&flag]), config, place)
+    (Node::start(&scratch.join("data"), &[flags, &[&flag]].concat()), config, place)
 }
 
 fn status(node: &Node, key: &str) -> Value {
@@ -213,7 +217,8 @@ fn set_clock_ahead(data: &Path) {
 #[test]
 fn a_clock_that_was_ahead_does_not_hide_writes_silently() {
     let scratch = TempDir::new("restore-ahead");
-    let (mut node, _, place) = start(scratch.path());
+    // From level 2 on, entries follow the corrected clock: see `destinations::clocks`.
+    let (mut node, _, place) = start_with(scratch.path(), &["-feature-level-max=1"]);
     node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
     assert_eq!(node.terminate().code, Some(0));
     set_clock_ahead(&scratch.path().join("data"));

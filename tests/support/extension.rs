@@ -62,10 +62,19 @@ pub fn compile(dir: &Path, name: &str, definitions: &[&str]) -> PathBuf {
 
 /// The library of `sqlite-vec`. It is fetched once.
 pub fn sqlite_vec() -> PathBuf {
+    fetch_sqlite_vec().expect("the test has asked whether pip works")
+}
+
+pub fn fetch_sqlite_vec() -> Result<PathBuf, String> {
+    static FETCHED: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    FETCHED.get_or_init(download).clone()
+}
+
+fn download() -> Result<PathBuf, String> {
     let dir = scratch().join(SQLITE_VEC);
     let library = dir.join("sqlite_vec/vec0.so");
     if library.exists() {
-        return library;
+        return Ok(library);
     }
     let fresh = scratch().join(format!("{SQLITE_VEC}-{}", std::process::id()));
     let script = format!(
@@ -73,9 +82,11 @@ pub fn sqlite_vec() -> PathBuf {
         fresh.display()
     );
     let output = Command::new("sh").args(["-c", &script]).output().expect("there is a shell");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+    }
     // Another test may have been faster.
     let _ = std::fs::rename(&fresh, &dir);
     assert!(library.exists(), "the package holds the library");
-    library
+    Ok(library)
 }

@@ -76,6 +76,7 @@ fn a_directory_gives_its_files_but_no_hidden_ones_and_no_subdirectories() {
 
 #[test]
 fn archives_are_known_by_their_content_and_several_paths_add_up() {
+    crate::support::needs!("python3");
     let dir = TempDir::new("extension-archives");
     compile(dir.path(), "one.so", &["EDITION=1"]);
     compile(dir.path(), "two.so", &["EDITION=2"]);
@@ -93,6 +94,7 @@ t = tarfile.open('second', 'w:gz'); t.add('two.so', './two.so'); t.close()",
 
 #[test]
 fn an_archive_cannot_escape_its_directory() {
+    crate::support::needs!("python3");
     let dir = TempDir::new("extension-escape");
     compile(dir.path(), "a.so", &[]);
     python(

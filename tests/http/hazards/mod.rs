@@ -482,6 +482,7 @@ fn the_server_survives_two_thousand_connection_resets() {
 
 #[test]
 fn the_server_survives_running_out_of_descriptors() {
+    crate::support::cores::alone();
     let mut server = Server::start("descriptors=64");
     // Open far more idle connections than the descriptor limit allows.
     let clients: Vec<Client> = (0..200).map(|_| Client::connect(server.address)).collect();

@@ -196,6 +196,7 @@ pub struct Server {
 impl Server {
     /// Starts a server with `settings`: words such as `head_ms=500`.
     pub fn start(settings: &str) -> Server {
+        crate::support::cores::share();
         raise_descriptor_limit();
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "hazards::server_process", "--nocapture", "--test-threads=1"])
@@ -259,7 +260,10 @@ impl Server {
     fn threads(&self) -> usize {
         std::fs::read_dir(self.proc("task"))
             .unwrap()
-            .filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("comm")).ok())
+            .flatten()
+            // The main thread has the name of this test program, which begins in the same way.
+            .filter(|task| task.file_name() != *self.child.id().to_string())
+            .filter_map(|task| std::fs::read_to_string(task.path().join("comm")).ok())
             .filter(|name| name.starts_with("http-"))
             .count()
     }
