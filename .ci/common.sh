@@ -48,6 +48,7 @@ install_packages() {
     perl -MIPC::Cmd -e 1 2>/dev/null || missing+=(perl)
     command -v pkg-config >/dev/null || missing+=(pkg-config)
     pkg-config --exists openssl 2>/dev/null || missing+=(libssl-dev)
+    pkg-config --exists sqlite3 2>/dev/null || missing+=(libsqlite3-dev)
     command -v python3 >/dev/null || missing+=(python3)
     python3 -m pip --version >/dev/null 2>&1 || missing+=(python3-pip)
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
