@@ -92,7 +92,8 @@ impl RaftThread {
         };
         if applied == self.replica.last().index {
             let mut payload = Command::encode_unstamped(&missing, None);
-            codec::stamp(&mut payload, self.clock.next_time_us(), self.clock.next_seed());
+            let time_us = self.clock.next_time_at(self.state.upgrade.level());
+            codec::stamp(&mut payload, time_us, self.clock.next_seed());
             // If it is refused, the next round tries again.
             let _ = self.replica.propose(payload.as_slice().into());
         }

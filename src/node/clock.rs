@@ -1,7 +1,7 @@
 //! The time and the random seed that a leader writes into each entry.
 
 use super::applier_thread::now_us;
-use crate::command::time;
+use crate::command::{Level, time};
 
 /// Belongs to the raft thread.
 pub struct EntryClock {
@@ -25,6 +25,16 @@ impl EntryClock {
             return now_us;
         }
         self.last_us = time::after(self.last_us, now_us);
+        self.last_us
+    }
+
+    /// The same by the rules of a level. At the first, stamps never go back: release 0.1.0 must
+    /// be able to read backups of that level.
+    pub(super) fn next_time_at(&mut self, level: Level) -> i64 {
+        if level > Level::FIRST {
+            return self.next_time_us();
+        }
+        self.last_us = self.last_us.max(now_us());
         self.last_us
     }
 

@@ -171,7 +171,8 @@ impl RaftThread {
     fn try_propose(&mut self, held: Held, now: Instant) -> Result<Index, Option<Held>> {
         let Held { mut payload, done, since } = held;
         if self.replica.is_leader() {
-            codec::stamp(&mut payload, self.clock.next_time_us(), self.clock.next_seed());
+            let time_us = self.clock.next_time_at(self.state.upgrade.level());
+            codec::stamp(&mut payload, time_us, self.clock.next_seed());
         }
         match self.replica.propose(payload.as_slice().into()) {
             Ok(id) => {

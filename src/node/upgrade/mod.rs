@@ -71,6 +71,10 @@ impl UpgradeState {
         self.woken.notify_all();
     }
 
+    pub(super) fn level(&self) -> Level {
+        self.in_force.lock().level
+    }
+
     pub fn is_founding(&self) -> bool {
         self.is_founding.load(Ordering::Acquire)
     }
