@@ -3,16 +3,16 @@
 
 use std::path::Path;
 
-use ferrolite::archive;
 use ferrolite::auth::hash_command;
-use ferrolite::bench;
-use ferrolite::command_line::{FAILED, MISUSED, print};
+use ferrolite::backup::continuous;
+use ferrolite::backup::rqlite;
+use ferrolite::cli::bench;
+use ferrolite::cli::shell;
+use ferrolite::config::command_line::{FAILED, MISUSED, print};
 use ferrolite::config::{Config, ConfigError, Launch, ParseError, build_info, help, parse};
 use ferrolite::db::version::sqlite_version;
-use ferrolite::import;
-use ferrolite::logging::{self, complain};
 use ferrolite::server;
-use ferrolite::shell;
+use ferrolite::telemetry::logging::{self, complain};
 use ferrolite::tls::ClusterKey;
 
 const SHORT_HELP: &str = "\
@@ -44,7 +44,7 @@ enum Command {
     Serve,
     Import,
     HashPassword,
-    Archive(archive::Command),
+    Archive(continuous::Command),
     Bench,
     Key,
     Shell,
@@ -93,7 +93,7 @@ fn run() -> i32 {
     let arguments = &words[skip..];
     match command {
         Command::Serve => serve(name, &usage_name, &words, arguments),
-        Command::Import => import::run(arguments),
+        Command::Import => rqlite::run(arguments),
         Command::HashPassword => hash_command::run(arguments),
         Command::Archive(command) => command.run(arguments),
         Command::Bench => bench::run(arguments),
@@ -114,7 +114,7 @@ fn run() -> i32 {
         Command::Version => {
             print(&(build_info::version_line("ferrolite", sqlite_version()) + "\n"))
         }
-        Command::Help if arguments == ["import"] => print(import::USAGE),
+        Command::Help if arguments == ["import"] => print(rqlite::USAGE),
         Command::Help if arguments == ["bench"] => print(bench::USAGE),
         Command::Help if arguments == ["hash-password"] => print(hash_command::USAGE),
         Command::Help if arguments == ["shell"] => print(shell::USAGE),
@@ -148,9 +148,9 @@ fn command_named(word: &str) -> Option<Command> {
         "import" => Command::Import,
         "bench" => Command::Bench,
         "hash-password" => Command::HashPassword,
-        "restore" => Command::Archive(archive::Command::Restore),
-        "backups" => Command::Archive(archive::Command::Backups),
-        "verify" => Command::Archive(archive::Command::Verify),
+        "restore" => Command::Archive(continuous::Command::Restore),
+        "backups" => Command::Archive(continuous::Command::Backups),
+        "verify" => Command::Archive(continuous::Command::Verify),
         "key" => Command::Key,
         "shell" => Command::Shell,
         "flags" => Command::Flags,
@@ -177,7 +177,7 @@ fn serve(name: &str, usage_name: &str, words: &[String], arguments: &[String]) -
         complain(build_info::version_line(program, sqlite_version()));
         return 0;
     }
-    ferrolite::machine::prepare_process();
+    ferrolite::sys::machine::prepare_process();
     let config = Config::from_flags(&raw);
     let log_level = match &config {
         Ok(config) => config.raft.log_level,

@@ -4,10 +4,10 @@
 //! It speaks OTLP over HTTP with JSON, so that the server needs no gRPC. Names and units are those
 //! of rqlite. What fails is not sent again: the next report holds the same sums.
 
-use crate::cancel::Cancel;
 use crate::client::{Answer, Client, ClientSettings, TlsSettings};
-use crate::machine::process;
-use crate::vars;
+use crate::sys::cancel::Cancel;
+use crate::sys::machine::process;
+use crate::telemetry::vars;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 #![no_main]
 
 use ferrolite::command::{Column, StatementResult, Value};
-use ferrolite::http::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use libfuzzer_sys::{arbitrary::Unstructured, fuzz_target};
 
 const TYPES: [&str; 8] =

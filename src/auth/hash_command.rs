@@ -3,8 +3,8 @@
 
 use super::password::{Password, hash};
 use super::{CREDENTIAL_BYTES_MAX, Credentials};
-use crate::command_line::{FAILED, MISUSED, print};
-use crate::logging::complain;
+use crate::config::command_line::{FAILED, MISUSED, print};
+use crate::telemetry::logging::complain;
 use rustix::termios::{LocalModes, OptionalActions, Termios, isatty, tcgetattr, tcsetattr};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;

@@ -22,7 +22,7 @@ pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials};
 pub use file::{CredentialFile, FileError};
 pub use operation::Operation;
 
-use crate::random;
+use crate::sys::random;
 use attempts::Attempts;
 use memory::{Finding, Memory};
 use parking_lot::{Mutex, RwLock};

@@ -4,7 +4,7 @@
 //! The hash is Argon2id in the PHC form, `$argon2id$v=19$m=...,t=...,p=...$salt$hash`. It is slow
 //! and needs memory on purpose, so that a stolen file does not reveal the passwords.
 
-use crate::random;
+use crate::sys::random;
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;

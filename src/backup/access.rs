@@ -1,8 +1,8 @@
 //! Tests in the background whether this node can write to the destination. A node with data must
 //! serve whatever the destination says, and a follower must not find out only when it leads.
 
-use crate::cancel::Cancel;
-use crate::storage::Storage;
+use crate::backup::storage::Storage;
+use crate::sys::cancel::Cancel;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! backups name the clusters that it replaces and how far each had come. Clocks decide only for
 //! backups of release 0.1, which name none.
 
-use crate::durable;
+use crate::sys::durable;
 use raft::ClusterId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,29 +1,19 @@
-//! Automatic backups (`-auto-backup`) and the automatic restore (`-auto-restore`).
+//! Backups and restores.
 //!
-//! - `settings`: reads the configuration files
-//! - `service`: the thread that uploads backups while this node leads; `schedule` says when
-//! - `pipe`: carries a backup from the thread that makes it to the one that uploads it
-//! - `objects`: the names and metadata of backups, and which are too old
-//! - `survey`: the backups at a destination, in their order
-//! - `lineage`, `age`, `access`: ancestry, retention and write access, also for `archive`
-//! - `trial`: fetches a backup and tries it out, because only a restored backup is one
-//! - `restore`: gives a new cluster its data, before anybody can use it
-//!
-//! Nobody waits for these threads: not Raft, not the applier, and no client.
+//! - [`periodic`]: a whole SQLite file at intervals
+//! - [`continuous`]: base backups and the log, for point-in-time recovery
+//! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
+//! - `age`, `access`: retention, and the check that a destination takes writes
+//! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
+//! - [`rqlite`]: takes over the data of a stopped rqlite node
 
 pub(crate) mod access;
 pub(crate) mod age;
+pub mod continuous;
 pub(crate) mod lineage;
-pub mod objects;
-mod pipe;
-mod restore;
-pub(crate) mod schedule;
-mod service;
-pub mod settings;
-pub(crate) mod survey;
-pub mod trial;
+pub mod periodic;
+pub mod rqlite;
+pub mod storage;
 
-pub use restore::Restore;
-pub(crate) use restore::fetch_single;
-pub use service::{Backups, Plan};
-pub use settings::{BackupSettings, Keep, RestoreSettings};
+#[doc(hidden)]
+pub use crate::released::backup::*;

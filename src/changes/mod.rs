@@ -10,6 +10,7 @@
 //!
 //! Nobody waits in a thread. A follower that has seen everything leaves a [`Wake`] and goes away.
 
+pub mod cdc;
 mod recent;
 
 use crate::command::Request;

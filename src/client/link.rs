@@ -2,7 +2,7 @@
 //! soon after the client is cancelled.
 
 use super::error::{Error, ErrorKind};
-use crate::cancel::Cancel;
+use crate::sys::cancel::Cancel;
 use crate::tls::{Connector as Tls, Session};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;

@@ -46,7 +46,7 @@ pub use request::Request;
 pub(crate) use request::basic;
 pub(crate) use url::{Target, host_and_port, redirected};
 
-use crate::cancel::Cancel;
+use crate::sys::cancel::Cancel;
 use connect::{Connector, NoResolver};
 use std::time::Duration;
 use ureq::Agent;

@@ -5,7 +5,7 @@ use super::error::{Error, ErrorKind};
 use super::link::{cancelled, later};
 use super::url::Target;
 use super::{Client, retry};
-use crate::random;
+use crate::sys::random;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt;

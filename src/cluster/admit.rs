@@ -10,7 +10,7 @@ use super::peers_json::shown;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, JoinRequest, NodeInfo};
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
-use crate::vars;
+use crate::telemetry::vars;
 use raft::{Change, Incarnation, LogId, Member, NodeId, Suffrage};
 use std::time::{Duration, Instant};
 

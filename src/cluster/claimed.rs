@@ -13,9 +13,9 @@
 
 use super::Cluster;
 use super::control::NodeControl;
-use crate::durable;
 use crate::net::Claimant;
 use crate::net::call::{Call, CallAnswer};
+use crate::sys::durable;
 use crate::text::duration;
 use raft::{ClusterId, NodeId};
 use serde_json::{Value, json};

@@ -11,10 +11,10 @@ use super::join::{JOIN_TIMEOUT, JoinError, Joiner, join_failure_text, join_throu
 use super::lobby::{Attempt, Lobby, Promise};
 use super::probe::first_that_serves_http;
 use super::{Cluster, ClusterSettings};
-use crate::cancel::Cancel;
 use crate::net::call::{Call, CallAnswer, Candidate, FailureKind, JoinRequest};
 use crate::node::Origin;
-use crate::random;
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
 use raft::{ClusterId, Incarnation, Member, Membership, MembershipError, NodeId, Suffrage};
 use std::fmt;
 use std::io;

@@ -4,8 +4,8 @@
 use super::super::testing::{FakeNode, TempDir, settings};
 use super::super::{Ask, Asked, NodeControl};
 use super::*;
+use crate::cluster::disco::Fixed;
 use crate::coordinator::Membership as _;
-use crate::disco::Fixed;
 use crate::net::CallError;
 use crate::net::call::{LeaderHint, NodeInfo};
 use parking_lot::Mutex;

@@ -10,7 +10,7 @@
 //! If the file names a cluster and there is no log, the log was lost. The node then gets a new
 //! incarnation and must not act in the name of the old one.
 
-use crate::{durable, random};
+use crate::sys::{durable, random};
 use raft::{ClusterId, Incarnation, Membership, NodeId};
 use std::fmt;
 use std::io;

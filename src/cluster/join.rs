@@ -5,8 +5,8 @@
 //! thread. It blocks, and ends soon after it is cancelled.
 
 use super::ask::{Ask, refusal_text};
-use crate::cancel::Cancel;
 use crate::net::call::{Call, CallAnswer, JoinRequest, UNAUTHORIZED};
+use crate::sys::cancel::Cancel;
 use raft::ClusterId;
 use std::fmt;
 use std::time::Duration;

@@ -2,11 +2,11 @@
 //! (`-disco-mode=lan`).
 
 use super::identity;
-use crate::cancel::Cancel;
+use crate::cluster::disco::lan;
 use crate::config::address::{is_unspecified, split_host_port};
 use crate::config::{Config, DiscoMode};
-use crate::disco::lan;
-use crate::random;
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 

@@ -6,7 +6,7 @@ use super::Cluster;
 use super::admit::remove_member;
 use super::control::{CONTACTS_AGE_MAX, NodeControl};
 use crate::node::PeerContact;
-use crate::vars;
+use crate::telemetry::vars;
 use raft::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

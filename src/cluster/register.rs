@@ -6,10 +6,10 @@ use super::control::NodeControl;
 use super::form::{FormError, Formation};
 use super::join::JoinError;
 use super::{Cluster, identity};
-use crate::cancel::Cancel;
-use crate::disco::registry::{Place, REGISTER_INTERVAL, REPORT_INTERVAL, Registry};
+use crate::cluster::disco::registry::{Place, REGISTER_INTERVAL, REPORT_INTERVAL, Registry};
 use crate::node::Origin;
-use crate::random;
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
 use std::time::{Duration, Instant};
 
 const TARGET: &str = "disco";

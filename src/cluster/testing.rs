@@ -2,8 +2,8 @@
 
 use super::control::LeadershipDone;
 use super::{Ask, Asked, Cluster, ClusterSettings, CurrentMembership, Formation, NodeControl};
+use crate::cluster::disco::Fixed;
 use crate::config::Config;
-use crate::disco::Fixed;
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, LeaderHint, NodeInfo};
 use crate::node::Origin;

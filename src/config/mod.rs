@@ -16,6 +16,7 @@ use std::time::Duration;
 
 pub mod address;
 pub mod build_info;
+pub mod command_line;
 pub mod flags;
 pub mod help;
 pub mod launch;

@@ -74,7 +74,7 @@ pub(super) fn of_action(action: &Action) -> Option<Operation> {
 
 /// Counts a request that the leader is asked for, or one that it did not do.
 pub(super) fn count_remote(operation: Operation, failed: bool) {
-    use crate::vars::proxy;
+    use crate::telemetry::vars::proxy;
     let (asked, lost) = match operation {
         Operation::Execute => (&proxy::REMOTE_EXECUTIONS, &proxy::REMOTE_EXECUTIONS_FAILED),
         Operation::Query => (&proxy::REMOTE_QUERIES, &proxy::REMOTE_QUERIES_FAILED),

@@ -6,7 +6,7 @@ use crate::auth::{Credentials, Operation};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
 use crate::node::handle::SnapshotDone;
-use crate::vars;
+use crate::telemetry::vars;
 use crossbeam_channel::RecvTimeoutError;
 use std::time::{Duration, Instant};
 

@@ -6,15 +6,15 @@
 
 use super::leader::Place;
 use super::{Coordinator, Done, Error, Level, ReadOptions, ReadPurpose, ServeReads, read};
-use crate::admission::{BACKUPS, Turn};
 use crate::auth::{Credentials, Operation};
 use crate::db::LogicalHash;
 use crate::db::backup::BackupOptions;
-use crate::machine::threads::work_in_background;
 use crate::net::{Feed, NetError, NetHandle};
 use crate::node::NodeHandle;
 use crate::node::backup::OwnBackup;
-use crate::vars;
+use crate::sys::admission::{BACKUPS, Turn};
+use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::vars;
 use std::io::{self, Write};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};

@@ -15,7 +15,7 @@ use crate::net::call::{
 };
 use crate::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
 use crate::node::{NodeError, NodeHandle, snapshot_in, suspect};
-use crate::vars;
+use crate::telemetry::vars;
 use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,14 +4,14 @@
 
 use super::leader::Place;
 use super::{Coordinator, Done, Error, Written, read};
-use crate::admission::LOADS;
 use crate::auth::Callers;
 use crate::command::{Action, Extensions, LoadChunk, LoadCommit};
 use crate::db::extensions;
 use crate::db::load::{Source, Upload};
 use crate::node::NodeHandle;
-use crate::random;
-use crate::vars;
+use crate::sys::admission::LOADS;
+use crate::sys::random;
+use crate::telemetry::vars;
 use crossbeam_channel::bounded;
 use std::sync::Arc;
 use std::time::Duration;

@@ -21,6 +21,7 @@ pub mod load;
 pub mod options;
 mod outside;
 pub mod peers;
+pub mod queue;
 pub mod read;
 pub mod space;
 pub mod status;

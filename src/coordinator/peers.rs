@@ -8,7 +8,7 @@ use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
 use crate::node::NodeHandle;
-use crate::vars;
+use crate::telemetry::vars;
 use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use raft::{Incarnation, Index, Member, NodeId, Suffrage};

@@ -7,7 +7,7 @@ use super::{Coordinator, Done, Error, ReadOptions};
 use crate::auth::Callers;
 use crate::command::{Action, Outcome, Repeat, Request, RequestId, StatementResult};
 use crate::node::handle::{AppliedEntry, ApplyDone};
-use crate::random;
+use crate::sys::random;
 use raft::{Index, LogId};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Checks the free disk space before something large begins: a node must stop if a write finds the
 //! disk full.
 
-use crate::machine::disk;
+use crate::sys::machine::disk;
 use std::path::Path;
 
 /// The space that must stay free.

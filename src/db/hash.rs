@@ -19,7 +19,7 @@ use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::db::table_info::{self, Column};
 use crate::db::{own_table, snapshot};
-use crate::machine::threads::is_hurried;
+use crate::sys::machine::threads::is_hurried;
 use raft::LogId;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

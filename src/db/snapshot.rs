@@ -8,7 +8,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
 use crate::db::sqlite::{Access, Connection};
-use crate::machine::threads::give_way;
+use crate::sys::machine::threads::give_way;
 use std::path::Path;
 
 /// How long to wait for a lock. Other connections hold it only for short moments.

@@ -6,11 +6,11 @@
 
 use super::engine::Response;
 use super::front::ApiCall;
-use super::json::{ResponseTail, empty_response};
 use super::params::Flag;
 use super::{headers, reply};
 use crate::coordinator::Error;
-use crate::vars;
+use crate::json::{ResponseTail, empty_response};
+use crate::telemetry::vars;
 
 /// The form in which `/db/execute`, `/db/query` and `/db/request` report an error.
 enum Form<'a> {

@@ -8,9 +8,10 @@
 use super::engine::{Response, ResponseBody};
 use super::front::ApiCall;
 use super::params::Flag;
-use super::{errors, headers, json, reply};
+use super::{errors, headers, reply};
 use crate::command::{Column, Request, ResultSink, SinkFull, ValueRef};
 use crate::coordinator::{Error, ReadOptions, ReadPermit, Written};
+use crate::json;
 use std::io::{self, Write};
 
 /// So many bytes are sent at once.

@@ -3,9 +3,9 @@
 
 use super::engine::Encrypt;
 use crate::config::HttpsConfig;
-use crate::logging::Rarely;
+use crate::telemetry::logging::Rarely;
+use crate::telemetry::vars;
 use crate::tls::{ClientCheck, HttpsServer, Reminder, Session, check_authorities};
-use crate::vars;
 use serde_json::{Value, json};
 use std::io;
 use std::net::{SocketAddr, TcpStream};

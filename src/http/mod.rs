@@ -7,7 +7,7 @@
 //! - `handlers` has one file for each endpoint. They read the body with `statements` and `scan`
 //!   (JSON), and `rewrite` is for `/db/sql`.
 //! - `coordinator::Backend` lists what the handlers need from the node.
-//! - `results`, `exact`, `errors`, `json`, `reply` and `headers` make the answer.
+//! - `results`, `exact`, `errors`, `reply` and `headers` make the answer.
 //!
 //! `https` encrypts the connections of the engine.
 //!
@@ -23,7 +23,6 @@ pub mod front;
 mod handlers;
 pub mod headers;
 pub mod https;
-pub mod json;
 pub mod params;
 pub mod reply;
 mod results;
@@ -34,3 +33,6 @@ mod sites;
 pub mod statements;
 
 pub use front::Front;
+
+#[doc(hidden)]
+pub use crate::released::http::*;

@@ -2,7 +2,7 @@
 
 use super::engine::{Responder, Response, ResponseBody};
 use super::headers::{self, CommonHeaders};
-use crate::metrics::Endpoint;
+use crate::telemetry::metrics::Endpoint;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;

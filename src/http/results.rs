@@ -6,11 +6,11 @@ use super::errors;
 use super::exact;
 use super::front::ApiCall;
 use super::headers;
-use super::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use super::params::Flag;
 use super::reply;
 use crate::command::Request;
 use crate::coordinator::{Error, ReadOptions, ReadPermit, Written};
+use crate::json::{EncodeOptions, ResponseTail, ResultEncoder};
 
 /// The answer to a request that was written into the log.
 pub fn written(call: &ApiCall, outcome: Result<Written, Error>) -> Response {

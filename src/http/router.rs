@@ -8,8 +8,8 @@ use super::handlers::{
 use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
 use crate::auth::Permission;
-use crate::metrics::Endpoint;
-use crate::vars::{self, Counter};
+use crate::telemetry::metrics::Endpoint;
+use crate::telemetry::vars::{self, Counter};
 
 /// How the path of a request is compared with that of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,7 +27,7 @@ use super::shared::NetState;
 use super::snapshot_in;
 use super::stream::{Stream, accept};
 use super::traffic::tag_time;
-use crate::vars;
+use crate::telemetry::vars;
 use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, NodeId};
 use rustix::event::{PollFd, PollFlags, poll};

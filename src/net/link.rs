@@ -23,7 +23,7 @@ use super::packed_call;
 use super::service::{CallError, PeerLink};
 use super::shared::NetState;
 use super::stream::Stream;
-use crate::vars::cluster;
+use crate::telemetry::vars::cluster;
 use parking_lot::{Condvar, Mutex};
 use std::collections::{HashMap, VecDeque};
 use std::io;

@@ -14,7 +14,7 @@ use super::peer::PeerLanes;
 use super::service::{NetIdentity, NetOptions};
 use super::stream::Streams;
 use super::traffic::Traffic;
-use crate::random;
+use crate::sys::random;
 use parking_lot::{Condvar, Mutex, RwLock};
 use raft::{ClusterId, Incarnation, NodeId};
 use std::collections::HashMap;

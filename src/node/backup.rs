@@ -5,7 +5,7 @@ use super::NodeHandle;
 use super::pins::Pin;
 use crate::db::backup::{Backup, BackupOptions, MayGoOn};
 use crate::db::{CopySource, LogicalHash, LongRead};
-use crate::machine::threads::hurry;
+use crate::sys::machine::threads::hurry;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -14,7 +14,7 @@ use crate::command::time::PLAUSIBLE_FROM_US;
 use crate::command::{Action, Command, KeepChanges, codec};
 use crate::config::{CDC_OFF, ChangesConfig, Config};
 use crate::db::changes::{Delivery, INDEX_END, Wanted};
-use crate::random;
+use crate::sys::random;
 use parking_lot::Mutex;
 use raft::wal::Batch;
 use raft::{HardState, Index, LogId, Term};

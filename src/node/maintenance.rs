@@ -6,7 +6,7 @@ use super::NodeHandle;
 use super::applier_thread::now_us;
 use crate::command::{Action, KeepChanges, Level};
 use crate::db::changes::{self, Delivery};
-use crate::vars;
+use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
 use raft::Index;
 use std::io;

@@ -94,7 +94,7 @@ struct Copy {
 
 impl Copy {
     fn run(self) {
-        crate::machine::threads::work_in_background();
+        crate::sys::machine::threads::work_in_background();
         // The panic hook has printed a panic already. The raft thread must hear of the end, or it
         // would never send this peer another copy.
         let sent = catch_unwind(AssertUnwindSafe(|| self.send()));

@@ -26,7 +26,7 @@ use super::wal_thread::{WAL_INBOX_MAX, WalThread};
 use crate::config::{RaftTiming, SnapshotConfig};
 use crate::db::{ReaderOptions, Readers, Writer};
 use crate::net::{NetHandle, NetIdentity};
-use crate::random;
+use crate::sys::random;
 use parking_lot::Mutex;
 use raft::disk::FsDisk;
 use raft::{

@@ -1,7 +1,7 @@
 //! The proposals of this leader that are not committed yet, in log order, and who waits for them.
 
 use super::handle::{ApplyDone, NodeError};
-use crate::metrics;
+use crate::telemetry::metrics;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::time::Instant;

@@ -9,7 +9,7 @@ use super::status::PeerContact;
 use super::wal_thread::WalInput;
 use crate::db::Incoming;
 use crate::net::LinkFigures;
-use crate::vars;
+use crate::telemetry::vars;
 use raft::{
     Contact, Effects, Entry, Envelope, Index, LogId, Message, NodeId, SnapshotMeta, Standing,
     StepError, Suffrage,

@@ -11,7 +11,7 @@
 use super::handle::{ApplyDone, NodeError};
 use super::raft_thread::RaftThread;
 use crate::command::codec;
-use crate::metrics;
+use crate::telemetry::metrics;
 use raft::{Index, ProposeError};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -11,7 +11,7 @@ use super::skips::Skips;
 use crate::command::{Command, Level};
 use crate::db::changes::Wanted;
 use crate::db::{Fatal, Item, Writer, WriterOptions};
-use crate::random;
+use crate::sys::random;
 use raft::wal::{Batch, Wal, WalError, WalOptions};
 use raft::{
     ClusterId, Entry, EntryKind, Incarnation, Index, LogId, Member, Membership, NodeId,

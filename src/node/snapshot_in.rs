@@ -39,7 +39,7 @@ pub fn receive(
     source: &mut dyn SnapshotSource,
 ) -> Result<Vec<u8>, String> {
     // This thread ends with the connection.
-    crate::machine::threads::work_in_background();
+    crate::sys::machine::threads::work_in_background();
     let Some(_one) = RECEIVING.try_lock_for(KEEP_ALIVE_INTERVAL) else {
         return Err("another copy is being received".to_owned());
     };

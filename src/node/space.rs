@@ -20,7 +20,7 @@
 //! end, again and again. The same happens if SQLite's temporary files have filled a disk.
 
 use crate::db::{FileRoom, Readers};
-use crate::machine::disk;
+use crate::sys::machine::disk;
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;

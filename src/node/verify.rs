@@ -133,7 +133,7 @@ pub fn hash_in_background(source: HashSource, pin: Pin, state: Arc<NodeState>) {
     let index = source.applied().index;
     let owner = Arc::clone(&state);
     let work = move || {
-        crate::machine::threads::work_in_background();
+        crate::sys::machine::threads::work_in_background();
         let began = Instant::now();
         let hash = source.hash(state.copy.pins.cancelled());
         drop(pin);

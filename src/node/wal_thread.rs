@@ -9,7 +9,7 @@ use super::inbox::{Inbox, InboxSender, Quiet};
 use super::log_read::{LogPiece, LogReadDone, LogReadError};
 use super::raft_thread::RaftInput;
 use super::spawn::{stop_for_full_disk, stop_process};
-use crate::metrics;
+use crate::telemetry::metrics;
 use raft::wal::{Batch, Wal, WalError};
 use raft::{Append, Index, LogId, LogRange, LogRead};
 use std::time::{Duration, Instant};

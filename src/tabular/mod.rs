@@ -1,7 +1,7 @@
 //! Imports CSV, JSON and workbooks into a table, for `.import`, `/db/import` and the console.
 //!
-//! A file is streamed twice. The first pass sees every value and makes a [`Plan`], so an unreadable
-//! or ambiguous file stores nothing. The second pass writes ordinary INSERTs to a [`Target`].
+//! A file is streamed twice. The first pass sees every value and makes a `Plan`, so an unreadable
+//! or ambiguous file stores nothing. The second pass writes ordinary INSERTs to a `Target`.
 //!
 //! | part | what it does |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! The end of a certificate, and the warning before it.
 
-use crate::logging::Rarely;
+use crate::telemetry::logging::Rarely;
 use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::x509::X509;

@@ -6,7 +6,7 @@
 //! first line on every node, and later remove the old one from every node. A node accepts every key
 //! in its file.
 
-use crate::random;
+use crate::sys::random;
 use crate::text::file::read_text;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -7,7 +7,7 @@ use super::material::{
     Certificate, CertificateFiles, ClientCheck, authorities, demand_client, set_common, store_of,
 };
 use super::session::Session;
-use crate::vars;
+use crate::telemetry::vars;
 use openssl::error::ErrorStack;
 use openssl::ssl::{
     Ssl, SslAcceptor, SslConnector, SslContext, SslContextBuilder, SslMethod, SslOptions,

@@ -3,7 +3,7 @@
 use crate::any_moment::{Seen, applied, compare, configure, look, place, wait_until_sent};
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::{TempDir, poll};
-use ferrolite::archive::catalog::Catalog;
+use ferrolite::backup::continuous::catalog::Catalog;
 use raft::Index;
 use serde_json::json;
 

@@ -8,7 +8,7 @@
 use ferrolite::command::{Column, Parameter, Request, ResultSink, Statement, Value, ValueRef};
 use ferrolite::db::sqlite::{Access, Connection};
 use ferrolite::db::{ReaderOptions, Readers};
-use ferrolite::http::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use std::hint::black_box;
 use std::time::Instant;
 

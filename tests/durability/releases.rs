@@ -3,11 +3,11 @@
 
 use crate::support::fault::shift_clock;
 use crate::support::{Launch, Node, TempDir, poll};
-use ferrolite::archive::catalog::{BadObjects, Catalog, Moment};
-use ferrolite::archive::{Place, replay};
-use ferrolite::cancel::Cancel;
+use ferrolite::backup::continuous::catalog::{BadObjects, Catalog, Moment};
+use ferrolite::backup::continuous::{Place, replay};
+use ferrolite::backup::storage::Location;
 use ferrolite::db::hash;
-use ferrolite::storage::Location;
+use ferrolite::sys::cancel::Cancel;
 use raft::Index;
 use serde_json::{Value, json};
 use std::fs::{self, File};

@@ -46,27 +46,19 @@ const CONFINED: &[(&str, &[&str], &str)] = &[
     ("polling::", &["src/http/engine"], "go through the interface of src/http/engine"),
     ("ureq::", &["src/client"], "go through the interface of src/client"),
     ("tiny_http", &["src/http/engine"], "go through the interface of src/http/engine"),
-    ("simple_dns", &["src/disco"], "go through the interface of src/disco"),
-    ("mdns_sd", &["src/disco"], "go through the interface of src/disco"),
-    ("rustyline", &["src/shell/editor"], "go through the types of src/shell/editor"),
-    ("comfy_table", &["src/shell/format"], "go through the interface of src/shell/format"),
+    ("simple_dns", &["src/cluster/disco"], "go through the interface of src/cluster/disco"),
+    ("mdns_sd", &["src/cluster/disco"], "go through the interface of src/cluster/disco"),
+    ("rustyline", &["src/cli/shell/editor"], "go through the types of src/cli/shell/editor"),
+    ("comfy_table", &["src/cli/shell/format"], "go through the interface of src/cli/shell/format"),
     ("openssl::", &["src/tls"], "go through the types of src/tls"),
 ];
 
 /// The modules directly below `src/`, from the lowest to the highest. A module may name only those
 /// before it, so that a reader can understand it without the ones behind it.
 const LAYERS: &[&str] = &[
-    "random",
-    "cancel",
-    "reload",
+    "sys",
     "text",
-    "vars",
-    "metrics",
-    "durable",
-    "machine",
-    "admission",
-    "logging",
-    "command_line",
+    "telemetry",
     "tls",
     "config",
     "command",
@@ -74,24 +66,29 @@ const LAYERS: &[&str] = &[
     "net",
     "client",
     "otlp",
-    "storage",
     "db",
+    "json",
     "node",
-    "changes",
     "coordinator",
     "backup",
-    "archive",
+    "changes",
     "tabular",
-    "shell",
-    "queue",
-    "disco",
     "cluster",
-    "import",
     "http",
-    "bench",
-    "cdc",
-    "opening",
+    "cli",
     "server",
+];
+
+/// The same order between the parts of a group. `*` stands for the rest of the group.
+const PARTS: &[(&str, &[&str])] = &[
+    ("sys", &["random", "cancel", "reload", "durable", "machine", "admission"]),
+    ("telemetry", &["vars", "metrics", "logging"]),
+    ("coordinator", &["*", "queue"]),
+    ("backup", &["storage", "*", "periodic", "continuous", "rqlite"]),
+    ("changes", &["*", "cdc"]),
+    ("cluster", &["disco", "*"]),
+    ("cli", &["shell", "bench", "*"]),
+    ("server", &["opening", "*"]),
 ];
 
 struct Source {
@@ -310,7 +307,7 @@ fn no_module_uses_a_module_of_a_higher_layer() {
     let mut breaches = Vec::new();
     for source in sources(&["src"]) {
         let module = top_module(&source.path);
-        if ["lib", "main"].contains(&module) {
+        if ["lib", "main", "released"].contains(&module) {
             continue;
         }
         let Some(own) = rank(module) else {
@@ -321,12 +318,47 @@ fn no_module_uses_a_module_of_a_higher_layer() {
             continue;
         };
         for (number, named) in modules_named(&source.code()) {
-            if rank(named).is_none_or(|other| other > own) {
+            let is_old_path = named == "released" && source.path == format!("src/{module}/mod.rs");
+            if !is_old_path && rank(named).is_none_or(|other| other > own) {
                 breaches.push(format!(
                     "{}:{number}: `{module}` names `{named}`, which is above it. Move what both need to `{module}` or below; \
                      or let `{named}` hand it over as a value, a closure, or a trait that `{module}` declares",
                     source.path
                 ));
+            }
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn no_part_of_a_group_uses_a_higher_part() {
+    let mut breaches = Vec::new();
+    for (group, parts) in PARTS {
+        let rank = |part: &str| {
+            let position = |part: &str| parts.iter().position(|listed| *listed == part);
+            position(part).or(position("*"))
+        };
+        for source in sources(&[&format!("src/{group}")]) {
+            let module = source.path.trim_end_matches(".rs").trim_end_matches("/mod");
+            let below: Vec<&str> = module.split('/').skip(2).collect();
+            let own = below.first().unwrap_or(&"*");
+            // Turns the paths that lead to the group into paths from the root.
+            let prefixes = [format!("crate::{group}::"), "super::".repeat(below.len())];
+            for (number, line) in source.code() {
+                let mut line = line.replace(&prefixes[0], "\0").replace("crate::", "");
+                if !below.is_empty() {
+                    line = line.replace(&prefixes[1], "\0");
+                }
+                let line = line.replace('\0', "crate::");
+                for (_, named) in modules_named(&[(number, &line)]) {
+                    if rank(named) > rank(own) {
+                        breaches.push(format!(
+                            "{}:{number}: `{own}` names `{named}`, which is above it",
+                            source.path
+                        ));
+                    }
+                }
             }
         }
     }

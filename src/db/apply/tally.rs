@@ -8,7 +8,7 @@ use crate::db::Outcome;
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::Connection;
-use crate::vars::db as vars;
+use crate::telemetry::vars::db as vars;
 
 /// The numbers of the entries in the open transaction. They are counted only when it is committed,
 /// since it may be rolled back and run again.

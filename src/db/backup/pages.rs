@@ -15,7 +15,7 @@ use crate::db::own_table::extensions::InForce;
 use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
-use crate::random;
+use crate::sys::random;
 use std::io::{self, Write};
 use std::path::Path;
 

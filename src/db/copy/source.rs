@@ -10,7 +10,7 @@ use crate::db::hash::{self, LogicalHash, Pace};
 use crate::db::own_table::{self, record};
 use crate::db::snapshot;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
-use crate::random;
+use crate::sys::random;
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 

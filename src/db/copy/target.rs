@@ -11,7 +11,7 @@ use crate::db::copy::swap::{remove_companions, remove_database, remove_if_there,
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record;
 use crate::db::sqlite::{Access, Connection};
-use crate::machine::writeback::{PORTION_BYTES, Writeback};
+use crate::sys::machine::writeback::{PORTION_BYTES, Writeback};
 use raft::LogId;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;

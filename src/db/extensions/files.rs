@@ -5,7 +5,7 @@
 //! start.
 
 use crate::command::Extension;
-use crate::durable;
+use crate::sys::durable;
 use flate2::bufread::DeflateDecoder;
 use flate2::read::GzDecoder;
 use rawzip::{CompressionMethod, ZipArchive};

@@ -2,7 +2,7 @@
 //! thread that may block.
 
 use super::{START_BYTES, Source};
-use crate::machine::unnamed::UnnamedFile;
+use crate::sys::machine::unnamed::UnnamedFile;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, Cursor, Read, Seek};
 use std::path::Path;

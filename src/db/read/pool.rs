@@ -15,7 +15,7 @@ use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::rules::pragma::is_disallowed_pragma;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError};
 use crate::db::tables::{TableClock, TableSet};
-use crate::vars::db as vars;
+use crate::telemetry::vars::db as vars;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;

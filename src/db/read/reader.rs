@@ -5,8 +5,6 @@
 //! lends it. It must never leave a transaction, a running statement or a changed setting behind,
 //! and never judge SQL by its text.
 
-use crate::admission::{LARGE_READS, TURN_WAIT_MAX};
-use crate::cancel;
 use crate::command::{self, Column, Extensions, Request, ResultSink, ValueRef};
 use crate::db::bind::{BindError, Binder};
 use crate::db::extensions;
@@ -22,7 +20,9 @@ use crate::db::sqlite::{
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
-use crate::vars::db as vars;
+use crate::sys::admission::{LARGE_READS, TURN_WAIT_MAX};
+use crate::sys::cancel;
+use crate::telemetry::vars::db as vars;
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;

@@ -199,7 +199,7 @@ impl Drop for Budget {
             SHARED_LEFT.fetch_add(shared, Ordering::Relaxed);
         }
         if IS_LARGE.get() {
-            crate::machine::memory::release();
+            crate::sys::machine::memory::release();
         }
     }
 }
@@ -255,7 +255,7 @@ unsafe extern "C" fn realloc(old: *mut c_void, bytes: c_int) -> *mut c_void {
     let new = unsafe { inner().xRealloc.expect("checked at installation")(old, bytes) };
     // Not for a block that grows in small steps: there are too many of them.
     if new != old && before.min(growth) >= LARGE_GROWTH_BYTES {
-        crate::machine::memory::release();
+        crate::sys::machine::memory::release();
     }
     record_refusal(new)
 }

@@ -10,7 +10,7 @@
 //! It waits until the disk has each portion. Then it pauses for longer than the write took, so that
 //! others can use the disk.
 
-use crate::machine::writeback::{PORTION_BYTES, begin, rest};
+use crate::sys::machine::writeback::{PORTION_BYTES, begin, rest};
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{CStr, c_int};

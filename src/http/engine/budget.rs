@@ -1,7 +1,7 @@
 //! Limits the memory and the scratch files of all connections together, and creates scratch files.
 
 use super::config::DISK_FREE_BYTES_MIN;
-use crate::machine::disk;
+use crate::sys::machine::disk;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;

@@ -7,7 +7,7 @@
 
 use super::shared::EngineShared;
 use super::slots::{BROKEN, CUT, ConnToken, HANGUP};
-use crate::cancel;
+use crate::sys::cancel;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -2,9 +2,9 @@
 
 use crate::http::front::ApiCall;
 use crate::http::headers;
-use crate::http::json::to_json;
 use crate::http::reply::{self, ApiReply};
-use crate::vars;
+use crate::json::to_json;
+use crate::telemetry::vars;
 use serde_json::Value;
 
 pub fn vars(call: ApiCall, reply: ApiReply) {

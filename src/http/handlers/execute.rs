@@ -5,12 +5,12 @@ use super::{json_or_plain_statements, json_statements, to_request};
 use crate::coordinator::Error;
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
-use crate::http::json::{ResponseTail, empty_response};
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use crate::http::statements::BodyError;
 use crate::http::{errors, results, statements};
-use crate::vars;
+use crate::json::{ResponseTail, empty_response};
+use crate::telemetry::vars;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     if call.params.has(Flag::Queue) {

@@ -29,11 +29,11 @@ use super::front::ApiCall;
 use super::params::Flag;
 use super::reply;
 use super::statements::{self, BodyError};
-use crate::admission;
 use crate::command::{Request, Statement};
 use crate::coordinator::{
     AdminOptions, LoadSource, PACKED_START_BYTES, ReadOptions, ReadPurpose, unpacked_start,
 };
+use crate::sys::admission;
 use crate::text::script;
 use std::io;
 

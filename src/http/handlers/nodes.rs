@@ -6,9 +6,9 @@ use crate::coordinator::peers::NodeReport;
 use crate::http::engine::Response;
 use crate::http::errors;
 use crate::http::front::ApiCall;
-use crate::http::json::{self, ObjectWriter};
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
+use crate::json::{self, ObjectWriter};
 use crate::text::duration;
 
 pub fn handle(call: ApiCall, reply: ApiReply) {

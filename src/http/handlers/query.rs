@@ -7,7 +7,7 @@ use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::ApiReply;
 use crate::http::{exact, results};
-use crate::vars;
+use crate::telemetry::vars;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = if call.request.method == "GET" {

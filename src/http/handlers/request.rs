@@ -6,7 +6,7 @@ use crate::coordinator::{Level, ReadPurpose};
 use crate::http::front::ApiCall;
 use crate::http::reply::ApiReply;
 use crate::http::{errors, results};
-use crate::vars;
+use crate::telemetry::vars;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = match json_statements(&mut call) {

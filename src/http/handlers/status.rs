@@ -8,13 +8,13 @@ use super::{interfaces, store_status};
 use crate::config::build_info;
 use crate::coordinator::status::ExtensionsStatus;
 use crate::http::front::{Api, ApiCall};
-use crate::http::json::to_json;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
+use crate::json::to_json;
+use crate::telemetry::vars;
 use crate::text::duration;
 use crate::text::time::{Digits, rfc3339_local};
 use crate::tls::NodeTls;
-use crate::vars;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, SystemTime};
 

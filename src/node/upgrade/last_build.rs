@@ -3,7 +3,7 @@
 
 use crate::command::Level;
 use crate::db::hash;
-use crate::durable;
+use crate::sys::durable;
 use raft::Index;
 use serde_json::{Value, json};
 use std::io;

@@ -8,7 +8,7 @@ mod schema;
 use ferrolite::command::{Parameter, Request, ResultSink, Statement, StatementResult, Value};
 use ferrolite::db::sqlite::{Access, Connection};
 use ferrolite::db::{ReaderOptions, Readers};
-use ferrolite::http::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 

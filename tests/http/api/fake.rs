@@ -1,9 +1,11 @@
 //! A fake node. The SQL text determines its answer, and it records the requests.
 
 use ferrolite::auth::{AccessControl, Callers, Credentials, Operation};
+use ferrolite::cluster::disco::Fixed;
 use ferrolite::command::{Column, Request, ResultSink, Statement, StatementResult, ValueRef};
 use ferrolite::config::{Config, Launch};
 use ferrolite::coordinator::peers::{LeaderDone, NodeDone, NodeReport, NodesDone};
+use ferrolite::coordinator::queue::{QueueDone, QueueWrites};
 use ferrolite::coordinator::status::{DiskStatus, ExtensionsStatus, RaftStatus, StoreStatus};
 use ferrolite::coordinator::{
     AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Done, Error,
@@ -12,12 +14,10 @@ use ferrolite::coordinator::{
     VerifyDone, WriteDone, Written,
 };
 use ferrolite::db::DbStatus;
-use ferrolite::disco::Fixed;
 use ferrolite::http::Front;
 use ferrolite::http::engine::{self, Body, Handler, Headers, Responder, Response, ResponseBody};
 use ferrolite::http::front::Api;
-use ferrolite::queue::{QueueDone, QueueWrites};
-use ferrolite::reload::Reloader;
+use ferrolite::sys::reload::Reloader;
 use raft::{Incarnation, Member, NodeId, Suffrage};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

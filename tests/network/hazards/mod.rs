@@ -443,7 +443,7 @@ fn calls_not_yet_written_survive_a_restart_of_the_peer() {
     let a = TestNode::start("a");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
-    let before = ferrolite::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get();
+    let before = ferrolite::telemetry::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get();
     let mut b = TestNode::start_at("b", listener, |_| {});
     b.handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
     for _ in 0..5 {
@@ -454,7 +454,7 @@ fn calls_not_yet_written_survive_a_restart_of_the_peer() {
         b.handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
     }
     assert_well(&a, &b);
-    assert!(ferrolite::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get() >= before + 5);
+    assert!(ferrolite::telemetry::vars::cluster::NUM_CLIENT_FORCE_NEW_CONN.get() >= before + 5);
     // The same for the Raft lanes.
     a.handle.set_peers(&[b.peer()]);
     until("a heartbeat", || {

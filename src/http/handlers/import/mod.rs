@@ -6,14 +6,14 @@ mod report;
 mod target;
 
 use super::read_options;
-use crate::admission::IMPORTS;
-use crate::cancel::is_work_unwanted;
 use crate::coordinator::{ADVICE_JOINED, ReadOptions, ReadPurpose};
 use crate::http::engine::{Body, Response, ResponseBody};
 use crate::http::front::ApiCall;
 use crate::http::params::{self, Flag};
 use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers, json as encoding};
+use crate::sys::admission::IMPORTS;
+use crate::sys::cancel::is_work_unwanted;
 use crate::tabular::{self, Input, Message, Options, Plan, Source, TableColumn};
 use crate::text::quote;
 use serde_json::{Value, json};

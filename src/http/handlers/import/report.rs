@@ -1,7 +1,7 @@
 //! The answer to an import. It grows with each step, so that an error comes with all that is known.
 
 use crate::command;
-use crate::http::json::write_literal;
+use crate::json::write_literal;
 use crate::tabular::{Message, Outcome, Plan, Source, Spelling};
 use serde_json::{Value, json};
 

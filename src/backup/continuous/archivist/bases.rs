@@ -1,0 +1,248 @@
+//! The leader makes copies of the database, sends them, and tries them out. The thread `archive`
+//! decides and sends. Copies and trials have threads of their own, so that the log goes on.
+
+use super::segments::Small;
+use super::{Archivist, Failure, Known, Position, RETRY_MIN, failure};
+use crate::backup::age;
+use crate::backup::continuous::base::{Copying, Sending};
+use crate::backup::continuous::name::{BaseName, SegmentName};
+use crate::backup::continuous::place::Trouble;
+use crate::backup::continuous::report::Trial;
+use crate::backup::continuous::timeline;
+use crate::backup::continuous::trial::{self, User};
+use crate::backup::lineage::Origin;
+use crate::backup::periodic::schedule::Wait;
+use crate::node::applier_thread::now_us;
+use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::vars::archive as counters;
+use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use std::sync::atomic::Ordering;
+use std::thread::Builder as ThreadBuilder;
+use std::time::{Duration, Instant};
+
+/// When the database could not be copied, or the copy could not be tried out: the first and the
+/// longest pause.
+const BASE_RETRY_MIN: Duration = Duration::from_secs(5);
+const BASE_RETRY_MAX: Duration = Duration::from_secs(300);
+/// A new copy of the database is due when this much of the log was sent since the last one, and
+/// more than twice its size. A restore would take too long otherwise.
+const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
+
+pub(super) enum BaseWork {
+    None,
+    /// The thread `archive-base` copies the database. It holds a snapshot, for whose end others may
+    /// have to wait, so it never waits for the place.
+    Copying(Receiver<Result<Sending, String>>),
+    Sending(Box<Sending>),
+    /// The thread `archive-trial` tries out the newest base.
+    Trying(Receiver<Result<(), Trouble>>),
+}
+
+impl Archivist {
+    /// Takes one step with a base, if one is under way or due. Returns whether there may be more to
+    /// do at once.
+    pub(super) fn work_on_base(&mut self, known: &mut Known) -> Result<bool, Failure> {
+        match std::mem::replace(&mut known.work, BaseWork::None) {
+            BaseWork::None => self.begin_work(known),
+            BaseWork::Copying(copied_rx) => match copied_rx.try_recv() {
+                Ok(Ok(sending)) => {
+                    known.uncopied = None;
+                    known.work = BaseWork::Sending(Box::new(sending));
+                    Ok(true)
+                }
+                Err(TryRecvError::Empty) => {
+                    known.work = BaseWork::Copying(copied_rx);
+                    Ok(false)
+                }
+                failed => {
+                    let why = failed.ok().and_then(Result::err).unwrap_or_default();
+                    let pause = known.base_retry();
+                    log::warn!(
+                        target: "archive",
+                        "the database could not be copied for continuous backups, next attempt in {pause:?}: {why}"
+                    );
+                    counters::NUM_FAILURES.add(1);
+                    known.uncopied = Some(format!("no base backup can be made: {why}"));
+                    known.next_base = Instant::now() + pause;
+                    Ok(false)
+                }
+            },
+            BaseWork::Sending(mut sending) => {
+                let sent = self.send_base(known, &mut sending);
+                if !matches!(sent, Ok(false)) {
+                    known.work = BaseWork::Sending(sending);
+                }
+                sent.map(|_| true)
+            }
+            BaseWork::Trying(tried_rx) => {
+                match tried_rx.try_recv() {
+                    Err(TryRecvError::Empty) => known.work = BaseWork::Trying(tried_rx),
+                    tried => {
+                        let died = || Err(Trouble::Failed("the trial was interrupted".to_owned()));
+                        self.end_trial(known, tried.unwrap_or_else(|_| died()));
+                    }
+                }
+                Ok(false)
+            }
+        }
+    }
+
+    /// Begins a base or a trial, if one is due. A trial comes before a base that only renews a
+    /// usable one. Otherwise, where bases take longer than their interval, none would ever be
+    /// tried out, and so no old one deleted.
+    fn begin_work(&self, known: &mut Known) -> Result<bool, Failure> {
+        let now = Instant::now();
+        let trial = known.untried.clone().filter(|_| now >= known.next_trial);
+        let rules = self.history.now().digest();
+        let usable = known.bases.last().filter(|base| !known.is_broken && base.rules == rules);
+        let is_due = usable.is_none_or(|base| trial.is_none() && self.is_outdated(base, known));
+        if is_due && now >= known.next_base {
+            known.next_base = now + RETRY_MIN;
+            return self.begin_base(known);
+        }
+        if let Some(name) = trial {
+            known.work = BaseWork::Trying(self.begin_trial(name)?);
+        }
+        Ok(false)
+    }
+
+    fn is_outdated(&self, newest: &BaseName, known: &Known) -> bool {
+        let changed = self.node.state().applier.changed_index.load(Ordering::Acquire);
+        let is_old = known.base_wait.left().is_zero();
+        let is_far =
+            known.base_bytes.is_some_and(|bytes| known.log_bytes > LOG_BYTES_MIN.max(2 * bytes));
+        changed > newest.applied.index.0 && (is_old || is_far)
+    }
+
+    fn begin_base(&self, known: &mut Known) -> Result<bool, Failure> {
+        let node = &self.node;
+        let copy = node.copy().map_err(Failure)?;
+        let begun = Copying::begin(copy, self.history.now()).map_err(failure)?;
+        let Some(copying) = begun else { return Ok(false) };
+        let BaseName { applied, time_us, .. } = copying.name;
+        if known.position.is_none() {
+            known.position =
+                Some(Position { chapter: applied.index, last: applied, hash: None, time_us });
+            node.keep_log_after(Some(applied.index));
+        }
+        let (copied_tx, copied_rx) = bounded(1);
+        let dir = self.dir.clone();
+        let copy = move || {
+            work_in_background();
+            let _ = copied_tx.send(copying.run(&dir));
+        };
+        ThreadBuilder::new().name("archive-base".into()).spawn(copy).map_err(failure)?;
+        known.work = BaseWork::Copying(copied_rx);
+        Ok(false)
+    }
+
+    /// Sends the next part. `false`: the base is complete.
+    fn send_base(&mut self, known: &mut Known, sending: &mut Sending) -> Result<bool, Failure> {
+        if let Some((name, part)) = sending.next(self.calls.pace.bytes()).map_err(failure)? {
+            self.calls.put(&name, &part)?;
+            sending.sent(&part);
+            return Ok(true);
+        }
+        // The next leader goes on after the newest base. So nothing before it may be missing.
+        self.send_log(known)?;
+        self.send_timeline(&sending.name)?;
+        self.calls.put(&sending.name.text(), &sending.description())?;
+        counters::NUM_BASES.add(1);
+        let applied = sending.name.applied;
+        log::info!(
+            target: "archive",
+            "a copy of the database up to {applied} is at {} ({} bytes)", self.calls.report.place, sending.bytes()
+        );
+        known.bases.push(sending.name.clone());
+        known.base_wait = Wait::new(self.base_rest(&sending.name));
+        known
+            .upkeep
+            .segments
+            .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
+        // If the log has broken off meanwhile, this base does not lead to what follows.
+        known.is_broken = known.position.is_none();
+        (known.base_bytes, known.log_bytes) = (Some(sending.bytes()), 0);
+        if let Some(position) = &mut known.position {
+            position.chapter = applied.index;
+            known.small = Small::default();
+        }
+        if self.archive.settings.verify {
+            known.untried = Some(sending.name.clone());
+        } else {
+            known.base_failures = 0;
+            known.old.is_search_due = true;
+        }
+        Ok(false)
+    }
+
+    /// Comes before the description, so that no base backup is ever without its ancestry.
+    fn send_timeline(&mut self, base: &BaseName) -> Result<(), Failure> {
+        let (place, origin) = (self.archive.place(), Origin::read(&self.dir, base.cluster));
+        let is_empty = self.node.state().applier.changed_index.load(Ordering::Acquire) == 0;
+        let empty_at = is_empty.then_some(base.applied.index);
+        let since_us = now_us() - age::micros(self.started.elapsed());
+        let record = || timeline::record(&place, base.cluster, origin.as_ref(), since_us, empty_at);
+        let record = self.calls.report.watched(record)?;
+        Ok(self.calls.put(&timeline::name(base.cluster), record.as_bytes())?)
+    }
+
+    /// What is left of `base_interval`, counted from the last write in this base backup.
+    pub(super) fn base_rest(&self, base: &BaseName) -> Duration {
+        // The clock may have been ahead when it was made.
+        let age_us = u64::try_from(now_us().saturating_sub(base.time_us)).unwrap_or(0);
+        self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
+    }
+
+    fn begin_trial(&self, name: BaseName) -> Result<Receiver<Result<(), Trouble>>, Failure> {
+        let (tried_tx, tried_rx) = bounded(1);
+        let (place, dir) = (self.archive.place(), self.dir.clone());
+        let try_out = move || {
+            work_in_background();
+            let _ = tried_tx.send(trial::try_out(&place, &name, &dir, User::Node).map(drop));
+        };
+        ThreadBuilder::new().name("archive-trial".into()).spawn(try_out).map_err(failure)?;
+        Ok(tried_rx)
+    }
+
+    fn end_trial(&mut self, known: &mut Known, tried: Result<(), Trouble>) {
+        let Some(name) = known.untried.take() else { return };
+        let index = name.applied.index;
+        let problem = tried.as_ref().err().map(Trouble::to_string);
+        match &problem {
+            None => {
+                counters::NUM_VERIFIES_OK.add(1);
+                known.base_failures = 0;
+                // If this fails, the next leader tries it out once more.
+                let _ = self.calls.put(&name.passed(), b"");
+                log::info!(target: "archive", "the copy up to entry {index} was restored and is good");
+                // Older ones stay as long as no newer one is known to be good.
+                known.old.is_search_due = true;
+            }
+            Some(problem) => {
+                counters::NUM_VERIFIES_FAIL.add(1);
+                log::error!(target: "archive", "the copy up to entry {index} did not pass its trial: {problem}");
+                let next = Instant::now() + known.base_retry();
+                if matches!(tried, Err(Trouble::Bad { .. })) {
+                    // A place that spoils everything must not be flooded with copies.
+                    known.next_base = next;
+                    known.bases.retain(|base| *base != name);
+                    known.is_broken = true;
+                    // The next leader must not rely on it.
+                    known.old.names.push_back(name.text());
+                } else {
+                    known.next_trial = next;
+                    known.untried = Some(name);
+                }
+            }
+        }
+        self.trial = Some(Trial { time_us: now_us(), index, problem });
+    }
+}
+
+impl Known {
+    /// The pause after one more failure.
+    pub(super) fn base_retry(&mut self) -> Duration {
+        self.base_failures += 1;
+        (BASE_RETRY_MIN * 2_u32.pow(self.base_failures.min(10) - 1)).min(BASE_RETRY_MAX)
+    }
+}

@@ -1,0 +1,484 @@
+//! The thread `archive`: sends the log, and now and then a copy of the database, to another place.
+//!
+//! It runs on every node, and works on the leader. A new leader looks up where the last one has
+//! stopped, and goes on there. Two leaders do no harm to each other: what is committed is the same
+//! on both, and the names of their objects never collide with other content.
+//!
+//! Nobody waits for this thread. While the place does not answer, the log is kept for it up to
+//! `ARCHIVE_LOG_BYTES_MAX`. If entries are lost nevertheless, a new copy of the database begins
+//! where the log cannot go on.
+//!
+//! - `resume`: where the last leader has stopped
+//! - `segments`: sends the log
+//! - `bases`: makes, sends and tries out copies of the database
+//! - `upkeep`: retention and audits
+
+mod bases;
+mod resume;
+mod segments;
+mod upkeep;
+
+use crate::backup::access::PROBE_TIME_MAX;
+use crate::backup::age;
+use crate::backup::continuous::calls::Calls;
+use crate::backup::continuous::name::{BASES, BaseName, EntryHash};
+use crate::backup::continuous::old::Old;
+use crate::backup::continuous::pace::Pace;
+use crate::backup::continuous::place::Place;
+use crate::backup::continuous::report::{Report, State, Trial};
+use crate::backup::continuous::rules::{History, Rules};
+use crate::backup::continuous::settings::Settings;
+use crate::backup::continuous::trial;
+use crate::backup::periodic::schedule::Wait;
+use crate::backup::storage::{self, Deferred, Error, Storage};
+use crate::coordinator::Coordinator;
+use crate::node::NodeHandle;
+use crate::sys::cancel::Cancel;
+use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::vars::archive as counters;
+use crate::text::time::utc_us;
+use bases::BaseWork;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use raft::{Index, LogId, Term};
+use segments::Small;
+use std::collections::VecDeque;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::Builder as ThreadBuilder;
+use std::time::{Duration, Instant};
+use upkeep::Upkeep;
+
+/// Between two looks whether this node leads.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// So long after its start, a node with data looks more often: they may not be backed up yet.
+const EAGER_TIME: Duration = Duration::from_secs(10);
+/// Between two looks whether the database is copied.
+const COPY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// Pauses after failures: the first, and the longest.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The log says again that the place does not work.
+const REMIND_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long a stop waits for the last entries to be sent.
+const STOP_TIME_MAX: Duration = Duration::from_secs(3);
+/// The other nodes keep the log for so long. One of them may have to go on with it.
+const FOLLOWER_KEEPS: Duration = Duration::from_secs(3600);
+const FOLLOWER_NOTE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Continuous backups that are configured, but not begun.
+pub struct Archive {
+    settings: Settings,
+    storage: Arc<dyn Storage>,
+    cancel: Cancel,
+    report: Arc<Report>,
+}
+
+/// The running thread.
+pub struct Archiving {
+    /// Asks the thread to send everything now. It drops what it gets when that is done. Dropped to
+    /// stop the thread.
+    send_tx: Sender<Sender<()>>,
+    done_rx: Receiver<()>,
+    cancel: Cancel,
+}
+
+impl Archive {
+    /// Reads the configuration file. `None`: it does not ask for continuous backups. Nothing is
+    /// asked over the network.
+    ///
+    /// # Errors
+    /// The text for the operator.
+    pub fn read(path: &Path) -> Result<Option<Archive>, String> {
+        let Some(settings) = Settings::read(path)? else { return Ok(None) };
+        let cancel = Cancel::default();
+        let storage = Arc::new(Deferred::new(settings.location.clone(), &cancel));
+        let report = Arc::new(Report::new(settings.location.to_string()));
+        Ok(Some(Archive { settings, storage, cancel, report }))
+    }
+
+    fn place(&self) -> Place {
+        Place { storage: Arc::clone(&self.storage), cancel: self.cancel.clone() }
+    }
+
+    /// Checks that the place can be written to. A place that cannot be reached now must not keep a
+    /// node from its start.
+    ///
+    /// # Errors
+    /// The configuration is wrong.
+    pub fn check(&self) -> Result<(), String> {
+        let place = &self.settings.location;
+        match storage::probe_in_time(&self.storage, &format!("{BASES}probe"), PROBE_TIME_MAX) {
+            Ok(()) => {
+                self.report.access.prove();
+                Ok(())
+            }
+            Err(error) if error.may_pass() => {
+                log::warn!(target: "archive", "{place} cannot be reached now: {error}");
+                Ok(())
+            }
+            Err(error) => Err(format!("failed to test writing to {place}: {error}")),
+        }
+    }
+
+    /// Starts the thread. `foreign_keys`: they are enforced (`-fk`).
+    ///
+    /// # Errors
+    /// The data directory cannot be written, or there is no thread.
+    pub fn start(
+        self,
+        coordinator: &Coordinator,
+        node: NodeHandle,
+        dir: &Path,
+        foreign_keys: bool,
+    ) -> Result<Archiving, String> {
+        let rules = Rules::now(foreign_keys)?;
+        let applied = node.state().facts.applied_at_start;
+        let history = trial::clear(dir).and_then(|()| History::open(dir, &rules, applied));
+        let history = history.map_err(|error| format!("{}: {error}", dir.display()))?;
+        let (send_tx, send_rx) = bounded(1);
+        let (done_tx, done_rx) = bounded(1);
+        let cancel = self.cancel.clone();
+        let (place, lag) = (self.settings.location.to_string(), self.settings.lag);
+        log::info!(target: "archive", "continuous backups go to {place}, every {lag:?}");
+        age::watch_clock();
+        let no_thread = |error| format!("there is no thread for continuous backups: {error}");
+        let report = Arc::clone(&self.report);
+        report.access.watch(&self.storage, format!("{BASES}probe"), &cancel).map_err(no_thread)?;
+        coordinator.attach_service(Arc::clone(&report) as _);
+        let calls = Calls { storage: Arc::clone(&self.storage), report, pace: Pace::default() };
+        let archivist = Archivist {
+            archive: self,
+            calls,
+            node,
+            dir: dir.to_owned(),
+            history,
+            known: None,
+            started: Instant::now(),
+            doubtful: None,
+            trial: None,
+            failures: 0,
+            told: None,
+            // What an earlier process has not sent may still be in the log.
+            applied: VecDeque::from([(Instant::now(), Index(0))]),
+        };
+        ThreadBuilder::new()
+            .name("archive".into())
+            .spawn(move || {
+                archivist.run(&send_rx);
+                drop(done_tx);
+            })
+            .map_err(no_thread)?;
+        Ok(Archiving { send_tx, done_rx, cancel })
+    }
+}
+
+impl Archiving {
+    /// Sends the last entries if this node leads and the place answers soon. Call it before another
+    /// node is to lead: that one may be about to stop too.
+    pub fn send_last(&self) {
+        let (sent_tx, sent_rx) = bounded(0);
+        if self.send_tx.try_send(sent_tx).is_ok() {
+            let _ = sent_rx.recv_timeout(STOP_TIME_MAX);
+        }
+    }
+
+    /// Sends what has come after [`Archiving::send_last`], and ends. Call it before the node stops.
+    pub fn stop(self) {
+        drop(self.send_tx);
+        let is_done = |time| self.done_rx.recv_timeout(time) == Err(RecvTimeoutError::Disconnected);
+        is_done(STOP_TIME_MAX);
+        self.cancel.cancel();
+        // A file system that does not answer can hold the thread for ever. It may be left.
+        is_done(LOOK_INTERVAL);
+    }
+}
+
+/// Up to where the place has the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Position {
+    chapter: Index,
+    last: LogId,
+    /// Of that entry, if this node still has it.
+    hash: Option<EntryHash>,
+    time_us: i64,
+}
+
+/// Why nothing was sent.
+struct Failure(String);
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure(error.to_string())
+    }
+}
+
+fn failure(error: impl fmt::Display) -> Failure {
+    Failure(error.to_string())
+}
+
+struct Archivist {
+    archive: Archive,
+    calls: Calls,
+    node: NodeHandle,
+    /// The data directory.
+    dir: PathBuf,
+    history: History,
+    /// What this node has found out as the leader. `None`: it has not looked yet.
+    known: Option<Known>,
+    started: Instant,
+    /// When it has not found an end of the log at the place that it can continue.
+    doubtful: Option<Instant>,
+    /// The last one of this leader.
+    trial: Option<Trial>,
+    failures: u32,
+    /// The failure that the log tells of, and when it has told it.
+    told: Option<(String, Instant)>,
+    /// On other nodes: what was applied some time ago, for the hour that is kept.
+    applied: VecDeque<(Instant, Index)>,
+}
+
+/// What the place has, and what is on its way there.
+struct Known {
+    /// `None`: the log cannot go on there. A new base must begin.
+    position: Option<Position>,
+    /// Complete ones, in log order.
+    bases: Vec<BaseName>,
+    /// Until the next one is due.
+    base_wait: Wait,
+    /// Why the last one could not be made.
+    uncopied: Option<String>,
+    /// The destination had this entry before the node: its data directory is an older copy.
+    ahead: Option<LogId>,
+    upkeep: Upkeep,
+    work: BaseWork,
+    /// A base is needed although there is one.
+    is_broken: bool,
+    /// A complete base that must still be tried out.
+    untried: Option<BaseName>,
+    next_log: Instant,
+    next_base: Instant,
+    next_trial: Instant,
+    /// Copies and trials that have failed since the last good one.
+    base_failures: u32,
+    /// Sizes of the newest base and of the log since then.
+    base_bytes: Option<u64>,
+    log_bytes: u64,
+    small: Small,
+    old: Old,
+}
+
+impl Archivist {
+    fn run(mut self, send_rx: &Receiver<Sender<()>>) {
+        work_in_background();
+        let (mut wait, mut until) = (Duration::ZERO, None);
+        let mut send_last = |archivist: &mut Archivist| {
+            archivist.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));
+        };
+        loop {
+            match send_rx.recv_timeout(wait) {
+                Err(RecvTimeoutError::Timeout) => wait = self.step(),
+                Ok(_sent_tx) => send_last(&mut self),
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        send_last(&mut self);
+    }
+
+    /// Sends what is missing, if this node leads. Tries it once at least, and waits for nothing
+    /// after `until`.
+    fn send_last(&mut self, until: Instant) {
+        while self.node.is_leader() {
+            let sent = if self.leads() { self.send_all() } else { Ok(false) };
+            let why = match sent {
+                Ok(true) => return,
+                Ok(false) if Instant::now() < until => {
+                    if self.archive.cancel.sleep(COPY_LOOK_INTERVAL) {
+                        return;
+                    }
+                    continue;
+                }
+                Ok(false) => "there is no copy of the database yet to which they belong".to_owned(),
+                Err(Failure(text)) => text,
+            };
+            log::warn!(
+                target: "archive",
+                "the last writes are not in the continuous backups yet, the next leader or the next start sends them: {why}"
+            );
+            return;
+        }
+    }
+
+    /// Returns whether the last entry can be restored now. If not, the next call goes on.
+    fn send_all(&mut self) -> Result<bool, Failure> {
+        if self.known.is_none() {
+            self.begin()?;
+        }
+        let Some(mut known) = self.known.take() else { return Ok(false) };
+        let sent = self.send_log(&mut known).and_then(|()| match known.is_broken {
+            // Without a copy before it, nobody can restore what was sent.
+            true => self.work_on_base(&mut known).map(|_| !known.is_broken),
+            false => Ok(true),
+        });
+        self.known = Some(known);
+        sent
+    }
+
+    fn leads(&self) -> bool {
+        let node = &self.node;
+        // Before the first entry of its own term, a leader does not know all that is committed.
+        let applied_term = Term(node.state().applier.applied_term.load(Ordering::Acquire));
+        node.is_leader() && !node.is_quarantined() && applied_term == node.term()
+    }
+
+    /// Does what is due, and returns the time until something may be due again.
+    fn step(&mut self) -> Duration {
+        if !self.leads() {
+            self.follow();
+            let has_data = self.node.state().applier.changed_index.load(Ordering::Acquire) > 0;
+            return match has_data && self.started.elapsed() < EAGER_TIME {
+                true => COPY_LOOK_INTERVAL,
+                false => LOOK_INTERVAL.min(self.archive.settings.lag),
+            };
+        }
+        let done = match self.known.take() {
+            Some(mut known) => {
+                let done = self.lead(&mut known);
+                self.known = Some(known);
+                done
+            }
+            None => self.begin(),
+        };
+        if self.known.is_none()
+            && let Some((_, oldest)) = self.applied.front().copied()
+        {
+            // The place does not tell what it has. So this node needs all that it has kept, also
+            // when it does not lead any more.
+            self.applied = VecDeque::from([(Instant::now(), oldest)]);
+        }
+        let wait = match done {
+            Ok(wait) => {
+                self.works_again();
+                wait.min(LOOK_INTERVAL)
+            }
+            Err(Failure(text)) => self.fails(text),
+        };
+        self.show(true);
+        wait
+    }
+
+    /// Another node leads. If this one must go on, it needs the log.
+    fn follow(&mut self) {
+        let now = Instant::now();
+        if let Some(position) = self.known.take().and_then(|known| known.position) {
+            self.applied.push_back((now, position.last.index));
+        }
+        if self.applied.back().is_none_or(|(at, _)| now - *at >= FOLLOWER_NOTE_INTERVAL) {
+            self.applied.push_back((now, self.node.applied()));
+        }
+        while self.applied.get(1).is_some_and(|(at, _)| now - *at >= FOLLOWER_KEEPS) {
+            self.applied.pop_front();
+        }
+        let oldest = self.applied.front().map(|(_, index)| *index);
+        self.node.keep_log_after(oldest);
+        (self.told, self.failures, self.trial, self.doubtful) = (None, 0, None, None);
+        self.show(false);
+    }
+
+    fn works_again(&mut self) {
+        self.failures = 0;
+        if self.told.take().is_some() {
+            log::info!(target: "archive", "continuous backups go on");
+            if let Some(known) = &mut self.known {
+                known.upkeep.audit_anew();
+            }
+        }
+    }
+
+    fn fails(&mut self, text: String) -> Duration {
+        counters::NUM_FAILURES.add(1);
+        self.failures += 1;
+        if self.told.as_ref().is_none_or(|(_, at)| at.elapsed() >= REMIND_INTERVAL) {
+            log::warn!(
+                target: "archive",
+                "continuous backups do not work at present, the log is kept for them meanwhile: {text}"
+            );
+            self.told = Some((text, Instant::now()));
+        } else if let Some((told, _)) = &mut self.told {
+            *told = text;
+        }
+        retry_pause(self.failures)
+    }
+
+    fn show(&self, is_active: bool) {
+        let known = self.known.as_ref();
+        // Without a base before it, nobody can restore what was sent.
+        let whole = known.filter(|known| !known.is_broken);
+        let position = whole.and_then(|known| known.position);
+        let trial = self.trial.as_ref().and_then(|trial| trial.problem.clone());
+        let trial = trial.map(|why| format!("the last copy did not pass its trial: {why}"));
+        let ahead = position
+            .map(|position| position.time_us)
+            .filter(|it| crate::backup::continuous::is_to_come(*it));
+        let ahead = ahead.map(|time_us| {
+            format!("a clock was ahead, and a write has the time {}: until then, restore with -to-index and not with -to-time", utc_us(time_us))
+        });
+        let failure = self.told.as_ref().map(|(text, _)| text.clone());
+        *self.calls.report.state.lock() = State {
+            is_active,
+            sent: position.map(|position| (position.last.index, position.time_us)),
+            base: known.and_then(|known| known.bases.last()).map(|base| base.applied.index),
+            failures: [failure, trial, ahead]
+                .into_iter()
+                .flatten()
+                .chain(known.into_iter().flat_map(Known::alarms))
+                .collect(),
+            trial: self.trial.clone(),
+        };
+    }
+
+    fn lead(&mut self, known: &mut Known) -> Result<Duration, Failure> {
+        if Instant::now() >= known.next_log {
+            let next_log = Instant::now() + self.archive.settings.lag;
+            self.send_log(known)?;
+            self.join_small(known)?;
+            known.next_log = next_log;
+        }
+        self.audit(known)?;
+        let has_more = self.work_on_base(known)?;
+        self.delete_old(known)?;
+        if has_more {
+            return Ok(Duration::ZERO);
+        }
+        let wait = known.next_log.saturating_duration_since(Instant::now());
+        Ok(match known.work {
+            BaseWork::Copying(_) => wait.min(COPY_LOOK_INTERVAL),
+            _ if known.upkeep.is_busy() => wait.min(COPY_LOOK_INTERVAL),
+            _ => wait,
+        })
+    }
+}
+
+impl Known {
+    fn alarms(&self) -> impl Iterator<Item = String> {
+        let ahead =
+            self.ahead.filter(|ahead| self.bases.last().is_none_or(|it| it.applied <= *ahead));
+        let ahead = ahead.map(|ahead| {
+            format!("a restore would not give this node's data, because the destination has a later state of its cluster ({ahead}): move that away")
+        });
+        self.upkeep.alarms().chain(self.uncopied.clone()).chain(ahead)
+    }
+}
+
+fn retry_pause(failures: u32) -> Duration {
+    (RETRY_MIN * 2_u32.pow(failures.min(10) - 1)).min(RETRY_MAX)
+}
+
+fn tell_break(why: &str) {
+    counters::NUM_BREAKS.add(1);
+    log::warn!(
+        target: "archive",
+        "the continuous backups have a gap and begin again with a new copy of the database: {why}"
+    );
+}

@@ -1,0 +1,154 @@
+//! A new leader finds out where the last one has stopped. Runs on the thread `archive`.
+
+use super::bases::BaseWork;
+use super::segments::Small;
+use super::upkeep::Upkeep;
+use super::{Archivist, Failure, Known, Position, failure, tell_break};
+use crate::backup::age::unix_us;
+use crate::backup::continuous::catalog::{self, Segment};
+use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
+use crate::backup::continuous::old::Old;
+use crate::backup::continuous::timeline;
+use crate::backup::periodic::schedule::{Wait, rest_of};
+use crate::backup::storage::Entry;
+use crate::node::applier_thread::now_us;
+use crate::node::log_read::LogReadError;
+use raft::{LogId, LogRange};
+use std::time::{Duration, Instant};
+
+/// How long some places need until a list shows what was stored last.
+const LIST_LAG: Duration = Duration::from_secs(5);
+
+impl Archivist {
+    /// Finds out where to go on.
+    pub(super) fn begin(&mut self) -> Result<Duration, Failure> {
+        if let Some(since) = self.doubtful
+            && since.elapsed() < LIST_LAG
+        {
+            return Ok(LIST_LAG.saturating_sub(since.elapsed()));
+        }
+        let known = self.look_up()?;
+        if known.position.is_none() && self.doubtful.is_none() && self.has_begun(&known)? {
+            // To begin again makes a gap. Perhaps the list was only old.
+            self.doubtful = Some(Instant::now());
+            return Ok(LIST_LAG);
+        }
+        match known.position {
+            Some(position) => self.node.keep_log_after(Some(position.last.index)),
+            None if known.bases.is_empty() => {}
+            None => tell_break("its last entry there is not in the log of this node any more"),
+        }
+        self.known = Some(known);
+        self.doubtful = None;
+        self.applied.clear();
+        Ok(Duration::ZERO)
+    }
+
+    /// Whether this cluster has stored anything. If not, its first writes must not wait.
+    fn has_begun(&self, known: &Known) -> Result<bool, Failure> {
+        Ok(!known.bases.is_empty()
+            || self.calls.has(&timeline::name(self.node.state().facts.cluster))?)
+    }
+
+    fn look_up(&self) -> Result<Known, Failure> {
+        let cluster = self.node.state().facts.cluster;
+        let found = self.calls.list(&BaseName::prefix(cluster))?;
+        let mut bases: Vec<_> =
+            found.iter().filter_map(|found| BaseName::parse(&found.name)).collect();
+        bases.sort_by_key(|base| base.applied);
+        let (mut position, mut base_bytes, mut segments) = (None, None, Vec::new());
+        let mut base_rest = Duration::ZERO;
+        if let Some(newest) = bases.last() {
+            let stored = found.iter().find(|it| it.name == newest.text());
+            let stored_us = stored.map_or(0, |it| unix_us(it.modified));
+            let interval = self.archive.settings.base_interval;
+            base_rest = self.base_rest(newest).min(rest_of(interval, stored_us, now_us()));
+            let parts = self.calls.list(&newest.pages())?;
+            base_bytes = Some(parts.iter().map(|part| part.bytes).sum());
+            // What follows a base is usually in its chapter and in the one before. All chapters can
+            // have a million objects.
+            let mut log = Vec::new();
+            for base in bases.iter().rev().take(2) {
+                let chapter = SegmentName::chapter(cluster, base.applied.index);
+                log.extend(self.calls.list(&chapter)?);
+            }
+            (position, segments) = self.end_of_log(newest, log)?;
+            if position.is_none() {
+                // A base that was given up has a chapter, too.
+                let log = self.calls.list(&SegmentName::prefix(cluster))?;
+                (position, segments) = self.end_of_log(newest, log)?;
+            }
+        }
+        let has_passed = |base: &&BaseName| found.iter().any(|it| it.name == base.passed());
+        let untried = bases.last().filter(|newest| !has_passed(newest));
+        let now = Instant::now();
+        let end = segments.last().map(|it| it.name.last).or(bases.last().map(|it| it.applied));
+        let own = LogId { term: self.node.term(), index: self.node.applied() };
+        let mut upkeep = Upkeep::default();
+        upkeep.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
+        Ok(Known {
+            is_broken: position.is_none(),
+            position,
+            untried: untried.filter(|_| self.archive.settings.verify).cloned(),
+            bases,
+            base_wait: Wait::new(base_rest),
+            uncopied: None,
+            ahead: end.filter(|end| *end > own),
+            upkeep,
+            work: BaseWork::None,
+            next_log: now,
+            next_base: now,
+            next_trial: now,
+            base_failures: 0,
+            base_bytes,
+            log_bytes: segments.iter().map(|segment| segment.bytes).sum(),
+            small: Small::default(),
+            // The last process may have ended before it had deleted everything.
+            old: Old { is_search_due: true, ..Old::default() },
+        })
+    }
+
+    /// Where this node can go on after the base and the objects `found` that follow it, and
+    /// those objects. If some are not among them, their entries are only sent once more.
+    fn end_of_log(
+        &self,
+        base: &BaseName,
+        found: Vec<Entry>,
+    ) -> Result<(Option<Position>, Vec<Segment>), Failure> {
+        let log = catalog::log_after(base, found);
+        let position = self.check(Position::after(base, log.last()))?;
+        Ok((position, log))
+    }
+
+    /// Whether the log of this node goes on from there.
+    fn check(&self, found: Position) -> Result<Option<Position>, Failure> {
+        let index = found.last.index;
+        if index > self.node.applied() {
+            return Ok(None);
+        }
+        match self.node.read_log(LogRange { first: index, last: index }) {
+            Ok(piece) => {
+                let entry = &piece.entries[0];
+                let hash = EntryHash::of(entry);
+                let is_same =
+                    entry.id == found.last && found.hash.is_none_or(|known| known == hash);
+                Ok(is_same.then_some(Position { hash: Some(hash), ..found }))
+            }
+            Err(LogReadError::Dropped(first)) => Ok((first == found.last).then_some(found)),
+            Err(LogReadError::Stopped) => Err(failure("the node stops")),
+        }
+    }
+}
+
+impl Position {
+    /// `last`: the last object of the log that leads on from the base.
+    fn after(base: &BaseName, last: Option<&Segment>) -> Position {
+        let (chapter, time_us) = (base.applied.index, base.time_us);
+        match last.map(|last| &last.name) {
+            Some(name) => {
+                Position { chapter, last: name.last, hash: Some(name.hash), time_us: name.to_us }
+            }
+            None => Position { chapter, last: base.applied, hash: None, time_us },
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Deletes old objects and audits the destination. Both have threads of their own, so that neither
+//! holds up log shipping when it is slow or fails.
+
+use super::bases::BaseWork;
+use super::segments::Small;
+use super::{Archivist, Failure, Known, failure, retry_pause};
+use crate::backup::continuous::audit::{Audit, Expected};
+use crate::backup::continuous::name::{BaseName, LOG};
+use crate::backup::continuous::old::Old;
+use crate::backup::continuous::place::Trouble;
+use crate::backup::storage::Error;
+use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::vars::archive as counters;
+use std::collections::BTreeMap;
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// Audits are so many times `lag` apart, within these limits.
+const AUDIT_LAGS: u32 = 3;
+const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(1);
+const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(900);
+/// A file server that hangs can hold an audit for ever.
+const AUDIT_TIME_USUAL: Duration = Duration::from_secs(900);
+/// More names do not wait in memory. Retention finds their objects again.
+const UNDELETED_MAX: usize = 100_000;
+
+/// The work of a thread that runs now and then.
+struct Chore<T> {
+    thread: Option<JoinHandle<T>>,
+    /// When it is due; while it runs, when it began.
+    next: Option<Instant>,
+    problem: Option<String>,
+}
+
+impl<T> Default for Chore<T> {
+    fn default() -> Chore<T> {
+        Chore { thread: None, next: None, problem: None }
+    }
+}
+
+impl<T: Send + 'static> Chore<T> {
+    fn is_due(&self) -> bool {
+        self.thread.is_none() && self.next.is_none_or(|next| Instant::now() >= next)
+    }
+
+    fn start(
+        &mut self,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<(), Failure> {
+        let thread = Builder::new().name(name.into()).spawn(|| {
+            work_in_background();
+            work()
+        });
+        (self.thread, self.next) = (Some(thread.map_err(failure)?), Some(Instant::now()));
+        Ok(())
+    }
+
+    fn result(&mut self) -> Option<T> {
+        self.thread.take_if(|thread| thread.is_finished())?.join().ok()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Upkeep {
+    /// Names and sizes of the segments after the newest base backup.
+    pub segments: BTreeMap<String, u64>,
+    /// Gives what is left to do, and the base backups that stay.
+    deleting: Chore<(Old, Vec<BaseName>, Result<(), Error>)>,
+    failed_deletes: u32,
+    auditing: Chore<(Audit, BaseName, Result<(), Trouble>)>,
+    audit: Audit,
+    rivalry: Option<String>,
+    /// What was lost, until an audit finds the next base backup complete.
+    loss: Option<String>,
+}
+
+impl Upkeep {
+    pub fn alarms(&self) -> impl Iterator<Item = String> {
+        let running = self.auditing.thread.as_ref().and(self.auditing.next);
+        let hanging = running.filter(|since| since.elapsed() > AUDIT_TIME_USUAL);
+        let hanging =
+            hanging.map(|_| "the check of the backups does not come to an end".to_owned());
+        let problems = [&self.loss, &self.auditing.problem, &self.rivalry, &self.deleting.problem];
+        problems.into_iter().flatten().cloned().chain(hanging)
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.auditing.thread.is_some() || self.deleting.thread.is_some()
+    }
+
+    /// The destination is back after an outage, so what an audit said meanwhile is outdated.
+    pub fn audit_anew(&mut self) {
+        self.auditing = Chore::default();
+    }
+}
+
+impl Archivist {
+    pub(super) fn delete_old(&self, known: &mut Known) -> Result<(), Failure> {
+        known.end_deleting();
+        let is_sound = !known.is_broken && known.untried.is_none();
+        let keep = self.archive.settings.keep.filter(|_| known.old.is_search_due && is_sound);
+        if !known.upkeep.deleting.is_due() || keep.is_none() && known.old.names.is_empty() {
+            return Ok(());
+        }
+        let (mut old, mut bases) = (std::mem::take(&mut known.old), known.bases.clone());
+        let (calls, cluster) = (self.calls.for_another_thread(), self.node.state().facts.cluster);
+        known.upkeep.deleting.start("archive-delete", move || {
+            let mut work = || {
+                if let Some(keep) = keep {
+                    old.find(&calls, cluster, keep, &mut bases)?;
+                    old.is_search_due = false;
+                }
+                while old.delete(&calls)? {}
+                Ok(())
+            };
+            let result = work();
+            (old, bases, result)
+        })
+    }
+
+    pub(super) fn audit(&mut self, known: &mut Known) -> Result<(), Failure> {
+        if let Some((audit, base, result)) = known.upkeep.auditing.result() {
+            if let (None, Some(rivalry)) = (&known.upkeep.rivalry, &audit.rivalry) {
+                log::warn!(target: "archive", "{rivalry}");
+            }
+            (known.upkeep.rivalry, known.upkeep.audit) = (audit.rivalry.clone(), audit);
+            self.end_audit(known, &base, result);
+        }
+        let Known { upkeep, bases, is_broken, .. } = known;
+        let Some(base) = bases.last().filter(|_| !*is_broken && upkeep.auditing.is_due()) else {
+            return Ok(());
+        };
+        let verify = self.archive.settings.verify;
+        let expected = Expected { base: base.clone(), segments: upkeep.segments.clone(), verify };
+        let (calls, place) = (self.calls.for_another_thread(), self.archive.place());
+        let mut audit = std::mem::take(&mut upkeep.audit);
+        upkeep.auditing.start("archive-audit", move || {
+            let result = audit.round(&calls, &place, &expected);
+            (audit, expected.base, result)
+        })
+    }
+
+    fn end_audit(&mut self, known: &mut Known, base: &BaseName, result: Result<(), Trouble>) {
+        let (upkeep, pause) = (&mut known.upkeep, self.archive.settings.lag * AUDIT_LAGS);
+        upkeep.auditing.next = Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, AUDIT_PAUSE_MAX));
+        let was_failing = upkeep.auditing.problem.take().is_some();
+        match result {
+            Ok(()) => upkeep.loss = None,
+            Err(Trouble::Failed(why)) => {
+                counters::NUM_FAILURES.add(1);
+                let problem =
+                    upkeep.auditing.problem.insert(format!("the backups cannot be checked: {why}"));
+                if !was_failing {
+                    log::warn!(target: "archive", "{problem}");
+                }
+            }
+            // Meanwhile a newer base backup or a joined segment may have made it needless.
+            Err(Trouble::Bad { name, text }) => {
+                let is_needed = !name.starts_with(LOG) || upkeep.segments.contains_key(&name);
+                if is_needed && known.bases.last() == Some(base) {
+                    self.repair(known, &name, &text);
+                }
+            }
+        }
+    }
+
+    /// Goes on with a new base backup, because the object `name` is lost.
+    fn repair(&mut self, known: &mut Known, name: &str, why: &str) {
+        let loss = format!("the destination has lost {name}: {why}");
+        log::error!(target: "archive", "{loss}. Making a new base backup");
+        counters::NUM_FAILURES.add(1);
+        counters::NUM_BREAKS.add(1);
+        if let Some(trial) = &mut self.trial {
+            trial.problem = Some(loss.clone());
+        }
+        if known.upkeep.loss.replace(loss).is_some() {
+            // A destination that loses everything must not be flooded.
+            known.next_base = Instant::now() + known.base_retry();
+        }
+        if !name.starts_with(LOG) {
+            known.old.names.extend(known.bases.pop().map(|base| base.text()));
+        }
+        // A base backup that is under way may have lost parts too.
+        (known.work, known.untried, known.small) = (BaseWork::None, None, Small::default());
+        (known.is_broken, known.ahead) = (true, None);
+        known.upkeep.segments.clear();
+    }
+}
+
+impl Known {
+    fn end_deleting(&mut self) {
+        let upkeep = &mut self.upkeep;
+        let Some((mut old, staying, result)) = upkeep.deleting.result() else { return };
+        let first = self.bases.iter().position(|base| staying.first() == Some(base));
+        self.bases.drain(..first.unwrap_or(0));
+        old.names.append(&mut self.old.names);
+        old.names.truncate(UNDELETED_MAX);
+        old.is_search_due |= self.old.is_search_due;
+        // Also without `keep`, small segments must go. Otherwise there are soon too many to list.
+        let why = result.err().map(|error| error.to_string()).or(old.refused.take());
+        upkeep.deleting.problem = why.map(|why| format!("old objects cannot be deleted: {why}"));
+        self.old = old;
+        let Some(problem) = &upkeep.deleting.problem else {
+            upkeep.failed_deletes = 0;
+            return;
+        };
+        if upkeep.failed_deletes == 0 {
+            log::warn!(target: "archive", "{problem}");
+        }
+        counters::NUM_FAILURES.add(1);
+        upkeep.failed_deletes += 1;
+        upkeep.deleting.next = Some(Instant::now() + retry_pause(upkeep.failed_deletes));
+    }
+}

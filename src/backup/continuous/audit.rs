@@ -1,0 +1,131 @@
+//! Checks that the destination still has what a restore of the newest state needs: the last base
+//! backup and the log after it.
+
+use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
+use super::calls::Calls;
+use super::name::{BaseName, SegmentName};
+use super::place::{Place, Trouble};
+use super::segment::Segment;
+use super::timeline;
+use crate::backup::lineage;
+use crate::backup::storage::{Entry, Error};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+/// Most rounds ask for two objects only. All are listed so often that a round costs this many.
+const OBJECTS_PER_ROUND: usize = 20;
+/// Every so many rounds look for other clusters.
+const RIVALRY_ROUNDS: usize = 10;
+
+/// What the leader has stored.
+pub struct Expected {
+    pub base: BaseName,
+    /// Names and sizes.
+    pub segments: BTreeMap<String, u64>,
+    /// Read each new segment back, and each object that was rewritten.
+    pub verify: bool,
+}
+
+/// What one round hands to the next.
+#[derive(Default)]
+pub struct Audit {
+    rounds: usize,
+    /// The objects that were good, and when they had been stored.
+    good: BTreeMap<String, SystemTime>,
+    pub rivalry: Option<String>,
+}
+
+fn failed(error: Error) -> Trouble {
+    Trouble::Failed(error.to_string())
+}
+
+fn bad(name: &str, text: &str) -> Trouble {
+    Trouble::Bad { name: name.to_owned(), text: text.to_owned() }
+}
+
+impl Audit {
+    /// # Errors
+    /// An object is lost, or the destination cannot be asked.
+    pub fn round(
+        &mut self,
+        calls: &Calls,
+        place: &Place,
+        expected: &Expected,
+    ) -> Result<(), Trouble> {
+        let base = expected.base.text();
+        let mut ends = expected.segments.keys().next_back().into_iter().chain([&base]);
+        if self.rounds.is_multiple_of(1 + self.good.len() / OBJECTS_PER_ROUND)
+            || !self.good.contains_key(&base)
+            || !ends.all(|name| calls.has(name).unwrap_or(false))
+        {
+            self.check_all(calls, place, expected)?;
+        }
+        if self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
+            let timelines = timeline::read(place, &[]).map_err(failed)?;
+            self.rivalry = lineage::rivalry(&timelines, &expected.base.cluster.to_string());
+        }
+        self.rounds += 1;
+        Ok(())
+    }
+
+    fn check_all(
+        &mut self,
+        calls: &Calls,
+        place: &Place,
+        expected: &Expected,
+    ) -> Result<(), Trouble> {
+        let Expected { base, segments, verify } = expected;
+        let chapters =
+            segments.keys().filter_map(|name| Some(name[..=name.rfind('/')?].to_owned()));
+        let prefixes: BTreeSet<_> = chapters.chain([base.text(), base.pages()]).collect();
+        let mut listed = BTreeMap::new();
+        for prefix in prefixes {
+            listed.extend(
+                calls.list(&prefix).map_err(failed)?.into_iter().map(|it| (it.name.clone(), it)),
+            );
+        }
+        let mut good = BTreeMap::new();
+        // Gives the object unless it is known to be good.
+        let mut look = |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, Trouble> {
+            match listed.get(name) {
+                Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => {
+                    Err(bad(name, "its size has changed"))
+                }
+                Some(entry) => {
+                    good.insert(name.to_owned(), entry.modified);
+                    Ok(Some(entry)
+                        .filter(|it| *verify && self.good.get(name) != Some(&it.modified)))
+                }
+                // Some lists lag behind.
+                None if calls.has(name).map_err(failed)? => Ok(None),
+                None => Err(bad(name, "it is missing")),
+            }
+        };
+        let name = base.text();
+        look(&name, None)?;
+        let completed = listed.get(&name).map(|entry| entry.modified);
+        let description = match verify {
+            true => Some(place.read(&name, DESCRIPTION_BYTES_MAX)?),
+            false => place.read_if_permitted(&name, DESCRIPTION_BYTES_MAX).map_err(failed)?,
+        };
+        let description = description.map(|bytes| Description::decode(base, &bytes)).transpose();
+        let description = description.map_err(|text| bad(&name, &text))?;
+        for (number, (bytes, hash)) in description.iter().flat_map(|it| &it.parts).enumerate() {
+            let name = base.page(number);
+            // The restore test reads the parts as they were uploaded.
+            let is_rewritten = |entry: &Entry| completed.is_some_and(|at| entry.modified > at);
+            if look(&name, Some(*bytes))?.is_some_and(is_rewritten)
+                && hash_of(&place.read(&name, *bytes)?) != *hash
+            {
+                return Err(bad(&name, "it was changed"));
+            }
+        }
+        for (name, bytes) in segments {
+            if let Some(name) = look(name, Some(*bytes))?.and(SegmentName::parse(name)) {
+                Segment::fetch(place, &name)?;
+            }
+        }
+        self.good = good;
+        Ok(())
+    }
+}

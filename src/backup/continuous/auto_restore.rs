@@ -1,0 +1,54 @@
+//! Lets `-auto-restore` choose among both kinds of backup, as `ferrolite restore` does.
+
+use super::catalog::Moment;
+use super::recovery::recover;
+use super::source::{Choice, Source, Wanted};
+use super::trial::{self, WorkDir};
+use crate::backup::lineage::Origin;
+use crate::backup::periodic::trial::Fetched;
+use crate::backup::periodic::{Restore, fetch_single};
+use crate::backup::storage::Location;
+use crate::node::open::DATABASE_FILE;
+use crate::sys::cancel::Cancel;
+use raft::ClusterId;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Reads the configuration file. Nothing is asked over the network.
+pub fn auto_restore(path: &Path) -> Result<Restore, String> {
+    Restore::read_with(path, fetch)
+}
+
+fn fetch(location: &Location, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {
+    let source = Source::find(location, cancel)?;
+    if let Some(warning) = source.warning() {
+        log::warn!(target: "downloader", "{warning}");
+    }
+    let fetched = match source.choose(&Wanted::NEWEST)? {
+        Choice::Continuous(cluster) => replayed(&source, cluster, dir)?,
+        Choice::Single(storage, single) => {
+            log::info!(target: "downloader", "restoring the backup {}", single.entry.name);
+            fetch_single(storage, &single.entry.name, dir)?
+        }
+    };
+    Ok((fetched, source.origin()))
+}
+
+/// The newest state as a database file, which is loaded like a periodic backup.
+fn replayed(source: &Source, cluster: ClusterId, dir: &Path) -> Result<Fetched, String> {
+    let on_disk = |error: io::Error| format!("{}: {error}", dir.display());
+    let work = trial::clear(dir).and_then(|()| WorkDir::create(dir)).map_err(on_disk)?;
+    let tell = |line: &str| log::info!(target: "downloader", "{line}");
+    let replay = recover(source, cluster, Moment::Newest, &work.path, &tell)?;
+    if let Some(difference) = replay.checks.difference() {
+        return Err(difference);
+    }
+    replay.database.checkpoint().map_err(|fatal| fatal.to_string())?;
+    drop(replay);
+    let path = work.path.join(DATABASE_FILE);
+    let file = File::open(&path).map_err(on_disk)?;
+    // The work directory frees the blocks of every file that it still holds.
+    std::fs::remove_file(&path).map_err(on_disk)?;
+    Ok(Fetched { bytes: file.metadata().map_err(on_disk)?.len(), file })
+}

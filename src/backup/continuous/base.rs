@@ -1,0 +1,311 @@
+//! A copy of the whole database, to which the log is added.
+//!
+//! The pages of one snapshot are compressed into a file without a name in the data directory,
+//! because the snapshot must not be held for as long as a slow place needs. Then the file is sent
+//! in parts, and at last a description of them: the base exists when that is there.
+//!
+//! Everything is done in small steps, so that the log goes on in between.
+
+use super::name::BaseName;
+use super::place::{Place, Trouble};
+use super::rules::Rules;
+use crate::db::{CopyMeta, LogicalHash, hash};
+use crate::node::backup::OwnCopy;
+use crate::sys::machine::threads::give_way;
+use crate::sys::machine::unnamed::UnnamedFile;
+use crate::sys::machine::writeback::free;
+use crate::sys::random;
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// The largest part. After a lost connection, no more than this is sent again.
+pub const PART_BYTES: usize = 8 * 1024 * 1024;
+/// The largest description: one of 16 TB.
+pub const DESCRIPTION_BYTES_MAX: u64 = 256 * 1024 * 1024;
+const FORMAT: u64 = 1;
+const LEVEL: i32 = 3;
+/// Bytes of the database that are handed on at once.
+const CHUNK_BYTES: usize = 256 * 1024;
+/// Bytes that are compressed, read or hashed before the work gives way to writes again.
+const STEP_BYTES: usize = 16 * 1024;
+/// What is wrong with an object that has other bytes than it should have.
+pub const DAMAGED: &str = "it is damaged or cut off: its checksum does not match";
+
+/// Describes a base; the object with the name of the base.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Description {
+    pub rules: Rules,
+    pub meta: CopyMeta,
+    /// Of all pages, see [`crate::db::CopySource::checksum`].
+    pub checksum: [u8; 32],
+    /// Of the database at that entry, and not of the copy. Nodes compare their databases by it.
+    pub content: LogicalHash,
+    /// Size and hash (BLAKE3) of each part.
+    pub parts: Vec<(u64, [u8; 32])>,
+}
+
+impl Description {
+    pub fn encode(&self) -> Vec<u8> {
+        let part = |(bytes, hash): &(u64, [u8; 32])| json!([bytes, hex(hash)]);
+        let content = json!({
+            "format": FORMAT,
+            "rules": self.rules.to_json(),
+            "cluster": self.meta.cluster.to_string(),
+            "index": self.meta.applied.index.0,
+            "copy": hex(&self.meta.encode()),
+            "checksum": hex(&self.checksum),
+            "content": hex(&self.content),
+            "content_format": hash::FORMAT,
+            "parts": self.parts.iter().map(part).collect::<Vec<_>>(),
+        });
+        let check = blake3::hash(content.to_string().as_bytes()).to_hex();
+        (json!({ "base": content, "hash": check.as_str() }).to_string() + "\n").into_bytes()
+    }
+
+    /// # Errors
+    /// What is wrong with the object.
+    pub fn decode(name: &BaseName, bytes: &[u8]) -> Result<Description, String> {
+        let object: Value = serde_json::from_slice(bytes)
+            .map_err(|_| "it is damaged or cut off: it cannot be read".to_owned())?;
+        let content = object.get("base").ok_or("it is not the description of a base")?;
+        let check = blake3::hash(content.to_string().as_bytes()).to_hex();
+        if object.get("hash").and_then(Value::as_str) != Some(check.as_str()) {
+            return Err("it is damaged: its checksum does not match".to_owned());
+        }
+        if content.get("format").and_then(Value::as_u64) != Some(FORMAT)
+            || content.get("content_format").is_some_and(|it| *it != hash::FORMAT)
+        {
+            return Err("its format is not known: a newer version has written it".to_owned());
+        }
+        let found = parse(content).ok_or("it cannot be read")?;
+        match (found.meta.cluster, found.meta.applied) == (name.cluster, name.applied) {
+            true => Ok(found),
+            false => Err("it describes another base than its name tells".to_owned()),
+        }
+    }
+
+    /// The size of all parts.
+    pub fn bytes(&self) -> u64 {
+        self.parts.iter().map(|(bytes, _)| bytes).sum()
+    }
+}
+
+fn parse(content: &Value) -> Option<Description> {
+    let bytes_of = |key: &str| unhex(content.get(key)?.as_str()?);
+    let part = |part: &Value| {
+        let hash = unhex(part.get(1)?.as_str()?)?;
+        Some((part.get(0)?.as_u64()?, hash.try_into().ok()?))
+    };
+    Some(Description {
+        rules: Rules::from_json(content.get("rules")?)?,
+        meta: CopyMeta::decode(&bytes_of("copy")?)?,
+        checksum: bytes_of("checksum")?.try_into().ok()?,
+        content: bytes_of("content")?.try_into().ok()?,
+        parts: content.get("parts")?.as_array()?.iter().map(part).collect::<Option<_>>()?,
+    })
+}
+
+pub fn hash_of(part: &[u8]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    for step in part.chunks(STEP_BYTES) {
+        give_way();
+        hasher.update(step);
+    }
+    *hasher.finalize().as_bytes()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn unhex(text: &str) -> Option<Vec<u8>> {
+    let digits = text.as_bytes();
+    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    digits.len().is_multiple_of(2).then(|| digits.chunks(2).map(pair).collect())?
+}
+
+/// The snapshot of which a base is made.
+pub struct Copying {
+    copy: OwnCopy,
+    pub name: BaseName,
+    rules: Rules,
+}
+
+impl Copying {
+    /// `None`: a long entry is half applied, try again soon.
+    ///
+    /// # Errors
+    /// There are no random numbers.
+    pub fn begin(copy: OwnCopy, rules: &Rules) -> io::Result<Option<Copying>> {
+        let (source, meta) = (&copy.source, copy.source.meta());
+        if source.is_half_applied() {
+            return Ok(None);
+        }
+        let name = BaseName {
+            cluster: meta.cluster,
+            applied: meta.applied,
+            time_us: source.time_us().max(0),
+            rules: rules.digest(),
+            id: random::u64()?,
+        };
+        Ok(Some(Copying { copy, name, rules: rules.clone() }))
+    }
+
+    /// Copies all pages into a file in `dir`.
+    ///
+    /// # Errors
+    /// The snapshot must end, or the disk has no room.
+    pub fn run(self, dir: &Path) -> Result<Sending, String> {
+        let Copying { mut copy, name, rules } = self;
+        let text = |error: io::Error| error.to_string();
+        let file = UnnamedFile::new(dir).map_err(text)?;
+        let mut encoder = zstd::Encoder::new(file, LEVEL).map_err(text)?;
+        let (mut from_page, mut chunk) = (0, Vec::new());
+        loop {
+            copy.check().map_err(text)?;
+            let pages =
+                copy.source.read(from_page, &mut chunk).map_err(|fatal| fatal.to_string())?;
+            if pages == 0 {
+                break;
+            }
+            from_page += pages as u64;
+            for step in chunk.chunks(STEP_BYTES) {
+                give_way();
+                // Without the flush, zstd would collect 128 KiB and compress them at once.
+                encoder.write_all(step).and_then(|()| encoder.flush()).map_err(text)?;
+            }
+        }
+        let UnnamedFile { file, bytes, .. } = encoder.finish().map_err(text)?;
+        let content = copy.source.content(&|| copy.check().is_ok());
+        let Some(content) = content.map_err(|fatal| fatal.to_string())? else {
+            copy.check().map_err(text)?;
+            return Err("the snapshot had to end".to_owned());
+        };
+        let meta = copy.source.meta().clone();
+        let checksum = copy.source.checksum().expect("all pages were read");
+        let description = Description { rules, meta, checksum, content, parts: Vec::new() };
+        Ok(Sending { name, file, bytes, sent: 0, description })
+    }
+}
+
+/// A base that is complete here, and is being sent.
+pub struct Sending {
+    pub name: BaseName,
+    file: File,
+    bytes: u64,
+    sent: u64,
+    description: Description,
+}
+
+impl Sending {
+    /// The name and the content of the next part, of `bytes_max` at most; `None`: all were sent.
+    ///
+    /// # Errors
+    /// The disk cannot read the file.
+    pub fn next(&self, bytes_max: usize) -> io::Result<Option<(String, Vec<u8>)>> {
+        let number = self.description.parts.len();
+        let length = (self.bytes - self.sent).min(bytes_max as u64);
+        if length == 0 {
+            return Ok(None);
+        }
+        let mut part = vec![0; usize::try_from(length).expect("a part is small")];
+        for (step, offset) in part.chunks_mut(STEP_BYTES).zip((self.sent..).step_by(STEP_BYTES)) {
+            give_way();
+            self.file.read_exact_at(step, offset)?;
+        }
+        Ok(Some((self.name.page(number), part)))
+    }
+
+    /// This part is at the place. Frees its space here.
+    pub fn sent(&mut self, part: &[u8]) {
+        free(&self.file, self.sent, part.len() as u64);
+        self.sent += part.len() as u64;
+        self.description.parts.push((part.len() as u64, hash_of(part)));
+    }
+
+    /// All parts are at the place. This makes the base known.
+    pub fn description(&self) -> Vec<u8> {
+        self.description.encode()
+    }
+
+    /// The size of the file.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+/// Reads the pages of a base, and gives them to `take` in pieces.
+///
+/// # Errors
+/// A part is missing or damaged, or the error of `take`.
+pub fn read_pages(
+    place: &Place,
+    name: &BaseName,
+    description: &Description,
+    mut take: impl FnMut(&[u8]) -> Result<(), Trouble>,
+) -> Result<(), Trouble> {
+    let parts =
+        Parts { place, name, parts: &description.parts, number: 0, now: None, trouble: None };
+    let failed = |error: io::Error| Trouble::Bad { name: name.text(), text: error.to_string() };
+    let mut input = zstd::Decoder::new(parts).map_err(failed)?;
+    let mut chunk = vec![0; CHUNK_BYTES];
+    loop {
+        match input.read(&mut chunk) {
+            Ok(0) => return Ok(()),
+            Ok(count) => take(&chunk[..count])?,
+            Err(error) => {
+                let trouble = input.get_mut().get_mut().trouble.take();
+                return Err(trouble.unwrap_or_else(|| failed(error)));
+            }
+        }
+    }
+}
+
+/// All parts as one stream. A part is checked as a whole before any of it is used.
+struct Parts<'a> {
+    place: &'a Place,
+    name: &'a BaseName,
+    parts: &'a [(u64, [u8; 32])],
+    /// Of the part that is being read.
+    number: usize,
+    now: Option<io::Cursor<Vec<u8>>>,
+    /// The reason of the last error.
+    trouble: Option<Trouble>,
+}
+
+impl Parts<'_> {
+    fn load(&self, (bytes, hash): (u64, [u8; 32])) -> Result<Vec<u8>, Trouble> {
+        let name = self.name.page(self.number);
+        let part = self.place.read(&name, bytes)?;
+        match part.len() as u64 == bytes && hash_of(&part) == hash {
+            true => Ok(part),
+            false => Err(Trouble::Bad { name, text: DAMAGED.to_owned() }),
+        }
+    }
+}
+
+impl Read for Parts<'_> {
+    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        loop {
+            if let Some(now) = &mut self.now {
+                let count = now.read(room)?;
+                if count > 0 || room.is_empty() {
+                    return Ok(count);
+                }
+                self.now = None;
+                self.number += 1;
+            }
+            let Some(part) = self.parts.get(self.number) else { return Ok(0) };
+            match self.load(*part) {
+                Ok(part) => self.now = Some(io::Cursor::new(part)),
+                Err(trouble) => {
+                    self.trouble = Some(trouble);
+                    return Err(io::Error::other("a part cannot be read"));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The calls of the sending thread to the place. They are counted, and watched for a place that
+//! hangs.
+
+use super::pace::Pace;
+use super::report::Report;
+use crate::backup::storage::{Entry, Error, ErrorKind, Metadata, Storage};
+use crate::telemetry::vars::archive as counters;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Limits for one call. A list of many objects takes many requests, and an upload goes on as long
+/// as the link moves bytes.
+const PUT_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
+const ASK_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// See the module.
+pub struct Calls {
+    pub storage: Arc<dyn Storage>,
+    pub report: Arc<Report>,
+    pub pace: Pace,
+}
+
+impl Calls {
+    /// Its calls are counted, but only those of log shipping are watched.
+    pub fn for_another_thread(&self) -> Calls {
+        let report = Arc::new(Report::new(String::new()));
+        Calls { storage: Arc::clone(&self.storage), report, pace: self.pace }
+    }
+
+    /// Whether the object is there and may be read.
+    pub fn has(&self, name: &str) -> Result<bool, Error> {
+        counters::NUM_REQUESTS.add(1);
+        match self.report.watched(|| self.storage.head(name, ASK_TIME_MAX)) {
+            Err(error) if error.kind() == ErrorKind::Refused => Ok(false),
+            head => Ok(head?.is_some()),
+        }
+    }
+
+    /// # Errors
+    /// The object may be there nevertheless.
+    pub fn put(&mut self, name: &str, mut content: &[u8]) -> Result<(), Error> {
+        counters::NUM_REQUESTS.add(1);
+        let (bytes, began) = (content.len(), Instant::now());
+        let (size, nothing) = (Some(bytes as u64), Metadata::default());
+        let put = || self.storage.put(name, &mut content, size, &nothing, PUT_TIME_MAX);
+        if let Err(error) = self.report.watched(put) {
+            self.pace.failed(bytes);
+            return Err(error);
+        }
+        self.report.access.prove();
+        self.pace.arrived(bytes, began.elapsed());
+        counters::NUM_OBJECTS_TX.add(1);
+        counters::NUM_BYTES_TX.add(bytes as u64);
+        Ok(())
+    }
+
+    /// # Errors
+    /// The place does not tell it.
+    pub fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        counters::NUM_REQUESTS.add(1);
+        self.report.watched(|| self.storage.list(prefix, LIST_TIME_MAX))
+    }
+
+    /// # Errors
+    /// The object may still be there.
+    pub fn delete(&self, name: &str) -> Result<(), Error> {
+        counters::NUM_REQUESTS.add(1);
+        self.report.watched(|| self.storage.delete(name, ASK_TIME_MAX))
+    }
+}

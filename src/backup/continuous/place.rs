@@ -1,0 +1,86 @@
+//! Reads objects for a restore. A place that does not answer is asked again for a while.
+
+use crate::backup::storage::{Error, ErrorKind, Storage};
+use crate::sys::cancel::Cancel;
+use std::fmt;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The limit for one object. A silent connection ends much earlier.
+const READ_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+const ATTEMPTS_MAX: u32 = 5;
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 2 });
+
+/// Why something cannot be restored.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Trouble {
+    /// An object is missing or damaged. Perhaps it can be done without it.
+    Bad { name: String, text: String },
+    /// Anything else, for people.
+    Failed(String),
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Trouble::Bad { name, text } => write!(f, "{name}: {text}"),
+            Trouble::Failed(text) => f.write_str(text),
+        }
+    }
+}
+
+/// See the module.
+#[derive(Clone)]
+pub struct Place {
+    pub storage: Arc<dyn Storage>,
+    pub cancel: Cancel,
+}
+
+impl Place {
+    /// Reads an object without which backups can go on. `None`: it is missing, or the credentials
+    /// cannot read.
+    pub(super) fn read_if_permitted(
+        &self,
+        name: &str,
+        bytes_max: u64,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let input = match self.storage.get(name, READ_TIME_MAX) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Refused) => {
+                return Ok(None);
+            }
+            input => input?,
+        };
+        let mut content = Vec::new();
+        let read = input.take(bytes_max).read_to_end(&mut content);
+        read.map(|_| Some(content)).map_err(|error| Error::new(ErrorKind::Temporary, error))
+    }
+
+    /// Reads a whole object.
+    ///
+    /// # Errors
+    /// It is missing or larger than `bytes_max`, or the place does not answer.
+    pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, Trouble> {
+        let mut attempt = 1;
+        loop {
+            let mut content = Vec::new();
+            let read = self.storage.get(name, READ_TIME_MAX).map_err(std::io::Error::from);
+            let read = read.and_then(|input| input.take(bytes_max + 1).read_to_end(&mut content));
+            let bad = |text: &str| Trouble::Bad { name: name.to_owned(), text: text.to_owned() };
+            match read {
+                Ok(_) if content.len() as u64 > bytes_max => return Err(bad("it is too large")),
+                Ok(_) => return Ok(content),
+                Err(error) if is_missing(&error) => return Err(bad("it is missing")),
+                Err(error) if attempt == ATTEMPTS_MAX || self.cancel.sleep(ATTEMPT_INTERVAL) => {
+                    return Err(Trouble::Failed(format!("{name} cannot be read: {error}")));
+                }
+                Err(_) => attempt += 1,
+            }
+        }
+    }
+}
+
+fn is_missing(error: &std::io::Error) -> bool {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    inner.is_some_and(|error| error.kind() == ErrorKind::NotFound)
+}

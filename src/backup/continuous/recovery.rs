@@ -1,0 +1,228 @@
+//! Makes the database of a chosen backup, around damaged objects if it can, or explains why not.
+
+use super::base::{DESCRIPTION_BYTES_MAX, Description};
+use super::catalog::{Backups, BadObjects, Catalog, Moment, NoPlan, Plan, Point, Reason};
+use super::name::{BaseName, PAGES};
+use super::output::Meter;
+use super::place::{Place, Trouble};
+use super::replay::{self, Replay};
+use super::restored::of_file;
+use super::set_back::{self, Found};
+use super::single::READ_TIME_MAX;
+use super::source::{Choice, Source};
+use crate::backup::storage::Storage;
+use crate::db::LogicalHash;
+use crate::db::load::unpacked_stream;
+use crate::node::database::Database;
+use crate::sys::machine::disk;
+use crate::text::size::friendly;
+use crate::text::time;
+use raft::{ClusterId, LogId};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Takes lines for the operator.
+type Tell<'a> = &'a dyn Fn(&str);
+
+pub struct Recovered {
+    pub database: Database,
+    /// Which state it is.
+    pub what: String,
+    /// Why it is not the database that the cluster had.
+    pub difference: Option<String>,
+}
+
+/// Puts the database together in `dir`.
+pub fn of_choice(
+    source: &Source,
+    choice: &Choice<'_>,
+    moment: Moment,
+    dir: &Path,
+    tell: Tell<'_>,
+) -> Result<Recovered, String> {
+    match *choice {
+        Choice::Single(storage, single) => {
+            let name = &single.entry.name;
+            tell(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
+            let file = unpack(storage, name, dir).map_err(|error| format!("{name}: {error}"))?;
+            let database = of_file(file, dir).map_err(|trouble| trouble.to_string())?;
+            Ok(Recovered { database, what: name.clone(), difference: None })
+        }
+        Choice::Continuous(cluster) => {
+            let replay = recover(source, cluster, moment, dir, tell)?;
+            let written = match replay.time_us {
+                0 => "before the first write".to_owned(),
+                time_us => format!("last write at {}", time::utc_us(time_us)),
+            };
+            let what = format!("the state after entry {}, {written}", replay.applied().index);
+            Ok(Recovered {
+                difference: replay.checks.difference(),
+                database: replay.database,
+                what,
+            })
+        }
+    }
+}
+
+/// Writes the object to a file, without its compression.
+fn unpack(storage: &dyn Storage, name: &str, dir: &Path) -> io::Result<File> {
+    let mut file = disk::unnamed_file(dir)?;
+    io::copy(&mut unpacked_stream(storage.get(name, READ_TIME_MAX)?)?, &mut file)?;
+    Ok(file)
+}
+
+/// Replays the continuous backups of a cluster into `dir`.
+pub fn recover(
+    source: &Source,
+    cluster: ClusterId,
+    moment: Moment,
+    dir: &Path,
+    tell: Tell<'_>,
+) -> Result<Replay, String> {
+    let (place, gone) = (&source.place, "there are no backups of this cluster");
+    let (mut backups, mut renewed) = (source.catalog.clusters.get(&cluster).ok_or(gone)?, None);
+    let moment = past_clock_steps(place, backups, moment, tell)?;
+    let mut bad = BadObjects::new();
+    loop {
+        let plan = backups.plan(moment, &backups.rules(), &bad);
+        let plan = plan.map_err(|no_plan| explain(&no_plan, moment, &bad))?;
+        let (bytes, count) = (plan_bytes(&plan), plan.segments.len());
+        let copied = match plan.base.name.time_us {
+            0 => "the copy from before the first write".to_owned(),
+            time_us => format!("the copy of {}", time::utc_us(time_us)),
+        };
+        tell(&format!(
+            "Restoring cluster {cluster}: {copied}, and {count} objects of the log ({})",
+            friendly(bytes)
+        ));
+        let (mut meter, hashes) = (Meter::new(bytes), passed_hashes(place, &bad));
+        let restored =
+            replay::restore_and_compare(place, &plan, moment, hashes, dir, &mut |bytes| {
+                meter.add(bytes)
+            });
+        drop(meter);
+        match restored {
+            Ok(replay) => {
+                replay.checks.summary().iter().for_each(|line| tell(line));
+                tell_what_may_miss(moment, backups, replay.time_us, tell);
+                return Ok(replay);
+            }
+            Err(Trouble::Bad { name, text }) => {
+                tell(&format!("{name}: {text}"));
+                bad.insert(if name.starts_with(PAGES) { plan.base.name.text() } else { name });
+                // A node that runs may just have replaced it by another one.
+                let mut catalog =
+                    Catalog::read(&*place.storage).map_err(|error| error.to_string())?;
+                backups = renewed.insert(catalog.clusters.remove(&cluster).ok_or(gone)?);
+                remove_files(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+            }
+            Err(Trouble::Failed(text)) => return Err(text),
+        }
+    }
+}
+
+/// The replay passes the base backups that are damaged. Their content hashes may still be good.
+fn passed_hashes(place: &Place, bad: &BadObjects) -> BTreeMap<LogId, LogicalHash> {
+    let hash = |text: &String| {
+        let name = BaseName::parse(text)?;
+        let object = place.read(text, DESCRIPTION_BYTES_MAX).ok()?;
+        Some((name.applied, Description::decode(&name, &object).ok()?.content))
+    };
+    bad.iter().filter_map(hash).collect()
+}
+
+/// Removes what an attempt has left. The directory of the extensions stays.
+fn remove_files(dir: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_file() {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes an index of a time, if the times in the log go back somewhere.
+fn past_clock_steps(
+    place: &Place,
+    backups: &Backups,
+    moment: Moment,
+    tell: Tell<'_>,
+) -> Result<Moment, String> {
+    let Moment::Time(time_us) = moment else { return Ok(moment) };
+    match set_back::find(place, backups, time_us).map_err(|trouble| trouble.to_string())? {
+        Found::ByTime => Ok(moment),
+        Found::At(index) => {
+            tell(
+                "Attention: a clock was set back. Writes with a wrong time count by their place in the log.",
+            );
+            Ok(Moment::Index(index))
+        }
+        Found::Among(points) => {
+            let offers: String = points.iter().map(offer).collect();
+            Err(format!(
+                "A clock was set back, so this time does not name one state. Choose:{offers}\nNothing was restored."
+            ))
+        }
+    }
+}
+
+fn offer(point: &Point) -> String {
+    let state = match point.time_us {
+        0 => "before the first write".to_owned(),
+        time_us => format!("the state of {}", time::utc_us(time_us)),
+    };
+    format!("\n  -to-index {}   {state}", point.index)
+}
+
+fn plan_bytes(plan: &Plan) -> u64 {
+    plan.base.bytes + plan.segments.iter().map(|segment| segment.bytes).sum::<u64>()
+}
+
+/// The backups may end before the wanted time, because the last writes had not been sent. Or a
+/// write with a wrong time hides what follows it.
+fn tell_what_may_miss(moment: Moment, backups: &Backups, time_us: i64, tell: Tell<'_>) {
+    let Moment::Time(wanted_us) = moment else { return };
+    let newest = backups.segments.iter().map(|segment| segment.name.to_us);
+    let newest = newest.chain(backups.bases.iter().map(|base| base.name.time_us)).max();
+    if let Some(ahead_us) = newest.filter(|time_us| super::is_to_come(*time_us)) {
+        tell(&format!(
+            "Attention: a clock was ahead, and a write has the time {}. What follows that write can only be restored with -to-index.",
+            time::utc_us(ahead_us)
+        ));
+    } else if wanted_us > time_us && newest == Some(time_us) {
+        tell(
+            "This is the newest write in the backups. If there were later ones, they had not been sent yet.",
+        );
+    }
+}
+
+fn explain(no_plan: &NoPlan, moment: Moment, bad: &BadObjects) -> String {
+    let mut text = match &no_plan.why {
+        Reason::TooOld if bad.is_empty() => "The backups begin later.".to_owned(),
+        Reason::TooOld => "There is no other copy of the database to begin with.".to_owned(),
+        Reason::TooNew => "The backups do not reach that far.".to_owned(),
+        Reason::Missing { first, last } if first == last => {
+            format!("Entry {first} of the log is in no good object.")
+        }
+        Reason::Missing { first, last } => {
+            format!("The entries {first} to {last} of the log are in no good object.")
+        }
+        Reason::OtherRules { from, .. } => {
+            format!("The entries from {from} on were applied by another build.")
+        }
+    };
+    let offers: String = no_plan.before.iter().chain(&no_plan.after).map(offer).collect();
+    if !offers.is_empty() {
+        text.push_str("\nThe nearest moments that can be restored:");
+        text.push_str(&offers);
+    }
+    if let Moment::Index(index) = moment {
+        text.insert_str(0, &format!("Entry {index} cannot be restored. "));
+    } else {
+        text.insert_str(0, "This moment cannot be restored. ");
+    }
+    text + "\nNothing was restored."
+}

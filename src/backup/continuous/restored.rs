@@ -1,0 +1,180 @@
+//! Makes a data directory of a restored database, with which a new cluster begins.
+//!
+//! Everything is put together in a directory inside. It stays until the files are in their places.
+//! So after a crash it tells that they must not be used.
+
+use super::place::Trouble;
+use crate::backup::lineage::{ORIGIN_FILE, Origin};
+use crate::command::{Action, Command, LoadChunk, LoadCommit};
+use crate::db::load::{Source, Upload};
+use crate::db::{Fatal, Item, Writer, WriterOptions};
+use crate::node::applier_thread::now_us;
+use crate::node::database::Database;
+use crate::node::open::{DATABASE_FILE, WAL_DIR, create_durably};
+use crate::sys::random;
+use raft::disk::FsDisk;
+use raft::wal::{Batch, Wal, WalOptions};
+use raft::{ClusterId, HardState, Index, LogId, Term};
+use std::fmt;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Where a restore puts the database together.
+pub const WORK_DIR: &str = "restore.tmp";
+
+/// Why a node must not be started on its directory.
+pub fn refusal(dir: &Path) -> Option<String> {
+    dir.join(WORK_DIR).exists().then(|| {
+        format!(
+            "a restore into {} has not come to its end: run ferrolite restore again",
+            dir.display()
+        )
+    })
+}
+
+fn failed(what: &str) -> impl Fn(io::Error) -> Trouble + '_ {
+    move |error| Trouble::Failed(format!("{what}: {error}"))
+}
+
+fn of_database(fatal: Fatal) -> Trouble {
+    Trouble::Failed(format!("{fatal}; {}", fatal.advice()))
+}
+
+/// The new data directory. What is unfinished in it is removed when this is dropped.
+pub struct Target {
+    dir: PathBuf,
+    existed: bool,
+}
+
+impl Target {
+    /// # Errors
+    /// The directory holds something, or cannot be created.
+    pub fn create(dir: &Path) -> Result<Target, Trouble> {
+        let text = format!("{} cannot be created", dir.display());
+        let failed = failed(&text);
+        let existed = dir.exists();
+        let is_ours = dir.join(WORK_DIR).exists();
+        if existed {
+            for file in std::fs::read_dir(dir).map_err(&failed)? {
+                let name = file.map_err(&failed)?.file_name();
+                // A restore that was killed leaves these.
+                let is_left = [WORK_DIR, DATABASE_FILE, WAL_DIR, ORIGIN_FILE]
+                    .iter()
+                    .any(|left| name == *left);
+                if !(is_ours && is_left) {
+                    let text = format!("{} is not empty: name a new directory", dir.display());
+                    return Err(Trouble::Failed(text));
+                }
+            }
+        }
+        create_durably(dir).map_err(&failed)?;
+        let target = Target { dir: dir.to_owned(), existed };
+        target.clear().map_err(&failed)?;
+        std::fs::create_dir(target.work_dir()).map_err(&failed)?;
+        Ok(target)
+    }
+
+    /// Where to put the database together. It may hold files of an earlier attempt.
+    pub fn work_dir(&self) -> PathBuf {
+        self.dir.join(WORK_DIR)
+    }
+
+    /// The work directory goes last: while it is there, no node starts here.
+    fn clear(&self) -> io::Result<()> {
+        if !self.work_dir().exists() {
+            return Ok(());
+        }
+        let left = |result: io::Result<()>| match result {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        };
+        left(std::fs::remove_file(self.dir.join(ORIGIN_FILE)))?;
+        left(std::fs::remove_file(self.dir.join(DATABASE_FILE)))?;
+        left(std::fs::remove_dir_all(self.dir.join(WAL_DIR)))?;
+        left(std::fs::remove_dir_all(self.work_dir()))
+    }
+
+    /// Makes the database the beginning of a new cluster, whose only member is the node that is
+    /// started here first. Durable on return.
+    ///
+    /// # Errors
+    /// The machine failed.
+    pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), Trouble> {
+        let on_disk = failed("the restored files cannot be kept");
+        let cluster = ClusterId(random::u128().map_err(&on_disk)?);
+        let applied = database.begin_cluster(cluster).map_err(of_database)?;
+        database.checkpoint().map_err(of_database)?;
+        drop(database);
+        let work = self.work_dir();
+        create_log(&work.join(WAL_DIR), cluster, applied).map_err(Trouble::Failed)?;
+        let keep = || {
+            File::open(work.join(DATABASE_FILE))?.sync_all()?;
+            origin.write(&work, cluster)?;
+            for name in [ORIGIN_FILE, WAL_DIR, DATABASE_FILE] {
+                std::fs::rename(work.join(name), self.dir.join(name))?;
+            }
+            File::open(&self.dir)?.sync_all()?;
+            std::fs::remove_dir_all(&work)?;
+            File::open(&self.dir)?.sync_all()
+        };
+        keep().map_err(on_disk)
+    }
+}
+
+impl Drop for Target {
+    fn drop(&mut self) {
+        let _ = self.clear();
+        if !self.existed {
+            // It fails if the restore has succeeded, as it should.
+            let _ = std::fs::remove_dir(&self.dir);
+        }
+    }
+}
+
+/// A log that begins after `applied`.
+fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), String> {
+    let text = |error: &dyn fmt::Display| format!("the raft log cannot be created: {error}");
+    let salt = random::u64().map_err(|error| text(&error))?;
+    let disk = Arc::new(FsDisk::open(dir).map_err(|error| text(&error))?);
+    let create = || {
+        let (mut wal, _) = Wal::create(disk, cluster, &WalOptions::new(None, salt))?;
+        let hard_state = HardState { term: applied.term, voted_for: None };
+        wal.append(&Batch { hard_state: Some(&hard_state), ..Batch::default() })?;
+        wal.sync()?;
+        wal.reset_to(applied)?;
+        wal.close()
+    };
+    create().map_err(|error: raft::wal::WalError| text(&error))
+}
+
+/// Makes a database of a plain SQLite file, with the checks that hold for files of clients. The
+/// file goes through the same entries as `/db/load` writes.
+///
+/// # Errors
+/// The file is no sound database, or the machine failed.
+pub fn of_file(file: File, dir: &Path) -> Result<Database, Trouble> {
+    let bytes = file.metadata().map_err(failed("the file cannot be read"))?.len();
+    let mut upload = Upload::check(Source::File { file, bytes }).map_err(Trouble::Failed)?;
+    upload.check_room(dir).map_err(Trouble::Failed)?;
+    let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
+    let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(of_database)?;
+    let mut database = Database::new(writer, options);
+    let (mut hasher, mut number, mut bytes) = (blake3::Hasher::new(), 0, 0);
+    let mut apply = |action| {
+        let id = LogId { term: Term(1), index: database.applied().id.index.next() };
+        let command = Command { unix_time_us: now_us(), seed: 0, action, request: None };
+        database.apply(id, Item::Command(command)).map_err(of_database)
+    };
+    while let Some(chunk) = upload.next_chunk().map_err(Trouble::Failed)? {
+        hasher.update(&chunk);
+        bytes += chunk.len() as u64;
+        apply(Action::LoadChunk(LoadChunk { load: 1, number, bytes: chunk }))?;
+        number += 1;
+    }
+    let hash = *hasher.finalize().as_bytes();
+    apply(Action::LoadCommit(LoadCommit { load: 1, chunks: number, bytes, hash }))?;
+    assert!(database.applied().id.index > Index(1), "a database has at least one part");
+    Ok(database)
+}

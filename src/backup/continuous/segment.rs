@@ -1,0 +1,282 @@
+//! An object with entries of the log.
+//!
+//! ```text
+//! head    = one line of JSON: the name, and what the name has no room for
+//! entries = compressed with zstd: term u64, kind u8, length u32, payload; for each entry in order
+//! check   = BLAKE3 of all before it, 32 bytes
+//! ```
+//!
+//! Integers are little-endian.
+
+use super::base::PART_BYTES;
+use super::name::{EntryHash, SegmentName, kind_byte};
+use super::place::{Place, Trouble};
+use super::rules::Rules;
+use crate::backup::periodic::schedule::CLOCK_SET_US;
+use crate::command::codec;
+use raft::{Entry, EntryKind, Index, LogId, Term};
+use serde_json::{Value, json};
+use std::io::{self, Read, Write};
+
+/// No object is larger: it holds a single entry that is larger than a usual object.
+pub const OBJECT_BYTES_MAX: u64 = raft::wal::PAYLOAD_BYTES_MAX + 2 * PART_BYTES as u64;
+const FORMAT: u64 = 1;
+const LEVEL: i32 = 3;
+const CHECK_BYTES: usize = 32;
+/// Smaller steps back are differences between the clocks of leaders.
+const SET_BACK_US: i64 = 60 * 1_000_000;
+
+/// What is known of the entries apart from themselves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head {
+    pub name: SegmentName,
+    /// Of the entry before the first one, if it was known.
+    pub before_hash: Option<EntryHash>,
+    pub rules: Rules,
+    /// Entries that were not applied but failed, as the cluster or its operator has decided.
+    pub skipped: Vec<LogId>,
+}
+
+/// Collects entries.
+pub struct Builder {
+    encoder: zstd::Encoder<'static, Vec<u8>>,
+    pub bytes: u64,
+    /// The highest entry time so far.
+    pub time_us: i64,
+    last: Option<(LogId, EntryHash)>,
+}
+
+impl Builder {
+    /// `time_us`: the highest entry time before the first entry.
+    ///
+    /// # Errors
+    /// No memory.
+    pub fn new(time_us: i64) -> io::Result<Builder> {
+        let encoder = zstd::Encoder::new(Vec::new(), LEVEL)?;
+        Ok(Builder { encoder, bytes: 0, time_us, last: None })
+    }
+
+    /// The last entry.
+    pub fn last(&self) -> Option<(LogId, EntryHash)> {
+        self.last
+    }
+
+    /// # Errors
+    /// No memory.
+    pub fn add(&mut self, entry: &Entry) -> io::Result<()> {
+        let length = u32::try_from(entry.payload.len()).expect("the log has no larger entry");
+        self.encoder.write_all(&entry.id.term.0.to_le_bytes())?;
+        self.encoder.write_all(&[kind_byte(entry.kind)])?;
+        self.encoder.write_all(&length.to_le_bytes())?;
+        self.encoder.write_all(&entry.payload)?;
+        self.bytes += u64::from(length) + 13;
+        self.time_us = time_after(self.time_us, entry);
+        self.last = Some((entry.id, EntryHash::of(entry)));
+        Ok(())
+    }
+
+    /// The bytes of the object. `head` must describe the entries.
+    ///
+    /// # Errors
+    /// No memory.
+    pub fn finish(self, head: &Head) -> io::Result<Vec<u8>> {
+        let ids = |ids: &[LogId]| ids.iter().map(|id| json!([id.index.0, id.term.0])).collect();
+        let line = json!({
+            "format": FORMAT,
+            "name": head.name.text(),
+            "before_hash": head.before_hash.map(|hash| format!("{:016x}", hash.0)),
+            "rules": head.rules.to_json(),
+            "skipped": Value::Array(ids(&head.skipped)),
+        });
+        let mut object = (line.to_string() + "\n").into_bytes();
+        object.append(&mut self.encoder.finish()?);
+        let check = blake3::hash(&object);
+        object.extend_from_slice(check.as_bytes());
+        Ok(object)
+    }
+}
+
+/// The time of the log, when it was `before` and this entry follows: the highest entry time since
+/// the clock was last set back.
+pub fn time_after(before: i64, entry: &Entry) -> i64 {
+    match entry.kind {
+        EntryKind::Command => match codec::unix_time_us(&entry.payload) {
+            Some(us) if us > before || (CLOCK_SET_US..before - SET_BACK_US).contains(&us) => us,
+            _ => before,
+        },
+        EntryKind::Noop | EntryKind::Membership => before,
+    }
+}
+
+/// An object that was read and has arrived as it was written.
+pub struct Segment {
+    pub head: Head,
+    object: Vec<u8>,
+    entries_at: usize,
+}
+
+impl Segment {
+    pub fn fetch(place: &Place, name: &SegmentName) -> Result<Segment, Trouble> {
+        let object = place.read(&name.text(), OBJECT_BYTES_MAX)?;
+        Segment::open(name, object).map_err(|text| Trouble::Bad { name: name.text(), text })
+    }
+
+    /// # Errors
+    /// What is wrong with the object.
+    pub fn open(name: &SegmentName, object: Vec<u8>) -> Result<Segment, String> {
+        let Some((content, check)) = object.split_last_chunk::<CHECK_BYTES>() else {
+            return Err("it is cut off".to_owned());
+        };
+        if blake3::hash(content).as_bytes() != check {
+            return Err("it is damaged or cut off: its checksum does not match".to_owned());
+        }
+        let end = memchr::memchr(b'\n', content).ok_or("it has no head")?;
+        let head = serde_json::from_slice(&content[..end]).ok();
+        let head: Value = head.ok_or("its head cannot be read")?;
+        if head.get("format").and_then(Value::as_u64) != Some(FORMAT) {
+            return Err("its format is not known: a newer version has written it".to_owned());
+        }
+        let head = parse_head(&head).ok_or("its head cannot be read")?;
+        if head.name != *name {
+            return Err(format!("it was written as {}", head.name.text()));
+        }
+        Ok(Segment { head, object, entries_at: end + 1 })
+    }
+
+    /// The entries in order. The last item is an error if there are not exactly those that the head
+    /// names.
+    pub fn entries(&self) -> Result<Entries<'_>, String> {
+        let end = self.object.len() - CHECK_BYTES;
+        let compressed = &self.object[self.entries_at..end];
+        let input = zstd::Decoder::with_buffer(compressed).map_err(|error| error.to_string())?;
+        Ok(Entries { input, next: self.head.name.first(), name: &self.head.name, is_over: false })
+    }
+}
+
+fn parse_head(head: &Value) -> Option<Head> {
+    let id = |id: &Value| {
+        let (index, term) = (id.get(0)?.as_u64()?, id.get(1)?.as_u64()?);
+        Some(LogId { index: Index(index), term: Term(term) })
+    };
+    let before_hash = match head.get("before_hash")? {
+        Value::Null => None,
+        hash => Some(EntryHash(u64::from_str_radix(hash.as_str()?, 16).ok()?)),
+    };
+    Some(Head {
+        name: SegmentName::parse(head.get("name")?.as_str()?)?,
+        before_hash,
+        rules: Rules::from_json(head.get("rules")?)?,
+        skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
+    })
+}
+
+/// See [`Segment::entries`].
+pub struct Entries<'a> {
+    input: zstd::Decoder<'static, &'a [u8]>,
+    next: Index,
+    name: &'a SegmentName,
+    is_over: bool,
+}
+
+impl Entries<'_> {
+    fn read(&mut self) -> io::Result<Entry> {
+        let (mut term, mut kind, mut length) = ([0; 8], [0; 1], [0; 4]);
+        self.input.read_exact(&mut term)?;
+        self.input.read_exact(&mut kind)?;
+        self.input.read_exact(&mut length)?;
+        let kind = match kind[0] {
+            0 => EntryKind::Noop,
+            1 => EntryKind::Command,
+            2 => EntryKind::Membership,
+            _ => return Err(io::Error::other("an entry is of an unknown kind")),
+        };
+        let length = u64::from(u32::from_le_bytes(length));
+        let mut payload = Vec::new();
+        // Memory grows only with what is really there.
+        self.input.by_ref().take(length).read_to_end(&mut payload)?;
+        if payload.len() as u64 != length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let id = LogId { index: self.next, term: Term(u64::from_le_bytes(term)) };
+        Ok(Entry { id, kind, payload: payload.into() })
+    }
+}
+
+impl Iterator for Entries<'_> {
+    type Item = Result<Entry, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.is_over || self.next > self.name.last.index {
+            return None;
+        }
+        let entry = self.read().map_err(|error| format!("its entries cannot be read: {error}"));
+        let entry = entry.and_then(|entry| {
+            let is_last = entry.id.index == self.name.last.index;
+            let is_named = (entry.id, EntryHash::of(&entry)) == (self.name.last, self.name.hash);
+            match is_last && !is_named {
+                true => Err("its last entry is not the one that its name tells".to_owned()),
+                false => Ok(entry),
+            }
+        });
+        self.is_over = entry.is_err();
+        self.next = self.next.next();
+        Some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::continuous::testing::{command, id};
+    use raft::ClusterId;
+
+    fn entries() -> Vec<Entry> {
+        let noop = Entry { id: id(8, 3), kind: EntryKind::Noop, payload: Vec::new().into() };
+        vec![command(7, 2, 500, "INSERT INTO t VALUES(1)"), noop, command(9, 3, 400, "x")]
+    }
+
+    fn object() -> (SegmentName, Vec<u8>) {
+        let rules = Rules { build: "b".to_owned(), foreign_keys: true };
+        let mut builder = Builder::new(450).expect("memory");
+        entries().iter().for_each(|entry| builder.add(entry).expect("memory"));
+        let (last, hash) = builder.last().expect("there are entries");
+        assert_eq!(builder.time_us, 500, "a clock that was set back does not count");
+        let name = SegmentName {
+            cluster: ClusterId(1),
+            chapter: Index(0),
+            before: id(6, 2),
+            last,
+            from_us: 450,
+            to_us: 500,
+            rules: rules.digest(),
+            hash,
+        };
+        let skipped = vec![id(9, 3)];
+        let head = Head { name: name.clone(), before_hash: Some(EntryHash(5)), rules, skipped };
+        (name, builder.finish(&head).expect("memory"))
+    }
+
+    #[test]
+    fn entries_come_back_as_they_were() {
+        let (name, object) = object();
+        let segment = Segment::open(&name, object).unwrap_or_else(|error| panic!("{error}"));
+        let read: Result<Vec<_>, _> = segment.entries().expect("zstd").collect();
+        assert_eq!(read, Ok(entries()));
+        assert_eq!(segment.head.skipped, [id(9, 3)]);
+        assert_eq!(segment.head.before_hash, Some(EntryHash(5)));
+        assert!(segment.head.rules.foreign_keys);
+    }
+
+    #[test]
+    fn every_changed_or_missing_byte_is_noticed() {
+        let (name, object) = object();
+        for at in 0..object.len() {
+            let mut damaged = object.clone();
+            damaged[at] ^= 4;
+            assert!(Segment::open(&name, damaged).is_err(), "byte {at}");
+            assert!(Segment::open(&name, object[..at].to_vec()).is_err(), "{at} bytes");
+        }
+        let other = SegmentName { chapter: Index(1), ..name };
+        assert!(Segment::open(&other, object).is_err(), "it lies under another name");
+    }
+}

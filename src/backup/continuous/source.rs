@@ -1,0 +1,166 @@
+//! All backups at a location, of both kinds, and which of them a restore takes.
+
+use super::catalog::{Catalog, Moment};
+use super::name::{BASES, LOG, PAGES, parse_cluster};
+use super::place::Place;
+use super::single::{self, Singles};
+use super::table;
+use super::timeline;
+use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
+use crate::backup::periodic::survey::Single;
+use crate::backup::storage::{Error, Location, Storage};
+use crate::sys::cancel::Cancel;
+use raft::ClusterId;
+use std::time::Duration;
+
+const LIST_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// What the operator asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wanted {
+    pub moment: Moment,
+    pub cluster: Option<ClusterId>,
+    /// The name of a periodic backup.
+    pub backup: Option<String>,
+}
+
+impl Wanted {
+    pub const NEWEST: Wanted = Wanted { moment: Moment::Newest, cluster: None, backup: None };
+}
+
+pub enum Choice<'a> {
+    Continuous(ClusterId),
+    Single(&'a dyn Storage, &'a Single),
+}
+
+pub struct Source {
+    pub place: Place,
+    pub catalog: Catalog,
+    /// `None`: there are none.
+    pub singles: Option<Singles>,
+    timelines: Vec<Timeline>,
+}
+
+impl Source {
+    /// # Errors
+    /// There are no backups, or the destination cannot be asked.
+    pub fn find(location: &Location, cancel: &Cancel) -> Result<Source, String> {
+        let text = |error: Error| error.to_string();
+        let place = Place {
+            storage: location.open_directory(cancel).map_err(text)?,
+            cancel: cancel.clone(),
+        };
+        // A file is no directory, and credentials may reach one kind only. But a failure that
+        // passes must not hide the kind with the newer data.
+        let (catalog, unread) = match Catalog::read(&*place.storage) {
+            Err(error) if error.may_pass() => return Err(text(error)),
+            Err(error) => (Catalog::default(), Some(error)),
+            Ok(catalog) => (catalog, None),
+        };
+        let is_continuous = !catalog.clusters.is_empty();
+        let singles = match Singles::find(location, cancel) {
+            Err(error) if error.may_pass() => return Err(text(error)),
+            Ok(singles) if is_continuous && singles.survey.unlisted.is_some() => None,
+            singles => singles.ok().filter(|singles| !singles.survey.backups.is_empty()),
+        };
+        let periodic = singles.as_ref().map_or(&[][..], |singles| &singles.survey.timelines);
+        let holds =
+            |prefix| place.storage.list(prefix, LIST_TIME_MAX).is_ok_and(|it| !it.is_empty());
+        let timelines = match unread {
+            _ if is_continuous => timeline::read(&place, periodic).map_err(text)?,
+            None if holds(PAGES) || holds(LOG) => return Err(no_bases(location)),
+            _ if singles.is_some() => periodic.to_vec(),
+            Some(error) => return Err(text(error)),
+            None => return Err(single::nothing_at(location, &*place.storage)),
+        };
+        Ok(Source { place, catalog, singles, timelines })
+    }
+
+    /// What a cluster that is restored from here replaces.
+    pub fn origin(&self) -> Origin {
+        let family = self.singles.iter().flat_map(Singles::family);
+        Origin::of(&lineage::ordered(self.timelines.iter().cloned().chain(family)))
+    }
+
+    /// # Errors
+    /// There is no such backup, or the operator must choose among those that the text lists.
+    pub fn choose(&self, wanted: &Wanted) -> Result<Choice<'_>, String> {
+        let survey = self.singles.as_ref().map(|singles| &singles.survey);
+        let (continuous, single) = match (&wanted.backup, wanted.cluster, survey) {
+            (Some(name), ..) => (None, survey.and_then(|survey| survey.named(name))),
+            (None, None, Some(survey)) if self.catalog.clusters.is_empty() => {
+                (None, survey.newest()?)
+            }
+            (None, cluster, _) => {
+                let cluster = cluster.map_or_else(|| self.cluster_at(wanted.moment), Ok)?;
+                (Some(cluster), survey.and_then(|it| it.newest_of(&cluster.to_string())))
+            }
+        };
+        let single = self.singles.as_ref().zip(single);
+        let is_newest = wanted.moment == Moment::Newest;
+        let end = continuous.and_then(|cluster| self.catalog.clusters.get(&cluster)?.end());
+        // The cluster may have made one kind of backup first, and then the other.
+        let is_ahead = |single: &Single| {
+            end.zip(single.id.as_ref()).is_none_or(|(end, id)| {
+                is_newest
+                    && (single.term().unwrap_or(end.term.0), id.index) > (end.term.0, end.index.0)
+            })
+        };
+        let why = match (single.filter(|(_, single)| is_ahead(single)), continuous) {
+            (Some((all, single)), _) if is_newest => return Ok(Choice::Single(&*all.storage, single)),
+            (Some(_), _) => "a single backup holds only one moment. Leave out -to-time and -to-index, and name one of these".to_owned(),
+            (None, Some(cluster)) if end.is_some() => return Ok(Choice::Continuous(cluster)),
+            (None, Some(cluster)) => format!("there is no complete backup of cluster {cluster}. Name another one with -cluster"),
+            (None, None) => "there is no such backup among these".to_owned(),
+        };
+        Err(format!("{why}:\n{}", self.table()))
+    }
+
+    /// The newest of the clusters that had begun at this moment.
+    fn cluster_at(&self, moment: Moment) -> Result<ClusterId, String> {
+        let mut begun = self.timelines.clone();
+        let choices = match moment {
+            Moment::Newest => lineage::heads(&begun),
+            Moment::Time(time_us) => {
+                begun.retain(|it| it.began_us <= time_us);
+                lineage::heads(&begun)
+            }
+            // Each cluster has its own indexes.
+            Moment::Index(_) => begun.iter().collect(),
+        };
+        let cluster = match choices[..] {
+            [] => self.catalog.cluster_at(moment),
+            [only] => parse_cluster(&only.cluster),
+            _ => {
+                let why = match moment {
+                    Moment::Index(_) => "an index belongs to one cluster",
+                    _ => AMBIGUOUS,
+                };
+                let flags: String =
+                    choices.iter().map(|it| format!("  -cluster {}\n", it.cluster)).collect();
+                let table = self.table();
+                return Err(format!(
+                    "{why}, and there are backups of several clusters: name one of them with -cluster\n{flags}{table}"
+                ));
+            }
+        };
+        cluster.ok_or_else(|| "there are no backups of that time".to_owned())
+    }
+
+    pub fn table(&self) -> String {
+        let continuous = Some(table::of_catalog(&self.catalog, None)).filter(|it| !it.is_empty());
+        let singles = self.singles.as_ref().map(|singles| singles.table(None));
+        continuous.into_iter().chain(singles).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Why there may be newer data than a plain restore gives.
+    pub fn warning(&self) -> Option<String> {
+        self.singles.as_ref()?.warning()
+    }
+}
+
+fn no_bases(location: &Location) -> String {
+    format!(
+        "{location}: every description of a copy is missing, which should lie in {BASES}. Without one, nothing can be restored."
+    )
+}

@@ -1,0 +1,181 @@
+//! The ancestry of the clusters at a continuous destination, for `backup::lineage`.
+//!
+//! `timelines/CLUSTER.json` is written with each base backup. Release 0.1 ignores it.
+
+use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
+use super::place::Place;
+use super::segment::Segment;
+use crate::backup::age::unix_us;
+use crate::backup::lineage::{self, Origin, Replaced, Timeline};
+use crate::backup::storage::{Error, Storage};
+use crate::command::Action;
+use crate::db::Item;
+use raft::{ClusterId, Entry, Index};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const TIMELINES: &str = "timelines/";
+const FORMAT: u64 = 1;
+const RECORD_BYTES_MAX: u64 = 1024 * 1024;
+const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
+/// More log segments than these are taken to hold a write, unread.
+const SCANNED_MAX: usize = 200;
+
+pub fn name(cluster: ClusterId) -> String {
+    format!("{TIMELINES}{cluster}.json")
+}
+
+/// The record of a cluster that has run since `since_us` at least. `empty_at`: nobody had written
+/// up to this index.
+pub fn record(
+    place: &Place,
+    cluster: ClusterId,
+    origin: Option<&Origin>,
+    since_us: i64,
+    empty_at: Option<Index>,
+) -> Result<String, Error> {
+    let (all, cluster) = (read(place, &[])?, cluster.to_string());
+    let began_us = all.iter().find(|it| it.cluster == cluster).map_or(since_us, |it| it.began_us);
+    let record = json!({
+        "format": FORMAT,
+        "replaces": lineage::replaced_by(&cluster, origin, &all),
+        "began_us": began_us,
+        "empty_at": empty_at.map(|index| index.0),
+    });
+    Ok(record.to_string())
+}
+
+/// What is read of one cluster. Names stand with the times when they were stored.
+#[derive(Default)]
+struct Found {
+    bases: Vec<(BaseName, i64)>,
+    /// Those around the last two base backups.
+    segments: Vec<(SegmentName, i64)>,
+    record: Value,
+}
+
+/// The timelines of all clusters, joined with `periodic` ones of the same destination.
+pub fn read(place: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error> {
+    let mut clusters = find(place)?;
+    for found in clusters.values_mut() {
+        found.list_segments(&*place.storage)?;
+    }
+    let mut all: Vec<_> = clusters.iter().map(|(id, found)| found.timeline(*id)).collect();
+    all.extend_from_slice(periodic);
+    if all.len() == 1 {
+        return Ok(all);
+    }
+    let records: Vec<Replaced> = all.iter().filter_map(|it| it.replaces.clone()).collect();
+    let unrecorded = all.iter().filter(|it| it.replaces.is_none());
+    let beginnings: Vec<i64> = unrecorded.map(|it| it.began_us).collect();
+    // The log also grows by elections, strong reads and divergence checks.
+    for (timeline, found) in all.iter_mut().zip(clusters.values()) {
+        let mut seen: Vec<_> = records.iter().filter_map(|it| it.get(&timeline.cluster)).collect();
+        seen.sort_unstable();
+        if found.empty_at().is_some_and(|index| found.is_idle_after(index, place)) {
+            timeline.last_write = 0;
+        } else if let Some(index) = seen.into_iter().find(|it| found.is_idle_after(**it, place)) {
+            timeline.last_write = timeline.last_write.min(*index);
+        }
+        for began_us in beginnings.iter().copied().filter(|it| *it > timeline.began_us) {
+            let index = found.index_at(began_us).filter(|_| began_us < timeline.ended_us);
+            if index.is_some_and(|index| found.is_idle_after(index, place)) {
+                timeline.ended_us = began_us;
+            }
+        }
+    }
+    Ok(lineage::ordered(all))
+}
+
+fn find(place: &Place) -> Result<BTreeMap<ClusterId, Found>, Error> {
+    let list = |prefix: &str| place.storage.list(prefix, LIST_TIME_MAX);
+    let mut clusters = BTreeMap::<_, Found>::new();
+    for entry in list(BASES)? {
+        if let Some(base) = BaseName::parse(&entry.name) {
+            clusters.entry(base.cluster).or_default().bases.push((base, unix_us(entry.modified)));
+        }
+    }
+    for entry in list(TIMELINES)? {
+        let cluster = entry.name.strip_prefix(TIMELINES).and_then(|it| it.strip_suffix(".json"));
+        let Some(cluster) = cluster.and_then(parse_cluster) else { continue };
+        // A cluster that has lost its base backups must not silently give way to its ancestor.
+        if clusters.contains_key(&cluster) || !list(&format!("{PAGES}{cluster}/"))?.is_empty() {
+            let record = place.read_if_permitted(&entry.name, RECORD_BYTES_MAX)?;
+            let record = record.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+            clusters.entry(cluster).or_default().record = record.unwrap_or_default();
+        }
+    }
+    Ok(clusters)
+}
+
+impl Found {
+    fn list_segments(&mut self, storage: &dyn Storage) -> Result<(), Error> {
+        self.bases.sort_by_key(|(base, _)| base.applied);
+        for (base, _) in self.bases.iter().rev().take(2) {
+            let chapter = SegmentName::chapter(base.cluster, base.applied.index);
+            for entry in storage.list(&chapter, LIST_TIME_MAX)? {
+                self.segments.extend(
+                    SegmentName::parse(&entry.name).map(|name| (name, unix_us(entry.modified))),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn timeline(&self, cluster: ClusterId) -> Timeline {
+        let bases = self.bases.iter().map(|(it, stored_us)| (it.applied, it.time_us, *stored_us));
+        let segments = self.segments.iter().map(|(it, stored_us)| (it.last, it.to_us, *stored_us));
+        let states = bases.chain(segments);
+        let first_state =
+            self.bases.first().map_or((0, 0), |(it, _)| (it.time_us, it.applied.term.0));
+        // The first state may be that of an ancestor. Copied objects have later storage times.
+        let active = states.clone().map(|(_, time_us, stored_us)| {
+            if time_us > first_state.0 { time_us.min(stored_us) } else { stored_us }
+        });
+        let last = states.max();
+        Timeline {
+            cluster: cluster.to_string(),
+            last_write: last.map_or(1, |(id, ..)| id.index.0),
+            replaces: serde_json::from_value(self.record["replaces"].clone()).ok(),
+            first_state,
+            began_us: active.chain(self.record["began_us"].as_i64()).min().unwrap_or(0),
+            ended_us: last.map_or(0, |(_, time_us, stored_us)| time_us.min(stored_us)),
+        }
+    }
+
+    /// The last entry that was stored by this time.
+    fn index_at(&self, time_us: i64) -> Option<u64> {
+        let stored = self.segments.iter().filter(|(_, stored_us)| *stored_us <= time_us);
+        stored.map(|(name, _)| name.last.index.0).max()
+    }
+
+    fn empty_at(&self) -> Option<u64> {
+        let timeless = self.bases.iter().rfind(|(base, _)| base.time_us == 0);
+        self.record["empty_at"].as_u64().or(timeless.map(|(base, _)| base.applied.index.0))
+    }
+
+    /// Whether it is certain that the backups hold no write after this index.
+    fn is_idle_after(&self, index: u64, place: &Place) -> bool {
+        let mut later: Vec<_> = self.segments.iter().map(|(name, _)| name).collect();
+        later.retain(|name| name.last.index.0 > index);
+        later.sort_by_key(|name| name.before.index);
+        let end = later.iter().try_fold(index, |end, name| {
+            (name.before.index.0 <= end).then_some(end.max(name.last.index.0))
+        });
+        let newest = self.bases.last().map_or(0, |(base, _)| base.applied.index.0);
+        let is_idle = |name: &&SegmentName| {
+            let Ok(segment) = Segment::fetch(place, name) else { return false };
+            let is_idle = |entry: Entry| entry.id.index.0 <= index || !may_write(&entry);
+            segment.entries().is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(is_idle)))
+        };
+        end.is_some_and(|end| end >= newest)
+            && later.len() <= SCANNED_MAX
+            && later.iter().all(is_idle)
+    }
+}
+
+fn may_write(entry: &Entry) -> bool {
+    let Ok(item) = Item::decode(entry) else { return true };
+    item.has_sql() || item.command().is_some_and(|it| matches!(it.action, Action::LoadCommit(_)))
+}

@@ -1,0 +1,120 @@
+//! Fetches a copy of the database again, makes a database of it, and compares that with the one of
+//! the leader: only a restored backup is one.
+
+use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
+use super::name::BaseName;
+use super::place::{Place, Trouble};
+use crate::db::{CopyTarget, Fatal, HashSource, check_integrity};
+use crate::sys::machine::disk;
+use crate::sys::machine::unnamed::FREE_BYTES_MIN;
+use crate::sys::machine::writeback::free;
+use crate::sys::random;
+use crate::text::size::friendly;
+use rustix::fs::{FlockOperation, flock};
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+
+/// How the names of directories for trials begin.
+const WORK_DIR: &str = "archive-trial-";
+
+/// Who tries out a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum User {
+    /// A node. Its requests have priority.
+    Node,
+    /// A command, which does nothing else.
+    Command,
+}
+
+/// A directory that is removed at the end, without hindering others that use the disk.
+pub struct WorkDir {
+    pub path: PathBuf,
+    /// Locked as long as the directory is in use.
+    _lock: File,
+}
+
+impl WorkDir {
+    /// # Errors
+    /// The directory `dir` cannot be written.
+    pub fn create(dir: &Path) -> io::Result<WorkDir> {
+        let path = dir.join(format!("{WORK_DIR}{:016x}", random::u64()?));
+        // It holds everything that is in the database.
+        DirBuilder::new().mode(0o700).create(&path)?;
+        let lock = File::open(&path)?;
+        flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+        Ok(WorkDir { path, _lock: lock })
+    }
+}
+
+impl Drop for WorkDir {
+    fn drop(&mut self) {
+        // Whatever fails here, the next start removes the rest.
+        for found in std::fs::read_dir(&self.path).into_iter().flatten().flatten() {
+            let file = File::options().write(true).open(found.path());
+            if let Some((file, meta)) = file.ok().zip(found.metadata().ok()) {
+                free(&file, 0, meta.len());
+            }
+        }
+        let _ = std::fs::remove_dir_all(&self.path);
+    }
+}
+
+/// Removes what processes have left that died during a trial.
+///
+/// # Errors
+/// The directory cannot be changed.
+pub fn clear(dir: &Path) -> io::Result<()> {
+    for found in std::fs::read_dir(dir)? {
+        let found = found?;
+        if !found.file_name().to_string_lossy().starts_with(WORK_DIR) {
+            continue;
+        }
+        let lock = File::open(found.path())?;
+        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok() {
+            std::fs::remove_dir_all(found.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Restores the copy into a file in `dir`. Each page must be the one that was copied, SQLite must
+/// find no fault in the whole, and the content must be that of the leader at this entry. Needs room
+/// for the database. Returns the size of the objects that were read.
+///
+/// # Errors
+/// [`Trouble::Bad`]: this copy must not be used. Otherwise it could not be tried out now.
+pub fn try_out(place: &Place, name: &BaseName, dir: &Path, user: User) -> Result<u64, Trouble> {
+    let on_disk = |error: io::Error| Trouble::Failed(format!("the disk refuses: {error}"));
+    let bad = |text: String| Trouble::Bad { name: name.text(), text };
+    let object = place.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
+    let description = Description::decode(name, &object).map_err(bad)?;
+    let needed = description.meta.bytes() + FREE_BYTES_MIN;
+    if disk::free_bytes(dir).map_err(on_disk)? < needed {
+        let (dir, needed) = (dir.display(), friendly(needed));
+        let text = format!("{dir} has no room to restore {}: it needs {needed}", name.text());
+        return Err(Trouble::Failed(text));
+    }
+    let work = WorkDir::create(dir).map_err(on_disk)?;
+    let mut target = CopyTarget::create(&work.path, &description.meta).map_err(on_disk)?;
+    if user == User::Command {
+        target = target.without_pauses();
+    }
+    base::read_pages(place, name, &description, |pages| target.write(pages).map_err(on_disk))?;
+    let restored = target.finish(description.checksum).map_err(bad)?;
+    let unsound = |fatal: Fatal| bad(fatal.to_string());
+    check_integrity(&restored.path).map_err(unsound)?;
+    let mut source = HashSource::pin(&restored.path).map_err(unsound)?;
+    if user == User::Command {
+        source = source.without_pauses();
+    }
+    match source.hash(&AtomicBool::new(false)).map_err(unsound)? == Some(description.content) {
+        true => Ok(description.bytes()),
+        false => Err(bad(format!(
+            "it can be restored, but its content is not that of the database at entry {}: it was changed before it was sent",
+            name.applied.index
+        ))),
+    }
+}

@@ -1,0 +1,25 @@
+//! Periodic backups (`-auto-backup`) and the automatic restore (`-auto-restore`).
+//!
+//! - `settings`: reads the configuration files
+//! - `service`: the thread that uploads backups while this node leads; `schedule` says when
+//! - `pipe`: carries a backup from the thread that makes it to the one that uploads it
+//! - `objects`: the names and metadata of backups, and which are too old
+//! - `survey`: the backups at a destination, in their order
+//! - `trial`: fetches a backup and tries it out, because only a restored backup is one
+//! - `restore`: gives a new cluster its data, before anybody can use it
+//!
+//! Nobody waits for these threads: not Raft, not the applier, and no client.
+
+pub mod objects;
+mod pipe;
+mod restore;
+pub(crate) mod schedule;
+mod service;
+pub mod settings;
+pub(crate) mod survey;
+pub mod trial;
+
+pub use restore::Restore;
+pub(crate) use restore::fetch_single;
+pub use service::{Backups, Plan};
+pub use settings::{BackupSettings, Keep, RestoreSettings};

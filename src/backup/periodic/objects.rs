@@ -1,0 +1,325 @@
+//! The names of backups in their storage, and what is known of each.
+//!
+//! With `timestamp`, an object is named `YYYYMMDDHHMMSS_NAME` (in UTC), by the clock of the leader.
+//! That clock may have been wrong, so the name alone does not tell which backup is the newest.
+
+use super::settings::Keep;
+use super::survey::Survey;
+use crate::backup::age;
+use crate::backup::storage::{Entry, Error, ErrorKind, Kind, Metadata, Storage};
+use crate::db::{LogicalHash, hash};
+use crate::text::time::{compact_utc, parse_utc};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// For questions about objects, and for small ones.
+pub const ASK_TIME_MAX: Duration = Duration::from_secs(60);
+/// Digits of the time in a name.
+const STAMP_DIGITS: usize = 14;
+
+/// Own backups are not looked for behind so many others, which are usually older than this cluster.
+const FOREIGN_MAX: usize = 20;
+
+/// The metadata that tells of which cluster the backup is.
+const CLUSTER: &str = "ferrolite-cluster";
+/// The metadata with the hash of the content. Without `verify` there is none.
+const CONTENT: &str = "ferrolite-content";
+/// The version of that hash. Without it, 1.
+const CONTENT_FORMAT: &str = "ferrolite-content-format";
+
+/// What the metadata of a backup say: up to which entry of which cluster it goes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Id {
+    pub index: u64,
+    pub cluster: String,
+}
+
+/// The newest backup that a node has made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Newest {
+    pub name: String,
+    pub id: Id,
+    /// See [`content`].
+    pub content: Option<LogicalHash>,
+}
+
+/// The hash of what a backup must contain. `None` too if a newer release has computed it.
+pub fn content(metadata: &Metadata) -> Option<LogicalHash> {
+    if metadata.get(CONTENT_FORMAT).is_some_and(|format| format.parse() != Ok(hash::FORMAT)) {
+        return None;
+    }
+    blake3::Hash::from_hex(metadata.get(CONTENT)?).ok().map(Into::into)
+}
+
+/// The name of the index is rqlite's, which differs between the storages.
+const INDEX: &str = "rqlite-auto-backup-id";
+const INDEX_S3: &str = "x-rqlite-auto-backup-id";
+
+impl Id {
+    pub fn to_metadata(&self, kind: Kind, content: Option<LogicalHash>) -> Metadata {
+        let index_key = if kind == Kind::S3 { INDEX_S3 } else { INDEX };
+        let index = (index_key.to_owned(), self.index.to_string());
+        let format = content.map(|_| (CONTENT_FORMAT.to_owned(), hash::FORMAT.to_string()));
+        let content =
+            content.map(|hash| (CONTENT.to_owned(), blake3::Hash::from(hash).to_hex().to_string()));
+        let known = [index, (CLUSTER.to_owned(), self.cluster.clone())];
+        known.into_iter().chain(content).chain(format).collect()
+    }
+
+    pub(super) fn from_metadata(metadata: &Metadata) -> Option<Id> {
+        let index = metadata.get(INDEX).or_else(|| metadata.get(INDEX_S3))?.parse().ok()?;
+        Some(Id { index, cluster: metadata.get(CLUSTER)?.clone() })
+    }
+}
+
+/// The name of a backup that is made now.
+pub fn stamped(name: &str, now: SystemTime) -> String {
+    let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let time = compact_utc(i64::try_from(seconds).unwrap_or(i64::MAX));
+    format!("{}_{name}", time.replace(['T', 'Z'], ""))
+}
+
+/// The time at the start of a name, in microseconds since 1970, and the rest of the name.
+pub(crate) fn split_stamp(name: &str) -> Option<(i64, &str)> {
+    let (stamp, rest) = name.split_once('_')?;
+    if stamp.len() != STAMP_DIGITS || !stamp.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(|at| &stamp[at..at + 2]);
+    let time = format!("{}-{month}-{day}T{hour}:{minute}:{second}Z", &stamp[..4]);
+    Some((parse_utc(&time)? * 1_000_000, rest))
+}
+
+/// All backups with a time in their name, from the oldest to the newest.
+pub fn all_stamped(storage: &dyn Storage, name: &str) -> Result<Vec<Entry>, Error> {
+    let entries = Survey::take(storage, name)?.backups.into_iter().map(|backup| backup.entry);
+    Ok(entries.filter(|entry| entry.name != name).collect())
+}
+
+/// The newest among the object `name` and those that have a time before this name.
+pub fn named(storage: &dyn Storage, name: String) -> Result<String, Error> {
+    let survey = Survey::take(storage, &name)?;
+    let newest = survey.newest().map_err(|choices| Error::new(ErrorKind::Refused, choices))?;
+    Ok(newest.map_or(name, |newest| newest.entry.name.clone()))
+}
+
+/// What the newest backup is. `None`: there is none, or somebody else has made it.
+pub fn newest(storage: &dyn Storage, name: &str, timestamp: bool) -> Result<Option<Newest>, Error> {
+    let mut backups = Survey::take(storage, name)?.backups.into_iter();
+    let newest = backups.rfind(|backup| backup.stamp_us.is_some() == timestamp);
+    Ok(newest.and_then(|it| {
+        Some(Newest { name: it.entry.name, id: it.id?, content: content(&it.metadata) })
+    }))
+}
+
+/// Deletes the backups that need not be kept, and returns their number. Only those of `cluster` are
+/// ever deleted: what another cluster has left may be all that there is of it. `made`, the newest
+/// one, always stays.
+pub fn delete_old(
+    storage: &dyn Storage,
+    name: &str,
+    made: &str,
+    cluster: &str,
+    keep: Keep,
+    now: SystemTime,
+) -> Result<usize, Error> {
+    delete_among(&Survey::take(storage, name)?, storage, made, cluster, keep, now)
+}
+
+/// See [`delete_old`].
+pub(super) fn delete_among(
+    survey: &Survey,
+    storage: &dyn Storage,
+    made: &str,
+    cluster: &str,
+    keep: Keep,
+    now: SystemTime,
+) -> Result<usize, Error> {
+    let mut stamped: Vec<_> = survey.backups.iter().filter(|it| it.stamp_us.is_some()).collect();
+    // The backups of others must not take the places of those that stay.
+    stamped.retain(|it| it.id.is_none() || it.is_of(cluster));
+    stamped.sort_by_key(|it| (it.entry.name == made, it.is_of(cluster)));
+    let entries = stamped.into_iter().map(|it| it.entry.clone()).collect();
+    let (mut deleted, mut foreign) = (0, 0);
+    for old in too_old(entries, made, keep, now).into_iter().rev() {
+        let head = storage.head(&old, ASK_TIME_MAX)?;
+        let id = head.and_then(|head| Id::from_metadata(&head.metadata));
+        if id.is_some_and(|id| id.cluster == cluster) {
+            storage.delete(&old, ASK_TIME_MAX)?;
+            deleted += 1;
+            continue;
+        }
+        foreign += 1;
+        if foreign == FOREIGN_MAX {
+            break;
+        }
+    }
+    Ok(deleted)
+}
+
+/// `entries`: from the oldest to `made`. If that is missing, all are needed.
+fn too_old(mut entries: Vec<Entry>, made: &str, keep: Keep, now: SystemTime) -> Vec<String> {
+    let stored: Vec<_> = entries.iter().map(|entry| entry.modified).collect();
+    if entries.pop().is_none_or(|newest| newest.name != made) {
+        return Vec::new();
+    }
+    match keep {
+        Keep::Newest(count) => entries.truncate(stored.len().saturating_sub(count)),
+        Keep::Younger(age) => {
+            // The clock of this node and that of the storage must agree that it is not recent.
+            let recent = age::unix_us(now) - age::micros(age)..=age::unix_us(now);
+            let mut expired = age::expired(&stored, age).into_iter();
+            entries.retain(|entry| {
+                let is_recent =
+                    split_stamp(&entry.name).is_some_and(|(at, _)| recent.contains(&at));
+                expired.next() == Some(true) && !is_recent
+            });
+        }
+    }
+    entries.into_iter().map(|entry| entry.name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::storage::Location;
+    use crate::sys::cancel::Cancel;
+    use crate::sys::random;
+    use std::fs::File;
+    use std::path::PathBuf;
+    use std::sync::Arc;
+
+    #[test]
+    fn the_time_stands_before_the_name() {
+        let time = UNIX_EPOCH + Duration::from_secs(1_704_164_645);
+        assert_eq!(stamped("b.gz", time), "20240102030405_b.gz");
+        for (entry, is_ours) in [
+            ("20240102030405_b.gz", true),
+            ("b.gz", false),
+            ("20240102030405_ab.gz", false),
+            ("2024010203040_b.gz", false),
+            ("2024010203040x_b.gz", false),
+            ("x/20240102030405_b.gz", false),
+        ] {
+            assert_eq!(
+                split_stamp(entry) == Some((age::unix_us(time), "b.gz")),
+                is_ours,
+                "{entry}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_newest_backup_always_stays() {
+        let names = ["20240101000000_b", "20240102000000_b", "20240103000000_b"];
+        let now = UNIX_EPOCH + Duration::from_secs(1_704_283_200);
+        let days = |days: u32| Duration::from_secs(24 * 3600) * days;
+        let entry = |(name, age): (&str, u32)| Entry {
+            name: name.to_owned(),
+            bytes: 1,
+            modified: now - days(age),
+        };
+        let old = |keep, now| {
+            let entries = names.into_iter().zip([2, 1, 0]).map(entry).collect();
+            too_old(entries, names[2], keep, now)
+        };
+        assert_eq!(stamped("b", now), "20240103120000_b");
+        assert_eq!(old(Keep::Newest(2), now), names[..1]);
+        assert_eq!(old(Keep::Newest(9), now), [""; 0]);
+        let hours = |hours: u64| Keep::Younger(Duration::from_secs(hours * 3600));
+        assert_eq!(old(hours(37), now), names[..1]);
+        assert_eq!(old(hours(1), now), names[..2]);
+        assert_eq!(old(hours(24 * 365 * 100), now), [""; 0]);
+        let ahead = now + days(1000);
+        assert_eq!(old(hours(24 * 7), ahead), [""; 0], "only the clock of this node is ahead");
+        let named_ahead = entry(("20990101000000_b", 9));
+        let entries = vec![named_ahead, entry((names[2], 0))];
+        let old = too_old(entries, names[2], hours(24 * 7), now);
+        assert_eq!(old, ["20990101000000_b"], "its leader's clock was ahead");
+    }
+
+    fn scratch() -> (PathBuf, Arc<dyn Storage>) {
+        let dir = std::env::temp_dir().join(format!("keep-{:x}", random::u64().expect("random")));
+        let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
+        let storage = location.open_directory(&Cancel::default()).expect("it opens");
+        (dir, storage)
+    }
+
+    fn put(storage: &dyn Storage, name: &str, id: Option<Id>) {
+        let metadata = id.map(|id| id.to_metadata(Kind::File, None)).unwrap_or_default();
+        storage.put(name, &mut &b"x"[..], None, &metadata, ASK_TIME_MAX).expect("it is stored");
+    }
+
+    /// Which of several backups is the newest, and which stay, whatever was wrong with the clocks.
+    #[test]
+    fn a_clock_that_was_wrong_does_not_cost_the_newest_backup() {
+        let (dir, storage) = scratch();
+        // Names, the days after which they were stored, and up to where they go. The newest one and
+        // the one before it are expected to stay.
+        let ahead = [("20990101000000_b", 0, 1), ("20990102000000_b", 1, 2)];
+        let usual = [("20240103000000_b", 2, 3), ("20240104000000_b", 3, 4)];
+        let behind = [("20010101000000_b", 4, 5)];
+        // Somebody has copied them in any order, to a place where they got new times.
+        let copied = [
+            ("20240102000000_b", 3002, 2),
+            ("20240103000000_b", 3000, 3),
+            ("20240104000000_b", 3001, 4),
+        ];
+        let started = UNIX_EPOCH + Duration::from_secs(1_704_067_200);
+        for (backups, before, expected) in [
+            ([&ahead[..], &usual].concat(), "20240103000000_b", "20240104000000_b"),
+            ([&usual[..], &behind].concat(), "20240104000000_b", "20010101000000_b"),
+            (copied.to_vec(), "20240103000000_b", "20240104000000_b"),
+        ] {
+            for (name, days, index) in &backups {
+                put(&*storage, name, Some(Id { index: *index, cluster: "a".to_owned() }));
+                let file = File::open(dir.join(name)).expect("it is there");
+                let stored = started + Duration::from_secs(24 * 3600) * *days;
+                file.set_modified(stored).expect("a time");
+            }
+            assert_eq!(named(&*storage, "b".to_owned()).ok().as_deref(), Some(expected));
+            let found = newest(&*storage, "b", true).expect("the disk works");
+            assert_eq!(found.map(|found| found.name).as_deref(), Some(expected));
+            for staying in [&[before, expected][..], &[expected]] {
+                let keep = Keep::Newest(staying.len());
+                delete_old(&*storage, "b", expected, "a", keep, SystemTime::now())
+                    .expect("they can go");
+                let left = all_stamped(&*storage, "b").expect("a list");
+                assert_eq!(left.iter().map(|it| &it.name[..]).collect::<Vec<_>>(), staying);
+            }
+            storage.delete(expected, ASK_TIME_MAX).expect("it can go");
+        }
+        std::fs::remove_dir_all(&dir).expect("only the test uses it");
+    }
+
+    #[test]
+    fn only_backups_of_the_same_cluster_are_deleted() {
+        let (dir, storage) = scratch();
+        for (day, cluster) in
+            [(1, Some("a")), (2, Some("b")), (3, None), (4, Some("a")), (5, Some("a"))]
+        {
+            let id = cluster.map(|cluster| Id { index: 1, cluster: cluster.to_owned() });
+            put(&*storage, &format!("202401{day:02}000000_b"), id);
+        }
+        let keep = Keep::Newest(1);
+        let made = "20240105000000_b";
+        let deleted = delete_old(&*storage, "b", made, "a", keep, SystemTime::now());
+        assert_eq!(deleted.expect("they can go"), 2);
+        let left = storage.list("", ASK_TIME_MAX).expect("a list");
+        let days: Vec<_> = left.iter().map(|entry| &entry.name[6..8]).collect();
+        assert_eq!(days, ["02", "03", "05"]);
+        std::fs::remove_dir_all(&dir).expect("only the test uses it");
+    }
+
+    #[test]
+    fn an_id_is_found_again_in_the_metadata() {
+        let id = Id { index: 7, cluster: "ab".to_owned() };
+        for kind in [Kind::File, Kind::S3, Kind::Gcs] {
+            for hash in [None, Some([7; 32])] {
+                let metadata = id.to_metadata(kind, hash);
+                assert_eq!(Id::from_metadata(&metadata), Some(id.clone()));
+                assert_eq!(content(&metadata), hash);
+            }
+        }
+        assert_eq!(Id::from_metadata(&Metadata::new()), None);
+    }
+}

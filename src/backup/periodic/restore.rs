@@ -1,0 +1,278 @@
+//! Loads a backup into a new cluster (`-auto-restore`).
+//!
+//! Up to the end, nobody else reaches the node: clients and other nodes are told that the store is
+//! not open. So nobody can write to the empty database, and a node that could not be restored never
+//! looks healthy. The node that leads loads the backup through the log, and the others wait for it.
+//! After a crash, the next start begins again, unless the load was applied.
+
+use super::settings::RestoreSettings;
+use super::survey::Survey;
+use super::trial::{self, Fetched};
+use crate::auth::Callers;
+use crate::backup::lineage::{ORIGIN_FILE, Origin};
+use crate::backup::storage::{Location, Storage};
+use crate::coordinator::{
+    Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic,
+};
+use crate::node::NodeHandle;
+use crate::sys::cancel::Cancel;
+use crate::sys::durable;
+use crate::telemetry::vars;
+use crate::text::duration;
+use crossbeam_channel::{RecvTimeoutError, bounded};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::thread::Builder;
+use std::time::{Duration, Instant};
+
+/// Between two looks at what is waited for.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the leader may take to say whether it serves.
+const LEADER_TIME_MAX: Duration = Duration::from_secs(1);
+/// The limit for each step of the load that waits for other nodes.
+const STEP_TIME_MAX: Duration = Duration::from_secs(30);
+/// Without a limit by the operator. A silent connection ends much earlier.
+const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// A download that cannot be resumed begins again.
+const DOWNLOADS_MAX: u32 = 3;
+
+/// Makes a database file in a directory of the newest state at a location.
+type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin), String>;
+
+/// See the module.
+pub struct Restore {
+    settings: RestoreSettings,
+    fetch: Fetch,
+}
+
+impl Restore {
+    /// Reads the configuration file. Nothing is asked over the network.
+    ///
+    /// # Errors
+    /// The text for the operator.
+    pub fn read(path: &Path) -> Result<Restore, String> {
+        Restore::read_with(path, |location, dir, cancel| {
+            let (storage, name) =
+                location.open_object(cancel).map_err(|error| error.to_string())?;
+            let survey = Survey::take(&*storage, &name).map_err(|error| error.to_string())?;
+            let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
+            Ok((fetch_single(&*storage, name, dir)?, Origin::of(&survey.timelines)))
+        })
+    }
+
+    /// Like [`Restore::read`], for a module that knows more kinds of backup.
+    pub(crate) fn read_with(path: &Path, fetch: Fetch) -> Result<Restore, String> {
+        Ok(Restore { settings: RestoreSettings::read(path)?, fetch })
+    }
+
+    /// Blocks until the cluster has its data, or does not need any. `dir` is the data directory.
+    /// `coordinator` must be one that nobody else asks.
+    ///
+    /// # Errors
+    /// The restore has failed, or `cancel` came first. The next start tries again.
+    pub fn run(
+        &self,
+        dir: &Path,
+        coordinator: &Coordinator,
+        node: &NodeHandle,
+        cancel: &Cancel,
+    ) -> Result<(), String> {
+        let applier = &node.state().applier;
+        let has_data = || applier.changed_index.load(Ordering::Acquire) > 0;
+        if has_data() {
+            log::info!(
+                target: "rqlited",
+                "auto-restore requested, but data already exists in {}, skipping", dir.display()
+            );
+            return Ok(());
+        }
+        // What another leader has committed when it served already. This node must have it too
+        // before anybody reads here.
+        let mut goal = None;
+        let is_new =
+            !dir.join(ORIGIN_FILE).exists() && applier.created_us.load(Ordering::Acquire) == 0;
+        loop {
+            let leads = node.is_leader() && applier.caught_up.load(Ordering::Acquire);
+            if !leads && goal.is_none() {
+                // Then that one has its data, or shall have none.
+                goal = coordinator.other_leader_commit(LEADER_TIME_MAX);
+            }
+            if has_data() || goal.is_some_and(|goal| node.applied() >= goal) {
+                vars::store::NUM_AUTO_RESTORES_SKIPPED.add(1);
+                log::info!(
+                    target: "store", "different node became leader, not performing auto-restore"
+                );
+                // This node may come to lead before the cluster has made its first backup.
+                if is_new && has_data() && !self.settings.continue_on_failure {
+                    note(&Origin::default(), dir, node)?;
+                }
+                return Ok(());
+            }
+            if leads {
+                let opened = self.settings.location.open_directory(cancel);
+                opened.map_err(|error| format!("failed to create storage client: {error}"))?;
+                match self.restore(dir, coordinator, node, cancel) {
+                    Ok(true) => {
+                        vars::store::NUM_AUTO_RESTORES.add(1);
+                        return Ok(());
+                    }
+                    Ok(false) => continue,
+                    Err(_) if cancel.is_cancelled() => {}
+                    // Another node leads now, and restores.
+                    Err(error) if !node.is_leader() => {
+                        log::warn!(target: "store", "{error}");
+                    }
+                    Err(error) => {
+                        vars::store::NUM_AUTO_RESTORES_FAILED.add(1);
+                        if !self.settings.continue_on_failure {
+                            return Err(error);
+                        }
+                        // An empty cluster replaces nothing.
+                        durable::remove(dir, ORIGIN_FILE).map_err(|error| error.to_string())?;
+                        log::error!(
+                            target: "rqlited", "{error}, continuing with node startup anyway"
+                        );
+                        return Ok(());
+                    }
+                }
+            }
+            if cancel.sleep(LOOK_INTERVAL) {
+                return Err("stopped before the auto-restore: the next start does it".to_owned());
+            }
+        }
+    }
+
+    /// Returns false if the cluster has got data meanwhile.
+    fn restore(
+        &self,
+        dir: &Path,
+        coordinator: &Coordinator,
+        node: &NodeHandle,
+        cancel: &Cancel,
+    ) -> Result<bool, String> {
+        let location = &self.settings.location;
+        log::info!(target: "rqlited", "auto-restore requested, initiating download");
+        let began = Instant::now();
+        let (fetched, origin) = self.download(dir, cancel).map_err(|error| {
+            vars::downloader::NUM_DOWNLOADS_FAIL.add(1);
+            format!("failed to download auto-restore file: {error}")
+        })?;
+        vars::downloader::NUM_DOWNLOADS_OK.add(1);
+        vars::downloader::DOWNLOAD_BYTES.add(fetched.bytes);
+        let took = duration::format(began.elapsed());
+        log::info!(target: "rqlited", "auto-restore file downloaded in {took}");
+        let mut start = [0; START_BYTES];
+        if fetched.file.read_exact_at(&mut start, 0).is_err() || !has_magic(&start) {
+            return Err(format!(
+                "failed to preload auto-restore data: file {location} is not a valid SQLite file"
+            ));
+        }
+        // Another node may have led during the download, and served. After this check, nobody has
+        // written as long as the term lasts, and the load ends with the term.
+        apply_committed(node)?;
+        let loader = coordinator.apart(node.clone());
+        loader.only_in(node.term());
+        apply_committed(node)?;
+        if node.state().applier.changed_index.load(Ordering::Acquire) > 0 {
+            return Ok(false);
+        }
+        log::info!(target: "store", "this node is now leader, auto-restoring from {location}");
+        note(&origin, dir, node)?;
+        load(&loader, fetched, cancel)
+            .map_err(|error| format!("failed to auto-restore from {location}: {error}"))?;
+        log::info!(target: "store", "node auto-restored successfully from {location}");
+        Ok(true)
+    }
+
+    /// Fetches the newest state within the operator's `timeout`, however many requests it takes.
+    fn download(&self, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {
+        let (timeout, end) =
+            (self.settings.timeout.unwrap_or(DOWNLOAD_TIME_MAX), Cancel::default());
+        let watch = || {
+            crossbeam_channel::select! {
+                recv(cancel.closed()) -> _ => {}
+                recv(end.closed()) -> _ => {}
+                default(timeout) => {}
+            }
+            end.cancel();
+        };
+        std::thread::scope(|scope| {
+            let watching = Builder::new().name("restore".into()).spawn_scoped(scope, watch);
+            watching.map_err(|error| error.to_string())?;
+            let fetched =
+                (self.fetch)(&self.settings.location, dir, &end).map_err(|error| {
+                    match end.is_cancelled() {
+                        true => format!(
+                            "it is not done within the timeout of {}: {error}",
+                            duration::format(timeout)
+                        ),
+                        false => error,
+                    }
+                });
+            end.cancel();
+            fetched
+        })
+    }
+}
+
+/// Fetches a periodic backup for a restore.
+pub(crate) fn fetch_single(
+    storage: &dyn Storage,
+    name: &str,
+    dir: &Path,
+) -> Result<Fetched, String> {
+    let mut attempt = 1;
+    loop {
+        match trial::fetch(storage, name, dir, DOWNLOAD_TIME_MAX) {
+            Err(error) if error.may_pass() && attempt < DOWNLOADS_MAX => attempt += 1,
+            fetched => return fetched.map_err(|error| format!("{name}: {error}")),
+        }
+    }
+}
+
+fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), String> {
+    let written = origin.write(dir, node.state().facts.cluster);
+    written.map_err(|error| format!("{}: {error}", dir.join(ORIGIN_FILE).display()))
+}
+
+/// Waits until this node has applied everything that any leader has committed.
+///
+/// # Errors
+/// This node does not lead.
+fn apply_committed(node: &NodeHandle) -> Result<(), String> {
+    let (tx, rx) = bounded(1);
+    node.apply_committed(Box::new(move |index| drop(tx.send(index))));
+    match rx.recv_timeout(STEP_TIME_MAX) {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("no majority of the nodes answers".to_owned()),
+    }
+}
+
+fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<(), String> {
+    let request = LoadRequest {
+        source: LoadSource::File { file: fetched.file, bytes: fetched.bytes },
+        redirect: false,
+        callers: Callers::default(),
+        timeout: STEP_TIME_MAX,
+        idempotency_key: None,
+        is_first: true,
+    };
+    let (tx, rx) = bounded(1);
+    coordinator.load_file(request, Box::new(move |start| drop(tx.send(start))));
+    let start = rx.recv().map_err(|error| error.to_string())?;
+    let start = start.map_err(|error| error.to_string())?;
+    let (tx, rx) = bounded(1);
+    Builder::new()
+        .name("restore".into())
+        .spawn(move || drop(tx.send(start())))
+        .map_err(|error| error.to_string())?;
+    loop {
+        match rx.recv_timeout(LOOK_INTERVAL) {
+            Ok(loaded) => return loaded.map(drop).map_err(|error| error.to_string()),
+            Err(RecvTimeoutError::Timeout) if !cancel.is_cancelled() => {}
+            Err(_) => return Err("it was interrupted".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Makes sure that a restore would give the newest backup. Only then are older ones deleted.
+
+use super::report::Trial;
+use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use crate::backup::access::PROBE_TIME_MAX;
+use crate::backup::lineage;
+use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
+use crate::backup::periodic::trial;
+use crate::backup::storage::{Error, ErrorKind};
+use crate::telemetry::vars;
+use std::sync::Once;
+use std::time::SystemTime;
+
+impl Uploader {
+    /// Looks at what the destination holds now, and forgets a backup that it has lost.
+    pub(super) fn check_destination(&mut self) {
+        let doubt = match self.renew_survey().and_then(|()| self.look_for_loss()) {
+            Ok(()) => self.rivalry(),
+            Err(_) if self.plan.cancel.is_cancelled() => return,
+            Err(error) => self.unchecked(&error),
+        };
+        let mut state = self.report.state.lock();
+        if let (None, Some(doubt)) = (&state.doubt, &doubt) {
+            log::warn!(target: "uploader", "{doubt}");
+        }
+        state.doubt = doubt;
+    }
+
+    fn renew_survey(&mut self) -> Result<(), Error> {
+        let survey = match self.known.survey.renewed(&*self.plan.storage, &self.plan.name) {
+            // Without the right to list, an object that could be read before has gone.
+            Err(error) if !error.may_pass() && self.known.survey.unlisted.is_some() => {
+                (self.known.survey, self.known.current) = Default::default();
+                return Err(error);
+            }
+            survey => survey?,
+        };
+        if self.known.current.is_none() || self.known.replaced.is_none() {
+            let replaced =
+                lineage::replaced_by(&self.cluster(), self.origin.as_ref(), &survey.timelines);
+            self.known.replaced.get_or_insert_default().extend(replaced);
+        }
+        self.known.survey = survey;
+        Ok(())
+    }
+
+    fn unchecked(&self, error: &Error) -> Option<String> {
+        vars::uploader::NUM_SUM_GET_FAIL.add(1);
+        let Plan { storage, name, settings, .. } = &self.plan;
+        let text = format!("failed to get current ID from {}: {error}", self.destination());
+        // Credentials that can only write are a choice of the operator.
+        let may_be_meant =
+            error.kind() == ErrorKind::Refused && !settings.verify && settings.keep.is_none();
+        if !may_be_meant || storage.probe(name, PROBE_TIME_MAX).is_err() {
+            return Some(text);
+        }
+        static WARNING: Once = Once::new();
+        WARNING
+            .call_once(|| log::warn!(target: "uploader", "{text}. A lost backup may go unnoticed"));
+        None
+    }
+
+    fn look_for_loss(&mut self) -> Result<(), Error> {
+        let cluster = self.cluster();
+        let Known { current: Some(current), survey, .. } = &mut self.known else { return Ok(()) };
+        let what = match survey.named(&current.name) {
+            // Some lists lag behind.
+            None if self.plan.storage.head(&current.name, ASK_TIME_MAX)?.is_some() => return Ok(()),
+            None => "is missing",
+            // Two idle clusters would overwrite each other for ever. `rivalry` tells of it.
+            Some(found) if found.id.is_some() && !found.is_of(&cluster) => return Ok(()),
+            Some(found) => {
+                let before = current.stored.replace(found.entry.modified);
+                let is_same = found.entry.bytes == current.bytes
+                    && found.id.as_ref().is_none_or(|id| id.index == current.index)
+                    && before.is_none_or(|before| before == found.entry.modified);
+                if is_same {
+                    self.report.state.lock().loss.take_if(|_| before.is_some());
+                    return Ok(());
+                }
+                "was changed"
+            }
+        };
+        let loss = format!("the backup {} {what} at the destination", current.name);
+        log::error!(target: "uploader", "{loss}: making a new one");
+        self.known.current = None;
+        let mut state = self.report.state.lock();
+        if let Some(trial) = &mut state.trial {
+            trial.problem = Some(loss.clone());
+        }
+        state.loss = Some(loss);
+        Ok(())
+    }
+
+    fn rivalry(&self) -> Option<String> {
+        let (cluster, Known { current, survey, .. }) = (self.cluster(), &self.known);
+        let Some(current) = current else {
+            // Until its first backup, a new cluster is nobody's rival.
+            let mut records = survey.timelines.iter().filter_map(|it| it.replaces.as_ref());
+            let is_replaced = records.any(|record| record.contains_key(&cluster));
+            return lineage::rivalry(&survey.timelines, &cluster).filter(|_| is_replaced);
+        };
+        let newest = survey.backups.last().filter(|it| it.entry.name != current.name);
+        let other = newest.filter(|it| it.id.as_ref().is_none_or(|id| id.index != current.index));
+        lineage::rivalry(&survey.timelines, &cluster).or_else(|| {
+            Some(format!(
+                "a restore would not choose {}, because {} counts as newer: move it away",
+                current.name, other?.entry.name
+            ))
+        })
+    }
+
+    /// Restores the newest backup into a temporary file, if that is still to be done.
+    pub(super) fn test_restore(&mut self) {
+        let Some(current) = &mut self.known.current else { return };
+        let Some(hash) = current.untested else { return };
+        let (name, index) = (&current.name, current.index);
+        let tried =
+            trial::try_out(&*self.plan.storage, name, &self.dir, Some(&hash), TRANSFER_TIME_MAX);
+        if self.plan.cancel.is_cancelled() {
+            return;
+        }
+        let problem = tried.as_ref().err().map(|failure| failure.text.clone());
+        self.report.state.lock().trial = Some(Trial { time: SystemTime::now(), index, problem });
+        match tried {
+            Ok(()) => {
+                vars::uploader::NUM_VERIFIES_OK.add(1);
+                log::info!(target: "uploader", "the backup {name} was restored and is whole");
+                current.untested = None;
+            }
+            Err(failure) => {
+                vars::uploader::NUM_VERIFIES_FAIL.add(1);
+                log::error!(
+                    target: "uploader", "the backup {name} cannot be restored: {}", failure.text
+                );
+                if failure.is_final {
+                    // A new backup is made, even if nothing is written meanwhile.
+                    self.known.current = None;
+                }
+            }
+        }
+    }
+
+    pub(super) fn delete_old(&mut self) {
+        let cluster = self.cluster();
+        let Known { current, survey, .. } = &mut self.known;
+        let good = current
+            .as_mut()
+            .filter(|it| it.has_older && it.untested.is_none() && it.stored.is_some());
+        let Some((current, keep)) = good.zip(self.plan.settings.keep) else { return };
+        let (storage, now) = (&*self.plan.storage, SystemTime::now());
+        let deleted = objects::delete_among(survey, storage, &current.name, &cluster, keep, now);
+        match &deleted {
+            Ok(0) => {}
+            Ok(count) => log::info!(target: "uploader", "{count} old backups are deleted"),
+            Err(error) => log::warn!(target: "uploader", "old backups stay: {error}"),
+        }
+        current.has_older = deleted.is_err();
+        self.report.state.lock().retention =
+            deleted.err().map(|error| format!("old backups cannot be deleted: {error}"));
+    }
+}

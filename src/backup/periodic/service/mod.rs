@@ -1,0 +1,321 @@
+//! The thread that uploads backups. Every node has it, and only the leader does something.
+//!
+//! A backup is made when the database has changed since the last one. The index of the last entry
+//! that could change it tells this, also after a restart and on another node: it stands in the
+//! metadata of the backup.
+//!
+//! - `upload`: makes and stores one backup
+//! - `checks`: makes sure that a restore would give it, and deletes older ones
+//! - `report`: `/status` and the alarms
+
+mod checks;
+mod report;
+mod upload;
+
+use super::objects;
+use super::schedule::{Wait, rest_after};
+use super::settings::BackupSettings;
+use super::survey::Survey;
+use crate::backup::access::{Access, PROBE_TIME_MAX};
+use crate::backup::age::{self, unix_us};
+use crate::backup::lineage::{Origin, Replaced};
+use crate::backup::storage::{self, Deferred, Kind, Storage};
+use crate::coordinator::Coordinator;
+use crate::db::LogicalHash;
+use crate::node::NodeHandle;
+use crate::sys::cancel::Cancel;
+use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::vars;
+use crate::text::duration;
+use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::Mutex;
+use raft::Term;
+use report::{Reporter, State};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::Builder;
+use std::time::{Duration, SystemTime};
+
+/// Between two looks at whether this node leads.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The destination is checked at least so often, however long the interval is.
+const CHECK_INTERVAL: Duration = Duration::from_secs(900);
+/// The limit for one upload or download. A silent connection ends much earlier.
+const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+/// After a failure, the next attempt does not wait for a long interval.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(30);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// How long a stop waits for the thread: so long an upload is cleaned up.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Backups that are configured, but not begun.
+pub struct Plan {
+    settings: BackupSettings,
+    storage: Arc<dyn Storage>,
+    name: String,
+    cancel: Cancel,
+    access: Arc<Access>,
+}
+
+/// The running thread.
+pub struct Backups {
+    cancel: Cancel,
+    ended: Receiver<()>,
+}
+
+impl Plan {
+    /// Reads the configuration file. Nothing is asked over the network.
+    ///
+    /// # Errors
+    /// The text for the operator.
+    pub fn read(path: &Path) -> Result<Plan, String> {
+        let settings = BackupSettings::read(path)?;
+        let cancel = Cancel::default();
+        let (directory, name) = settings
+            .location
+            .directory_and_name()
+            .map_err(|error| format!("failed to create storage client: {error}"))?;
+        let storage = Arc::new(Deferred::new(directory, &cancel));
+        Ok(Plan { settings, storage, name, cancel, access: Arc::default() })
+    }
+
+    /// Checks that the place can be written to. A place that cannot be reached now must not keep a
+    /// node from its start.
+    ///
+    /// # Errors
+    /// The configuration is wrong.
+    pub fn check(&self) -> Result<(), String> {
+        let destination = self.settings.location.destination();
+        match storage::probe_in_time(&self.storage, &self.name, PROBE_TIME_MAX) {
+            Ok(()) => {
+                self.access.prove();
+                Ok(())
+            }
+            Err(error) if error.may_pass() => {
+                log::warn!(
+                    target: "uploader",
+                    "{destination} cannot be reached now, backups begin when it can: {error}"
+                );
+                Ok(())
+            }
+            Err(error) => Err(match self.settings.location.kind() {
+                Kind::File => format!("failed to test writing to directory: {error}"),
+                _ => format!("failed to test writing to {destination}: {error}"),
+            }),
+        }
+    }
+
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// There is no thread.
+    pub fn start(
+        self,
+        coordinator: &Arc<Coordinator>,
+        node: NodeHandle,
+        dir: PathBuf,
+    ) -> io::Result<Backups> {
+        let (ending, ended) = bounded(0);
+        let cancel = self.cancel.clone();
+        age::watch_clock();
+        let origin = Origin::read(&dir, node.state().facts.cluster);
+        // Only a node without data has been through `check`.
+        let is_new = origin.is_none() && self.access.is_proven();
+        let first_wait = Wait::new(if is_new { self.settings.interval } else { Duration::ZERO });
+        self.access.watch(&self.storage, self.name.clone(), &cancel)?;
+        let report = Arc::new(Reporter {
+            access: Arc::clone(&self.access),
+            plan: self.settings.clone(),
+            state: Mutex::default(),
+        });
+        coordinator.attach_service(Arc::clone(&report) as _);
+        let uploader = Uploader {
+            plan: self,
+            coordinator: Arc::clone(coordinator),
+            node,
+            dir,
+            report,
+            origin,
+            first_wait,
+            known: Known::default(),
+        };
+        Builder::new().name("backup".into()).spawn(move || uploader.run(ending))?;
+        Ok(Backups { cancel, ended })
+    }
+}
+
+impl Backups {
+    /// Ends an upload that is under way, and gives it a moment to clean up.
+    pub fn stop(self) {
+        self.cancel.cancel();
+        // A file server that does not answer can hold the thread. Nothing needs its end.
+        let _ = self.ended.recv_timeout(STOP_TIME_MAX);
+    }
+}
+
+/// The newest backup of this cluster.
+struct Current {
+    name: String,
+    index: u64,
+    bytes: u64,
+    /// When the destination says that it was stored. `None`: it has not been asked yet.
+    stored: Option<SystemTime>,
+    /// The hash of its content, while its restore test is still to be done.
+    untested: Option<LogicalHash>,
+    /// Retention has not yet deleted what this backup makes needless.
+    has_older: bool,
+}
+
+/// What this node has found out as the leader of one term.
+#[derive(Default)]
+struct Known {
+    /// `None`: there is none that can be restored.
+    current: Option<Current>,
+    survey: Survey,
+    replaced: Option<Replaced>,
+}
+
+struct Uploader {
+    plan: Plan,
+    coordinator: Arc<Coordinator>,
+    node: NodeHandle,
+    dir: PathBuf,
+    report: Arc<Reporter>,
+    origin: Option<Origin>,
+    /// Until the first backup of a cluster is due.
+    first_wait: Wait,
+    known: Known,
+}
+
+impl Uploader {
+    /// `_ending` is dropped at the end.
+    fn run(mut self, _ending: Sender<()>) {
+        work_in_background();
+        let (destination, interval) = (self.destination(), self.plan.settings.interval);
+        log::info!(
+            target: "uploader", "starting upload to {destination} every {}", duration::format(interval)
+        );
+        loop {
+            let term = self.node.term();
+            if self.leads(term) {
+                self.lead(term);
+                self.known = Known::default();
+                *self.report.state.lock() = State::default();
+            }
+            if self.plan.cancel.sleep(LOOK_INTERVAL.min(interval)) {
+                break;
+            }
+        }
+        log::info!(target: "uploader", "upload service shutting down");
+    }
+
+    fn leads(&self, term: Term) -> bool {
+        // Before the first entry of its own term, a leader does not know all that is committed.
+        let applied_term = Term(self.node.state().applier.applied_term.load(Ordering::Acquire));
+        self.node.is_leader() && self.node.term() == term && applied_term == term
+    }
+
+    fn lead(&mut self, term: Term) {
+        let (interval, mut failures) = (self.plan.settings.interval, 0);
+        let (mut backup, mut check) = (self.take_over(), Wait::new(Duration::ZERO));
+        while !self.plan.cancel.sleep(backup.left().min(check.left()).min(LOOK_INTERVAL))
+            && self.leads(term)
+        {
+            let is_due = backup.left().is_zero();
+            if !is_due && !check.left().is_zero() {
+                continue;
+            }
+            let began = Wait::new(interval);
+            let had_one = self.known.current.is_some();
+            self.check_destination();
+            let is_due = is_due || had_one && self.known.current.is_none();
+            if is_due {
+                self.back_up();
+            }
+            self.test_restore();
+            self.delete_old();
+            let state = self.report.state.lock();
+            failures = if state.needs_retry() { failures + 1 } else { 0 };
+            let retry = if failures > 0 { retry_pause(failures) } else { Duration::MAX };
+            check = began.with_length(CHECK_INTERVAL.min(retry));
+            let is_missing =
+                state.problem.is_some() || state.trial.is_some() && self.known.current.is_none();
+            backup = match (is_due, is_missing) {
+                (true, true) => began.with_length(interval.min(retry)),
+                (true, false) => began,
+                (false, true) => Wait::new(backup.left().min(retry)),
+                (false, false) => backup,
+            };
+        }
+    }
+
+    /// Continues the schedule of the last process or leader.
+    fn take_over(&mut self) -> Wait {
+        self.check_destination();
+        let (cluster, index, settings) =
+            (self.cluster(), self.changed_index(), &self.plan.settings);
+        let mut backups = self.known.survey.backups.iter();
+        let newest =
+            backups.rfind(|it| it.is_of(&cluster) && it.stamp_us.is_some() == settings.timestamp);
+        let Some((newest, id)) = newest.and_then(|it| Some((it, it.id.as_ref()?))) else {
+            return self.first_wait;
+        };
+        if id.index > index {
+            // A recovery by hand has given up what it holds.
+            return Wait::new(Duration::ZERO);
+        }
+        if id.index == index {
+            vars::uploader::NUM_UPLOADS_SKIPPED_ID.add(1);
+        }
+        self.known.current = Some(Current {
+            name: newest.entry.name.clone(),
+            index: id.index,
+            bytes: newest.entry.bytes,
+            stored: None,
+            // The process that has made it may have ended before its restore test.
+            untested: objects::content(&newest.metadata).filter(|_| settings.verify),
+            has_older: true,
+        });
+        Wait::new(rest_after(newest, settings.interval, unix_us(SystemTime::now())))
+    }
+
+    fn destination(&self) -> String {
+        self.plan.settings.location.destination()
+    }
+
+    fn cluster(&self) -> String {
+        self.node.state().facts.cluster.to_string()
+    }
+
+    fn changed_index(&self) -> u64 {
+        self.node.state().applier.changed_index.load(Ordering::Relaxed)
+    }
+
+    /// Makes a backup if there is something new.
+    fn back_up(&mut self) {
+        let (cluster, Known { current, survey, .. }) = (self.cluster(), &self.known);
+        // Neither an empty database nor one that a restore has replaced may overwrite a backup.
+        let replaced = survey.timelines.iter().filter_map(|it| it.replaces.as_ref()?.get(&cluster));
+        let covered = replaced.chain(current.as_ref().map(|current| &current.index)).max();
+        if self.changed_index() <= covered.copied().unwrap_or(0) {
+            vars::uploader::NUM_UPLOADS_SKIPPED.add(1);
+            self.report.state.lock().problem = None;
+            return;
+        }
+        let problem = self.upload().err().filter(|_| !self.plan.cancel.is_cancelled());
+        self.report.state.lock().problem.clone_from(&problem);
+        match problem {
+            None => self.check_destination(),
+            Some(problem) => {
+                vars::uploader::NUM_UPLOADS_FAIL.add(1);
+                log::error!(target: "uploader", "failed to upload to {}: {problem}", self.destination());
+            }
+        }
+    }
+}
+
+fn retry_pause(failures: u32) -> Duration {
+    RETRY_PAUSE_MIN.saturating_mul(1 << (failures - 1).min(10)).min(RETRY_PAUSE_MAX)
+}

@@ -1,0 +1,112 @@
+//! What `/status` and the alarms show of periodic backups.
+
+use crate::backup::access::Access;
+use crate::backup::periodic::settings::BackupSettings;
+use crate::coordinator::Service;
+use crate::text::duration;
+use crate::text::time::{Digits, ZERO, rfc3339_local};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+/// After this long without taking any data, the storage hangs. A file server can do so for ever.
+const SILENCE_USUAL: Duration = Duration::from_secs(900);
+
+pub struct Reporter {
+    pub plan: BackupSettings,
+    pub access: Arc<Access>,
+    pub state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub struct State {
+    pub last: Option<Upload>,
+    pub trial: Option<Trial>,
+    /// Why the last attempt has failed.
+    pub problem: Option<String>,
+    /// What has happened to a backup, until a later check finds the next one unchanged.
+    pub loss: Option<String>,
+    /// Why a restore may not give the newest backup of this cluster.
+    pub doubt: Option<String>,
+    /// Why old backups stay.
+    pub retention: Option<String>,
+    /// Since when the storage has not asked for more of the backup that it gets.
+    pub silent_since: Option<Instant>,
+}
+
+pub struct Upload {
+    pub time: SystemTime,
+    pub took: Duration,
+    pub index: u64,
+}
+
+pub struct Trial {
+    pub time: SystemTime,
+    pub index: u64,
+    pub problem: Option<String>,
+}
+
+impl State {
+    pub fn needs_retry(&self) -> bool {
+        let has_failed = self.trial.as_ref().is_some_and(|trial| trial.problem.is_some());
+        has_failed || self.problem.is_some() || self.findings().next().is_some()
+    }
+
+    fn findings(&self) -> impl Iterator<Item = String> {
+        [&self.loss, &self.doubt, &self.retention].into_iter().flatten().cloned()
+    }
+}
+
+impl Service for Reporter {
+    fn name(&self) -> &'static str {
+        "auto_backups"
+    }
+
+    fn status(&self) -> Value {
+        let state = self.state.lock();
+        let last = state.last.as_ref();
+        let mut status = json!({
+            "upload_destination": self.plan.location.destination(),
+            "upload_interval": duration::format(self.plan.interval),
+            "last_upload_time":
+                last.map_or(ZERO.to_owned(), |last| rfc3339_local(last.time, Digits::None)),
+            "last_upload_duration": duration::format(last.map_or(Duration::ZERO, |last| last.took)),
+            "last_index": last.map_or(0, |last| last.index).to_string(),
+        });
+        let mut problems =
+            state.problem.clone().into_iter().chain(state.findings()).chain(self.access.alarm());
+        if let Some(problem) = problems.next() {
+            status["error"] = json!(problem);
+        }
+        if let Some(trial) = &state.trial {
+            status["verified"] = json!({
+                "time": rfc3339_local(trial.time, Digits::Nanos),
+                "index": trial.index.to_string(),
+                "ok": trial.problem.is_none(),
+            });
+            if let Some(problem) = &trial.problem {
+                status["verified"]["error"] = json!(problem);
+            }
+        }
+        status
+    }
+
+    fn alarms(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let trial = state.trial.as_ref().and_then(|trial| trial.problem.as_ref());
+        let trial = trial.map(|why| format!("the last backup did not pass its trial: {why}"));
+        let upload = state.problem.as_ref().map(|why| format!("no backup: {why}"));
+        let silence = state.silent_since.map(|since| since.elapsed());
+        let silence = silence.filter(|silence| *silence > SILENCE_USUAL).map(|silence| {
+            format!("no backup: the storage has not taken any data for {} s", silence.as_secs())
+        });
+        upload
+            .into_iter()
+            .chain(silence)
+            .chain(trial)
+            .chain(state.findings())
+            .chain(self.access.alarm())
+            .collect()
+    }
+}

@@ -1,0 +1,171 @@
+//! Makes one backup and stores it.
+
+use super::report::{Reporter, Upload};
+use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use crate::backup::lineage::REPLACED_MAX;
+use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id};
+use crate::backup::periodic::pipe::pipe;
+use crate::backup::storage::{DESCRIPTION, Kind, Metadata};
+use crate::coordinator::LeaderBackup;
+use crate::db::backup::{BackupOptions, Format};
+use crate::node::NodeHandle;
+use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::{metrics, vars};
+use crate::text::{duration, size};
+use serde_json::{Value, json};
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::Builder;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// Attempts to take a snapshot, and the pause between them.
+const SNAPSHOT_ATTEMPTS: u32 = 10;
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
+
+impl Uploader {
+    pub(super) fn upload(&mut self) -> Result<(), String> {
+        let (began, time) = (Instant::now(), SystemTime::now());
+        let LeaderBackup { index, hash, stream } = self.snapshot()?;
+        let (pins, cancel) = (Arc::clone(&self.node.state().copy.pins), self.plan.cancel.clone());
+        // The node must not wait for the storage when it stops or gets another database.
+        let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
+        let (mut writer, reader) = pipe(must_end);
+        let report = Arc::clone(&self.report);
+        let mut reader = WhileLeading { content: reader, node: self.node.clone(), report };
+        let make = move || {
+            work_in_background();
+            let made = stream(&mut writer);
+            writer.end(made);
+        };
+        Builder::new().name("backup-read".into()).spawn(make).map_err(|error| error.to_string())?;
+        let Plan { settings, storage, name, .. } = &self.plan;
+        let name = match settings.timestamp {
+            true => self.free_name(time),
+            false => name.clone(),
+        };
+        let kind = settings.location.kind();
+        let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
+        let replaced =
+            self.known.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
+        metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
+        // Scripts for rqlite expect nothing but backups and one description in a directory. Only
+        // `keep` and `verify` ask about older backups.
+        let is_described = kind == Kind::File;
+        let is_plain = is_described && settings.keep.is_none() && !settings.verify;
+        let beside = if is_plain { Metadata::new() } else { metadata.clone() };
+        let bytes = storage
+            .put(&name, &mut reader, None, &beside, TRANSFER_TIME_MAX)
+            .map_err(|error| error.to_string());
+        self.report.state.lock().silent_since = None;
+        let bytes = bytes?;
+        if is_described {
+            self.describe(&name, bytes, &metadata, index, time)?;
+        }
+        let took = began.elapsed();
+        vars::uploader::NUM_UPLOADS_OK.add(1);
+        let seconds = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        metrics::BACKUP_TIME.store(seconds, Ordering::Relaxed);
+        vars::uploader::LAST_UPLOAD_BYTES.set(bytes);
+        vars::uploader::TOTAL_UPLOAD_BYTES.add(bytes);
+        log::info!(
+            target: "uploader",
+            "completed auto upload of {} to {} in {}",
+            size::friendly(bytes), self.destination(), duration::format(took)
+        );
+        self.plan.access.prove();
+        self.report.state.lock().last = Some(Upload { time, took, index });
+        self.known.current =
+            Some(Current { name, index, bytes, stored: None, untested: hash, has_older: true });
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Result<LeaderBackup, String> {
+        let settings = &self.plan.settings;
+        let format = if settings.vacuum { Format::Vacuumed } else { Format::Wal };
+        let wish = BackupOptions { format, compress: settings.compress };
+        let mut attempt = 1;
+        loop {
+            match self.coordinator.backup_as_leader(&wish, settings.verify) {
+                Ok(made) => return Ok(made),
+                Err(error) if attempt == SNAPSHOT_ATTEMPTS => return Err(error.to_string()),
+                Err(_) => attempt += 1,
+            }
+            if self.plan.cancel.sleep(SNAPSHOT_PAUSE) {
+                return Err("the node is stopping".to_owned());
+            }
+        }
+    }
+
+    /// Writes the file beside the backups that names the newest one, as scripts for rqlite know it.
+    fn describe(
+        &self,
+        name: &str,
+        bytes: u64,
+        metadata: &Metadata,
+        index: u64,
+        time: SystemTime,
+    ) -> Result<(), String> {
+        let location = self.plan.settings.location.to_string();
+        let dir = Path::new(&location).parent().unwrap_or(Path::new("/"));
+        let unix_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let text = json!({
+            "id": index.to_string(), "timestamp": unix_ms, "name": dir.join(name).to_string_lossy(),
+            "bytes": bytes, "metadata": metadata, "earlier": self.earlier(name),
+        });
+        let text = text.to_string();
+        let put = self.plan.storage.put(
+            DESCRIPTION,
+            &mut text.as_bytes(),
+            None,
+            &Metadata::new(),
+            ASK_TIME_MAX,
+        );
+        put.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// What ordering needs to know of older backups: the last of each other cluster, and the one
+    /// without a time in its name. They may have no metadata of their own.
+    fn earlier(&self, name: &str) -> Vec<Value> {
+        let (survey, cluster) = (&self.known.survey, self.cluster());
+        let others = survey.timelines.iter().rev().filter(|it| it.cluster != cluster);
+        let last = others.take(REPLACED_MAX).filter_map(|it| survey.newest_of(&it.cluster));
+        last.chain(survey.named(&self.plan.name))
+            .filter(|it| it.id.is_some() && it.entry.name != name)
+            .map(|it| json!({"name": it.entry.name, "bytes": it.entry.bytes, "metadata": it.metadata}))
+            .collect()
+    }
+
+    /// A clock that was set back must not overwrite an older backup.
+    fn free_name(&self, mut time: SystemTime) -> String {
+        let Known { survey, current, .. } = &self.known;
+        loop {
+            let name = objects::stamped(&self.plan.name, time);
+            // Within one second, a backup replaces the one before it.
+            if survey.named(&name).is_none() || current.as_ref().is_some_and(|it| it.name == name) {
+                return name;
+            }
+            time += Duration::from_secs(1);
+        }
+    }
+}
+
+/// Ends with an error when this node does not lead any more. Otherwise an old backup could replace
+/// a newer one of the next leader.
+struct WhileLeading<R> {
+    content: R,
+    node: NodeHandle,
+    report: Arc<Reporter>,
+}
+
+impl<R: Read> Read for WhileLeading<R> {
+    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        let count = self.content.read(room)?;
+        self.report.state.lock().silent_since = Some(Instant::now());
+        match self.node.is_leader() {
+            true => Ok(count),
+            false => Err(io::Error::other("this node does not lead any more")),
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! The periodic backups at a destination, with and without a time in their names, in their order.
+//!
+//! Their metadata decide (see `lineage`). Backups without any, such as those of rqlite, have only
+//! times. Each upload notes the latest time that it has seen, so that it stays ahead of them
+//! whatever its own clock says.
+
+use super::objects::{ASK_TIME_MAX, Id, split_stamp};
+use crate::backup::age::unix_us;
+use crate::backup::lineage::{self, AMBIGUOUS, Replaced, Timeline};
+use crate::backup::storage::{Entry, Error, Metadata, Storage};
+use crate::text::time::utc_us;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Names of metadata: the leader's term, the clusters that are replaced, the latest time seen.
+const TERM: &str = "ferrolite-term";
+const REPLACES: &str = "ferrolite-replaces";
+const AFTER: &str = "ferrolite-after";
+
+const LIST_TIME_MAX: Duration = Duration::from_secs(600);
+/// In a bucket, metadata cost a request each. They are read of so many backups with the latest
+/// names, and of so many that were stored last.
+const INSPECTED_MAX: usize = 100;
+/// A backup that was stored so long after the time in its name was copied.
+const COPIED_US: i64 = 3600 * 1_000_000;
+
+/// One backup.
+#[derive(Clone, Debug)]
+pub struct Single {
+    pub entry: Entry,
+    pub metadata: Metadata,
+    pub id: Option<Id>,
+    /// The end of the second in its name.
+    pub stamp_us: Option<i64>,
+}
+
+impl Single {
+    fn new(entry: Entry, metadata: Metadata, name: &str) -> Single {
+        let stamp = split_stamp(&entry.name).filter(|_| entry.name != name);
+        let stamp_us = stamp.map(|(stamp_us, _)| stamp_us + 999_999);
+        Single { id: Id::from_metadata(&metadata), entry, metadata, stamp_us }
+    }
+
+    pub fn stored_us(&self) -> i64 {
+        unix_us(self.entry.modified)
+    }
+
+    /// The leader's clock may have been ahead, and a copy has the time when it was copied.
+    pub fn made_us(&self) -> i64 {
+        self.stored_us().min(self.stamp_us.unwrap_or(i64::MAX))
+    }
+
+    pub fn is_of(&self, cluster: &str) -> bool {
+        self.id.as_ref().is_some_and(|id| id.cluster == cluster)
+    }
+
+    pub fn term(&self) -> Option<u64> {
+        self.metadata.get(TERM)?.parse().ok()
+    }
+
+    fn timeline(&self) -> Option<Timeline> {
+        let (Id { index, cluster }, made_us) = (self.id.clone()?, self.made_us());
+        let pair = |pair: &str| {
+            let (cluster, index) = pair.split_once(':')?;
+            Some((cluster.to_owned(), index.parse().ok()?))
+        };
+        let replaces =
+            self.metadata.get(REPLACES).map(|it| it.split('/').filter_map(pair).collect());
+        Some(Timeline {
+            cluster,
+            last_write: index,
+            replaces,
+            first_state: (made_us, 0),
+            began_us: made_us,
+            ended_us: made_us,
+        })
+    }
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// From the oldest to the newest.
+    pub backups: Vec<Single>,
+    pub timelines: Vec<Timeline>,
+    /// Why backups with a time in their names are not known.
+    pub unlisted: Option<String>,
+    /// See [`Storage::last_upload`].
+    pub last_upload: Option<String>,
+}
+
+impl Survey {
+    /// Finds the object `name`, and those that have a time before this name.
+    pub fn take(storage: &dyn Storage, name: &str) -> Result<Survey, Error> {
+        Survey::default().renewed(storage, name)
+    }
+
+    /// Like [`Survey::take`], without asking again about older backups.
+    pub fn renewed(&self, storage: &dyn Storage, name: &str) -> Result<Survey, Error> {
+        let mut survey = Survey { last_upload: storage.last_upload(), ..Survey::default() };
+        let mut entries = match list(storage, name) {
+            Ok(entries) => entries,
+            Err(error) if error.may_pass() => return Err(error),
+            // The credentials may be valid for this one object.
+            Err(error) => {
+                let Ok(Some(head)) = storage.head(name, ASK_TIME_MAX) else { return Err(error) };
+                survey.unlisted = Some(error.to_string());
+                vec![Entry { name: name.to_owned(), bytes: head.bytes, modified: UNIX_EPOCH }]
+            }
+        };
+        let is_directory = survey.last_upload.is_some();
+        let latest = |entries: &[Entry]| -> BTreeSet<String> {
+            entries.iter().rev().take(INSPECTED_MAX).map(|entry| entry.name.clone()).collect()
+        };
+        let mut inspected = latest(&entries);
+        entries.sort_by_key(|entry| entry.modified);
+        inspected.extend(latest(&entries));
+        // The newest one may be replaced within the second that a bucket tells as its time.
+        let older =
+            self.backups.iter().rev().skip(1).filter(|it| it.id.is_some() && it.stamp_us.is_some());
+        let known: BTreeMap<_, _> = older.map(|it| (&it.entry.name, it)).collect();
+        for entry in entries {
+            let metadata = match known.get(&entry.name) {
+                _ if !is_directory && !inspected.contains(&entry.name) => Metadata::new(),
+                Some(known) if known.entry == entry => known.metadata.clone(),
+                _ => match storage.head(&entry.name, ASK_TIME_MAX)? {
+                    Some(head) => head.metadata,
+                    None => continue,
+                },
+            };
+            survey.backups.push(Single::new(entry, metadata, name));
+        }
+        survey.sort();
+        Ok(survey)
+    }
+
+    fn sort(&mut self) {
+        self.timelines = lineage::ordered(self.backups.iter().filter_map(Single::timeline));
+        self.backups.sort_by_key(Single::made_us);
+        // After a recovery by hand, a higher term may have a lower index. A backup of release 0.1
+        // has no term, and counts with that of the one before it.
+        let mut terms = vec![0; self.timelines.len()];
+        let mut position = |backup: &Single| {
+            let rank = self.timelines.iter().position(|it| backup.is_of(&it.cluster))?;
+            terms[rank] = backup.term().unwrap_or(terms[rank]);
+            Some((rank, terms[rank], backup.id.as_ref()?.index))
+        };
+        let mut placed: Vec<_> = self.backups.drain(..).map(|it| (position(&it), it)).collect();
+        let is_last_upload = |it: &Single| self.last_upload.as_ref() == Some(&it.entry.name);
+        placed.sort_by_key(|(position, it)| (*position, is_last_upload(it)));
+        self.backups = placed.into_iter().map(|(_, backup)| backup).collect();
+        let Some(newest) = self.backups.last().filter(|it| it.id.is_some()) else { return };
+        let seen_us = match newest.metadata.get(AFTER).and_then(|it| it.parse::<i64>().ok()) {
+            None if is_last_upload(newest) => i64::MAX,
+            after_us => newest.made_us().max(after_us.unwrap_or(0)),
+        };
+        self.backups
+            .sort_by_key(|it| it.id.is_none() && (it.made_us() > seen_us || is_last_upload(it)));
+    }
+
+    pub fn named(&self, name: &str) -> Option<&Single> {
+        self.backups.iter().find(|it| it.entry.name == name)
+    }
+
+    pub fn newest_of(&self, cluster: &str) -> Option<&Single> {
+        self.backups.iter().rfind(|it| it.is_of(cluster))
+    }
+
+    /// What a plain restore gives. `None`: there is no backup.
+    ///
+    /// # Errors
+    /// The choices, if there are several.
+    pub fn newest(&self) -> Result<Option<&Single>, String> {
+        let heads = lineage::heads(&self.timelines);
+        let choices = match &self.backups[..] {
+            _ if heads.len() > 1 => {
+                heads.iter().filter_map(|it| self.newest_of(&it.cluster)).collect()
+            }
+            [.., before, last] if self.is_doubtful(before, last) => vec![before, last],
+            all => return Ok(all.last()),
+        };
+        let line = |it: &Single| {
+            let of = it.id.as_ref().map(|id| format!(" (-cluster {})", id.cluster));
+            format!(
+                "\n  -backup {}   stored at {}{}",
+                it.entry.name,
+                utc_us(it.stored_us()),
+                of.unwrap_or_default()
+            )
+        };
+        let lines: String = choices.into_iter().map(line).collect();
+        Err(format!("{AMBIGUOUS}. Choose one with ferrolite restore:{lines}"))
+    }
+
+    /// Only the time of its file speaks for `last`, and copying files changes their times.
+    fn is_doubtful(&self, before: &Single, last: &Single) -> bool {
+        let has_doubt = match &self.last_upload {
+            Some(name) => *name != last.entry.name,
+            None => {
+                before.stored_us()
+                    > last.stored_us().min(before.made_us().saturating_add(COPIED_US))
+            }
+        };
+        last.id.is_none() && last.stamp_us.is_none() && has_doubt
+    }
+
+    /// The metadata that put a new backup behind all of these.
+    pub fn marks(&self, term: u64, replaced: Option<&Replaced>) -> Metadata {
+        let times = self.backups.iter().map(|it| it.stamp_us.unwrap_or(it.stored_us()));
+        let replaced = replaced.map(|replaced| {
+            let pairs: Vec<_> = replaced.iter().map(|(name, at)| format!("{name}:{at}")).collect();
+            // Some services drop empty values.
+            if pairs.is_empty() { "none".to_owned() } else { pairs.join("/") }
+        });
+        let after = times.max().unwrap_or(0).to_string();
+        let marks = [(TERM, Some(term.to_string())), (AFTER, Some(after)), (REPLACES, replaced)];
+        marks.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    }
+}
+
+/// Sorted by the times in the names. The object `name` is the last.
+fn list(storage: &dyn Storage, name: &str) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::new();
+    // Other objects need not be listed. A machine without a clock starts in 1970.
+    for prefix in ["19", "2"] {
+        let is_stamped = |entry: &Entry| {
+            entry.name.starts_with(prefix)
+                && split_stamp(&entry.name).is_some_and(|(_, rest)| rest == name)
+        };
+        entries.extend(storage.list(prefix, LIST_TIME_MAX)?.into_iter().filter(is_stamped));
+    }
+    entries.extend(storage.list(name, LIST_TIME_MAX)?.into_iter().find(|it| it.name == name));
+    Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::storage::Kind;
+
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+
+    /// Adds a backup that was stored on a day of 1970, perhaps with its term and index.
+    fn add(survey: &mut Survey, name: &str, day: u32, id: Option<(u64, u64)>) -> Option<String> {
+        let mut metadata = Metadata::new();
+        if let Some((term, index)) = id {
+            metadata = Id { index, cluster: "a".into() }.to_metadata(Kind::S3, None);
+            metadata.extend(survey.marks(term, None));
+        }
+        let entry = Entry { name: name.into(), bytes: 1, modified: UNIX_EPOCH + DAY * (day - 1) };
+        survey.backups.push(Single::new(entry, metadata, "b"));
+        survey.sort();
+        Some(survey.newest().ok()??.entry.name.clone())
+    }
+
+    #[test]
+    fn each_upload_is_newer_than_all_before_it() {
+        let mut survey = Survey::default();
+        for (why, name, day, id) in [
+            ("of another program", "19700120000000_b", 20, None),
+            ("its clock was ahead", "b", 5, Some((1, 10))),
+            ("`timestamp` is turned on", "19700106000000_b", 6, Some((1, 20))),
+            ("the clock is set back", "19700102000000_b", 2, Some((1, 30))),
+            ("a recovery by hand", "19700101000000_b", 1, Some((2, 15))),
+            ("the other program is back", "19700121000000_b", 21, None),
+        ] {
+            assert_eq!(add(&mut survey, name, day, id).as_deref(), Some(name), "{why}");
+        }
+    }
+
+    #[test]
+    fn the_time_of_a_copied_file_decides_nothing() {
+        for (stored, expected) in [(2, Some("b")), (8, None)] {
+            let mut survey = Survey::default();
+            add(&mut survey, "19700102000000_b", stored, None);
+            assert_eq!(add(&mut survey, "b", 9, None).as_deref(), expected);
+        }
+    }
+}

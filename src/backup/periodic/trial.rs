@@ -1,0 +1,167 @@
+//! Makes a database file of a backup, and tries it out as if it were loaded.
+
+use crate::backup::storage::{Error, ErrorKind, Storage};
+use crate::db::LogicalHash;
+use crate::db::load::{Source, Upload, unpacked_stream};
+use crate::sys::machine::unnamed::UnnamedFile;
+use crate::sys::machine::writeback::free;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// Why a backup did not pass.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub text: String,
+    /// The backup itself is bad. Otherwise it could not be tried out now.
+    pub is_final: bool,
+}
+
+/// A database file that disappears when it is closed.
+pub struct Fetched {
+    pub file: File,
+    pub bytes: u64,
+}
+
+/// Fetches the object `name` into a file without a name in the directory `dir`, and decompresses it
+/// if it is a gzip stream.
+///
+/// # Errors
+/// It cannot be fetched, it is damaged, or the disk has no room.
+pub fn fetch(
+    storage: &dyn Storage,
+    name: &str,
+    dir: &Path,
+    timeout: Duration,
+) -> Result<Fetched, Error> {
+    let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
+    let mut whole = unpacked_stream(storage.get(name, timeout)?).map_err(remote)?;
+    let mut copy = UnnamedFile::new(dir).map_err(local)?;
+    let mut chunk = vec![0; CHUNK_BYTES];
+    loop {
+        let count = match whole.read(&mut chunk) {
+            Ok(0) => return Ok(Fetched { file: copy.file, bytes: copy.bytes }),
+            Ok(count) => count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => return Err(remote(error)),
+        };
+        copy.write_all(&chunk[..count]).map_err(local)?;
+    }
+}
+
+/// The stream has broken, or it is no valid gzip stream.
+fn remote(error: io::Error) -> Error {
+    let is_damage = matches!(
+        error.kind(),
+        io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+    );
+    match error.downcast::<Error>() {
+        Ok(error) => error,
+        Err(error) if is_damage => {
+            Error::new(ErrorKind::Refused, format_args!("the compressed data are damaged: {error}"))
+        }
+        Err(error) => Error::new(ErrorKind::Temporary, error),
+    }
+}
+
+/// Restores the backup `name` into a file, checks every page of it as a load does, and compares its
+/// content with `expected`, if that is known.
+///
+/// # Errors
+/// Why it did not pass.
+pub fn try_out(
+    storage: &dyn Storage,
+    name: &str,
+    dir: &Path,
+    expected: Option<&LogicalHash>,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let bad = |text: String| Failure { text, is_final: true };
+    let Fetched { file, bytes } = fetch(storage, name, dir, timeout)
+        .map_err(|error| Failure { is_final: !error.may_pass(), text: error.to_string() })?;
+    let space = file.try_clone();
+    let tried = Upload::check(Source::File { file, bytes }).and_then(|upload| match expected {
+        Some(expected) if upload.hash()? != *expected => {
+            Err("its content is not that of the database".to_owned())
+        }
+        _ => Ok(()),
+    });
+    if let Ok(file) = space {
+        free(&file, 0, bytes);
+    }
+    tried.map_err(bad)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::storage::{Location, Metadata};
+    use crate::db::sqlite::{Access, Connection};
+    use crate::sys::cancel::Cancel;
+    use crate::sys::random;
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    fn database(dir: &Path, sql: &str) -> Vec<u8> {
+        let path = dir.join("made");
+        let connection = Connection::open(&path, Access::ReadWrite, None).expect("a file");
+        connection.execute(sql).expect(sql);
+        drop(connection);
+        let bytes = std::fs::read(&path).expect("the file");
+        std::fs::remove_file(&path).expect("it can go");
+        bytes
+    }
+
+    fn compressed(bytes: &[u8]) -> Vec<u8> {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(bytes).expect("memory");
+        encoder.finish().expect("memory")
+    }
+
+    #[test]
+    fn only_a_whole_backup_with_the_right_content_passes() {
+        let dir = std::env::temp_dir().join(format!("trial-{:x}", random::u64().expect("random")));
+        std::fs::create_dir(&dir).expect("a directory");
+        let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
+        let storage = location.open_directory(&Cancel::default()).expect("it opens");
+        let sql = "CREATE TABLE t(x); INSERT INTO t VALUES('some text')";
+        let good = database(&dir, sql);
+        let hash = |bytes: &[u8]| {
+            let upload = Upload::check(Source::Memory(bytes.to_vec())).expect("it is sound");
+            upload.hash().expect("a hash")
+        };
+        let expected = hash(&good);
+        let try_out = |bytes: &[u8]| {
+            let (mut content, none) = (bytes, Metadata::new());
+            storage.put("b", &mut content, None, &none, LIMIT).expect("it is stored");
+            super::try_out(&*storage, "b", &dir, Some(&expected), LIMIT)
+        };
+        assert_eq!(try_out(&good), Ok(()));
+        assert_eq!(try_out(&compressed(&good)), Ok(()));
+        let other = database(&dir, &sql.replace("some", "same"));
+        let packed = compressed(&good);
+        let mut damaged = packed.clone();
+        let middle = damaged.len() / 2;
+        // One bit may only change a distance within a run of zeros, which unpacks the same.
+        damaged[middle..middle + 8].iter_mut().for_each(|byte| *byte = !*byte);
+        for (what, bytes) in [
+            ("other content", &other[..]),
+            ("a missing end", &good[..good.len() / 2]),
+            ("a missing end of the stream", &packed[..packed.len() - 1]),
+            ("a damaged stream", &damaged),
+            ("nothing", b""),
+        ] {
+            let failure = try_out(bytes).expect_err(what);
+            assert!(failure.is_final, "{what}: {failure:?}");
+        }
+        storage.delete("b", LIMIT).expect("it can go");
+        let missing = super::try_out(&*storage, "b", &dir, None, LIMIT);
+        assert!(missing.expect_err("there is none").is_final);
+        std::fs::remove_dir_all(&dir).expect("only the test uses it");
+    }
+}

@@ -1,0 +1,108 @@
+//! The first start of a node on a directory that `ferrolite import` has made.
+//!
+//! The node forms a cluster of its own, and the database goes through its log, as with `/boot`. Up
+//! to the end nobody else reaches the node: clients and other nodes are told that the store is not
+//! open. The file is removed when the database is applied, and only then the node serves. So a
+//! crash in between loses nothing: the next start loads the file again, and nobody has written
+//! meanwhile.
+
+use crate::auth::Callers;
+use crate::config::Config;
+use crate::coordinator::{Coordinator, LoadSource, ServeLoads};
+use crate::node::NodeHandle;
+use crate::node::crash_note::blame_machine;
+use crate::sys::cancel::Cancel;
+use crate::sys::durable;
+use crossbeam_channel::{RecvTimeoutError, bounded};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::thread::Builder;
+use std::time::Duration;
+
+/// The database that the first start loads.
+pub const DATABASE_FILE: &str = "imported.sqlite";
+/// Where an import puts the database together.
+pub const WORK_DIR: &str = "import.tmp";
+/// Between two looks at what is waited for.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Why a node must not be started on its directory with these flags.
+pub fn refusal(config: &Config) -> Option<String> {
+    let (dir, cluster) = (&config.data_dir, &config.cluster);
+    if !dir.join(DATABASE_FILE).exists() {
+        return dir.join(WORK_DIR).exists().then(|| {
+            format!(
+                "an import into {} has not come to its end: run ferrolite import again",
+                dir.display()
+            )
+        });
+    }
+    let is_alone = cluster.join.is_empty()
+        && cluster.disco.is_none()
+        && cluster.bootstrap_expect <= 1
+        && !cluster.non_voter;
+    (!is_alone).then(|| {
+        format!(
+            "{} holds imported data, with which a new cluster begins. Start this node alone first, without -join, -disco-mode, \
+             -bootstrap-expect and -raft-non-voter. When its /readyz answers 200, start the other nodes on empty directories with -join {}",
+            dir.display(),
+            config.raft.adv_addr
+        )
+    })
+}
+
+/// Loads what was imported, if that is still to be done. `coordinator` must be one that nobody else
+/// asks. Blocks until it is applied.
+///
+/// # Errors
+/// It cannot be loaded, or `cancel` came first. The next start tries again.
+pub fn load(
+    dir: &Path,
+    coordinator: &Coordinator,
+    node: &NodeHandle,
+    cancel: &Cancel,
+) -> Result<(), String> {
+    let path = dir.join(DATABASE_FILE);
+    let of_file = |error: io::Error| format!("{}: {error}", path.display());
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        file => file.map_err(of_file)?,
+    };
+    let bytes = file.metadata().map_err(of_file)?.len();
+    log::info!(target: "store", "loading imported data ({bytes} bytes): this node serves when they are applied");
+    let cancelled = || {
+        // The applier may be at work when the process ends.
+        blame_machine();
+        "stopped before the imported data were loaded: the next start does it".to_owned()
+    };
+    while !node.is_leader() || !node.state().applier.caught_up.load(Ordering::Acquire) {
+        if cancel.sleep(LOOK_INTERVAL) {
+            return Err(cancelled());
+        }
+    }
+    let boot = coordinator.boot(LoadSource::File { file, bytes }, Callers::default());
+    let (done_tx, done_rx) = bounded(1);
+    Builder::new()
+        .name("import".into())
+        .spawn(move || drop(done_tx.send(boot())))
+        .map_err(of_file)?;
+    let booted = loop {
+        match done_rx.recv_timeout(LOOK_INTERVAL) {
+            Ok(booted) => break booted,
+            Err(RecvTimeoutError::Timeout) if cancel.is_cancelled() => return Err(cancelled()),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return Err("the import has failed".to_owned()),
+        }
+    };
+    booted.map_err(|error| format!("the imported data cannot be loaded: {error}"))?;
+    // An import that was killed at its very end has left this.
+    match std::fs::remove_dir_all(dir.join(WORK_DIR)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(of_file(error)),
+        _ => {}
+    }
+    durable::remove(dir, DATABASE_FILE).map_err(of_file)?;
+    log::info!(target: "store", "the imported data are loaded");
+    Ok(())
+}

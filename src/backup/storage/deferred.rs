@@ -1,0 +1,68 @@
+//! A storage that is opened at its first use. A key file that is missing when a node starts then
+//! fails the backups until it is back, and not the node.
+
+use super::{Entry, Error, Head, Location, Metadata, Storage};
+use crate::sys::cancel::Cancel;
+use std::io::Read;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+#[derive(Debug)]
+pub struct Deferred {
+    directory: Location,
+    cancel: Cancel,
+    opened: OnceLock<Arc<dyn Storage>>,
+}
+
+impl Deferred {
+    pub fn new(directory: Location, cancel: &Cancel) -> Deferred {
+        Deferred { directory, cancel: cancel.clone(), opened: OnceLock::new() }
+    }
+
+    fn storage(&self) -> Result<&Arc<dyn Storage>, Error> {
+        if let Some(storage) = self.opened.get() {
+            return Ok(storage);
+        }
+        let storage = self.directory.open_directory(&self.cancel).map_err(|error| {
+            Error::new(error.kind(), format_args!("failed to create storage client: {error}"))
+        })?;
+        Ok(self.opened.get_or_init(|| storage))
+    }
+}
+
+impl Storage for Deferred {
+    fn put(
+        &self,
+        name: &str,
+        content: &mut dyn Read,
+        bytes: Option<u64>,
+        metadata: &Metadata,
+        timeout: Duration,
+    ) -> Result<u64, Error> {
+        self.storage()?.put(name, content, bytes, metadata, timeout)
+    }
+
+    fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
+        self.storage()?.get(name, timeout)
+    }
+
+    fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
+        self.storage()?.head(name, timeout)
+    }
+
+    fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        self.storage()?.list(prefix, timeout)
+    }
+
+    fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        self.storage()?.delete(name, timeout)
+    }
+
+    fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        self.storage()?.probe(name, timeout)
+    }
+
+    fn last_upload(&self) -> Option<String> {
+        self.storage().ok()?.last_upload()
+    }
+}

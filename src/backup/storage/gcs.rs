@@ -1,0 +1,464 @@
+//! Objects in a bucket of Google Cloud Storage, through its JSON interface.
+//!
+//! An object is uploaded in pieces, and it appears when the last one is there. The service forgets
+//! an unfinished upload after a week.
+
+use super::download::Download;
+use super::web::{
+    self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, left,
+    limit, now_s,
+};
+use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
+use crate::client::{Answer, Client};
+use crate::sys::cancel::Cancel;
+use crate::text::file::read_text;
+use crate::text::time::parse_utc;
+use crate::tls::digest;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::fmt;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const ENDPOINT: &str = "https://storage.googleapis.com";
+const TOKEN_URL: &str = "https://oauth2.googleapis.com/token";
+const MACHINE_TOKEN_URL: &str =
+    "http://metadata.google.internal/computeMetadata/v1/instance/service-accounts/default/token";
+const SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
+/// A token is replaced when less than this is left.
+const SPARE: Duration = Duration::from_secs(300);
+const TOKEN_TIME_MAX: Duration = Duration::from_secs(20);
+const ERROR_BYTES_MAX: u64 = 64 * 1024;
+
+/// All pieces but the last one must be a multiple of this.
+const _: () = assert!(PART_BYTES.is_multiple_of(256 * 1024));
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GcsSettings {
+    /// `None`: Google. An emulator needs no credentials.
+    pub endpoint: Option<String>,
+    pub bucket: String,
+    /// The key file of a service account. `None`: the machine gives tokens.
+    pub credentials_path: Option<String>,
+}
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub struct Gcs {
+    clients: Clients,
+    endpoint: String,
+    bucket: String,
+    /// Stands before the name of every object.
+    prefix: String,
+    account: Account,
+    token: Arc<Mutex<Option<Token>>>,
+}
+
+#[derive(Clone, Debug)]
+enum Account {
+    /// An emulator asks for nothing.
+    Nobody,
+    Machine,
+    /// The file is read for each token, because keys are rotated.
+    KeyFile(String),
+}
+
+/// The key of a service account.
+struct Key {
+    email: String,
+    key_pem: String,
+    token_url: String,
+}
+
+struct Token {
+    text: String,
+    ends: Instant,
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Token").field("ends", &self.ends).finish_non_exhaustive()
+    }
+}
+
+struct Call<'a> {
+    method: &'a str,
+    url: &'a str,
+    headers: &'a [(&'a str, &'a str)],
+    body: &'a [u8],
+}
+
+impl Gcs {
+    /// `prefix`: the path that all names are relative to, without slashes at its ends.
+    ///
+    /// # Errors
+    /// The key file cannot be used. Nothing is asked over the network.
+    pub fn new(settings: &GcsSettings, prefix: &str, cancel: &Cancel) -> Result<Gcs, Error> {
+        let GcsSettings { endpoint, bucket, credentials_path } = settings;
+        let file = || std::env::var("GOOGLE_APPLICATION_CREDENTIALS").ok();
+        let account = match (credentials_path.clone(), endpoint) {
+            (Some(file), _) => read_key(&file).map(|_| Account::KeyFile(file))?,
+            (None, Some(_)) => Account::Nobody,
+            (None, None) => match file().filter(|file| !file.is_empty()) {
+                Some(file) => read_key(&file).map(|_| Account::KeyFile(file))?,
+                None => Account::Machine,
+            },
+        };
+        let endpoint = endpoint.as_deref().unwrap_or(ENDPOINT).trim_end_matches('/');
+        // Emulators are often given with the path of the interface.
+        let endpoint = endpoint.trim_end_matches("/storage/v1").to_owned();
+        Ok(Gcs {
+            clients: Clients::new(cancel, None)?,
+            endpoint,
+            bucket: bucket.clone(),
+            prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
+            account,
+            token: Arc::default(),
+        })
+    }
+
+    fn key(&self, name: &str) -> Result<String, Error> {
+        check_name(name).map(|()| format!("{}{name}", self.prefix))
+    }
+
+    /// The URL of all objects of the bucket.
+    fn objects(&self) -> String {
+        format!("{}/storage/v1/b/{}/o", self.endpoint, encode(&self.bucket))
+    }
+
+    fn object(&self, name: &str) -> Result<String, Error> {
+        Ok(format!("{}/{}", self.objects(), encode(&self.key(name)?)))
+    }
+
+    /// Sends a request. The answer may have any status.
+    fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
+        let answer = self.send_once(client, call, until)?;
+        // A token may be revoked, or expire while the machine is suspended.
+        let was_stale = answer.status() == 401 && self.token.lock().take().is_some();
+        if was_stale { self.send_once(client, call, until) } else { Ok(answer) }
+    }
+
+    fn send_once(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
+        let authorization = self.authorization(until)?;
+        let mut request = client
+            .request(call.method, call.url)
+            .timeout(limit(call.method, call.body, until))
+            .attempts(ATTEMPTS)
+            // Whatever is done twice here has the same result.
+            .repeatable()
+            .answer_bytes_max(u64::MAX);
+        for (name, value) in call.headers {
+            request = request.header(name, value);
+        }
+        if let Some(value) = &authorization {
+            request = request.header("authorization", value);
+        }
+        if !call.body.is_empty() {
+            request = request.body(call.body);
+        }
+        request.send().map_err(|error| web::failure(&error))
+    }
+
+    fn succeed(&self, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
+        let answer = self.send(&self.clients.usual, call, until)?;
+        if (200..300).contains(&answer.status()) { Ok(answer) } else { Err(self.refused(answer)) }
+    }
+
+    fn read_json(&self, answer: Answer) -> Result<Value, Error> {
+        let text = answer.text().map_err(|error| web::failure(&error))?;
+        serde_json::from_str(&text).map_err(|error| self.misunderstood(error))
+    }
+
+    fn get_json(&self, url: &str, until: Instant) -> Result<Value, Error> {
+        let call = Call { method: "GET", url, headers: &[], body: &[] };
+        let mut retries = self.clients.retries(until);
+        loop {
+            let found = self.read_json(self.succeed(&call, until)?);
+            if found.is_ok() || !retries.wait() {
+                return found;
+            }
+        }
+    }
+
+    fn misunderstood(&self, error: impl fmt::Display) -> Error {
+        let text =
+            format!("gs://{}: the answer is not what this service answers: {error}", self.bucket);
+        Error::new(ErrorKind::Temporary, text)
+    }
+
+    fn refused(&self, answer: Answer) -> Error {
+        let status = answer.status();
+        let mut text = Vec::new();
+        // The status is more important than an error here.
+        let _ = answer.take(ERROR_BYTES_MAX).read_to_end(&mut text);
+        let found: Value = serde_json::from_slice(&text).unwrap_or_default();
+        let reason = found["error"]["message"].as_str().unwrap_or("no reason is given");
+        let text = format!("gs://{}: HTTP status {status}: {reason}", self.bucket);
+        Error::new(web::by_status(status), text)
+    }
+
+    /// The value of `Authorization`.
+    fn authorization(&self, until: Instant) -> Result<Option<String>, Error> {
+        let mut token = self.token.lock();
+        if let Some(token) = token.as_ref().filter(|token| left(token.ends) > SPARE) {
+            return Ok(Some(format!("Bearer {}", token.text)));
+        }
+        let limit = left(until).min(TOKEN_TIME_MAX);
+        let answer = match &self.account {
+            Account::Nobody => return Ok(None),
+            Account::Machine => self
+                .clients
+                .direct()?
+                .get(MACHINE_TOKEN_URL)
+                .header("metadata-flavor", "Google")
+                .timeout(limit)
+                .send(),
+            Account::KeyFile(file) => {
+                let key = read_key(file)?;
+                let ask = |assertion: String| {
+                    let grant = encode("urn:ietf:params:oauth:grant-type:jwt-bearer");
+                    let body = format!("grant_type={grant}&assertion={assertion}");
+                    let request = self
+                        .clients
+                        .usual
+                        .post(&key.token_url)
+                        .header("content-type", "application/x-www-form-urlencoded");
+                    request.body(body.as_bytes()).repeatable().timeout(limit).send()
+                };
+                let answer = ask(assertion(&key, now_s())?);
+                let refusal = answer.as_ref().ok().filter(|answer| answer.status() != 200);
+                match refusal.and_then(|refusal| clock_error_s(refusal, 0)) {
+                    Some(error_s) => ask(assertion(&key, now_s() + error_s)?),
+                    None => answer,
+                }
+            }
+        };
+        let answer = answer.map_err(|error| {
+            let text = format!("no token for gs://{}: {error}", self.bucket);
+            Error::new(web::failure(&error).kind(), text)
+        })?;
+        let status = answer.status();
+        let text = answer.text().map_err(|error| web::failure(&error))?;
+        let found: Value = serde_json::from_str(&text).unwrap_or_default();
+        let Some(text) = found["access_token"].as_str() else {
+            let reason = found["error_description"].as_str().unwrap_or("no reason is given");
+            let text = format!("no token for gs://{}: HTTP status {status}: {reason}", self.bucket);
+            // A 404 of another service must not look like a missing object.
+            let kind = Some(web::by_status(status)).filter(|kind| *kind != ErrorKind::NotFound);
+            return Err(Error::new(kind.unwrap_or(ErrorKind::Refused), text));
+        };
+        let lives = Duration::from_secs(found["expires_in"].as_u64().unwrap_or(0));
+        let new = Token { text: text.to_owned(), ends: end_of(lives) };
+        let authorization = format!("Bearer {}", new.text);
+        *token = Some(new);
+        Ok(Some(authorization))
+    }
+
+    /// Begins an upload and returns its URL, which is a secret.
+    fn begin(&self, name: &str, metadata: &Metadata, until: Instant) -> Result<String, Error> {
+        let url = format!(
+            "{}/upload/storage/v1/b/{}/o?uploadType=resumable&name={}",
+            self.endpoint,
+            encode(&self.bucket),
+            encode(&self.key(name)?)
+        );
+        let body = json!({ "metadata": metadata }).to_string();
+        let headers = &[("content-type", "application/json; charset=UTF-8")];
+        let call = Call { method: "POST", url: &url, headers, body: body.as_bytes() };
+        let answer = self.succeed(&call, until)?;
+        let location =
+            answer.header("location").ok_or_else(|| self.misunderstood("no Location"))?;
+        // Emulators may name a host that is only known where they run.
+        match location.find("/upload/") {
+            Some(path) if self.endpoint != ENDPOINT => {
+                Ok(format!("{}{}", self.endpoint, &location[path..]))
+            }
+            _ => Ok(location.to_owned()),
+        }
+    }
+
+    fn abort(&self, url: &str) {
+        let call = Call { method: "DELETE", url, headers: &[], body: &[] };
+        let Ok(client) = self.clients.cleaner() else { return };
+        // The service forgets it after a week anyway.
+        let _ = self.send(&client, &call, end_of(CLEANUP_TIME_MAX));
+    }
+
+    fn upload(
+        &self,
+        url: &str,
+        content: &mut dyn Read,
+        bytes: Option<u64>,
+        until: Instant,
+    ) -> Result<u64, Error> {
+        let (mut part, mut sent) = (Vec::new(), 0);
+        loop {
+            web::next_part(content, &mut part, PART_BYTES)?;
+            let end = sent + part.len() as u64;
+            let is_last = part.len() < PART_BYTES;
+            if is_last {
+                web::check_size(bytes, end)?;
+            }
+            let (mut rest, mut retries) = (&part[..], self.clients.retries(until));
+            loop {
+                let total = if is_last { end.to_string() } else { "*".to_owned() };
+                let range = match rest.len() {
+                    0 => format!("bytes */{total}"),
+                    _ => format!("bytes {sent}-{}/{total}", end - 1),
+                };
+                let headers = &[("content-range", range.as_str())];
+                let call = Call { method: "PUT", url, headers, body: rest };
+                let answer = self.send(&self.clients.usual, &call, until)?;
+                if is_last && (200..300).contains(&answer.status()) {
+                    // A proxy or the portal of a network may say "200 OK" to everything.
+                    return match self.read_json(answer)?["size"].as_str() {
+                        Some(size) if size == total => Ok(end),
+                        _ => Err(self.misunderstood("it does not tell the size of the object")),
+                    };
+                }
+                if answer.status() != 308 {
+                    return Err(self.refused(answer));
+                }
+                // The service says how much it has; it need not take all of a piece.
+                let has = answer.header("range").and_then(|range| range.rsplit_once('-'));
+                let has = has.and_then(|(_, last)| last.parse::<u64>().ok()).map_or(0, |n| n + 1);
+                if has < sent || has > end || has == sent && !retries.wait() {
+                    return Err(self.misunderstood("it has not taken the bytes that were sent"));
+                }
+                rest = &part[part.len() - (end - has) as usize..];
+                sent = has;
+                if sent == end && !is_last {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+impl Storage for Gcs {
+    fn put(
+        &self,
+        name: &str,
+        content: &mut dyn Read,
+        bytes: Option<u64>,
+        metadata: &Metadata,
+        timeout: Duration,
+    ) -> Result<u64, Error> {
+        let until = end_of(timeout);
+        let url = self.begin(name, metadata, until)?;
+        let uploaded = self.upload(&url, content, bytes, until);
+        if uploaded.is_err() {
+            self.abort(&url);
+        }
+        uploaded
+    }
+
+    fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
+        let url = format!("{}?alt=media", self.object(name)?);
+        let (storage, until) = (self.clone(), end_of(timeout));
+        let get = move |headers: &[(&str, &str)]| {
+            storage.succeed(&Call { method: "GET", url: &url, headers, body: &[] }, until)
+        };
+        let (answer, retries) = (get(&[])?, self.clients.retries(until));
+        Ok(Box::new(Download::new(answer, retries, move |range: &str| get(&[("range", range)]))))
+    }
+
+    fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
+        let found = match self.get_json(&self.object(name)?, end_of(timeout)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            found => found?,
+        };
+        let metadata = serde_json::from_value(found["metadata"].clone()).unwrap_or_default();
+        Ok(Some(Head { bytes: size(&found), metadata }))
+    }
+
+    fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        let until = end_of(timeout);
+        let prefix = encode(&format!("{}{prefix}", self.prefix)).to_string();
+        let (mut entries, mut page) = (Vec::new(), String::new());
+        loop {
+            let url = format!("{}?prefix={prefix}{page}", self.objects());
+            let found = self.get_json(&url, until)?;
+            for item in found["items"].as_array().into_iter().flatten() {
+                let name = item["name"].as_str().and_then(|name| name.strip_prefix(&self.prefix));
+                let Some(name) = name.filter(|name| check_name(name).is_ok()) else { continue };
+                let modified = item["updated"].as_str().and_then(parse_utc);
+                entries.push(Entry {
+                    name: name.to_owned(),
+                    bytes: size(item),
+                    modified: web::time(modified),
+                });
+            }
+            match found["nextPageToken"].as_str().filter(|token| !token.is_empty()) {
+                Some(token) => page = format!("&pageToken={}", encode(token)),
+                None => break,
+            }
+        }
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
+    }
+
+    fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        let url = self.object(name)?;
+        let call = Call { method: "DELETE", url: &url, headers: &[], body: &[] };
+        match self.succeed(&call, end_of(timeout)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Begins an upload and aborts it: this needs the same permission as a real one.
+    fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        match self.begin(name, &Metadata::new(), end_of(timeout)) {
+            Ok(url) => {
+                self.abort(&url);
+                Ok(())
+            }
+            // There is no object in an upload: it is the bucket that is not found.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(Error::new(ErrorKind::Refused, error))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The service writes sizes as texts.
+fn size(object: &Value) -> u64 {
+    object["size"].as_str().and_then(|size| size.parse().ok()).unwrap_or(0)
+}
+
+fn read_key(file: &str) -> Result<Key, Error> {
+    let refuse = |why: String| Error::new(ErrorKind::Refused, format_args!("{file}: {why}"));
+    let text = read_text(file).map_err(|error| refuse(error.to_string()))?;
+    let found: Value = serde_json::from_str(&text).map_err(|error| refuse(error.to_string()))?;
+    let part = |name: &str| {
+        let part = found[name].as_str().map(str::to_owned);
+        part.ok_or_else(|| {
+            refuse(format!("{name:?} is missing: is it the key of a service account?"))
+        })
+    };
+    let key = Key {
+        email: part("client_email")?,
+        key_pem: part("private_key")?,
+        token_url: part("token_uri").unwrap_or_else(|_| TOKEN_URL.to_owned()),
+    };
+    digest::sign_rs256(&key.key_pem, b"").map_err(refuse)?;
+    Ok(key)
+}
+
+/// The signed text (a JSON web token) for which Google gives a token.
+fn assertion(key: &Key, now: i64) -> Result<String, Error> {
+    let Key { email, key_pem, token_url } = key;
+    let claims = json!({
+        "iss": email, "scope": SCOPE, "aud": token_url, "iat": now, "exp": now + 3600,
+    });
+    let head = URL_SAFE_NO_PAD.encode(r#"{"alg":"RS256","typ":"JWT"}"#);
+    let signed = format!("{head}.{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
+    let signature = digest::sign_rs256(key_pem, signed.as_bytes())
+        .map_err(|text| Error::new(ErrorKind::Refused, text))?;
+    Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
+}

@@ -1,0 +1,412 @@
+//! Reads where objects are kept: from the JSON of a configuration, or from one word of the command
+//! line.
+
+use super::directory::Directory;
+use super::gcs::{Gcs, GcsSettings};
+use super::s3::{self, S3, S3Settings};
+use super::{Error, ErrorKind, Storage};
+use crate::sys::cancel::Cancel;
+use crate::text::expand::expand_known;
+use crate::text::file::read_text;
+use crate::text::percent;
+use serde_json::{Map, Value};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A path in a storage. It names one object, or all objects below it: the caller decides.
+///
+/// `Display` and `Debug` show nothing secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Location {
+    service: Service,
+    /// Without slashes at its ends. For a file, it is absolute nevertheless.
+    path: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Service {
+    File,
+    S3(S3Settings),
+    Gcs(GcsSettings),
+}
+
+/// What kind of storage it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    File,
+    S3,
+    Gcs,
+}
+
+impl Location {
+    /// Reads the keys `type` and `sub` of a configuration file. Other keys are for the caller.
+    ///
+    /// # Errors
+    /// What is wrong, without any value that may be secret.
+    pub fn from_json(settings: &Map<String, Value>) -> Result<Location, String> {
+        let empty = Map::new();
+        let sub = settings.get("sub").and_then(Value::as_object).unwrap_or(&empty);
+        match settings.get("type").and_then(Value::as_str).unwrap_or_default() {
+            "file" => from_file_settings(sub),
+            "s3" => from_s3_settings(sub),
+            "gcs" => from_gcs_settings(sub),
+            kind => Err(format!(
+                "unsupported storage type {kind:?}: \"type\" must be \"file\", \"s3\" or \"gcs\""
+            )),
+        }
+    }
+
+    /// Like [`Location::from_json`], for a single object, which must have a name.
+    ///
+    /// # Errors
+    /// What is wrong, without any value that may be secret.
+    pub fn object_from_json(settings: &Map<String, Value>) -> Result<Location, String> {
+        let location = Location::from_json(settings)?;
+        let key = if location.kind() == Kind::S3 { "path" } else { "name" };
+        let sub = settings.get("sub").and_then(Value::as_object);
+        match sub.and_then(|sub| text(sub, key)) {
+            Some(_) => Ok(location),
+            None => Err(format!("{key:?} is missing in \"sub\": it names the backup")),
+        }
+    }
+
+    /// Reads one of these:
+    /// - `/path` or `file:///path`
+    /// - `s3://bucket/path?endpoint=URL&region=NAME&path_style=false`; the part behind `?` is only
+    ///   needed for services that are not Amazon's
+    /// - `gs://bucket/path?endpoint=URL&credentials=FILE`
+    /// - the path of a configuration file that ends in `.json`. Variables of the environment are
+    ///   replaced in it.
+    ///
+    /// # Errors
+    /// What is wrong, without any value that may be secret.
+    pub fn from_text(text: &str) -> Result<Location, String> {
+        if let Some((scheme, rest)) = text.split_once("://") {
+            return match scheme {
+                "file" => from_path(rest),
+                "s3" | "gs" => from_url(scheme, rest),
+                _ => Err(format!("{scheme}:// is not a supported storage")),
+            };
+        }
+        if !text.ends_with(".json") || !Path::new(text).is_file() {
+            return from_path(text);
+        }
+        let read = || {
+            let content = read_text(text).map_err(|error| error.to_string())?;
+            let settings: Map<String, Value> = serde_json::from_str(&expand_known(&content)?)
+                .map_err(|error| error.to_string())?;
+            Location::from_json(&settings)
+        };
+        read().map_err(|error| format!("{text}: {error}"))
+    }
+
+    pub fn kind(&self) -> Kind {
+        match self.service {
+            Service::File => Kind::File,
+            Service::S3(_) => Kind::S3,
+            Service::Gcs(_) => Kind::Gcs,
+        }
+    }
+
+    /// A storage for the objects below this path. `cancel` ends its calls.
+    ///
+    /// # Errors
+    /// The settings cannot be used. Nothing is asked over the network.
+    pub fn open_directory(&self, cancel: &Cancel) -> Result<Arc<dyn Storage>, Error> {
+        self.open(&self.path, cancel)
+    }
+
+    /// A storage for the object at this path and its neighbours, and the name of the object there.
+    ///
+    /// # Errors
+    /// The path names no object, or the settings cannot be used. Nothing is asked over the network.
+    pub fn open_object(&self, cancel: &Cancel) -> Result<(Arc<dyn Storage>, String), Error> {
+        let (directory, name) = self.directory_and_name()?;
+        Ok((directory.open_directory(cancel)?, name))
+    }
+
+    /// # Errors
+    /// The path names no object.
+    pub(crate) fn directory_and_name(&self) -> Result<(Location, String), Error> {
+        let (above, name) = self.split();
+        if name.is_empty() {
+            return Err(Error::new(ErrorKind::Refused, format_args!("{self} names no object")));
+        }
+        Ok((Location { service: self.service.clone(), path: above.to_owned() }, name.to_owned()))
+    }
+
+    fn split(&self) -> (&str, &str) {
+        self.path.rsplit_once('/').unwrap_or(("", &self.path))
+    }
+
+    fn open(&self, path: &str, cancel: &Cancel) -> Result<Arc<dyn Storage>, Error> {
+        Ok(match &self.service {
+            Service::File => Arc::new(Directory::new(format!("/{path}").into(), cancel.clone())),
+            Service::S3(settings) => Arc::new(S3::new(settings.clone(), path, cancel)?),
+            Service::Gcs(settings) => Arc::new(Gcs::new(settings, path, cancel)?),
+        })
+    }
+
+    /// The object as rqlite names it in its log and status.
+    pub fn destination(&self) -> String {
+        match self.service {
+            Service::File => {
+                let (dir, name) = self.split();
+                format!("dir:/{dir}, file:{name}")
+            }
+            _ => self.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = &self.path;
+        match &self.service {
+            Service::File => write!(f, "/{path}"),
+            Service::S3(settings) => f.write_str(&s3::place(settings, path)),
+            Service::Gcs(settings) => write!(f, "gs://{}/{path}", settings.bucket),
+        }
+    }
+}
+
+/// A key that nobody reads would send backups to another place than the operator wants.
+fn check(sub: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
+    for (key, value) in sub {
+        if !known.contains(&key.as_str()) {
+            let known = known.join(", ");
+            return Err(format!("unknown key {key:?} in \"sub\": the keys are {known}"));
+        }
+        let (is_right, wanted) = match key.as_str() {
+            "force_path_style" => (value.is_boolean(), "true or false"),
+            _ => (value.is_string(), "a text"),
+        };
+        if !is_right && !value.is_null() {
+            return Err(format!("{key:?} in \"sub\" must be {wanted}"));
+        }
+    }
+    Ok(())
+}
+
+/// The text of a key; `None` if it is missing or empty.
+fn text(sub: &Map<String, Value>, key: &str) -> Option<String> {
+    let text = sub.get(key).and_then(Value::as_str);
+    text.filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+fn demand(sub: &Map<String, Value>, key: &str) -> Result<String, String> {
+    text(sub, key).ok_or_else(|| format!("{key:?} is missing in \"sub\""))
+}
+
+/// `dir` and perhaps `name`.
+fn from_file_settings(sub: &Map<String, Value>) -> Result<Location, String> {
+    check(sub, &["dir", "name"])?;
+    let dir = demand(sub, "dir")?;
+    let name = text(sub, "name").unwrap_or_default();
+    if !dir.starts_with('/') {
+        return Err(format!("directory path must be absolute: {dir}"));
+    }
+    if name.contains('/') || name.starts_with('.') {
+        return Err(format!(
+            "invalid file parameter: {name} (must be a simple filename without path separators)"
+        ));
+    }
+    from_path(&format!("{dir}/{name}"))
+}
+
+fn from_path(path: &str) -> Result<Location, String> {
+    let path = std::path::absolute(path).map_err(|error| format!("{path:?}: {error}"))?;
+    let path = path.to_str().ok_or("the path is not UTF-8")?;
+    Ok(Location { service: Service::File, path: path.trim_matches('/').to_owned() })
+}
+
+fn with_scheme(endpoint: String) -> String {
+    match endpoint.contains("://") {
+        true => endpoint.trim_end_matches('/').to_owned(),
+        false => format!("https://{endpoint}"),
+    }
+}
+
+fn from_s3_settings(sub: &Map<String, Value>) -> Result<Location, String> {
+    check(
+        sub,
+        &[
+            "endpoint",
+            "region",
+            "bucket",
+            "path",
+            "access_key_id",
+            "secret_access_key",
+            "force_path_style",
+        ],
+    )?;
+    let settings = S3Settings {
+        endpoint: text(sub, "endpoint").map(with_scheme),
+        region: text(sub, "region"),
+        bucket: demand(sub, "bucket")?,
+        path_style: sub.get("force_path_style").and_then(Value::as_bool).unwrap_or(false),
+        keys: text(sub, "access_key_id").zip(text(sub, "secret_access_key")),
+    };
+    let path = text(sub, "path").unwrap_or_default().trim_matches('/').to_owned();
+    Ok(Location { service: Service::S3(settings), path })
+}
+
+fn from_gcs_settings(sub: &Map<String, Value>) -> Result<Location, String> {
+    check(sub, &["endpoint", "project_id", "bucket", "name", "credentials_path"])?;
+    let settings = GcsSettings {
+        endpoint: text(sub, "endpoint").map(with_scheme),
+        bucket: demand(sub, "bucket")?,
+        credentials_path: text(sub, "credentials_path"),
+    };
+    let path = text(sub, "name").unwrap_or_default().trim_matches('/').to_owned();
+    Ok(Location { service: Service::Gcs(settings), path })
+}
+
+/// `rest`: what follows `s3://` or `gs://`.
+fn from_url(scheme: &str, rest: &str) -> Result<Location, String> {
+    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (bucket, path) = place.split_once('/').unwrap_or((place, ""));
+    let mut sub = Map::new();
+    let path_key = if scheme == "s3" { "path" } else { "name" };
+    sub.insert("bucket".to_owned(), bucket.into());
+    sub.insert(path_key.to_owned(), path.into());
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
+        let value = percent::decode(value, false).ok();
+        let value = value.and_then(|value| String::from_utf8(value.into_owned()).ok());
+        let value = value.ok_or_else(|| format!("{name:?} is not percent-encoded"))?;
+        match (scheme, name) {
+            ("gs", "endpoint") => drop(sub.insert("endpoint".to_owned(), value.into())),
+            ("s3", "endpoint") => {
+                // Services that are not Amazon's rarely have a name for each bucket.
+                sub.entry("force_path_style").or_insert(true.into());
+                sub.insert("endpoint".to_owned(), value.into());
+            }
+            ("s3", "region") => drop(sub.insert("region".to_owned(), value.into())),
+            ("s3", "path_style") => {
+                sub.insert("force_path_style".to_owned(), (value != "false").into());
+            }
+            ("gs", "credentials") => {
+                sub.insert("credentials_path".to_owned(), value.into());
+            }
+            _ => return Err(format!("{scheme}:// knows no parameter {name:?}")),
+        }
+    }
+    if scheme == "s3" { from_s3_settings(&sub) } else { from_gcs_settings(&sub) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn from_json(text: &str) -> Result<Location, String> {
+        Location::from_json(&serde_json::from_str(text).expect(text))
+    }
+
+    #[test]
+    fn a_directory_is_named_in_several_ways() {
+        let file = from_json(r#"{"type": "file", "sub": {"dir": "/nas/db", "name": "a.gz"}}"#);
+        let file = file.expect("it is valid");
+        assert_eq!(file.to_string(), "/nas/db/a.gz");
+        assert_eq!(file.destination(), "dir:/nas/db, file:a.gz");
+        let dir = from_json(r#"{"type": "file", "sub": {"dir": "/nas//db/"}}"#).expect("valid");
+        assert_eq!(dir.to_string(), "/nas/db");
+        for text in ["/nas/db", "file:///nas/db", "/nas/db/"] {
+            assert_eq!(Location::from_text(text).as_ref(), Ok(&dir), "{text}");
+        }
+        let here = Location::from_text("x.json").expect("no such file: it is an object");
+        assert!(here.to_string().ends_with("/x.json"), "{here}");
+    }
+
+    #[test]
+    fn a_bucket_is_named_as_json_or_as_a_url() {
+        for (text, url, shown) in [
+            (
+                r#"{"type": "s3", "sub": {"bucket": "b", "path": "c/d.gz"}}"#,
+                "s3://b/c/d.gz",
+                "s3://b/c/d.gz",
+            ),
+            (
+                r#"{"type": "s3", "sub": {"endpoint": "http://nas:9000/", "force_path_style": true,
+                    "region": "x", "bucket": "b", "path": "/d"}}"#,
+                "s3://b/d?endpoint=http%3A%2F%2Fnas:9000&region=x",
+                "http://nas:9000/b/d",
+            ),
+            (
+                r#"{"type": "gcs", "sub": {"bucket": "b", "name": "d", "project_id": "p"}}"#,
+                "gs://b/d",
+                "gs://b/d",
+            ),
+            (
+                r#"{"type": "gcs", "sub": {"bucket": "b", "name": "d", "endpoint": "http://nas"}}"#,
+                "gs://b/d?endpoint=http://nas",
+                "gs://b/d",
+            ),
+        ] {
+            let location = from_json(text).expect(text);
+            assert_eq!(location.to_string(), shown);
+            assert_eq!(Location::from_text(url).expect(url), location);
+        }
+        assert!(Location::from_text("s3://b/c?secret=1").is_err());
+    }
+
+    #[test]
+    fn keys_are_never_shown() {
+        let location = from_json(
+            r#"{"type": "s3", "sub": {"bucket": "b", "path": "d", "access_key_id": "KEYID",
+                "secret_access_key": "SECRET"}}"#,
+        );
+        let location = location.expect("it is valid");
+        let (storage, _) = location.open_object(&Cancel::default()).expect("it opens");
+        let shown = format!("{location} {location:?} {storage:?}");
+        assert!(!shown.contains("SECRET") && !shown.contains("KEYID"), "{shown}");
+    }
+
+    #[test]
+    fn wrong_settings_are_refused_with_the_reason() {
+        for (text, reason) in [
+            (
+                r#"{"type": "files"}"#,
+                "unsupported storage type \"files\": \"type\" must be \"file\", \"s3\" or \"gcs\"",
+            ),
+            (r#"{"type": "s3", "sub": {}}"#, "\"bucket\" is missing in \"sub\""),
+            (r#"{"type": "file"}"#, "\"dir\" is missing in \"sub\""),
+            (
+                r#"{"type": "file", "sub": {"directory": "/a"}}"#,
+                "unknown key \"directory\" in \"sub\": the keys are dir, name",
+            ),
+            (
+                r#"{"type": "s3", "sub": {"bucket": "b", "force_path_style": "true"}}"#,
+                "\"force_path_style\" in \"sub\" must be true or false",
+            ),
+            (r#"{"type": "gcs", "sub": {"bucket": 5}}"#, "\"bucket\" in \"sub\" must be a text"),
+            (r#"{"type": "file", "sub": {"dir": "a"}}"#, "directory path must be absolute: a"),
+            (
+                r#"{"type": "file", "sub": {"dir": "/a", "name": "../b"}}"#,
+                "invalid file parameter: ../b (must be a simple filename without path separators)",
+            ),
+        ] {
+            assert_eq!(from_json(text).expect_err(text), reason);
+        }
+        assert!(Location::from_text("ftp://a/b").is_err());
+        for (text, key) in [
+            (r#"{"type": "file", "sub": {"dir": "/nas"}}"#, "\"name\""),
+            (r#"{"type": "s3", "sub": {"bucket": "b"}}"#, "\"path\""),
+        ] {
+            let settings = serde_json::from_str(text).expect(text);
+            let error = Location::object_from_json(&settings).expect_err("no object is named");
+            assert!(error.starts_with(&format!("{key} is missing")), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_object_is_opened_in_its_directory() {
+        let location = Location::from_text("/nas/db/a.gz").expect("it is valid");
+        let (storage, name) = location.open_object(&Cancel::default()).expect("it opens");
+        assert_eq!(name, "a.gz");
+        assert!(format!("{storage:?}").contains("\"/nas/db\""), "{storage:?}");
+        let root = Location::from_text("/").expect("it is valid");
+        assert!(root.open_object(&Cancel::default()).is_err());
+    }
+}

@@ -1,0 +1,574 @@
+//! Objects in a bucket of Amazon S3, or of a service that speaks the same protocol (MinIO, Ceph,
+//! Cloudflare R2, Backblaze B2 and others).
+//!
+//! A larger object is uploaded in parts, and it appears when the last one is there. If that fails,
+//! the parts are deleted; after a crash they stay, invisible,
+//! until a rule of the bucket deletes them.
+
+mod credentials;
+mod environment;
+mod keys;
+mod refusal;
+mod sign;
+mod sts;
+#[cfg(test)]
+mod tests;
+mod xml;
+
+use super::download::Download;
+use super::web::{
+    self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, limit,
+    now_s,
+};
+use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
+use crate::client::{Answer, Client};
+use crate::sys::cancel::Cancel;
+use crate::text::time::parse_utc;
+use crate::tls::digest;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use credentials::Source;
+use environment::{Environment, amazon};
+use parking_lot::Mutex;
+use refusal::Refusal;
+use sign::{Unsigned, split_url};
+use std::fmt;
+use std::io::Read;
+use std::net::IpAddr;
+use std::sync::{Arc, Once};
+use std::time::{Duration, Instant};
+use xml::element;
+
+const METADATA_PREFIX: &str = "x-amz-meta-";
+/// An object has at most 10,000 parts. So their size doubles each time after so many. Up to 16 GiB
+/// all parts are equal, as some services demand.
+const EQUAL_PARTS: usize = 2000;
+const PARTS_MAX: usize = 10_000;
+
+/// Where the bucket is, and perhaps the keys for it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct S3Settings {
+    /// `https://host`; `None`: that of the environment, or Amazon.
+    pub endpoint: Option<String>,
+    /// `None`: it is found out.
+    pub region: Option<String>,
+    pub bucket: String,
+    /// The name of the bucket stands in the path, and not in the name of the host.
+    pub path_style: bool,
+    /// The id and the secret of an access key. `None`: the environment knows them.
+    pub keys: Option<(String, String)>,
+}
+
+impl fmt::Debug for S3Settings {
+    /// Without the keys.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("S3Settings")
+            .field("endpoint", &self.endpoint)
+            .field("bucket", &self.bucket)
+            .finish_non_exhaustive()
+    }
+}
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub struct S3 {
+    clients: Clients,
+    settings: S3Settings,
+    /// Stands before the name of every object.
+    prefix: String,
+    credentials: Arc<Source>,
+    learned: Arc<Mutex<Learned>>,
+}
+
+/// What answers of the service have corrected.
+#[derive(Clone, Debug)]
+struct Learned {
+    region: String,
+    /// What must be added to the clock of this machine.
+    clock_s: i64,
+}
+
+struct BucketUrl {
+    scheme_and_host: String,
+    /// Percent-encoded, without a slash at the end.
+    path: String,
+}
+
+/// A request. The query is sorted by name, and the names of the headers are in small letters.
+struct Call<'a> {
+    method: &'a str,
+    /// The key of the object; empty for the bucket.
+    key: &'a str,
+    query: &'a [(&'a str, &'a str)],
+    headers: &'a [(&'a str, &'a str)],
+    body: &'a [u8],
+}
+
+/// A large object that is uploaded.
+struct Object<'a> {
+    first: Vec<u8>,
+    /// What follows the first part.
+    content: &'a mut dyn Read,
+    /// The announced size of all.
+    bytes: Option<u64>,
+    metadata: &'a Metadata,
+}
+
+impl S3 {
+    /// `prefix`: the path that all names are relative to, without slashes at its ends.
+    ///
+    /// # Errors
+    /// The settings are not valid. Nothing is asked over the network.
+    pub fn new(settings: S3Settings, prefix: &str, cancel: &Cancel) -> Result<S3, Error> {
+        S3::within(Environment::of_process(), settings, prefix, cancel)
+    }
+
+    fn within(
+        environment: Environment,
+        mut settings: S3Settings,
+        prefix: &str,
+        cancel: &Cancel,
+    ) -> Result<S3, Error> {
+        if settings.endpoint.is_none()
+            && let Some(url) = environment.endpoint("s3")
+        {
+            // A host such as `localhost` has no name for each bucket.
+            settings.path_style |=
+                environment.wants_path_style() || !split_url(&url).1.contains('.');
+            settings.endpoint = Some(url);
+        }
+        if settings
+            .endpoint
+            .as_ref()
+            .is_some_and(|url| !matches!(split_url(url).0, "http" | "https"))
+        {
+            let text = "the endpoint must begin with http:// or https://";
+            return Err(Error::new(ErrorKind::Refused, text));
+        }
+        let region = settings.region.clone().or_else(|| environment.region());
+        let region = region.unwrap_or_else(|| "us-east-1".to_owned());
+        let read = |file: String| {
+            let text = |error| format!("AWS_CA_BUNDLE: {file}: {error}");
+            std::fs::read(&file).map_err(|error| Error::new(ErrorKind::Refused, text(error)))
+        };
+        let authorities = environment.setting("ca_bundle").map(read).transpose()?;
+        Ok(S3 {
+            clients: Clients::new(cancel, authorities)?,
+            credentials: Arc::new(Source::new(settings.keys.clone(), environment)),
+            prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
+            learned: Arc::new(Mutex::new(Learned { region, clock_s: 0 })),
+            settings,
+        })
+    }
+
+    /// Most services that are not Amazon's have no host with the name of the bucket.
+    fn with_advice(&self, error: Error) -> Error {
+        let S3Settings { endpoint, bucket, .. } = &self.settings;
+        let url = self.bucket(&self.learned.lock().region).scheme_and_host;
+        match endpoint.is_some() && error.may_pass() && url.contains(&format!("//{bucket}.")) {
+            true => Error::new(
+                error.kind(),
+                format_args!("{error}. Perhaps \"force_path_style\": true is missing"),
+            ),
+            false => error,
+        }
+    }
+
+    /// The URL of the bucket.
+    fn bucket(&self, region: &str) -> BucketUrl {
+        let S3Settings { endpoint, bucket, path_style, .. } = &self.settings;
+        // The global endpoint only redirects to the region of the bucket.
+        let endpoint = endpoint
+            .clone()
+            .filter(|url| url != "https://s3.amazonaws.com" || region == "us-east-1");
+        let endpoint = endpoint.unwrap_or_else(|| amazon("s3", region));
+        let (scheme, host, base) = split_url(&endpoint);
+        let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
+        // An address cannot have a name before it, and no certificate is valid for a bucket with a
+        // dot before the host.
+        let is_address = name.parse::<IpAddr>().is_ok() || name.starts_with('[');
+        match *path_style || bucket.contains('.') || is_address {
+            true => BucketUrl {
+                scheme_and_host: format!("{scheme}://{host}"),
+                path: format!("{base}/{}", encode(bucket)),
+            },
+            false => BucketUrl {
+                scheme_and_host: format!("{scheme}://{bucket}.{host}"),
+                path: base.to_owned(),
+            },
+        }
+    }
+
+    fn key(&self, name: &str) -> Result<String, Error> {
+        check_name(name).map(|()| format!("{}{name}", self.prefix))
+    }
+
+    /// Sends a request and demands success.
+    fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
+        let (mut retries, mut has_renewed) = (self.clients.retries(until), false);
+        loop {
+            let learned = self.learned.lock().clone();
+            let answer = self.try_once(client, call, &learned, until)?;
+            let is_success = (200..300).contains(&answer.status());
+            // An upload without a tag may have an error in its body.
+            if is_success && (call.method != "PUT" || answer.header("etag").is_some()) {
+                return Ok(answer);
+            }
+            let was_skewed = self.learn_clock(&answer, &learned);
+            let refusal = Refusal::read(answer);
+            if is_success && refusal.code.is_empty() {
+                return Err(self.misunderstood("no ETag"));
+            }
+            let may_improve = was_skewed
+                || refusal.needs_retry()
+                || self.learn_region(client, &refusal, &learned, until)
+                || refusal.may_be_stale_keys()
+                    && !std::mem::replace(&mut has_renewed, true)
+                    && self.credentials.forget();
+            if !(may_improve && retries.wait()) {
+                return Err(self.refused(call.key, &refusal));
+            }
+        }
+    }
+
+    fn try_once(
+        &self,
+        client: &Client,
+        call: &Call<'_>,
+        learned: &Learned,
+        until: Instant,
+    ) -> Result<Answer, Error> {
+        let keys = self.credentials.keys(&self.clients, &learned.region, until)?;
+        let BucketUrl { scheme_and_host, path } = self.bucket(&learned.region);
+        let parts: Vec<_> = call.key.split('/').map(|part| encode(part).to_string()).collect();
+        let path = format!("{path}/{}", parts.join("/"));
+        let pairs = call.query.iter().map(|(name, value)| format!("{name}={}", encode(value)));
+        let query = pairs.collect::<Vec<_>>().join("&");
+        let unsigned = Unsigned {
+            service: "s3",
+            method: call.method,
+            host: scheme_and_host.split_once("://").map_or("", |(_, host)| host),
+            path: &path,
+            query: &query,
+            body: call.body,
+        };
+        let headers = call.headers.iter();
+        let mut headers: Vec<_> =
+            headers.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let time_s = now_s() + learned.clock_s;
+        sign::sign(&unsigned, &mut headers, &keys, &learned.region, time_s)
+            .map_err(|text| Error::new(ErrorKind::Refused, text))?;
+        let question = if query.is_empty() { "" } else { "?" };
+        let mut request = client
+            .request(call.method, &format!("{scheme_and_host}{path}{question}{query}"))
+            .timeout(limit(call.method, call.body, until))
+            .attempts(ATTEMPTS)
+            // Whatever is done twice here has the same result.
+            .repeatable()
+            .answer_bytes_max(u64::MAX);
+        for (name, value) in &headers {
+            request = request.header(name, value);
+        }
+        if !call.body.is_empty() {
+            request = request.body(call.body);
+        }
+        request.send().map_err(|error| web::failure(&error))
+    }
+
+    /// Takes the time from a refusal. Returns whether the request was signed with a wrong one.
+    fn learn_clock(&self, answer: &Answer, before: &Learned) -> bool {
+        let error_s = clock_error_s(answer, before.clock_s);
+        let (400 | 401 | 403, Some(error_s)) = (answer.status(), error_s) else { return false };
+        let clock_s = before.clock_s + error_s;
+        self.learned.lock().clock_s = clock_s;
+        log::warn!(
+            target: "uploader",
+            "the clock of this machine differs by {clock_s}s from that of {}", self.place("")
+        );
+        true
+    }
+
+    /// Takes the region from a refusal, or asks the bucket. Returns whether it is another one.
+    fn learn_region(
+        &self,
+        client: &Client,
+        refusal: &Refusal,
+        before: &Learned,
+        until: Instant,
+    ) -> bool {
+        let ask = |method, query| {
+            let call = Call { method, key: "", query, headers: &[], body: &[] };
+            Refusal::read(self.try_once(client, &call, before, until).ok()?).region
+        };
+        let region = match &refusal.region {
+            // Some services name it only in a body, and `HEAD` gets none.
+            None if refusal.may_be_wrong_region() => ask("HEAD", &[][..])
+                .or_else(|| ask("GET", &[("list-type", "2"), ("max-keys", "1")])),
+            region => region.clone(),
+        };
+        let Some(region) = region.filter(|region| *region != before.region) else { return false };
+        self.learned.lock().region = region;
+        true
+    }
+
+    fn refused(&self, key: &str, refusal: &Refusal) -> Error {
+        Error::new(refusal.kind(), format_args!("{}: {refusal}", self.place(key)))
+    }
+
+    fn place(&self, key: &str) -> String {
+        place(&self.settings, key)
+    }
+
+    /// The XML of an answer, which must hold the whole element `wanted`. The service may send
+    /// "200 OK" before it knows the result, and then an error or nothing.
+    fn text(&self, call: &Call<'_>, wanted: &str, until: Instant) -> Result<String, Error> {
+        let mut retries = self.clients.retries(until);
+        loop {
+            let error = match self.send(&self.clients.usual, call, until)?.text() {
+                Ok(text) if element(&text, "Code").is_some() => {
+                    self.refused(call.key, &Refusal::of(500, &text))
+                }
+                Ok(text) if text.contains(&format!("</{wanted}>")) => return Ok(text),
+                Ok(_) => self.misunderstood(format_args!("no {wanted}")),
+                Err(error) => web::failure(&error),
+            };
+            if !retries.wait() {
+                return Err(error);
+            }
+        }
+    }
+
+    fn misunderstood(&self, error: impl fmt::Display) -> Error {
+        let text = format!("{}: the answer is not what S3 answers: {error}", self.place(""));
+        Error::new(ErrorKind::Temporary, text)
+    }
+
+    /// The tag of an object. Without one, it is not the service that has answered: a proxy or the
+    /// portal of a network may say "200 OK" to everything.
+    fn tag(&self, answer: &Answer) -> Result<String, Error> {
+        let tag = answer.header("etag").ok_or_else(|| self.misunderstood("no ETag"))?;
+        Ok(tag.to_owned())
+    }
+
+    fn head_of(&self, key: &str, until: Instant) -> Result<Option<Head>, Error> {
+        let call = Call { method: "HEAD", key, query: &[], headers: &[], body: &[] };
+        let answer = match self.send(&self.clients.usual, &call, until) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            answer => answer?,
+        };
+        self.tag(&answer)?;
+        let bytes = answer.header("content-length").and_then(|bytes| bytes.parse().ok());
+        let bytes = bytes.ok_or_else(|| self.misunderstood("no Content-Length"))?;
+        let own = |(name, value): (&str, &str)| {
+            Some((name.strip_prefix(METADATA_PREFIX)?.to_owned(), value.to_owned()))
+        };
+        Ok(Some(Head { bytes, metadata: answer.headers().filter_map(own).collect() }))
+    }
+
+    /// Begins an upload in parts and returns its id.
+    fn begin(&self, key: &str, headers: &[(&str, &str)], until: Instant) -> Result<String, Error> {
+        let query = &[("uploads", "")];
+        let answer =
+            self.text(&Call { method: "POST", key, query, headers, body: &[] }, "UploadId", until)?;
+        let id = element(&answer, "UploadId").ok_or_else(|| self.misunderstood("no UploadId"))?;
+        Ok(xml::unescape(id))
+    }
+
+    /// Deletes the parts of an upload.
+    fn abort(&self, key: &str, id: &str) -> Result<(), Error> {
+        let query = &[("uploadId", id)];
+        let call = Call { method: "DELETE", key, query, headers: &[], body: &[] };
+        self.send(&self.clients.cleaner()?, &call, end_of(CLEANUP_TIME_MAX)).map(drop)
+    }
+
+    fn is_last_upload(&self, key: &str, bytes: u64, metadata: &Metadata, until: Instant) -> bool {
+        let wanted = Head { bytes, metadata: metadata.clone() };
+        self.head_of(key, until).is_ok_and(|found| found == Some(wanted))
+    }
+
+    /// Uploads the parts of an object: the first one, which is in `object`, and all that follow.
+    /// Returns the number of bytes.
+    fn upload(
+        &self,
+        key: &str,
+        id: &str,
+        object: Object<'_>,
+        until: Instant,
+    ) -> Result<u64, Error> {
+        let Object { first: mut part, content, bytes, metadata } = object;
+        let mut tags: Vec<String> = Vec::new();
+        let mut sent = 0;
+        while !part.is_empty() {
+            let number = (tags.len() + 1).to_string();
+            if tags.len() == PARTS_MAX {
+                let text = format!("{}: the object is too large", self.place(key));
+                return Err(Error::new(ErrorKind::Refused, text));
+            }
+            let sum = md5(&part);
+            let headers: Vec<_> = sum.iter().map(|sum| ("content-md5", sum.as_str())).collect();
+            let query = &[("partNumber", number.as_str()), ("uploadId", id)];
+            let call = Call { method: "PUT", key, query, headers: &headers, body: &part };
+            let answer = self.send(&self.clients.usual, &call, until)?;
+            tags.push(self.tag(&answer)?);
+            sent += part.len() as u64;
+            web::next_part(content, &mut part, PART_BYTES << (tags.len() / EQUAL_PARTS))?;
+        }
+        web::check_size(bytes, sent)?;
+        let part = |(number, tag)| {
+            format!("<Part><PartNumber>{}</PartNumber><ETag>{tag}</ETag></Part>", number + 1)
+        };
+        let parts: String = tags.iter().enumerate().map(part).collect();
+        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        let query = &[("uploadId", id)];
+        let call = Call { method: "POST", key, query, headers: &[], body: body.as_bytes() };
+        match self.text(&call, "ETag", until) {
+            // It was done already, and the answer was lost.
+            Err(error)
+                if error.kind() == ErrorKind::NotFound
+                    && self.is_last_upload(key, sent, metadata, until) =>
+            {
+                Ok(sent)
+            }
+            answer => answer.map(|_| sent),
+        }
+    }
+}
+
+/// How operators know this place.
+pub fn place(settings: &S3Settings, key: &str) -> String {
+    let S3Settings { endpoint, bucket, .. } = settings;
+    match endpoint.as_deref().filter(|endpoint| !endpoint.ends_with("amazonaws.com")) {
+        Some(endpoint) => format!("{endpoint}/{bucket}/{key}"),
+        None => format!("s3://{bucket}/{key}"),
+    }
+}
+
+impl Storage for S3 {
+    fn put(
+        &self,
+        name: &str,
+        content: &mut dyn Read,
+        bytes: Option<u64>,
+        metadata: &Metadata,
+        timeout: Duration,
+    ) -> Result<u64, Error> {
+        let (key, until) = (self.key(name)?, end_of(timeout));
+        let named: Vec<_> = metadata
+            .iter()
+            .map(|(name, value)| (format!("{METADATA_PREFIX}{name}"), value.as_str()))
+            .collect();
+        let mut headers: Vec<_> =
+            named.iter().map(|(name, value)| (name.as_str(), *value)).collect();
+        let mut part = Vec::new();
+        web::next_part(content, &mut part, PART_BYTES)?;
+        if part.len() < PART_BYTES {
+            web::check_size(bytes, part.len() as u64)?;
+            let sum = md5(&part);
+            headers.extend(sum.iter().map(|sum| ("content-md5", sum.as_str())));
+            headers.sort_unstable();
+            let call =
+                Call { method: "PUT", key: &key, query: &[], headers: &headers, body: &part };
+            return self.send(&self.clients.usual, &call, until).map(|_| part.len() as u64);
+        }
+        let id = self.begin(&key, &headers, until)?;
+        let object = Object { first: part, content, bytes, metadata };
+        let uploaded = self.upload(&key, &id, object, until);
+        if uploaded.is_err()
+            && let Err(error) = self.abort(&key, &id)
+        {
+            log::warn!(
+                target: "uploader",
+                "the parts of a failed upload stay in the bucket until a rule deletes them: {error}"
+            );
+        }
+        uploaded
+    }
+
+    fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
+        let (storage, key, until) = (self.clone(), self.key(name)?, end_of(timeout));
+        let get = move |headers: &[(&str, &str)]| {
+            let call = Call { method: "GET", key: &key, query: &[], headers, body: &[] };
+            storage.send(&storage.clients.usual, &call, until)
+        };
+        let (answer, retries) = (get(&[])?, self.clients.retries(until));
+        Ok(Box::new(Download::new(answer, retries, move |range: &str| get(&[("range", range)]))))
+    }
+
+    fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
+        self.head_of(&self.key(name)?, end_of(timeout))
+    }
+
+    fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        let until = end_of(timeout);
+        let prefix = format!("{}{prefix}", self.prefix);
+        let (mut entries, mut token) = (Vec::new(), None::<String>);
+        loop {
+            let mut query = Vec::new();
+            query.extend(token.as_deref().map(|token| ("continuation-token", token)));
+            query.extend([("encoding-type", "url"), ("list-type", "2"), ("prefix", &*prefix)]);
+            let call = Call { method: "GET", key: "", query: &query, headers: &[], body: &[] };
+            let page = self.text(&call, "ListBucketResult", until)?;
+            let is_encoded = element(&page, "EncodingType") == Some("url");
+            for found in xml::elements(&page, "Contents") {
+                let key = element(found, "Key").unwrap_or_default();
+                let Some(key) = xml::key(key, is_encoded) else { continue };
+                let Some(name) = key.strip_prefix(&self.prefix) else { continue };
+                if check_name(name).is_err() {
+                    continue;
+                }
+                let size = element(found, "Size").and_then(|size| size.parse().ok());
+                entries.push(Entry {
+                    name: name.to_owned(),
+                    bytes: size.unwrap_or(0),
+                    modified: web::time(element(found, "LastModified").and_then(parse_utc)),
+                });
+            }
+            let more = element(&page, "NextContinuationToken").filter(|token| !token.is_empty());
+            token = more.map(xml::unescape);
+            if token.is_none() {
+                // A list that is cut off looks like a place where objects are missing.
+                if element(&page, "IsTruncated") == Some("true") {
+                    return Err(self.misunderstood("no NextContinuationToken"));
+                }
+                break;
+            }
+        }
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
+    }
+
+    fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        let key = self.key(name)?;
+        let call = Call { method: "DELETE", key: &key, query: &[], headers: &[], body: &[] };
+        match self.send(&self.clients.usual, &call, end_of(timeout)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            Ok(answer) if answer.header("x-amz-delete-marker") == Some("true") => {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    log::warn!(
+                        target: "uploader",
+                        "{} is versioned: deleting old backups frees no space unless a lifecycle rule expires noncurrent versions",
+                        self.place("")
+                    );
+                });
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Begins an upload and aborts it: this needs the same permission as a real one.
+    fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        let key = self.key(name)?;
+        let begun = self.begin(&key, &[], end_of(timeout));
+        let id = begun.map_err(|error| self.with_advice(error))?;
+        // An upload without parts costs nothing.
+        let _ = self.abort(&key, &id);
+        Ok(())
+    }
+}
+
+/// The value of `Content-MD5`. `None`: this machine permits no MD5.
+fn md5(bytes: &[u8]) -> Option<String> {
+    digest::md5(bytes).map(|sum| STANDARD.encode(sum))
+}

@@ -1,0 +1,197 @@
+//! What the storages that are reached over HTTP share.
+
+use super::{Error, ErrorKind};
+use crate::client::{self, Answer, Client, ClientSettings, Proxies, TlsSettings};
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
+use crate::text::time::parse_http;
+use std::fmt;
+use std::io::{self, Read};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// Bytes that are sent with one request. They stay in memory until they are acknowledged, so that
+/// they can be sent again.
+pub const PART_BYTES: usize = 8 * 1024 * 1024;
+/// How often a request is sent at most.
+pub const ATTEMPTS: u32 = 5;
+/// The limit for one request that is not a download, apart from the time for its body. A service
+/// may ask for a long pause, and the content that is uploaded meanwhile may hold up something.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
+/// No usable link is slower. A silent connection ends much earlier.
+const BYTES_PER_SECOND_MIN: u64 = 100;
+/// The limit for undoing an upload that has failed.
+pub const CLEANUP_TIME_MAX: Duration = Duration::from_secs(3);
+/// The shortest pause before a request is repeated.
+const PAUSE_MIN_MS: u64 = 100;
+/// The services refuse signatures from clocks that are wrong by some minutes.
+const CLOCK_ERROR_MAX_S: i64 = 120;
+
+/// The clients of one storage. Only the usual one is always there.
+#[derive(Clone, Debug)]
+pub struct Clients {
+    pub usual: Client,
+    tls: TlsSettings,
+    cancel: Cancel,
+}
+
+impl Clients {
+    /// `authorities_pem`: `None` means those of the system.
+    pub fn new(cancel: &Cancel, authorities_pem: Option<Vec<u8>>) -> Result<Clients, Error> {
+        let tls = TlsSettings { authorities_pem, ..TlsSettings::default() };
+        let settings = ClientSettings {
+            tls: tls.clone(),
+            cancel: cancel.clone(),
+            ..ClientSettings::default()
+        };
+        Ok(Clients { usual: client(settings)?, tls, cancel: cancel.clone() })
+    }
+
+    pub fn retries(&self, until: Instant) -> Retries {
+        Retries { failures: 0, until, cancel: self.cancel.clone() }
+    }
+
+    /// For undoing an upload, also after the storage was cancelled.
+    pub fn cleaner(&self) -> Result<Client, Error> {
+        client(ClientSettings { tls: self.tls.clone(), ..ClientSettings::default() })
+    }
+
+    /// For services of the machine that hand out credentials: no proxy reaches them.
+    pub fn direct(&self) -> Result<Client, Error> {
+        client(ClientSettings {
+            proxies: Proxies::none(),
+            // Outside of a cloud, nothing answers there.
+            connect_timeout: Duration::from_secs(2),
+            silence_max: Duration::from_secs(5),
+            cancel: self.cancel.clone(),
+            ..ClientSettings::default()
+        })
+    }
+}
+
+/// Exponential backoff with jitter, for failures that only the body of an answer shows. The HTTP
+/// client repeats a request after the others.
+pub struct Retries {
+    failures: u32,
+    until: Instant,
+    cancel: Cancel,
+}
+
+impl Retries {
+    /// Waits for the next attempt. False: there is none.
+    pub fn wait(&mut self) -> bool {
+        let least_ms = PAUSE_MIN_MS << self.failures.min(ATTEMPTS);
+        let pause = Duration::from_millis(least_ms + random::u64().unwrap_or(0) % least_ms);
+        self.failures += 1;
+        self.failures < ATTEMPTS && pause < left(self.until) && !self.cancel.sleep(pause)
+    }
+
+    pub fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+/// The clock of this machine, in seconds since 1970.
+pub fn now_s() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
+}
+
+pub fn service_time_s(answer: &Answer) -> Option<i64> {
+    answer.header("date").and_then(parse_http)
+}
+
+/// How far the service is ahead of this machine's clock plus `offset_s`, if that matters to a
+/// signature.
+pub fn clock_error_s(answer: &Answer, offset_s: i64) -> Option<i64> {
+    Some(service_time_s(answer)? - now_s() - offset_s).filter(|it| it.abs() > CLOCK_ERROR_MAX_S)
+}
+
+fn client(settings: ClientSettings) -> Result<Client, Error> {
+    Client::new(settings).map_err(|error| failure(&error))
+}
+
+/// Time that is left for a request.
+pub fn left(until: Instant) -> Duration {
+    until.saturating_duration_since(Instant::now())
+}
+
+/// The limit for a request of a call that ends at `until`.
+pub fn limit(method: &str, body: &[u8], until: Instant) -> Duration {
+    let sending = Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
+    if method == "GET" { left(until) } else { left(until).min(REQUEST_TIME_MAX + sending) }
+}
+
+/// The end of a call that may take `timeout`.
+pub fn end_of(timeout: Duration) -> Instant {
+    const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
+    Instant::now() + timeout.min(FAR)
+}
+
+/// The time of an object, from seconds since 1970.
+pub fn time(unix_s: Option<i64>) -> SystemTime {
+    let after = unix_s.and_then(|unix_s| u64::try_from(unix_s).ok()).unwrap_or(0);
+    UNIX_EPOCH + Duration::from_secs(after)
+}
+
+/// A request that got no answer.
+pub fn failure(error: &client::Error) -> Error {
+    use client::ErrorKind as Kind;
+    let kind = match error.kind() {
+        Kind::Invalid | Kind::Tls => ErrorKind::Refused,
+        Kind::Timeout => ErrorKind::Timeout,
+        Kind::Cancelled => ErrorKind::Cancelled,
+        Kind::Body => ErrorKind::Content,
+        Kind::Status(status) => by_status(status),
+        Kind::Connect | Kind::Broken | Kind::TooLarge => ErrorKind::Temporary,
+    };
+    Error::new(kind, error)
+}
+
+pub fn by_status(status: u16) -> ErrorKind {
+    match status {
+        404 | 410 => ErrorKind::NotFound,
+        501 => ErrorKind::Refused,
+        408 | 425 | 429 | 500..=599 => ErrorKind::Temporary,
+        _ => ErrorKind::Refused,
+    }
+}
+
+/// Replaces what is in `part` by the next [`PART_BYTES`] or more of the content. Fewer bytes mean
+/// that the content ends there.
+pub fn next_part(content: &mut dyn Read, part: &mut Vec<u8>, bytes: usize) -> Result<(), Error> {
+    part.clear();
+    part.reserve_exact(bytes);
+    let limit = u64::try_from(bytes).unwrap_or(u64::MAX);
+    let read = content.take(limit).read_to_end(part);
+    read.map(drop).map_err(|error| content_failure(&error))
+}
+
+fn content_failure(error: &io::Error) -> Error {
+    Error::new(ErrorKind::Content, format_args!("the content cannot be read: {error}"))
+}
+
+/// # Errors
+/// The content has not as many bytes as announced.
+pub fn check_size(announced: Option<u64>, found: u64) -> Result<(), Error> {
+    match announced {
+        Some(announced) if announced != found => {
+            let text = format!("the content has {found} bytes instead of {announced}");
+            Err(Error::new(ErrorKind::Content, text))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Percent-encodes everything except letters, digits and `-._~`, also slashes.
+pub fn encode(text: &str) -> impl fmt::Display {
+    let mut out = String::with_capacity(text.len());
+    for &byte in text.as_bytes() {
+        match byte {
+            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
+                out.push(char::from(byte));
+            }
+            byte => out.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    out
+}

@@ -1,0 +1,84 @@
+//! Makes the messages for the receiver: `{"service_id", "node_id", "payload": [{"index",
+//! "commit_timestamp", "events": [...]}]}`. Each entry of the log that has changed rows is one
+//! element of `payload`.
+
+use super::settings::CdcSettings;
+use crate::db::changes::PlacedChange;
+use crate::json::{ObjectWriter, Values, write_array, write_event};
+use raft::Index;
+use std::time::Instant;
+
+/// The changes of one entry, as JSON.
+#[derive(Debug)]
+pub struct Group {
+    pub index: Index,
+    time_us: i64,
+    /// Events with commas between them.
+    events: Vec<u8>,
+    pub count: u64,
+    /// When its first change was read.
+    pub began: Instant,
+}
+
+impl Group {
+    pub fn new(first: &PlacedChange) -> Group {
+        let (index, time_us) = (first.place.index, first.time_us);
+        Group { index, time_us, events: Vec::new(), count: 0, began: Instant::now() }
+    }
+
+    /// Tells the receiver that changes up to this entry will never come.
+    pub fn gap(index: Index, time_us: i64) -> Group {
+        let events = br#"{"error":"changes up to here were not sent: read all tables again"}"#;
+        Group { index, time_us, events: events.to_vec(), count: 1, began: Instant::now() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.events.len()
+    }
+
+    /// Adds a change of this entry, unless the receiver does not want it.
+    pub fn add(&mut self, placed: &PlacedChange, settings: &CdcSettings) {
+        let wants = |table: &str| {
+            settings.table_filter.as_ref().is_none_or(|filter| filter.is_match(table))
+        };
+        if !placed.change.table().is_none_or(wants) {
+            return;
+        }
+        let length = self.events.len();
+        if length > 0 {
+            self.events.push(b',');
+        }
+        let values = if settings.row_ids_only { Values::None } else { Values::Json };
+        if write_event(&mut self.events, &placed.change, values) {
+            self.count += 1;
+        } else {
+            self.events.truncate(length);
+        }
+    }
+}
+
+/// The message for these groups.
+pub fn encode(settings: &CdcSettings, node_id: &str, groups: &[Group]) -> Vec<u8> {
+    let mut out =
+        Vec::with_capacity(128 + groups.iter().map(|g| g.events.len() + 64).sum::<usize>());
+    let mut message = ObjectWriter::new(&mut out);
+    if let Some(id) = &settings.service_id {
+        message.string("service_id", id);
+    }
+    message.string("node_id", node_id);
+    message.with("payload", |out| {
+        write_array(out, groups, |out, group| {
+            let mut object = ObjectWriter::new(out);
+            object.u64("index", group.index.0);
+            object.i64("commit_timestamp", group.time_us / 1000);
+            object.with("events", |out| {
+                out.push(b'[');
+                out.extend_from_slice(&group.events);
+                out.push(b']');
+            });
+            object.end();
+        });
+    });
+    message.end();
+    out
+}

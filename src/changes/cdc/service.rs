@@ -1,0 +1,424 @@
+//! The thread that sends the changes. See the module above.
+
+use super::message::{self, Group};
+use super::settings::{CdcSettings, Endpoint};
+use super::webhook::Post;
+use crate::changes::{Follower, Hub, Next};
+use crate::client::{Client, ClientSettings};
+use crate::command::Action;
+use crate::coordinator::{Coordinator, Service};
+use crate::db::changes::{self, Delivery, Place};
+use crate::node::applier_thread::now_us;
+use crate::node::{NodeHandle, change_list};
+use crate::sys::cancel::Cancel;
+use crate::telemetry::vars::cdc_service as vars;
+use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::Mutex;
+use raft::{Index, Term};
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// How often a node looks whether it leads.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// Most bytes of one message, unless a single entry has more.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// How much is kept of the list of changes if no flag says so.
+pub const KEPT_BYTES: u64 = change_list::KEPT_BYTES;
+/// A leader that has the flag begins to keep changes within this time.
+const START_TIME: Duration = Duration::from_secs(3);
+const TEXT_NOT_KEPT: &str = "changes are not kept for the receiver: the leader needs -cdc-config, and -changes-size must not be 0";
+
+/// What is configured, before it runs.
+pub struct Cdc {
+    settings: CdcSettings,
+    client: Option<Client>,
+    cancel: Cancel,
+}
+
+/// The running thread.
+pub struct Sending {
+    cancel: Cancel,
+    wake_tx: Sender<()>,
+    join: JoinHandle<()>,
+}
+
+impl Cdc {
+    /// Reads the value of `-cdc-config`.
+    ///
+    /// # Errors
+    /// The text for the operator.
+    pub fn read(value: &str) -> Result<Cdc, String> {
+        let settings = CdcSettings::read(value)?;
+        let cancel = Cancel::default();
+        let client = match &settings.endpoint {
+            Endpoint::Stdout => None,
+            Endpoint::Http { tls, .. } => {
+                let (tls, cancel) = (tls.clone(), cancel.clone());
+                let settings = ClientSettings { tls, cancel, ..ClientSettings::default() };
+                Some(Client::new(settings).map_err(|error| error.to_string())?)
+            }
+        };
+        Ok(Cdc { settings, client, cancel })
+    }
+
+    /// # Errors
+    /// There is no thread.
+    pub fn start(
+        self,
+        coordinator: &Arc<Coordinator>,
+        node: NodeHandle,
+        hub: Arc<Hub>,
+        node_id: &str,
+    ) -> io::Result<Sending> {
+        let state = Arc::new(Reporter {
+            node: node.clone(),
+            node_id: node_id.to_owned(),
+            service_id: self.settings.service_id.clone(),
+            sink: self.sink(),
+            state: Mutex::default(),
+        });
+        coordinator.attach_service(Arc::clone(&state) as _);
+        let (cancel, (wake_tx, wake_rx)) = (self.cancel.clone(), bounded(1));
+        let sender = Transmitter { cdc: self, node, hub, state, wake_tx: wake_tx.clone(), wake_rx };
+        let join = Builder::new().name("cdc".into()).spawn(move || sender.run())?;
+        Ok(Sending { cancel, wake_tx, join })
+    }
+
+    /// The receiver, without secrets.
+    fn sink(&self) -> String {
+        match &self.settings.endpoint {
+            Endpoint::Stdout => "stdout".to_owned(),
+            Endpoint::Http { url, .. } => {
+                let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+                let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
+                let host = rest[..end].rsplit('@').next().unwrap_or_default();
+                let path = rest[end..].split(['?', '#']).next().unwrap_or_default();
+                format!("{scheme}://{host}{path}")
+            }
+        }
+    }
+}
+
+impl Sending {
+    /// Ends a message that is under way. The next leader sends it again.
+    pub fn stop(self) {
+        self.cancel.cancel();
+        let _ = self.wake_tx.try_send(());
+        let _ = self.join.join();
+    }
+}
+
+/// What `/status` and the alarms show.
+struct Reporter {
+    node: NodeHandle,
+    node_id: String,
+    service_id: Option<String>,
+    sink: String,
+    state: Mutex<State>,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    /// The last entry whose changes the receiver has.
+    sent: u64,
+    /// Entries that are read, but not sent.
+    waiting: usize,
+    problem: Option<String>,
+}
+
+impl Service for Reporter {
+    fn name(&self) -> &'static str {
+        "cdc"
+    }
+
+    fn status(&self) -> Value {
+        let state = self.state.lock().clone();
+        let mut status = json!({
+            "node_id": self.node_id,
+            "is_leader": self.node.is_leader(),
+            "highwater_mark": state.sent,
+            "sink": self.sink,
+            "fifo": {"has_next": state.waiting > 0, "length": state.waiting},
+        });
+        if let Some(id) = &self.service_id {
+            status["service_id"] = json!(id);
+        }
+        if let Some(problem) = &state.problem {
+            status["error"] = json!(problem);
+        }
+        status
+    }
+
+    fn alarms(&self) -> Vec<String> {
+        let node = self.node.state();
+        let is_settled =
+            self.node.known_leader().is_some() && node.facts.started.elapsed() > START_TIME;
+        if is_settled && *node.change_list.delivery.lock() != Some(Delivery::Running) {
+            return vec![TEXT_NOT_KEPT.to_owned()];
+        }
+        let problem = self.state.lock().problem.clone();
+        problem.map(|why| format!("changes wait for their receiver: {why}")).into_iter().collect()
+    }
+}
+
+/// Whether this is enough for a message. The last entry may not be complete yet, and only complete
+/// ones are sent. So one alone is never enough, however large it is.
+fn is_enough(groups: &VecDeque<Group>, batch_max: usize) -> bool {
+    let bytes = || groups.iter().map(Group::bytes).sum::<usize>();
+    groups.len() > batch_max || groups.len() > 1 && bytes() >= MESSAGE_BYTES_MAX
+}
+
+/// How long to wait for other entries if `ready` of those that are there are complete, and the
+/// oldest one came `age` ago.
+fn pause_for_more(ready: usize, age: Duration, batch_delay: Duration) -> Duration {
+    match ready {
+        // However old they are, nothing can be sent yet.
+        0 => LOOK_INTERVAL,
+        _ => batch_delay.saturating_sub(age),
+    }
+}
+
+struct Transmitter {
+    cdc: Cdc,
+    node: NodeHandle,
+    hub: Arc<Hub>,
+    state: Arc<Reporter>,
+    wake_tx: Sender<()>,
+    wake_rx: Receiver<()>,
+}
+
+/// The changes on their way, while this node leads.
+struct Way {
+    term: Term,
+    follower: Follower,
+    /// The entries that have changes for the receiver, in their order.
+    groups: VecDeque<Group>,
+    /// Everything up to this entry was sent, or is of no interest.
+    done: Index,
+    /// The other nodes do not know yet how far that is.
+    is_news: bool,
+    noted_at: Instant,
+}
+
+impl Way {
+    /// The last entry of which all changes were read.
+    fn complete(&self) -> Index {
+        let Place { index, number } = self.follower.place();
+        if number == u32::MAX { index } else { Index(index.0.saturating_sub(1)) }
+    }
+}
+
+impl Transmitter {
+    fn run(self) {
+        log::info!(target: "cdc-service", "sending changes to {}", self.state.sink);
+        let mut way = None;
+        let mut pause = Duration::ZERO;
+        while !self.cdc.cancel.is_cancelled() {
+            let _ = self.wake_rx.recv_timeout(pause);
+            if !self.node.is_leader() {
+                if way.take().is_some() {
+                    log::info!(target: "cdc-service", "no longer leader, pausing CDC transmission");
+                    *self.state.state.lock() = State::default();
+                }
+                pause = LOOK_INTERVAL;
+                continue;
+            }
+            // A message that was interrupted in an earlier term must be read again.
+            if way.as_ref().is_none_or(|way: &Way| way.term != self.node.term()) {
+                way = self.begin();
+            }
+            pause = match &mut way {
+                Some(way) => self.step(way),
+                None => LOOK_INTERVAL,
+            };
+        }
+    }
+
+    /// Finds where the leader before this one has stopped. `None`: that is not possible now.
+    fn begin(&self) -> Option<Way> {
+        let term = self.node.term();
+        // The last leader's final note may not be applied yet.
+        if self.node.applied() < self.node.leads_from() {
+            return None;
+        }
+        let kept = changes::kept(self.node.readers()).ok()??;
+        let Some(sent) = kept.sent else {
+            // The delivery begins before the next entry: see `node::change_list`.
+            self.propose(Action::Barrier);
+            return None;
+        };
+        log::info!(
+            target: "cdc-service",
+            "this node is now leader, starting CDC transmission after entry {sent}"
+        );
+        self.state.state.lock().sent = sent.0;
+        let follower = self.hub.follow(Some(Place::behind(sent)))?;
+        let (groups, noted_at) = (VecDeque::new(), Instant::now());
+        Some(Way { term, follower, groups, done: sent, is_news: false, noted_at })
+    }
+
+    /// Returns whether the action was applied.
+    fn propose(&self, action: Action) -> bool {
+        let (done_tx, done_rx) = bounded(1);
+        let done = Box::new(move |applied: Result<_, _>| {
+            let _ = done_tx.send(applied.is_ok());
+        });
+        self.node.propose(action, done);
+        while !self.cdc.cancel.is_cancelled() {
+            if let Ok(is_done) = done_rx.recv_timeout(LOOK_INTERVAL) {
+                return is_done;
+            }
+        }
+        false
+    }
+
+    /// Reads what is new, sends it if it is time for that, and says how long to wait.
+    fn step(&self, way: &mut Way) -> Duration {
+        let settings = &self.cdc.settings;
+        let is_all = self.read(way);
+        let complete = way.complete();
+        let ready = way.groups.iter().take_while(|group| group.index <= complete);
+        let ready = ready.take(settings.batch_max).count();
+        let age = way.groups.front().map_or(Duration::ZERO, |group| group.began.elapsed());
+        let is_full = ready == settings.batch_max || !is_all;
+        let is_due = ready > 0 && (is_full || age >= settings.batch_delay);
+        if is_due {
+            let batch: Vec<Group> = way.groups.drain(..ready).collect();
+            if !self.send(&batch) {
+                // This node leads no longer, or stops.
+                return Duration::ZERO;
+            }
+            way.done = batch.last().map_or(way.done, |last| last.index);
+        } else if way.groups.is_empty() {
+            way.done = way.done.max(complete);
+        }
+        self.show(way);
+        let since = way.noted_at.elapsed();
+        if way.is_news && since >= settings.note_interval {
+            way.is_news = !(self.propose(Action::ChangesSent(way.done)) && way.groups.is_empty());
+            way.noted_at = Instant::now();
+        }
+        match way.groups.is_empty() {
+            _ if is_due || !is_all => Duration::ZERO,
+            true if way.is_news => settings.note_interval.saturating_sub(since),
+            true => LOOK_INTERVAL,
+            false => pause_for_more(ready, age, settings.batch_delay),
+        }
+    }
+
+    fn show(&self, way: &Way) {
+        let mut state = self.state.state.lock();
+        (state.sent, state.waiting) = (way.done.0, way.groups.len());
+        drop(state);
+        vars::FIFO_SIZE.set(way.groups.len() as u64);
+    }
+
+    /// Reads new changes, until there is enough for a message. Returns whether there are no others.
+    fn read(&self, way: &mut Way) -> bool {
+        let settings = &self.cdc.settings;
+        while !is_enough(&way.groups, settings.batch_max) {
+            let wake_tx = self.wake_tx.clone();
+            let wake = Box::new(move || {
+                let _ = wake_tx.try_send(());
+            });
+            match way.follower.next(wake) {
+                Next::Changes(changes) => {
+                    way.is_news = true;
+                    for placed in &changes {
+                        if way.groups.back().is_none_or(|last| last.index != placed.place.index) {
+                            way.groups.push_back(Group::new(placed));
+                        }
+                        let group = way.groups.back_mut().expect("it was just added");
+                        group.add(placed, settings);
+                    }
+                    let last = way.groups.back().map(|group| group.index);
+                    way.groups.retain(|group| group.count > 0 || Some(group.index) == last);
+                }
+                Next::Gone(after) => {
+                    log::error!(
+                        target: "cdc-service",
+                        "the changes up to entry {after} are lost: they were removed before they were sent"
+                    );
+                    way.groups.push_back(Group::gap(after, now_us()));
+                    way.is_news = true;
+                    way.follower.go_back_to(Place::behind(after));
+                }
+                Next::Nothing | Next::NotReady | Next::Off => {
+                    let complete = way.complete();
+                    way.groups.retain(|group| group.count > 0 || group.index > complete);
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Sends a message until the receiver has it. `false`: this node leads no longer, or stops.
+    fn send(&self, batch: &[Group]) -> bool {
+        let settings = &self.cdc.settings;
+        let message = message::encode(settings, &self.state.node_id, batch);
+        let events = batch.iter().map(|group| group.count).sum();
+        for attempt in 1.. {
+            let problem = match self.transmit(&message) {
+                Ok(()) => {
+                    vars::NUM_EVENTS_TX_OK.add(events);
+                    vars::NUM_BYTES_TX.add(message.len() as u64);
+                    self.state.state.lock().problem = None;
+                    return true;
+                }
+                Err(problem) => problem,
+            };
+            if self.cdc.cancel.is_cancelled() {
+                return false;
+            }
+            vars::NUM_EVENTS_TX_FAILED.add(events);
+            if attempt == 1 {
+                log::warn!(target: "cdc-service", "failed to send to {}: {problem}", self.state.sink);
+            }
+            if settings.attempts_max == Some(attempt) {
+                vars::DROPPED_FAILED_TO_SEND.add(events);
+                log::error!(
+                    target: "cdc-service",
+                    "failed to send request to endpoint after {attempt} retries, last error: {problem}"
+                );
+                let dropped = format!("a message was dropped (transmit_max_retries): {problem}");
+                self.state.state.lock().problem = Some(dropped);
+                return true;
+            }
+            self.state.state.lock().problem = Some(problem);
+            vars::RETRIES.add(1);
+            if self.cdc.cancel.sleep(settings.backoff.pause(attempt)) || !self.node.is_leader() {
+                return false;
+            }
+        }
+        unreachable!("there are fewer attempts")
+    }
+
+    fn transmit(&self, message: &[u8]) -> Result<(), String> {
+        let (Endpoint::Http { url, .. }, Some(client)) =
+            (&self.cdc.settings.endpoint, &self.cdc.client)
+        else {
+            let mut out = io::stdout().lock();
+            let written = out.write_all(message).and_then(|()| out.write_all(b"\n"));
+            return written.and_then(|()| out.flush()).map_err(|error| error.to_string());
+        };
+        let cluster = &self.node.state().facts.cluster.to_string();
+        Post { client, cluster, message, timeout: self.cdc.settings.timeout }.deliver(url)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_entry_that_is_not_complete_does_not_keep_the_thread_busy() {
+        let (age, batch_delay) = (Duration::from_millis(150), Duration::from_millis(200));
+        assert_eq!(pause_for_more(0, 2 * batch_delay, batch_delay), LOOK_INTERVAL);
+        assert_eq!(pause_for_more(1, age, batch_delay), Duration::from_millis(50));
+    }
+}

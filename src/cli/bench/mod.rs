@@ -1,0 +1,214 @@
+//! `ferrolite bench`: measures how many requests a server answers in a second, and how long they
+//! take. The server may be Ferrolite or another one with the same API. Runs in a process of its
+//! own, and not in a node.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `options` | the command line |
+//! | `target` | the server that is measured |
+//! | `workload` | what is sent, and the table for it |
+//! | `load` | one measurement: starts the threads, and adds up what they have measured |
+//! | `sender` | one thread with its connections: sends requests and takes their times |
+//! | `connection`, `stream`, `answer` | one connection, one socket, one answer |
+//! | `histogram` | counts times |
+//! | `report`, `chart` | the table, the JSON and the picture |
+
+mod answer;
+mod chart;
+mod connection;
+mod histogram;
+mod load;
+mod options;
+mod report;
+mod sender;
+mod stream;
+mod target;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+pub use options::USAGE;
+
+use crate::config::command_line;
+use chart::Line;
+use load::{Load, Tally};
+use options::Options;
+use report::{Measured, Ratio};
+use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use target::Server;
+use workload::{OwnTable, Requests, Work};
+
+/// Exit status after a second Ctrl-C, as shells report it.
+const INTERRUPTED: i32 = 130;
+
+/// Runs the command with what follows its name on the command line. Gives the exit status.
+pub fn run(arguments: &[String]) -> i32 {
+    command_line::run("bench", USAGE, Options::parse(arguments), |options| {
+        let text = measure(&options, &*stop_on_signal()?)?;
+        Ok(command_line::print(&text))
+    })
+}
+
+/// The first Ctrl-C ends the measurement, so that the table is removed. The second ends the
+/// process.
+fn stop_on_signal() -> Result<Arc<AtomicBool>, String> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(|error| error.to_string())?;
+    let asked = Arc::clone(&stop);
+    let wait = move || {
+        for _ in signals.forever() {
+            if asked.swap(true, Ordering::Relaxed) {
+                std::process::exit(INTERRUPTED);
+            }
+        }
+    };
+    let thread = std::thread::Builder::new().name("signals".into()).spawn(wait);
+    thread.map(|_| stop).map_err(|error| error.to_string())
+}
+
+/// Measures the servers in turns. Returns what is to be printed.
+fn measure(options: &Options, stop: &AtomicBool) -> Result<String, String> {
+    let find = |url: &String| Server::find(url, &options.access, options.load.timeout);
+    let servers = options.urls.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    let mut tables = Vec::new();
+    let measured = measure_in_turns(options, &servers, stop, &mut tables);
+    // Also after a failure.
+    let removed: Vec<_> = tables.into_iter().map(OwnTable::remove).collect();
+    let (measured, ratio) = measured?;
+    removed.into_iter().collect::<Result<(), _>>()?;
+    if let Some(path) = &options.svg {
+        let written = std::fs::write(path, picture(options, &measured));
+        written.map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    if let Some(error) = measured.iter().find_map(|measured| useless(&measured.tally)) {
+        return Err(error);
+    }
+    Ok(if options.is_json {
+        in_json(options, &measured, ratio)
+    } else {
+        in_words(options, &measured, ratio)
+    })
+}
+
+/// Why there is nothing to report.
+fn useless(tally: &Tally) -> Option<String> {
+    let all = tally.all();
+    let error = tally.first_error.clone().filter(|_| all.answers == 0)?;
+    Some(format!("no request was successful: {error}"))
+}
+
+type Outcome<'a> = (Vec<Measured<'a>>, Option<Ratio>);
+
+fn measure_in_turns<'a>(
+    options: &Options,
+    servers: &'a [Server],
+    stop: &AtomicBool,
+    tables: &mut Vec<OwnTable<'a>>,
+) -> Result<Outcome<'a>, String> {
+    let mut requests = Vec::new();
+    for server in servers {
+        let needs_table = matches!(&options.work, Work::Sql(work) if work.needs_table());
+        if needs_table {
+            tables.push(OwnTable::create(server)?);
+        }
+        let table = tables.last().map_or("", |table| table.name.as_str());
+        let keeps = options.load.keeps_connections;
+        requests.push(Requests::new(&options.work, server, table, keeps));
+    }
+    let measured = |server: &'a Server| Measured { place: &server.place, tally: Tally::default() };
+    let mut measured: Vec<_> = servers.iter().map(measured).collect();
+    let mut rounds = Vec::new();
+    for _ in 0..options.rounds {
+        let mut values = [0.0; 2];
+        for (at, server) in servers.iter().enumerate() {
+            let settings = &options.load;
+            let load = Load { server, requests: &requests[at], settings, stop };
+            let tally = load.run(&mut LiveLine::new(&server.place, servers.len() > 1).show())?;
+            values[at] = report::compared(&tally, settings);
+            measured[at].tally.add_turn(&tally);
+            if stop.load(Ordering::Relaxed) {
+                return Ok((measured, Ratio::of(&rounds)));
+            }
+        }
+        rounds.push(values);
+    }
+    let ratio = if servers.len() > 1 { Ratio::of(&rounds) } else { None };
+    Ok((measured, ratio))
+}
+
+fn in_words(options: &Options, measured: &[Measured], ratio: Option<Ratio>) -> String {
+    let tables: Vec<_> = measured.iter().map(|one| report::table(one, &options.load)).collect();
+    let mut text = tables.join("\n");
+    if let (Some(ratio), [first, second]) = (ratio, measured) {
+        text += &format!("\n{}\n", ratio.line(first.place, second.place, &options.load));
+    }
+    text
+}
+
+fn in_json(options: &Options, measured: &[Measured], ratio: Option<Ratio>) -> String {
+    let values: Vec<_> = measured.iter().map(|one| report::json_of(one, &options.load)).collect();
+    let value = match values.as_slice() {
+        [one] => one.clone(),
+        // The first server's requests per second divided by the second's; with a rate, the times.
+        _ => json!({
+            "servers": values,
+            "ratio": ratio.map(|ratio| json!({"median": ratio.median, "min": ratio.min, "max": ratio.max})),
+        }),
+    };
+    format!("{value:#}\n")
+}
+
+fn picture(options: &Options, measured: &[Measured]) -> String {
+    let mut lines = Vec::new();
+    for one in measured {
+        // The line for all would only lie between the others.
+        for (name, series) in report::series(&one.tally).into_iter().take(2) {
+            let place =
+                if measured.len() > 1 { format!(" of {}", one.place) } else { String::new() };
+            lines.push(Line { name: format!("{name}{place}"), times: series.times });
+        }
+    }
+    let places: Vec<_> = measured.iter().map(|one| one.place).collect();
+    let title = format!("{}, {}", places.join(" and "), report::describe(&options.load));
+    chart::draw(&title, &lines)
+}
+
+/// A line that changes, where a person watches. Nothing elsewhere.
+struct LiveLine {
+    prefix: String,
+    is_watched: bool,
+    before: Tally,
+}
+
+impl LiveLine {
+    fn new(place: &str, names_place: bool) -> LiveLine {
+        let prefix = if names_place { format!("{place} ") } else { String::new() };
+        LiveLine { prefix, is_watched: io::stderr().is_terminal(), before: Tally::default() }
+    }
+
+    fn show(mut self) -> impl FnMut(&Tally) {
+        move |now| {
+            let line = report::live_line(&self.before, now);
+            self.write(&format!("{}{line}", self.prefix));
+            self.before = now.clone();
+        }
+    }
+
+    fn write(&self, text: &str) {
+        if self.is_watched {
+            // Clears what was on the line. Whether anybody sees it does not matter to the work.
+            let _ = write!(io::stderr().lock(), "\r\x1b[K{text}");
+        }
+    }
+}
+
+impl Drop for LiveLine {
+    fn drop(&mut self) {
+        self.write("");
+    }
+}

@@ -1,0 +1,198 @@
+//! The commands about nodes: their state, who leads, and who is a member.
+
+use super::write;
+use crate::cli::shell::answer::Value as Cell;
+use crate::cli::shell::nodes::Call;
+use crate::cli::shell::session::Session;
+use serde_json::{Value, json};
+use std::fmt::Write as _;
+use std::fs;
+
+type Done = Result<(), String>;
+
+/// The state of a document as lines `key: value`, sorted and indented by two spaces.
+fn outline(value: &Value, depth: usize, out: &mut String) {
+    let indent = "  ".repeat(depth);
+    let members: Vec<(String, &Value)> = match value {
+        Value::Object(members) => {
+            let mut members: Vec<_> = members.iter().map(|(key, v)| (key.clone(), v)).collect();
+            members.sort_by(|a, b| a.0.cmp(&b.0));
+            members
+        }
+        Value::Array(items) => {
+            items.iter().enumerate().map(|(at, item)| (at.to_string(), item)).collect()
+        }
+        _ => return,
+    };
+    for (key, value) in members {
+        let line = match value {
+            Value::Object(_) | Value::Array(_) => format!("{indent}{key}:"),
+            Value::String(text) => format!("{indent}{key}: {text}"),
+            other => format!("{indent}{key}: {other}"),
+        };
+        out.push_str(&line);
+        out.push('\n');
+        outline(value, depth + 1, out);
+    }
+}
+
+fn print_document(session: &mut Session, path: &str, key: Option<&String>) -> Done {
+    let mut document = session.nodes.json(path)?;
+    if let Some(key) = key {
+        let part = document.get_mut(key).map(Value::take);
+        document = json!({ key: part.ok_or_else(|| format!("there is no key {key}"))? });
+    }
+    let mut text = String::new();
+    outline(&document, 0, &mut text);
+    write(session, text.trim_end())
+}
+
+pub fn status(session: &mut Session, arguments: &[String]) -> Done {
+    print_document(session, "status", arguments.first())
+}
+
+pub fn expvar(session: &mut Session, arguments: &[String]) -> Done {
+    print_document(session, "debug/vars", arguments.first())
+}
+
+pub fn extensions(session: &mut Session, _: &[String]) -> Done {
+    let names = session.nodes.json("status?key=extensions.names")?;
+    for name in names.as_array().into_iter().flatten().filter_map(Value::as_str) {
+        write(session, name)?;
+    }
+    Ok(())
+}
+
+fn members(session: &mut Session) -> Result<Vec<Value>, String> {
+    let mut answer = session.nodes.json("nodes?nonvoters&ver=2&timeout=5s")?;
+    match answer["nodes"].take() {
+        Value::Array(nodes) => Ok(nodes),
+        _ => Err("this node does not know the others yet".to_owned()),
+    }
+}
+
+/// Lists all nodes. The lag is the number of entries of the log that the leader has committed and
+/// the node has not applied.
+pub fn nodes(session: &mut Session, _: &[String]) -> Done {
+    let members = members(session)?;
+    let nodes = &session.nodes;
+    let raft = |node: &Value| nodes.json_of(node["api_addr"].as_str()?, "status?key=store.raft");
+    let leader = members.iter().find(|node| node["leader"] == true).and_then(raft);
+    let committed = leader.and_then(|raft| raft["commit_index"].as_u64());
+    // They are asked at the same time: one that hangs must not hold up the others.
+    let applied: Vec<Option<u64>> = std::thread::scope(|scope| {
+        let ask = |node| scope.spawn(move || raft(node)?["applied_index"].as_u64());
+        let asked: Vec<_> = members.iter().map(ask).collect();
+        asked.into_iter().map(|thread| thread.join().ok().flatten()).collect()
+    });
+    let text = |value: &Value| Cell::Text(value.as_str().unwrap_or_default().to_owned());
+    let rows = members.iter().zip(applied).map(|(node, applied)| {
+        let role = match node {
+            node if node["reachable"] == false => "away",
+            node if node["leader"] == true => "leader",
+            node if node["voter"] == true => "follower",
+            _ => "read-only",
+        };
+        let lag = committed.zip(applied).map(|(all, applied)| all.saturating_sub(applied));
+        let lag = lag.map_or(Cell::Null, |lag| Cell::Number(lag.to_string()));
+        let role = Cell::Text(role.to_owned());
+        vec![
+            text(&node["id"]),
+            role,
+            lag,
+            text(&node["version"]),
+            text(&node["api_addr"]),
+            text(&node["addr"]),
+        ]
+    });
+    let rows = rows.collect();
+    session.print(&["id", "role", "lag", "version", "api_addr", "raft_addr"], rows)
+}
+
+pub fn leader(session: &mut Session, _: &[String]) -> Done {
+    let members = members(session)?;
+    let leader = members.iter().find(|node| node["leader"] == true).ok_or("no leader found")?;
+    let mut text = String::new();
+    outline(leader, 0, &mut text);
+    write(session, text.trim_end())
+}
+
+pub fn ready(session: &mut Session, _: &[String]) -> Done {
+    let answer = session.nodes.ask(&Call::get("readyz"))?;
+    write(session, if answer.status() == 200 { "ready" } else { "not ready" })
+}
+
+/// Sends a command that answers with nothing but its status.
+fn order(session: &mut Session, call: &Call) -> Result<String, String> {
+    let answer = session.nodes.ask(call)?;
+    let (status, text) = (answer.status(), answer.text().unwrap_or_default());
+    match status {
+        // 204: there was nothing to do.
+        200 | 204 => Ok(text),
+        401 => Err("unauthorized".to_owned()),
+        _ => Err(format!("server responded with: {status} {}", text.trim()).trim_end().to_owned()),
+    }
+}
+
+pub fn remove(session: &mut Session, arguments: &[String]) -> Done {
+    let id = arguments.first().ok_or("please specify the ID of the node: .nodes lists them")?;
+    order(session, &Call::delete("remove", json!({ "id": id }).to_string())).map(drop)
+}
+
+pub fn snapshot(session: &mut Session, arguments: &[String]) -> Done {
+    let path = match arguments.first() {
+        None => "snapshot".to_owned(),
+        Some(count) => {
+            let count: u64 =
+                count.parse().map_err(|_| format!("invalid trailing logs value: {count}"))?;
+            format!("snapshot?trailing_logs={count}")
+        }
+    };
+    order(session, &Call::post(path, String::new())).map(drop)
+}
+
+pub fn reap(session: &mut Session, _: &[String]) -> Done {
+    let text = order(session, &Call::post("reap", String::new()))?;
+    let answer: Value = serde_json::from_str(&text).unwrap_or_default();
+    let count = |key: &str| answer[key].as_u64().unwrap_or(0);
+    let (snapshots, wals) = (count("snapshots_reaped"), count("wals_checkpointed"));
+    write(session, &format!("snapshots reaped: {snapshots}, WALs checkpointed: {wals}"))
+}
+
+pub fn step_down(session: &mut Session, arguments: &[String]) -> Done {
+    let wish = arguments.first().map_or(String::new(), |id| json!({ "id": id }).to_string());
+    order(session, &Call::post("leader?wait=true", wish)).map(drop)
+}
+
+pub fn sysdump(session: &mut Session, arguments: &[String]) -> Done {
+    let name = arguments.first().ok_or("please specify an output file for the sysdump")?;
+    let mut text = String::new();
+    for node in members(session)? {
+        let Some(address) = node["api_addr"].as_str().filter(|_| node["voter"] == true) else {
+            continue;
+        };
+        for path in ["status?pretty", "nodes?pretty", "readyz", "debug/vars"] {
+            let done = match session.nodes.text_of(address, path) {
+                Ok((status, body)) => {
+                    let rule = "=".repeat(41);
+                    writeln!(text, "{rule}\nURL: {address}/{path}\nStatus: {status}\n\n{body}")
+                }
+                Err(error) => writeln!(text, "Error sysdumping {address}: {error}"),
+            };
+            done.map_err(|error| error.to_string())?;
+        }
+    }
+    fs::write(name, text).map_err(|error| format!("{name}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_is_shown_as_sorted_indented_lines() {
+        let mut text = String::new();
+        outline(&json!({"b": {"d": [1, "x"], "c": null}, "a": "y"}), 0, &mut text);
+        assert_eq!(text, "a: y\nb:\n  c: null\n  d:\n    0: 1\n    1: x\n");
+    }
+}

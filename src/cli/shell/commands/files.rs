@@ -1,0 +1,204 @@
+//! The commands that copy the whole database, and `.read`.
+
+use crate::cli::shell::answer::Value as Cell;
+use crate::cli::shell::nodes::Call;
+use crate::cli::shell::script::Script;
+use crate::cli::shell::session::{Manner, Session};
+use crate::text::file::{not_utf8, utf16};
+use crate::text::quote;
+use crate::text::script::{decode, has_cr_lines};
+use serde_json::Value;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::Path;
+
+type Done = Result<(), String>;
+
+const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
+/// A script may read other scripts, but not itself for ever.
+const DEPTH_MAX: usize = 16;
+
+pub fn backup(session: &mut Session, arguments: &[String]) -> Done {
+    let name = arguments.last().ok_or("please specify an output file for the backup")?;
+    download(session, "db/backup", name)?;
+    session.say("backup file written successfully");
+    Ok(())
+}
+
+pub fn dump(session: &mut Session, arguments: &[String]) -> Done {
+    let is_rqlite = session.manner == Manner::Rqlite;
+    let (file, tables) = match arguments {
+        [] if is_rqlite => {
+            return Err("please specify an output file for the SQL text".to_owned());
+        }
+        [] => (None, arguments),
+        // In sqlite3, every word is a table. The name of a table is rarely that of a file.
+        [word, ..] if !is_rqlite && is_table(session, word)? => (None, arguments),
+        [name, tables @ ..] => (Some(name), tables),
+    };
+    let mut names = Vec::new();
+    for name in tables.iter().flat_map(|word| word.split(',')) {
+        names.push(match is_rqlite {
+            true => name.to_owned(),
+            // The node would leave out what it does not find.
+            false => find_table(session, name)?.ok_or(format!("no such table: {name}"))?,
+        });
+    }
+    let path = match names.as_slice() {
+        [] => "db/backup?fmt=sql".to_owned(),
+        names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
+    };
+    let Some(name) = file else {
+        let answer = session.nodes.send(&Call::get(path).patient())?;
+        return copy_lines(BufReader::new(answer), session.out.guarded())
+            .map_err(|e| e.to_string());
+    };
+    download(session, &path, name)?;
+    session.say("SQL text file written successfully");
+    Ok(())
+}
+
+/// Never cuts a character in two.
+fn copy_lines(mut from: impl BufRead, mut to: impl Write) -> io::Result<()> {
+    let mut line = Vec::new();
+    while from.read_until(b'\n', &mut line)? > 0 {
+        to.write_all(&line)?;
+        line.clear();
+    }
+    Ok(())
+}
+
+/// Whether this is a table, or a list of tables with commas.
+fn is_table(session: &mut Session, word: &str) -> Result<bool, String> {
+    let first = word.split(',').next().unwrap_or(word);
+    Ok(find_table(session, first)?.is_some())
+}
+
+/// The name of a table or view as it was created. SQLite does not distinguish capital letters, but
+/// the node does when it chooses tables.
+fn find_table(session: &mut Session, name: &str) -> Result<Option<String>, String> {
+    let sql = "SELECT name FROM sqlite_master
+               WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE";
+    let found = session.query(sql, &[name])?;
+    Ok(found.into_iter().flatten().find_map(|value| match value {
+        Cell::Text(name) => Some(name),
+        _ => None,
+    }))
+}
+
+/// Percent-encodes everything that could have a meaning in a URL.
+pub fn encode(text: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' | b',' => {
+            char::from(byte).to_string()
+        }
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
+/// Writes an answer into a file. An older file stays until the new one is whole.
+fn download(session: &mut Session, path: &str, name: &str) -> Done {
+    let mut answer = session.nodes.send(&Call::get(path).patient())?;
+    let partial = format!("{name}.partial");
+    let copied = File::create(&partial)
+        .and_then(|mut file| io::copy(&mut answer, &mut file).and_then(|_| file.sync_all()))
+        .and_then(|()| fs::rename(&partial, name));
+    copied.map_err(|error| {
+        let _ = fs::remove_file(&partial);
+        format!("{name}: {error}")
+    })
+}
+
+fn is_sqlite(name: &str) -> Result<bool, String> {
+    let mut begin = Vec::new();
+    File::open(name)
+        .and_then(|file| file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut begin))
+        .map_err(|error| format!("{name}: {error}"))?;
+    Ok(begin == SQLITE_MAGIC)
+}
+
+pub fn restore(session: &mut Session, arguments: &[String]) -> Done {
+    let name = arguments.last().ok_or("please specify an input file to restore from")?;
+    let content_type = if is_sqlite(name)? { "application/octet-stream" } else { "text/plain" };
+    session.schema_is_old = true;
+    let call = Call::upload("db/load", Path::new(name), content_type);
+    let text = session.nodes.send(&call)?.text().map_err(|error| error.to_string())?;
+    let answer: Value = serde_json::from_str(&text).unwrap_or_default();
+    let result = &answer["results"][0];
+    if let Some(error) = answer["error"].as_str().or(result["error"].as_str()) {
+        return Err(error.to_owned());
+    }
+    if result.is_object() {
+        for (label, key) in
+            [("last inserted ID", "last_insert_id"), ("rows affected", "rows_affected")]
+        {
+            session.say(format_args!("{label}: {}", result[key].as_i64().unwrap_or(0)));
+        }
+    }
+    session.say("Database restored successfully.");
+    Ok(())
+}
+
+pub fn boot(session: &mut Session, arguments: &[String]) -> Done {
+    let name = arguments.first().ok_or("please specify an input file to boot with")?;
+    if !is_sqlite(name)? {
+        return Err(format!("{name} is not a valid SQLite file"));
+    }
+    session.schema_is_old = true;
+    let call = Call::upload("boot", Path::new(name), "application/octet-stream");
+    let answer = session.nodes.ask(&call)?;
+    let (status, text) = (answer.status(), answer.text().unwrap_or_default());
+    if status != 200 {
+        return Err(format!("boot failed, status code: {status}, {}", text.trim()));
+    }
+    session.say("Node booted successfully.");
+    Ok(())
+}
+
+pub fn read(session: &mut Session, arguments: &[String]) -> Done {
+    let name = arguments.first().ok_or("please specify an input file to read from")?;
+    let file = File::open(name).map_err(|error| format!("{name}: {error}"))?;
+    if session.depth == DEPTH_MAX {
+        return Err(format!("{} is read by itself", quote(name)));
+    }
+    session.depth += 1;
+    let before = session.script.replace(format!("{name}:"));
+    let done = run_lines(session, BufReader::new(file));
+    session.script = before;
+    session.depth -= 1;
+    done.map_err(|error| format!("{name}: {error}"))
+}
+
+/// Runs a script to its end, or to `.quit`.
+///
+/// # Errors
+/// It cannot be read, or is neither UTF-8 nor UTF-16.
+pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<()> {
+    let mut start = Vec::new();
+    lines.read_until(b'\n', &mut start)?;
+    let is_converted = utf16(&start).is_some() || has_cr_lines(&start);
+    if is_converted {
+        lines.read_to_end(&mut start)?;
+        start = decode(start)?.into_bytes();
+    }
+    // A terminal tells the end of its input only once.
+    let has_ended = is_converted || !start.ends_with(b"\n");
+    let mut lines = start.chain(lines.take(if has_ended { 0 } else { u64::MAX }));
+    let mut script = Script::new(session.manner == Manner::Rqlite);
+    let (mut line, mut number) = (Vec::new(), 0);
+    while lines.read_until(b'\n', &mut line)? > 0 {
+        number += 1;
+        let text = str::from_utf8(&line).map_err(|_| not_utf8(number))?;
+        let is_comment = text.trim().starts_with("--");
+        if session.manner != Manner::Rqlite || session.depth == 0 || !is_comment {
+            session.run(script.lines(text));
+        }
+        if session.has_ended || session.is_interrupted() {
+            return Ok(());
+        }
+        line.clear();
+    }
+    session.run(script.end());
+    Ok(())
+}

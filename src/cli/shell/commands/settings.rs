@@ -1,0 +1,154 @@
+//! The commands that change how the shell works: `.mode`, `.output`, `.timer` and the like.
+
+use super::write;
+use crate::cli::shell::format::Mode;
+use crate::cli::shell::session::{Manner, Session};
+use crate::cli::shell::watch;
+
+type Done = Result<(), String>;
+
+/// The levels of `.consistency`.
+const LEVELS: [&str; 4] = ["none", "weak", "linearizable", "strong"];
+
+fn word(is_on: bool) -> &'static str {
+    if is_on { "on" } else { "off" }
+}
+
+/// Shows a setting, or changes it.
+fn switch(
+    session: &mut Session,
+    arguments: &[String],
+    setting: fn(&mut Session) -> &mut bool,
+) -> Done {
+    let setting = setting(session);
+    match arguments.first().map(String::as_str) {
+        None => {
+            let text = word(*setting);
+            return write(session, text);
+        }
+        Some("on") => *setting = true,
+        Some("off") => *setting = false,
+        Some(other) => {
+            return Err(format!("invalid option '{other}'. Use 'on' or 'off' (default)"));
+        }
+    }
+    Ok(())
+}
+
+pub fn bail(session: &mut Session, arguments: &[String]) -> Done {
+    switch(session, arguments, |session| &mut session.settings.stops_at_error)
+}
+
+pub fn blob_array(session: &mut Session, arguments: &[String]) -> Done {
+    switch(session, arguments, |session| &mut session.settings.blob_array)
+}
+
+/// `on` and `off` are words of sqlite3 and rqlite. Everything else watches tables.
+pub fn changes(session: &mut Session, arguments: &[String]) -> Done {
+    let is_switch = matches!(arguments, [word] if word == "on" || word == "off");
+    if session.manner == Manner::Ferrolite && !is_switch {
+        return watch::run(session, arguments);
+    }
+    switch(session, arguments, |session| &mut session.settings.changes)
+}
+
+pub fn force_writes(session: &mut Session, arguments: &[String]) -> Done {
+    switch(session, arguments, |session| &mut session.settings.force_writes)
+}
+
+pub fn timer(session: &mut Session, arguments: &[String]) -> Done {
+    switch(session, arguments, |session| &mut session.settings.timer)
+}
+
+pub fn headers(session: &mut Session, arguments: &[String]) -> Done {
+    switch(session, arguments, |session| &mut session.settings.with_header)
+}
+
+pub fn consistency(session: &mut Session, arguments: &[String]) -> Done {
+    let Some(wanted) = arguments.first() else {
+        let level = session.settings.consistency;
+        return write(session, level);
+    };
+    let level = LEVELS.into_iter().find(|level| level == wanted);
+    session.settings.consistency = level.ok_or_else(|| {
+        format!("invalid consistency '{wanted}'. Use 'none', 'weak', 'linearizable', or 'strong'")
+    })?;
+    Ok(())
+}
+
+pub fn mode(session: &mut Session, arguments: &[String]) -> Done {
+    let Some(wanted) = arguments.first() else {
+        let mode = session.settings.mode.name();
+        return write(session, mode);
+    };
+    let mode = Mode::named(wanted).ok_or_else(|| match session.manner {
+        Manner::Rqlite => {
+            format!("invalid mode '{wanted}'. Use 'column', 'csv', 'json', or 'line'")
+        }
+        Manner::Ferrolite => {
+            let names = Mode::ALL.map(|mode| format!("'{}'", mode.name())).join(", ");
+            format!("invalid mode '{wanted}'. Use one of {names}")
+        }
+    })?;
+    session.settings.mode = mode;
+    session.settings.mode_is_fixed = true;
+    if let (Mode::Insert, Some(table)) = (mode, arguments.get(1)) {
+        session.settings.table.clone_from(table);
+    }
+    Ok(())
+}
+
+pub fn null(session: &mut Session, arguments: &[String]) -> Done {
+    session.settings.null = arguments.first().cloned();
+    Ok(())
+}
+
+pub fn rows_max(session: &mut Session, arguments: &[String]) -> Done {
+    let Some(wanted) = arguments.first() else {
+        let rows = session.settings.rows_max;
+        return write(session, &rows.to_string());
+    };
+    session.settings.rows_max =
+        wanted.parse().map_err(|_| format!("this is no number of rows: {wanted}"))?;
+    Ok(())
+}
+
+/// A file, or a program with its arguments.
+fn target(arguments: &[String]) -> Option<String> {
+    let first = arguments.first()?;
+    Some(if first.starts_with('|') { arguments.join(" ") } else { first.clone() })
+}
+
+pub fn output(session: &mut Session, arguments: &[String]) -> Done {
+    let name = target(arguments).filter(|name| name != "stdout");
+    let label = name.as_deref().unwrap_or("stdout");
+    session.out.redirect(name.as_deref(), false).map_err(|error| format!("{label}: {error}"))
+}
+
+pub fn once(session: &mut Session, arguments: &[String]) -> Done {
+    let name = target(arguments).ok_or("please specify an output file")?;
+    session.out.redirect(Some(&name), true).map_err(|error| format!("{name}: {error}"))
+}
+
+pub fn show(session: &mut Session, _: &[String]) -> Done {
+    let settings = &session.settings;
+    let lines = [
+        ("blobarray", word(settings.blob_array)),
+        ("changes", word(settings.changes)),
+        ("consistency", settings.consistency),
+        ("forcewrites", word(settings.force_writes)),
+        ("mode", settings.mode.name()),
+        ("output", session.out.name()),
+        ("timer", word(settings.timer)),
+    ];
+    let lines = lines.map(|(name, value)| format!("  {name}: {value}")).join("\n");
+    write(session, &lines)
+}
+
+pub fn quit(session: &mut Session, arguments: &[String]) -> Done {
+    let status =
+        |word: &String| word.parse().map_err(|_| format!("this is no exit status: {word}"));
+    session.status = arguments.first().map(status).transpose()?;
+    session.has_ended = true;
+    Ok(())
+}

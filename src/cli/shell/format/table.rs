@@ -1,0 +1,185 @@
+//! Tables. On a terminal they fit its width: long texts are wrapped and cut, columns without room
+//! are left out, and so are rows after the first ones. A last line says what is missing.
+
+use super::{Format, Look, Mode, without_controls};
+use crate::cli::shell::answer::Value;
+use comfy_table::{
+    Cell, CellAlignment, ColumnConstraint, ContentArrangement, LineStyle, Width, presets,
+};
+use std::io::{self, Write};
+
+/// Longer texts are cut on a terminal.
+const TEXT_CHARS_MAX: usize = 200;
+/// A column that is wider than this may be made narrower, but not below it.
+const WIDE: usize = 16;
+/// What a column needs besides its text: two blanks and a line.
+const FRAME: usize = 3;
+
+/// A file or a pipe gets all rows. The library lays out so many at once, because it needs some
+/// hundred bytes for each cell.
+const ROWS_EACH: usize = 1000;
+
+pub struct Table {
+    look: Look,
+    columns: Vec<String>,
+    rows: Vec<Vec<Value>>,
+    /// All rows, with those that are not kept.
+    count: u64,
+}
+
+impl Table {
+    pub fn new(look: Look) -> Table {
+        Table { look, columns: Vec::new(), rows: Vec::new(), count: 0 }
+    }
+
+    fn cell(&self, value: &Value) -> String {
+        let text = match (value, self.look.mode, &self.look.null) {
+            (Value::Null, Mode::Column, None) => "<nil>".into(),
+            _ => self.look.text(value),
+        };
+        if self.look.width.is_none() {
+            return text.into_owned();
+        }
+        match text.char_indices().nth(TEXT_CHARS_MAX) {
+            Some((end, _)) => without_controls(&text[..end]).into_owned() + "…",
+            None => without_controls(&text).into_owned(),
+        }
+    }
+
+    /// How many columns fit into the terminal, from the left.
+    fn columns_that_fit(&self) -> usize {
+        let Some(room) = self.look.width.filter(|_| self.look.mode == Mode::Table) else {
+            return self.columns.len();
+        };
+        let width = |text: &str| text.lines().map(|line| line.chars().count()).max().unwrap_or(0);
+        let mut used = 1;
+        for at in 0..self.columns.len() {
+            let texts = self.rows.iter().map(|row| self.cell(&row[at]));
+            let all = texts.map(|text| width(&text)).chain([width(&self.columns[at])]);
+            used += all.max().unwrap_or(0).min(WIDE) + FRAME;
+            if used > room {
+                return at.max(1);
+            }
+        }
+        self.columns.len()
+    }
+
+    /// Some rows with lines around them.
+    fn grid(&self, rows: &[Vec<Value>], shown: usize, with_header: bool) -> comfy_table::Table {
+        let mut table = comfy_table::Table::new();
+        let is_plain = self.look.mode == Mode::Column;
+        // All rules of the grid are the same.
+        let rule = LineStyle::new('+', '-', '+', '+');
+        table.load_style(match is_plain {
+            true => presets::ASCII_FULL.header_separator(rule).row_separator(rule),
+            false => presets::UTF8_FULL_CONDENSED,
+        });
+        if let (Some(width), false) = (self.look.width, is_plain) {
+            table.set_content_arrangement(ContentArrangement::Dynamic);
+            table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
+        }
+        if self.look.with_header && with_header {
+            table.set_header(&self.columns[..shown]);
+        }
+        for values in rows {
+            table.add_row(values.iter().take(shown).map(|value| {
+                let is_right = matches!(value, Value::Number(_)) && !is_plain;
+                let side = if is_right { CellAlignment::Right } else { CellAlignment::Left };
+                Cell::new(self.cell(value)).set_alignment(side)
+            }));
+        }
+        table
+    }
+
+    /// Prints lines of the grid. The header is what stands between the first line and the first
+    /// rule.
+    fn print(&self, out: &mut dyn Write, lines: &[String]) -> io::Result<()> {
+        let mut is_header = self.look.with_colours && self.look.with_header;
+        for (number, line) in lines.iter().enumerate() {
+            let is_rule = line.starts_with(['+', '╞']);
+            is_header = is_header && (number == 0 || !is_rule);
+            match is_header && number > 0 {
+                true => writeln!(out, "\x1b[1;36m{line}\x1b[0m")?,
+                false => writeln!(out, "{line}")?,
+            }
+        }
+        Ok(())
+    }
+
+    fn note(&self, shown_columns: usize) -> Option<String> {
+        let hidden = self.columns.len() - shown_columns;
+        let columns = match hidden {
+            0 => None,
+            _ => Some(format!("{shown_columns} of {} columns", self.columns.len())),
+        };
+        let rows = match self.count > self.rows.len() as u64 {
+            true => Some(format!("{} of {} rows", self.rows.len(), self.count)),
+            false => None,
+        };
+        let tip = match (hidden > 0, rows.is_some()) {
+            (false, false) => return None,
+            (true, false) => ".mode line shows all columns",
+            (_, true) => ".maxrows N shows more, .once FILE writes all",
+        };
+        let parts: Vec<String> = rows.into_iter().chain(columns).collect();
+        Some(format!("{} ({tip})", parts.join(", ")))
+    }
+}
+
+impl Format for Table {
+    fn begin(&mut self, _: &mut dyn Write, columns: Vec<String>) -> io::Result<()> {
+        self.columns = match self.look.width {
+            Some(_) => columns.iter().map(|name| without_controls(name).into_owned()).collect(),
+            None => columns,
+        };
+        Ok(())
+    }
+
+    fn row(&mut self, _: &mut dyn Write, values: Vec<Value>) -> io::Result<()> {
+        self.count += 1;
+        if self.look.width.is_none() || self.rows.len() < self.look.rows_max {
+            self.rows.push(values);
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, out: &mut dyn Write) -> io::Result<()> {
+        let shown = self.columns_that_fit();
+        let is_plain = self.look.mode == Mode::Column;
+        // A terminal shows few rows, and their widths depend on each other.
+        let rows_each = if self.look.width.is_some() { usize::MAX } else { ROWS_EACH };
+        let mut pieces: Vec<&[Vec<Value>]> = self.rows.chunks(rows_each).collect();
+        if pieces.is_empty() {
+            pieces.push(&[]);
+        }
+        let mut widths = vec![0; shown];
+        if pieces.len() > 1 {
+            for (number, rows) in pieces.iter().enumerate() {
+                let found = self.grid(rows, shown, number == 0).column_max_content_widths();
+                widths.iter_mut().zip(found).for_each(|(width, found)| *width = found.max(*width));
+            }
+        }
+        for (number, rows) in pieces.iter().enumerate() {
+            let mut grid = self.grid(rows, shown, number == 0);
+            if pieces.len() > 1 {
+                for (column, width) in grid.column_iter_mut().zip(&widths) {
+                    let width = Width::Fixed(width.saturating_add(column.padding_width()));
+                    column.set_constraint(ColumnConstraint::Absolute(width));
+                }
+            }
+            let mut lines: Vec<String> = grid.lines().collect();
+            let is_last = number + 1 == pieces.len();
+            // A plain table has a rule below each row. Without rows, it ends with the header's.
+            let has_last_line = if is_plain { !rows.is_empty() } else { is_last };
+            if !has_last_line {
+                lines.pop();
+            }
+            // The first line is a rule, which stands only above the first piece.
+            self.print(out, &lines[usize::from(number > 0)..])?;
+        }
+        match self.note(shown) {
+            Some(note) => writeln!(out, "{note}"),
+            None => Ok(()),
+        }
+    }
+}

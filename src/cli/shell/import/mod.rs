@@ -1,0 +1,197 @@
+//! `.import`: the command line and the reports of [`tabular`]. The file is read here, and `target`
+//! sends it as ordinary statements, which every server understands.
+
+mod target;
+
+use super::answer::Value as Cell;
+use super::session::Session;
+use crate::command::Value;
+use crate::sys::machine::disk::unnamed_file;
+use crate::tabular::{self, Input, Message, Options, Plan, Source, Spelling, TableColumn};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::time::Instant;
+
+pub const USAGE: &str = "\
+.import [OPTION ...] FILE [TABLE]
+
+Loads CSV, TSV, JSON or xlsx; the first three also out of gzip or zip. A missing
+table is made: the header names the columns, and the values decide the types. If
+the table exists, every line is a row: --skip 1 leaves out a header. Without TABLE,
+the name of the file is that of the table. What no option says, the file decides.
+
+  --dry-run               show the decisions and the first rows, and store nothing
+  --csv, --json           the format
+  --member, --sheet, --key NAME
+                          the file of a zip, the sheet, the key of a JSON array
+  --encoding NAME         such as windows-1251 or shift_jis
+  --separator C           a character, tab, space or none
+  --quote double|single|backslash|none
+  --trim yes|no           remove spaces around fields without quotes
+  --skip N                lines to leave out at the start
+  --header N              lines of the header: 0, 1, or more if units follow the names
+  --footer N              rows to leave out at the end
+  --empty-rows yes|no     import rows that have only separators
+  --decimal point|comma   1,234.5 or 1.234,5
+  --dates dmy|mdy|ymd|keep
+  --null TEXT             TEXT means NULL. With \"\", NA and the like no longer do
+  --type COLUMN:TYPE      INTEGER, REAL, TEXT, or skip to leave the column out
+  --keep-going yes|no     go on after a bad row (default yes)
+";
+
+/// The summary of an import leaves out these decisions.
+const USUAL: [&str; 7] = [
+    "encoding UTF-8",
+    "quote double",
+    "trim no",
+    "skip 0",
+    "header 1",
+    "footer 0",
+    "decimal point",
+];
+
+struct Wish<'a> {
+    file: &'a str,
+    table: &'a str,
+    options: Options,
+    is_dry: bool,
+}
+
+fn wish(arguments: &[String]) -> Result<Wish<'_>, String> {
+    let (mut rest, mut words, mut is_dry) = (Vec::new(), arguments.iter(), false);
+    let mut options = Options { keeps_going: true, like_sqlite3: true, ..Options::default() };
+    while let Some(word) = words.next() {
+        let (name, value) = match word.trim_start_matches('-') {
+            _ if !word.starts_with('-') => {
+                rest.push(word.as_str());
+                continue;
+            }
+            "dry-run" => {
+                is_dry = true;
+                continue;
+            }
+            format @ ("csv" | "json") => ("format", format),
+            flag => (flag.split_once('='))
+                .or_else(|| Some((flag, words.next()?.as_str())))
+                .ok_or_else(|| format!("{word} needs a value"))?,
+        };
+        if !options.set(&name.replace('-', "_"), value).map_err(|why| format!("--{name} {why}"))? {
+            return Err(format!("unknown option: {word}. \".help import\" explains them"));
+        }
+    }
+    let (file, table) = match rest[..] {
+        [file] => {
+            let name = Path::new(file).file_name();
+            (file, name.and_then(|name| name.to_str()?.split('.').next()).unwrap_or("data"))
+        }
+        [file, table] => (file, table),
+        _ => return Err("usage: .import FILE TABLE. \".help import\" explains it".to_owned()),
+    };
+    Ok(Wish { file, table, options, is_dry })
+}
+
+/// A pipe can be read only once, so it is copied.
+fn open(path: &str) -> io::Result<Input> {
+    let mut file = File::open(path)?;
+    let metadata = file.metadata()?;
+    if metadata.is_file() {
+        return Ok(Input::file(file, metadata.len()));
+    }
+    let mut copy = unnamed_file(&std::env::temp_dir())?;
+    let size = io::copy(&mut file, &mut copy)?;
+    Ok(Input::file(copy, size))
+}
+
+fn columns_of(session: &mut Session, table: &str) -> Result<Vec<TableColumn>, String> {
+    let text = |cell| if let Cell::Text(text) = cell { Some(text) } else { None };
+    let column = |row: Vec<Cell>| TableColumn::from_row(row.into_iter().filter_map(text).collect());
+    Ok(session.query(TableColumn::QUERY, &[table])?.into_iter().filter_map(column).collect())
+}
+
+/// Draws a bar if stderr is a terminal, and ends the work at Ctrl-C.
+fn progress(
+    session: &Session,
+    work: &'static str,
+) -> impl FnMut(u64, u64) -> Result<(), Message> + use<> {
+    let style = ProgressStyle::with_template("{msg} {bar:30} {percent} %, {eta} left");
+    let bar = ProgressBar::new(1).with_style(style.expect("the template is valid"));
+    let bar = bar.with_message(work).with_finish(ProgressFinish::AndClear);
+    let cancel = session.nodes.cancel();
+    move |done, all| {
+        if done > 0 {
+            bar.set_length(all);
+            bar.set_position(done);
+        }
+        if cancel.is_cancelled() { Err(Message::new("interrupted")) } else { Ok(()) }
+    }
+}
+
+pub fn run(session: &mut Session, arguments: &[String]) -> Result<(), String> {
+    let began = Instant::now();
+    let Wish { file, table, options, is_dry } = wish(arguments)?;
+    let told = |message: Message| {
+        let line = message.line.map(|line| format!(":{line}")).unwrap_or_default();
+        format!("{file}{line}: {}", message.spelled(Spelling::Flag))
+    };
+    let input = open(file).map_err(|error| told(error.into()))?;
+    let mut source = Source::open(input, file, &options).map_err(told)?;
+    let existing = columns_of(session, table)?;
+    let plan =
+        Plan::make(&mut source, options, table, &existing, &mut progress(session, "reading"));
+    let mut plan = plan.map_err(told)?;
+    plan.notes.drain(..).for_each(|note| session.say(told(note)));
+    if is_dry {
+        session.say(format_args!(
+            "{} rows would go into {table}: {}",
+            plan.rows,
+            summary(&plan, &[])
+        ));
+        let rows = plan.preview(&mut source).map_err(told)?;
+        let names: Vec<&str> = plan.columns.iter().map(|column| column.name.as_str()).collect();
+        session.print(
+            &names,
+            rows.into_iter().map(|row| row.into_iter().map(cell).collect()).collect(),
+        )?;
+        return plan.obstacle.map(told).map_or(Ok(()), Err);
+    }
+
+    session.schema_is_old |= plan.is_new;
+    let mut bar = progress(session, "writing");
+    let mut outcome = tabular::load(&mut source, &plan, &mut session.nodes, &mut bar);
+    drop(bar);
+    outcome.refusals.drain(..).for_each(|refusal| session.say(told(refusal)));
+    if let Some(error) = outcome.error.take() {
+        return Err(format!("{}. {}", told(error), outcome.state(table)));
+    }
+    if outcome.ignored > 0 {
+        let rows = outcome.ignored;
+        session.say(format_args!("{rows} rows went to a conflict clause or a trigger of {table}"));
+    }
+    let (rows, time) = (outcome.stored, began.elapsed().as_secs_f64());
+    session.say(format_args!("{rows} rows into {table} ({time:.1} s): {}", summary(&plan, &USUAL)));
+    match outcome.refused {
+        0 => Ok(()),
+        refused => Err(format!("{refused} rows were refused")),
+    }
+}
+
+/// `format csv, separator tab; item TEXT, stock INTEGER`
+fn summary(plan: &Plan, left_out: &[&str]) -> String {
+    let decisions = plan.decisions.iter().map(|(option, value)| format!("{option} {value}"));
+    let decisions: Vec<_> = decisions.filter(|text| !left_out.contains(&text.as_str())).collect();
+    let columns = plan.columns.iter().map(|column| format!("{} {}", column.name, column.type_name));
+    let columns: Vec<_> = columns.map(|text| text.trim_end().to_owned()).collect();
+    format!("{}; {}", decisions.join(", "), columns.join(", "))
+}
+
+fn cell(value: Value) -> Cell {
+    match value {
+        Value::Null => Cell::Null,
+        Value::Integer(integer) => Cell::Number(integer.to_string()),
+        Value::Real(real) => Cell::Number(format!("{real:?}").replace("inf", "9e999")),
+        Value::Text(text) => Cell::Text(String::from_utf8_lossy(&text).into_owned()),
+        Value::Blob(bytes) => Cell::Blob(bytes),
+    }
+}

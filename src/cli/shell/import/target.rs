@@ -1,0 +1,73 @@
+//! Sends the batches of an import to `/db/execute`.
+
+use crate::cli::shell::answer::{self, Done, Failure, Results, Value as Cell};
+use crate::cli::shell::format::hexadecimal;
+use crate::cli::shell::nodes::{Call, Nodes, UNAUTHORIZED};
+use crate::command::Value;
+use crate::tabular::{Sql, Target, WriteError};
+use std::io;
+
+impl Target for Nodes {
+    type Request = String;
+
+    fn encode(statements: Vec<Sql>) -> String {
+        let mut body = vec![b'['];
+        for (at, sql) in statements.iter().enumerate() {
+            body.extend_from_slice(if at == 0 { b"[" } else { b",[" });
+            append(&mut body, &sql.text);
+            for value in sql.values {
+                body.push(b',');
+                match value {
+                    Value::Null => body.extend_from_slice(b"null"),
+                    Value::Integer(integer) => append(&mut body, integer),
+                    Value::Real(real) if real.is_finite() => append(&mut body, real),
+                    // JSON has no infinity. A column of numbers makes it of this text.
+                    Value::Real(real) => append(&mut body, &format!("{}e999", 9.0 * real.signum())),
+                    Value::Text(text) => append(&mut body, &String::from_utf8_lossy(text)),
+                    Value::Blob(bytes) => append(&mut body, &hexadecimal(bytes)),
+                }
+            }
+            body.push(b']');
+        }
+        body.push(b']');
+        String::from_utf8(body).expect("JSON is text")
+    }
+
+    fn write(
+        &mut self,
+        body: String,
+        is_transaction: bool,
+    ) -> Result<Vec<Result<u64, String>>, WriteError> {
+        let path = if is_transaction { "db/execute?transaction" } else { "db/execute" };
+        let answer = (self.send(&Call::statements(path, body)))
+            .map_err(|text| WriteError { may_have_run: text != UNAUTHORIZED, text })?;
+        let mut counts = Counts(Vec::new());
+        match answer::read(answer, false, &mut counts) {
+            Ok(()) => Ok(counts.0),
+            Err(Failure::Request(text) | Failure::Answer(text)) => Err(WriteError::of_text(text)),
+            Err(Failure::Receiver(error)) => Err(WriteError::of_text(error.to_string())),
+        }
+    }
+}
+
+fn append(out: &mut Vec<u8>, value: &impl serde::Serialize) {
+    serde_json::to_writer(out, value).expect("a vector takes everything");
+}
+
+/// What became of the statements of a request.
+struct Counts(Vec<Result<u64, String>>);
+
+impl Results for Counts {
+    fn columns(&mut self, _: Vec<String>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn row(&mut self, _: Vec<Cell>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn end(&mut self, done: Done) -> io::Result<()> {
+        self.0.push(done.error.map_or(Ok(done.rows_affected.unsigned_abs()), Err));
+        Ok(())
+    }
+}

@@ -1,0 +1,169 @@
+//! `ferrolite shell`: a shell for people and scripts, and for those who know rqlite's. It runs on
+//! the main thread and talks HTTP to a node, like any other client.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `flags` | the command line |
+//! | `editor` | the prompt, with completion and history |
+//! | `script` | cuts text into statements and dot commands |
+//! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
+//! | `nodes` | the node that is asked, and others if it goes away |
+//! | `answer`, `format`, `screen` | results: how they arrive, and how they are printed |
+//! | `interrupt` | Ctrl-C |
+//! | `similar` | what a misspelled word may mean |
+
+mod answer;
+mod commands;
+mod editor;
+mod flags;
+mod format;
+mod import;
+mod interrupt;
+mod members;
+mod nodes;
+mod output;
+mod screen;
+mod script;
+mod session;
+mod similar;
+mod watch;
+
+use crate::config::build_info;
+use crate::config::command_line::{FAILED, MISUSED, print};
+use crate::telemetry::logging::complain;
+use editor::{Editor, Typed};
+use flags::{Flags, Wish};
+use interrupt::Interrupt;
+use nodes::{Call, Nodes};
+use rustix::termios::isatty;
+use script::Script;
+use session::{Manner, Session};
+use std::io;
+
+pub use flags::USAGE;
+
+/// Runs the shell with what follows its name on the command line. `program`: the name under which
+/// the program was called. Gives the exit status.
+pub fn run(arguments: &[String], program: &str) -> i32 {
+    let manner = if program == "rqlite" { Manner::Rqlite } else { Manner::Ferrolite };
+    let flags = match flags::parse(arguments, |name| std::env::var(name).ok()) {
+        Ok(Wish::Run(flags)) => flags,
+        Ok(Wish::Help) => return print(USAGE),
+        Ok(Wish::Version) => {
+            let (version, commit) = (build_info::VERSION, build_info::COMMIT);
+            let time = build_info::BUILD_TIME;
+            return print(&format!("Version {version}, commit {commit}, built on {time}\n"));
+        }
+        Err(text) => {
+            complain(format_args!("{text}\n'ferrolite shell -h' explains every flag"));
+            return if manner == Manner::Rqlite { FAILED } else { MISUSED };
+        }
+    };
+    let is_interactive = flags.statements.is_empty() && isatty(io::stdin()) && isatty(io::stdout());
+    let interrupt = Interrupt::default();
+    let nodes = match Nodes::new(&flags, interrupt.clone()) {
+        Ok(nodes) => nodes,
+        Err(text) => {
+            complain(text);
+            return FAILED;
+        }
+    };
+    let mut session = Session::new(manner, &flags, nodes, is_interactive);
+    if let Err(text) = greet(&mut session) {
+        session.complain(&format!(
+            "ERR! {text}\nNo node answers. To start one: ferrolite serve DIRECTORY"
+        ));
+        return FAILED;
+    }
+    let done = match is_interactive {
+        true => converse(&mut session, &interrupt),
+        false => {
+            run_script(&mut session, &flags);
+            Ok(())
+        }
+    };
+    if let Err(text) = done {
+        session.complain(&format!("ERR! {text}"));
+        return FAILED;
+    }
+    if manner == Manner::Rqlite {
+        session.say("bye~");
+        return 0;
+    }
+    // After a conversation, the errors were seen.
+    let status = if session.has_failed && !is_interactive { FAILED } else { 0 };
+    session.status.map_or(status, i32::from)
+}
+
+/// Looks for a node that answers, and greets people.
+fn greet(session: &mut Session) -> Result<(), String> {
+    let is_rqlite = session.manner == Manner::Rqlite;
+    if !session.is_interactive && !is_rqlite {
+        // The first statement shows whether there is a node.
+        return Ok(());
+    }
+    session.nodes.ask(&Call::get("status?key=build"))?;
+    let (url, version) = (session.nodes.url().to_owned(), session.nodes.version().to_owned());
+    session.say(if is_rqlite {
+        "Welcome to the rqlite CLI."
+    } else {
+        "Welcome to the shell of Ferrolite."
+    });
+    session.say("Enter \".help\" for usage hints.");
+    session.say(format_args!("Connected to {url} running version {version}"));
+    Ok(())
+}
+
+/// Runs the statements of the command line, or else those of stdin.
+fn run_script(session: &mut Session, flags: &Flags) {
+    if flags.statements.is_empty() {
+        session.script = Some("line ".to_owned());
+        if let Err(error) = commands::run_lines(session, io::stdin().lock()) {
+            session.complain(&format!("ERR! stdin: {error}"));
+        }
+    }
+    for text in &flags.statements {
+        let mut script = Script::new(false);
+        let mut inputs = script.lines(text);
+        inputs.extend(script.end());
+        session.run(inputs);
+        if session.has_failed {
+            return;
+        }
+    }
+    session.end_script();
+}
+
+/// Talks with a person until they leave.
+fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<(), String> {
+    interrupt.listen().map_err(|error| error.to_string())?;
+    session.nodes.learn();
+    let mut editor = Editor::new(session.manner, session.out.with_colours)?;
+    while !session.has_ended {
+        session.nodes.begin();
+        editor.learn(session);
+        let typed = editor.read(&prompt(session))?;
+        let text = match typed {
+            Typed::Text(text) => text,
+            Typed::Nothing => continue,
+            Typed::End => break,
+        };
+        editor.save();
+        // A Ctrl-C that came before the text does not hold for it.
+        session.nodes.begin();
+        let mut script = Script::new(session.manner == Manner::Rqlite);
+        session.run(script.lines(&text));
+    }
+    Ok(())
+}
+
+/// `localhost:4001 leader> `. A star marks an open transaction.
+fn prompt(session: &mut Session) -> String {
+    let role = match session.manner {
+        Manner::Rqlite => None,
+        Manner::Ferrolite => session.nodes.role(),
+    };
+    let role = role.map(|role| format!(" {role}")).unwrap_or_default();
+    let star = if session.is_in_transaction() { "*" } else { "" };
+    format!("{}{role}{star}> ", session.nodes.address())
+}

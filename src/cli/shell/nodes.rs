@@ -1,0 +1,374 @@
+//! The node that the shell talks to. If it goes away, the shell asks another one.
+
+use super::flags::Flags;
+use super::interrupt::Interrupt;
+use crate::client::{Answer, Client, ClientSettings, Error, ErrorKind, TlsSettings};
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
+use crate::tls::CertificateFiles;
+use serde_json::Value;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long a statement waits for a new leader. An election takes a second or two.
+const ELECTION_MAX: Duration = Duration::from_secs(10);
+const ELECTION_PAUSE: Duration = Duration::from_millis(200);
+/// For small questions between two statements, such as who leads.
+const GLANCE_MAX: Duration = Duration::from_secs(2);
+const REDIRECTS_MAX: u32 = 21;
+/// Large backups and loads take their time. A silent connection ends earlier.
+const TRANSFER_MAX: Duration = Duration::from_secs(24 * 3600);
+const STREAM_SILENCE_MAX: Duration = Duration::from_secs(40);
+const ERROR_BYTES_MAX: u64 = 64 * 1024;
+
+/// The error for a missing permission, or a wrong password.
+pub const UNAUTHORIZED: &str = "unauthorized";
+
+/// A request to whichever node answers.
+pub struct Call<'a> {
+    method: &'static str,
+    /// Behind the prefix, with the query.
+    path: String,
+    body: Body<'a>,
+    content_type: &'static str,
+    /// With it, a node runs the statements once, however often they arrive.
+    key: Option<String>,
+    timeout: Option<Duration>,
+    /// Most time without a byte, if it is not that of the settings.
+    silence_max: Option<Duration>,
+}
+
+enum Body<'a> {
+    None,
+    Text(String),
+    File(&'a Path),
+}
+
+impl<'a> Call<'a> {
+    fn new(method: &'static str, path: impl Into<String>, body: Body<'a>) -> Call<'a> {
+        let content_type = "application/json";
+        let (key, timeout, silence_max) = (None, None, None);
+        Call { method, path: path.into(), body, content_type, key, timeout, silence_max }
+    }
+
+    pub fn get(path: impl Into<String>) -> Call<'a> {
+        Call::new("GET", path, Body::None)
+    }
+
+    pub fn post(path: impl Into<String>, json: String) -> Call<'a> {
+        Call::new("POST", path, Body::Text(json))
+    }
+
+    pub fn delete(path: impl Into<String>, json: String) -> Call<'a> {
+        Call::new("DELETE", path, Body::Text(json))
+    }
+
+    pub fn upload(path: impl Into<String>, file: &'a Path, content_type: &'static str) -> Call<'a> {
+        let call = Call::new("POST", path, Body::File(file));
+        Call { content_type, ..call.patient() }
+    }
+
+    /// A copy of the whole database, which may take long to make and to send.
+    pub fn patient(self) -> Call<'a> {
+        Call { timeout: Some(TRANSFER_MAX), silence_max: Some(TRANSFER_MAX), ..self }
+    }
+
+    /// An answer without end. The node gives a sign of life every 15 seconds.
+    pub fn stream(path: impl Into<String>) -> Call<'a> {
+        let silence_max = Some(STREAM_SILENCE_MAX);
+        Call { timeout: Some(TRANSFER_MAX), silence_max, ..Call::get(path) }
+    }
+
+    /// SQL: it waits for a new leader, and may be sent twice.
+    pub fn statements(path: impl Into<String>, json: String) -> Call<'a> {
+        let key = random::u128().ok().map(|key| format!("shell-{key:032x}"));
+        // There is no limit for all rows, but one for the time in which no row arrives.
+        Call { key, timeout: Some(TRANSFER_MAX), ..Call::post(path, json) }
+    }
+}
+
+/// The nodes of the command line, and later the others of their cluster.
+pub struct Nodes {
+    urls: Vec<String>,
+    /// The one that answered last.
+    at: usize,
+    prefix: String,
+    user: Option<(String, String)>,
+    timeout: Duration,
+    settings: ClientSettings,
+    client: Client,
+    interrupt: Interrupt,
+    /// The node's version, from its last answer.
+    version: String,
+}
+
+impl Nodes {
+    /// # Errors
+    /// What is wrong with the certificates.
+    pub fn new(flags: &Flags, interrupt: Interrupt) -> Result<Nodes, String> {
+        let authorities_pem = match &flags.authorities {
+            None => None,
+            Some(path) => {
+                let pem = std::fs::read(path);
+                Some(pem.map_err(|error| format!("{}: {error}", path.display()))?)
+            }
+        };
+        let certificate = flags.certificate.clone().zip(flags.key.clone());
+        let tls = TlsSettings {
+            authorities_pem,
+            certificate: certificate
+                .map(|(certificate, key)| CertificateFiles { certificate, key }),
+            server_name: None,
+            accepts_any: flags.accepts_any_certificate,
+        };
+        let settings = ClientSettings {
+            tls,
+            silence_max: flags.timeout,
+            cancel: interrupt.current(),
+            ..ClientSettings::default()
+        };
+        let client = Client::new(settings.clone()).map_err(|error| error.to_string())?;
+        Ok(Nodes {
+            urls: flags.nodes.clone(),
+            at: 0,
+            prefix: flags.prefix.clone(),
+            user: flags.user.clone(),
+            timeout: flags.timeout,
+            settings,
+            client,
+            interrupt,
+            version: "unknown".to_owned(),
+        })
+    }
+
+    /// Such as `http://localhost:4001`.
+    pub fn url(&self) -> &str {
+        &self.urls[self.at]
+    }
+
+    /// Such as `localhost:4001`.
+    pub fn address(&self) -> &str {
+        let url = self.url();
+        url.split_once("://").map_or(url, |(_, address)| address)
+    }
+
+    pub fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// What Ctrl-C cancels now.
+    pub fn cancel(&self) -> Cancel {
+        self.settings.cancel.clone()
+    }
+
+    /// Whether the last answer came from Ferrolite, and not from rqlite.
+    pub fn is_ferrolite(&self) -> bool {
+        is_ferrolite(&self.version)
+    }
+
+    /// This node has gone: the next request goes to another one first.
+    pub fn leave(&mut self) {
+        self.at = (self.at + 1) % self.urls.len();
+    }
+
+    /// Begins a new command: a Ctrl-C before it has no effect on it.
+    pub fn begin(&mut self) {
+        let cancel = self.interrupt.current();
+        if self.settings.cancel.is_cancelled() {
+            self.settings.cancel = cancel;
+            // The settings were good at the start. If the certificates have gone since then, the
+            // old client reports that it is cancelled.
+            if let Ok(client) = Client::new(self.settings.clone()) {
+                self.client = client;
+            }
+        }
+    }
+
+    /// Sends a request and demands the status 200.
+    ///
+    /// # Errors
+    /// No node answers, or the answer is a refusal. The text is for the user.
+    pub fn send(&mut self, call: &Call) -> Result<Answer, String> {
+        let answer = self.ask(call)?;
+        match answer.status() {
+            200 => Ok(answer),
+            401 => Err(UNAUTHORIZED.to_owned()),
+            status => {
+                let mut text = String::new();
+                // The status says enough if the text cannot be read.
+                let _ = answer.take(ERROR_BYTES_MAX).read_to_string(&mut text);
+                Err(format!("server responded with {status}: {}", text.trim()))
+            }
+        }
+    }
+
+    /// Sends a request and takes any status.
+    ///
+    /// # Errors
+    /// No node answers.
+    pub fn ask(&mut self, call: &Call) -> Result<Answer, String> {
+        let until = Instant::now() + ELECTION_MAX;
+        loop {
+            let answer = self.ask_each(call)?;
+            let waits = answer.status() == 503 && call.key.is_some() && Instant::now() < until;
+            if !waits {
+                return Ok(answer);
+            }
+            if self.settings.cancel.sleep(ELECTION_PAUSE) {
+                return Err("interrupted".to_owned());
+            }
+        }
+    }
+
+    fn ask_each(&mut self, call: &Call) -> Result<Answer, String> {
+        let (mut failure, mut has_perhaps_run) = (None, false);
+        for step in 0..self.urls.len() {
+            let at = (self.at + step) % self.urls.len();
+            // A write must not run twice.
+            if has_perhaps_run && !(call.key.is_some() && self.knows_keys(at)) {
+                continue;
+            }
+            match self.follow(&self.urls[at], call) {
+                Ok(answer) => {
+                    self.at = at;
+                    self.version = version_of(&answer);
+                    return Ok(answer);
+                }
+                Err(error) => {
+                    let kind = error.kind();
+                    failure.get_or_insert(error.to_string());
+                    match kind {
+                        ErrorKind::Cancelled => return Err("interrupted".to_owned()),
+                        ErrorKind::Connect => {}
+                        // The node is well, but the statement is slow. It would be so elsewhere.
+                        ErrorKind::Timeout if self.glance(at).is_ok() => break,
+                        ErrorKind::Broken | ErrorKind::Timeout => {
+                            has_perhaps_run |= call.method != "GET";
+                        }
+                        _ => break,
+                    }
+                }
+            }
+        }
+        if has_perhaps_run {
+            // The next command does not wait for the same node again.
+            self.leave();
+        }
+        Err(failure.unwrap_or_else(|| "there is no node to ask".to_owned()))
+    }
+
+    /// Asks a node something that it can always answer at once.
+    fn glance(&self, at: usize) -> Result<Answer, Error> {
+        let call = Call { timeout: Some(GLANCE_MAX), ..Call::get("status?key=build") };
+        self.follow(&self.urls[at], &call)
+    }
+
+    /// Whether a statement that was sent with its key before does not run again on this node.
+    fn knows_keys(&self, at: usize) -> bool {
+        self.glance(at).is_ok_and(|answer| is_ferrolite(&version_of(&answer)))
+    }
+
+    /// Asks one node, and follows it to the leader if it says so.
+    fn follow(&self, node: &str, call: &Call) -> Result<Answer, Error> {
+        let mut url = format!("{node}{}{}", self.prefix, call.path);
+        for _ in 0..REDIRECTS_MAX {
+            let answer = self.attempt(&url, call)?;
+            let next = answer.header("location").filter(|_| answer.status() == 301);
+            // The password must not leave an encrypted connection for an open one.
+            let next = next.filter(|next| !url.starts_with("https:") || next.starts_with("https:"));
+            match next {
+                Some(next) if next.contains("://") => url = next.to_owned(),
+                _ => return Ok(answer),
+            }
+        }
+        self.attempt(&url, call)
+    }
+
+    fn attempt(&self, url: &str, call: &Call) -> Result<Answer, Error> {
+        let (mut file, patient);
+        let mut client = &self.client;
+        if let Some(silence_max) = call.silence_max {
+            let settings = ClientSettings { silence_max, ..self.settings.clone() };
+            patient = Client::new(settings)?;
+            client = &patient;
+        }
+        let mut request = client.request(call.method, url).attempts(1);
+        request = request.answer_bytes_max(u64::MAX).timeout(call.timeout.unwrap_or(self.timeout));
+        if let Some((name, password)) = &self.user {
+            request = request.basic(name, password);
+        }
+        if let Some(key) = &call.key {
+            request = request.header("idempotency-key", key);
+        }
+        match &call.body {
+            Body::None => request.send(),
+            Body::Text(text) => {
+                request.header("content-type", call.content_type).body(text.as_bytes()).send()
+            }
+            Body::File(path) => {
+                file = File::open(path)?;
+                let length = file.metadata()?.len();
+                let request = request.header("content-type", call.content_type);
+                request.stream(&mut file, Some(length)).send()
+            }
+        }
+    }
+
+    /// Reads a JSON document, such as `status`.
+    ///
+    /// # Errors
+    /// See [`Nodes::send`].
+    pub fn json(&mut self, path: impl Into<String>) -> Result<Value, String> {
+        let text = self.send(&Call::get(path))?.text().map_err(|error| error.to_string())?;
+        serde_json::from_str(&text).map_err(|_| format!("this is no answer of a node: {text:.200}"))
+    }
+
+    /// `leader`, `follower` and the like; `None` if the node does not say it at once.
+    pub fn role(&mut self) -> Option<String> {
+        let call = Call { timeout: Some(GLANCE_MAX), ..Call::get("status?key=store.raft.state") };
+        let text = self.send(&call).ok()?.text().ok()?;
+        let state: Value = serde_json::from_str(&text).ok()?;
+        Some(state.as_str()?.to_lowercase())
+    }
+
+    /// Learns the other nodes of the cluster, to ask them when this one goes away.
+    pub fn learn(&mut self) {
+        let call = Call::get("nodes?nonvoters&ver=2&timeout=1s");
+        let Ok(text) = self.send(&call).and_then(|answer| answer.text().map_err(|e| e.to_string()))
+        else {
+            return;
+        };
+        let found: Value = serde_json::from_str(&text).unwrap_or_default();
+        let scheme = self.url().split("//").next().unwrap_or_default().to_owned();
+        for node in found["nodes"].as_array().into_iter().flatten() {
+            let Some(url) = node["api_addr"].as_str() else { continue };
+            // A node that is reached in another way than this one may see the password.
+            if url.starts_with(&scheme) && !self.urls.iter().any(|known| known == url) {
+                self.urls.push(url.to_owned());
+            }
+        }
+    }
+
+    /// Reads a JSON document from one certain node.
+    pub fn json_of(&self, node: &str, path: &str) -> Option<Value> {
+        let call = Call { timeout: Some(GLANCE_MAX), ..Call::get(path) };
+        let answer = self.follow(node, &call).ok()?.ok().ok()?;
+        serde_json::from_str(&answer.text().ok()?).ok()
+    }
+
+    /// The status and the text of a certain node's answer.
+    pub fn text_of(&self, node: &str, path: &str) -> Result<(u16, String), String> {
+        let answer = self.follow(node, &Call::get(path)).map_err(|error| error.to_string())?;
+        Ok((answer.status(), answer.text().map_err(|error| error.to_string())?))
+    }
+}
+
+fn version_of(answer: &Answer) -> String {
+    answer.header("x-rqlite-version").unwrap_or("unknown").to_owned()
+}
+
+fn is_ferrolite(version: &str) -> bool {
+    version.contains("ferrolite")
+}

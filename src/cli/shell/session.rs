@@ -1,0 +1,475 @@
+//! A session: its settings, and how it runs statements and prints their results.
+
+use super::answer::{self, Collected, Done, Failure, Results, Value};
+use super::commands;
+use super::editor::KEYWORDS;
+use super::flags::Flags;
+use super::format::{Format, Look, Mode};
+use super::nodes::{Call, Nodes, UNAUTHORIZED};
+use super::output::Output;
+use super::screen::harmless;
+use super::script::Input;
+use super::similar::closest;
+use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::db::tokens::{Token, Tokens};
+use crate::sys::cancel::Cancel;
+use std::fmt;
+use std::io::{self, Write};
+
+/// A node takes no more statements in a request.
+const STATEMENTS_MAX: usize = 250_000;
+
+/// Which program the shell replaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Manner {
+    Ferrolite,
+    /// Scripts for rqlite's shell see what they know: its greeting, its modes, a statement on each
+    /// line, and the status 0 after errors of SQL.
+    Rqlite,
+}
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub blob_array: bool,
+    pub changes: bool,
+    pub consistency: &'static str,
+    pub force_writes: bool,
+    pub timer: bool,
+    pub mode: Mode,
+    /// The mode was chosen, and is not the default.
+    pub mode_is_fixed: bool,
+    pub with_header: bool,
+    pub null: Option<String>,
+    pub rows_max: usize,
+    /// For mode `insert`.
+    pub table: String,
+    pub stops_at_error: bool,
+}
+
+pub struct Session {
+    pub manner: Manner,
+    pub nodes: Nodes,
+    pub settings: Settings,
+    pub out: Output,
+    /// A person types, and has a prompt.
+    pub is_interactive: bool,
+    /// A command has failed.
+    pub has_failed: bool,
+    /// `.quit`, or nobody reads the results any more.
+    pub has_ended: bool,
+    /// The exit status that `.quit` has named.
+    pub status: Option<u8>,
+    /// Tables have perhaps changed since the last completion.
+    pub schema_is_old: bool,
+    /// Tables and columns, if a person types.
+    pub names: Vec<String>,
+    /// What stands before the number of a line in errors, if a script runs: `line ` or `FILE:`.
+    pub script: Option<String>,
+    /// The statements since `BEGIN`, with their lines. They run together at `COMMIT`, because a
+    /// node keeps no transaction open between two requests.
+    transaction: Option<Vec<(String, u64)>>,
+    /// How many files `.read` has open.
+    pub depth: usize,
+}
+
+impl Session {
+    pub fn new(manner: Manner, flags: &Flags, nodes: Nodes, is_interactive: bool) -> Session {
+        let mode = match manner {
+            Manner::Ferrolite => Mode::Table,
+            Manner::Rqlite => Mode::Column,
+        };
+        let settings = Settings {
+            blob_array: false,
+            changes: false,
+            consistency: "weak",
+            force_writes: false,
+            timer: false,
+            mode: flags.mode.unwrap_or(mode),
+            mode_is_fixed: flags.mode.is_some(),
+            with_header: flags.with_header,
+            null: None,
+            rows_max: 40,
+            table: "table".to_owned(),
+            stops_at_error: flags.stops_at_error,
+        };
+        Session {
+            manner,
+            nodes,
+            settings,
+            out: Output::new(),
+            is_interactive,
+            has_failed: false,
+            has_ended: false,
+            status: None,
+            schema_is_old: true,
+            names: Vec::new(),
+            script: None,
+            transaction: None,
+            depth: 0,
+        }
+    }
+
+    /// Runs one thing after the other.
+    pub fn run(&mut self, inputs: impl IntoIterator<Item = Input>) {
+        for input in inputs {
+            if self.has_ended || self.is_interrupted() {
+                return;
+            }
+            let done = match &input {
+                Input::Command(line) => {
+                    commands::run(self, line).map_err(|text| format!("ERR! {text}"))
+                }
+                Input::Sql(sql, line) => self.sql(sql, *line),
+            };
+            if let Err(text) = done {
+                self.complain(&text);
+            }
+            if let Err(error) = self.out.end_command() {
+                self.stop_writing(&error);
+            }
+        }
+    }
+
+    /// Ctrl-C ends everything that one input has started, such as a script.
+    pub fn is_interrupted(&self) -> bool {
+        self.nodes.cancel().is_cancelled()
+    }
+
+    /// Reports an error. Scripts get the status 1.
+    pub fn complain(&mut self, text: &str) {
+        self.has_failed = true;
+        self.has_ended |= self.settings.stops_at_error && !self.is_interactive;
+        let text = harmless(text);
+        let text = match self.out.with_colours {
+            true => format!("\x1b[31m{text}\x1b[0m\n"),
+            false => format!("{text}\n"),
+        };
+        // The results before it come first.
+        let _ = self.out.flush();
+        let _ = match self.manner {
+            Manner::Rqlite => io::stdout().write_all(text.as_bytes()),
+            Manner::Ferrolite => io::stderr().write_all(text.as_bytes()),
+        };
+    }
+
+    /// `| head` reads no more than it needs, which is no error.
+    fn stop_writing(&mut self, error: &io::Error) {
+        let name = self.out.name().to_owned();
+        let is_enough = error.kind() == io::ErrorKind::BrokenPipe;
+        if is_enough && name == "stdout" {
+            self.has_ended = true;
+            return;
+        }
+        let _ = self.out.redirect(None, false);
+        if !is_enough {
+            self.complain(&format!("ERR! {name}: {error}"));
+        }
+    }
+
+    /// A line for people, which is not part of the results.
+    pub fn say(&mut self, text: impl fmt::Display) {
+        let text = harmless(&text.to_string()).into_owned();
+        if self.is_interactive || self.manner == Manner::Rqlite {
+            let _ = writeln!(io::stdout(), "{text}");
+        } else {
+            let _ = writeln!(io::stderr(), "{text}");
+        }
+    }
+
+    pub fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    fn sql(&mut self, sql: &str, line: u64) -> Result<(), String> {
+        let statement = (sql.to_owned(), line);
+        let word = first_word(sql);
+        self.schema_is_old |=
+            matches!(word.as_str(), "create" | "drop" | "alter" | "commit" | "end");
+        if self.manner == Manner::Rqlite {
+            return self.send(&[statement], false);
+        }
+        // `ROLLBACK TO` a savepoint does not end the transaction.
+        let is_to = |token| matches!(token, Token::Word(word) if word.eq_ignore_ascii_case("to"));
+        match (word.as_str(), &mut self.transaction) {
+            ("begin", None) => {
+                self.transaction = Some(Vec::new());
+                if self.is_interactive && self.script.is_none() {
+                    self.say("The statements up to COMMIT run together, at COMMIT.");
+                }
+                Ok(())
+            }
+            ("commit" | "end", Some(statements)) => {
+                let statements = std::mem::take(statements);
+                self.transaction = None;
+                match statements.len() {
+                    0 => Ok(()),
+                    1..=STATEMENTS_MAX => self.send(&statements, true),
+                    count => Err(self.explain(
+                        &format!(
+                            "a transaction of {count} statements is too long for one request. \
+                             Write it into a file, and load that: .restore FILE"
+                        ),
+                        statements.first(),
+                    )),
+                }
+            }
+            ("rollback", Some(_)) if !Tokens::new(sql).any(is_to) => {
+                self.transaction = None;
+                Ok(())
+            }
+            (_, Some(statements)) => {
+                statements.push(statement);
+                Ok(())
+            }
+            _ => self.send(&[statement], false),
+        }
+    }
+
+    /// Reports a transaction that a script has begun and not ended.
+    pub fn end_script(&mut self) {
+        if self.transaction.take().is_some() {
+            self.complain("Error: the last transaction has no COMMIT, and was not run");
+        }
+    }
+
+    /// Sends statements in one request, and prints the results.
+    fn send(&mut self, statements: &[(String, u64)], is_transaction: bool) -> Result<(), String> {
+        let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
+        let endpoint = if self.settings.force_writes { "execute" } else { "request" };
+        let mut options = format!("level={}", self.settings.consistency);
+        let flags = [
+            ("exact&blob_array", self.manner == Manner::Ferrolite),
+            ("blob_array", self.settings.blob_array),
+            ("timings", self.settings.timer),
+            ("transaction", is_transaction),
+        ];
+        for (flag, _) in flags.iter().filter(|(_, is_set)| *is_set) {
+            options = options + "&" + flag;
+        }
+        let mut send = |endpoint| {
+            let path = format!("db/{endpoint}?{options}");
+            self.nodes.send(&Call::statements(path, json(&texts)))
+        };
+        let reads = ["select", "with", "values", "explain", "pragma"];
+        let answer = match send(endpoint) {
+            // Who may only read must say that this is a read.
+            Err(text)
+                if text == UNAUTHORIZED
+                    && texts.iter().all(|sql| reads.contains(&&*first_word(sql))) =>
+            {
+                send("query")
+            }
+            answer => answer,
+        };
+        let answer = answer.map_err(|text| format!("ERR! {text}"))?;
+        // A node of rqlite does not know `exact`. It gives a BLOB as a list.
+        let is_exact = self.manner == Manner::Ferrolite && self.nodes.is_ferrolite();
+        let look = self.look();
+        let mut printer = Printer {
+            look: &look,
+            settings: &self.settings,
+            manner: self.manner,
+            // A script may have a million of them.
+            is_watched: self.out.is_screen() && self.script.is_none(),
+            cancel: self.nodes.cancel(),
+            out: &mut self.out,
+            statements: &texts,
+            at: 0,
+            format: None,
+            error: None,
+        };
+        let read = answer::read(answer, is_exact, &mut printer);
+        let error = printer.error;
+        let end = if is_transaction { " (nothing of the transaction was kept)" } else { "" };
+        match read {
+            Ok(()) => error.map_or(Ok(()), |(at, text)| {
+                Err(self.explain(&text, statements.get(at).or(statements.last())) + end)
+            }),
+            Err(Failure::Request(text)) => Err(self.explain(&text, statements.first())),
+            Err(_) if self.is_interrupted() => Err("ERR! interrupted".to_owned()),
+            Err(Failure::Answer(text)) => Err(format!("ERR! the answer is not complete: {text}")),
+            Err(Failure::Receiver(error)) => {
+                self.stop_writing(&error);
+                Ok(())
+            }
+        }
+    }
+
+    /// An error of SQL with its line in the script, and with what was perhaps meant.
+    fn explain(&self, text: &str, statement: Option<&(String, u64)>) -> String {
+        let script = self.script.as_ref().filter(|_| self.manner == Manner::Ferrolite);
+        let place = script.zip(statement).map(|(script, (sql, line))| {
+            let comments = &sql[..sql.len() - without_comments(sql).len()];
+            format!(" near {script}{}", line + comments.matches('\n').count() as u64)
+        });
+        let place = place.unwrap_or_default();
+        let names = self.names.iter().map(String::as_str);
+        let unknown = ["no such table: ", "no such column: "]
+            .into_iter()
+            .find_map(|begin| text.strip_prefix(begin))
+            .and_then(|name| closest(name.rsplit('.').next()?, names));
+        let misspelled = || {
+            let word = text.strip_prefix("near \"")?.strip_suffix("\": syntax error")?;
+            closest(word, KEYWORDS.iter().copied())
+                .filter(|found| !found.eq_ignore_ascii_case(word))
+        };
+        match unknown.or_else(misspelled) {
+            Some(meant) => format!("Error{place}: {text}. Do you mean {meant}?"),
+            None if self.manner == Manner::Ferrolite
+                && matches!(text, "string or blob too big" | "statement too long") =>
+            {
+                let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
+                format!(
+                    "Error{place}: {text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
+                )
+            }
+            None => format!("Error{place}: {text}"),
+        }
+    }
+
+    fn look(&self) -> Look {
+        let settings = &self.settings;
+        // Who has chosen a mode for the screen still wants CSV in a file of that name.
+        let is_free = self.manner == Manner::Ferrolite || !settings.mode_is_fixed;
+        let is_chosen = |mode: &Mode| (*mode, settings.mode) == (Mode::Csv, Mode::Spreadsheet);
+        let mode_of_file = self.out.mode_of_file().filter(|mode| is_free && !is_chosen(mode));
+        Look {
+            mode: mode_of_file.unwrap_or(settings.mode),
+            with_header: settings.with_header,
+            null: match (self.manner, settings.mode) {
+                (Manner::Rqlite, Mode::Csv) => Some("NULL".to_owned()),
+                _ => settings.null.clone(),
+            },
+            blob_array: settings.blob_array,
+            table: settings.table.clone(),
+            width: self.out.width(),
+            rows_max: settings.rows_max,
+            with_colours: self.out.with_colours && self.out.is_screen(),
+        }
+    }
+
+    /// Prints a table that the shell itself has made.
+    ///
+    /// # Errors
+    /// The results cannot be written.
+    pub fn print(&mut self, columns: &[&str], rows: Vec<Vec<Value>>) -> Result<(), String> {
+        let mut format = self.look().format();
+        let out = &mut self.out;
+        format
+            .begin(out, columns.iter().map(ToString::to_string).collect())
+            .and_then(|()| rows.into_iter().try_for_each(|row| format.row(out, row)))
+            .and_then(|()| format.end(out))
+            .map_err(|error| error.to_string())
+    }
+
+    /// Reads the rows of a question that the shell itself has.
+    ///
+    /// # Errors
+    /// Why there is no answer.
+    pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<Value>>, String> {
+        let statement: Vec<&str> = [sql].iter().chain(parameters).copied().collect();
+        let path = format!("db/query?exact&blob_array&level={}", self.settings.consistency);
+        let answer = self.nodes.send(&Call::statements(path, json(&[statement])))?;
+        let mut results = Collected::default();
+        match answer::read(answer, self.nodes.is_ferrolite(), &mut results) {
+            Ok(()) => results.error.map_or(Ok(results.rows), Err),
+            Err(Failure::Answer(text) | Failure::Request(text)) => Err(text),
+            Err(Failure::Receiver(error)) => Err(error.to_string()),
+        }
+    }
+}
+
+/// JSON of texts, and of lists of texts.
+pub fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
+    serde_json::Value::from(items.to_vec()).to_string()
+}
+
+/// The first word behind comments, in small letters.
+fn first_word(sql: &str) -> String {
+    let rest = without_comments(sql);
+    let end = rest.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(rest.len());
+    rest[..end].to_ascii_lowercase()
+}
+
+/// A statement from its first word on.
+fn without_comments(sql: &str) -> &str {
+    let mut rest = sql.trim_start();
+    loop {
+        let behind = match (rest.strip_prefix("--"), rest.strip_prefix("/*")) {
+            (Some(comment), _) => comment.split_once('\n'),
+            (_, Some(comment)) => comment.split_once("*/"),
+            _ => return rest,
+        };
+        rest = behind.map_or("", |(_, behind)| behind.trim_start());
+    }
+}
+
+/// Prints results while they arrive.
+struct Printer<'a> {
+    look: &'a Look,
+    settings: &'a Settings,
+    manner: Manner,
+    /// A person waits for the result of each statement.
+    is_watched: bool,
+    cancel: Cancel,
+    out: &'a mut Output,
+    statements: &'a [&'a str],
+    /// The number of the statement.
+    at: usize,
+    format: Option<Box<dyn Format>>,
+    /// The first error, and the number of its statement.
+    error: Option<(usize, String)>,
+}
+
+impl Printer<'_> {
+    /// Whether the number of changed rows interests somebody.
+    fn counts(&self) -> bool {
+        let changes = ["insert", "update", "delete", "replace", "with"];
+        self.manner == Manner::Rqlite
+            || (self.is_watched
+                && self
+                    .statements
+                    .get(self.at)
+                    .is_some_and(|sql| changes.contains(&&*first_word(sql))))
+    }
+}
+
+impl Results for Printer<'_> {
+    fn columns(&mut self, names: Vec<String>) -> io::Result<()> {
+        self.format.insert(self.look.format()).begin(self.out, names)
+    }
+
+    fn row(&mut self, values: Vec<Value>) -> io::Result<()> {
+        if self.cancel.is_cancelled() {
+            return Err(io::Error::other("interrupted"));
+        }
+        match &mut self.format {
+            Some(format) => format.row(self.out, values),
+            None => Ok(()),
+        }
+    }
+
+    fn end(&mut self, done: Done) -> io::Result<()> {
+        if let Some(mut format) = self.format.take() {
+            format.end(self.out)?;
+        }
+        if let Some(error) = done.error {
+            self.error.get_or_insert((self.at, error));
+        } else if done.is_read {
+            if let Some(time) = done.time {
+                writeln!(self.out, "Run Time: {time:.6} seconds")?;
+            }
+        } else if self.counts() {
+            let count = done.rows_affected;
+            let is_one = count == 1 || (count == 0 && self.manner == Manner::Rqlite);
+            let s = if is_one { "" } else { "s" };
+            let time = done.time.map(|time| format!(" ({time:.6} sec)")).unwrap_or_default();
+            writeln!(self.out, "{count} row{s} affected{time}")?;
+            if self.settings.changes {
+                writeln!(self.out, "last insert ID: {}", done.last_insert_id)?;
+            }
+        }
+        self.at += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! Questions to servers outside of the cluster, on a thread of their own. A dead name server may
+//! block that thread for minutes; whoever has asked waits only until its time limit, or until the
+//! process stops.
+
+use crate::sys::cancel::Cancel;
+use crossbeam_channel::{Sender, bounded, select};
+use std::io;
+use std::time::Duration;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// The thread. It ends when this value is dropped and its last question is answered.
+pub struct Aside {
+    jobs: Sender<Job>,
+}
+
+impl Aside {
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn start() -> io::Result<Aside> {
+        // Without a buffer, a question is either being answered or never asked.
+        let (jobs, taken) = bounded::<Job>(0);
+        std::thread::Builder::new().name("disco".into()).spawn(move || {
+            for job in taken {
+                job();
+            }
+        })?;
+        Ok(Aside { jobs })
+    }
+
+    /// Waits for the result of `work`. Returns `None` if it does not come within `limit`, also
+    /// because an earlier question still blocks the thread, or if it is cancelled.
+    pub fn run<T: Send + 'static>(
+        &self,
+        cancel: &Cancel,
+        limit: Duration,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer_tx, answer_rx) = bounded(1);
+        let job: Job = Box::new(move || {
+            // If the answer is late, the receiver is gone.
+            let _ = answer_tx.send(work());
+        });
+        let until = crossbeam_channel::after(limit);
+        select! {
+            send(self.jobs, job) -> sent => sent.ok()?,
+            recv(cancel.closed()) -> _ => return None,
+            recv(until) -> _ => return None,
+        }
+        select! {
+            recv(answer_rx) -> answer => answer.ok(),
+            recv(cancel.closed()) -> _ => None,
+            recv(until) -> _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Instant;
+
+    #[test]
+    fn nobody_waits_for_a_question_that_hangs() {
+        let (aside, cancel) = (Aside::start().expect("a thread"), Cancel::default());
+        let long = Duration::from_secs(60);
+        assert_eq!(aside.run(&cancel, long, || 1), Some(1));
+        let (release, held) = bounded::<()>(0);
+        let began = Instant::now();
+        let short = Duration::from_millis(20);
+        assert_eq!(aside.run(&cancel, short, move || held.recv().is_err()), None);
+        assert_eq!(aside.run(&cancel, short, || 2), None, "the thread is busy");
+        drop(release);
+        assert_eq!(aside.run(&cancel, long, || 3), Some(3));
+        cancel.cancel();
+        assert_eq!(aside.run(&cancel, long, std::thread::park), None);
+        assert!(began.elapsed() < long / 2);
+    }
+}

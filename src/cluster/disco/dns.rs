@@ -1,0 +1,244 @@
+//! `-disco-mode=dns`: all addresses of a name, with a fixed port. `-disco-mode=dns-srv`: hosts and
+//! ports from SRV records.
+
+use super::aside::Aside;
+use super::resolver::{RESOLV_CONF, Resolver, Service};
+use super::settings::Settings;
+use super::{Source, list};
+use crate::config::DiscoMode;
+use crate::config::address::split_host_port;
+use crate::sys::cancel::Cancel;
+use crate::text::time::{Digits, rfc3339_local};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::net::ToSocketAddrs;
+use std::time::{Duration, SystemTime};
+
+/// How long a pass waits for the name servers.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(15);
+/// Replaces the lookup by a fixed list, host:port,host:port.
+const HOSTS_VARIABLE: &str = "RQLITE_DISCO_DNS_HOSTS";
+const DEFAULT_NAME: &str = "rqlite";
+
+/// What is looked up.
+#[derive(Clone)]
+enum Question {
+    Listed(Vec<String>),
+    Addresses { name: String, port: u16 },
+    Services { name: String, service: String },
+}
+
+/// See the module.
+pub struct Dns {
+    question: Question,
+    aside: Aside,
+    last: Mutex<Last>,
+}
+
+/// The last lookups, for `/status`.
+#[derive(Default)]
+struct Last {
+    answered: Option<SystemTime>,
+    error: Option<String>,
+    addresses: Vec<String>,
+}
+
+impl Dns {
+    /// `own` is the Raft address of this node. The other nodes use the same port, if no other one
+    /// is given.
+    ///
+    /// # Errors
+    /// A value is wrong.
+    pub fn new(mode: DiscoMode, settings: &Settings, own: &str) -> Result<Dns, String> {
+        let text = |key: &str| {
+            Ok::<_, String>(settings.text(key)?.unwrap_or_else(|| DEFAULT_NAME.to_owned()))
+        };
+        let name = text("name")?;
+        let question = match mode {
+            DiscoMode::DnsSrv => Question::Services { name, service: text("service")? },
+            _ => {
+                let own = split_host_port(own).and_then(|(_, port)| port.parse().ok());
+                let port = match settings.get("port") {
+                    None => own,
+                    Some(port) => port.as_u64().and_then(|port| u16::try_from(port).ok()),
+                };
+                let port = port.filter(|port| *port > 0).ok_or("\"port\" must be a port number")?;
+                Question::Addresses { name, port }
+            }
+        };
+        Dns::asking(question)
+    }
+
+    fn asking(question: Question) -> Result<Dns, String> {
+        let aside = Aside::start().map_err(|error| error.to_string())?;
+        Ok(Dns { question, aside, last: Mutex::default() })
+    }
+
+    fn log_target(&self) -> &'static str {
+        match self.question {
+            Question::Services { .. } => "disco-dnssrv",
+            _ => "disco-dns",
+        }
+    }
+}
+
+impl Source for Dns {
+    fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String> {
+        let listed = std::env::var(HOSTS_VARIABLE).ok().filter(|hosts| !hosts.is_empty());
+        let question = match (&self.question, listed) {
+            (Question::Addresses { .. }, Some(hosts)) => {
+                Question::Listed(hosts.split(',').map(str::to_owned).collect())
+            }
+            (question, _) => question.clone(),
+        };
+        let found = self
+            .aside
+            .run(cancel, LOOKUP_TIME_MAX, move || question.look_up())
+            .unwrap_or_else(|| Err("no answer from the name servers".to_owned()));
+        let mut last = self.last.lock();
+        match &found {
+            Ok(addresses) => {
+                (last.answered, last.error) = (Some(SystemTime::now()), None);
+                if last.addresses != *addresses {
+                    log::info!(target: self.log_target(), "resolved addresses: {}", list(addresses));
+                    last.addresses.clone_from(addresses);
+                }
+            }
+            Err(error) => last.error = Some(error.clone()),
+        }
+        found
+    }
+
+    fn status(&self) -> Option<Value> {
+        let last = self.last.lock();
+        let mut status = json!({
+            "last_contact": last_contact(last.answered),
+            "last_addresses": last.addresses,
+        });
+        let mut put = |key: &str, value: Value| status[key] = value;
+        if let Some(error) = &last.error {
+            put("last_error", json!(error));
+        }
+        let asked = match &self.question {
+            Question::Services { name, service } => {
+                put("mode", json!("dns-srv"));
+                put("name", json!(name));
+                put("service", json!(service));
+                service_name(name, service)
+            }
+            Question::Addresses { name, port } => {
+                put("mode", json!("dns"));
+                put("name", json!(name));
+                put("port", json!(port));
+                name.clone()
+            }
+            Question::Listed(_) => return None,
+        };
+        put("dns_name", json!(asked));
+        // rqlite's key has this colon, and scripts may read it.
+        put("dns_name:", json!(asked));
+        Some(status)
+    }
+}
+
+/// The time of the last answer. Go prints the first moment of the year 1 if there was none.
+pub(super) fn last_contact(time: Option<SystemTime>) -> String {
+    match time {
+        Some(time) => rfc3339_local(time, Digits::Nanos),
+        None => "0001-01-01T00:00:00Z".to_owned(),
+    }
+}
+
+fn service_name(name: &str, service: &str) -> String {
+    format!("_{service}._tcp.{name}")
+}
+
+impl Question {
+    /// Returns host:port texts, sorted and without repetitions. Blocks as long as the name servers
+    /// take.
+    fn look_up(&self) -> Result<Vec<String>, String> {
+        let mut found = match self {
+            Question::Listed(hosts) => hosts.clone(),
+            Question::Addresses { name, port } => addresses(name, *port)?,
+            Question::Services { name, service } => {
+                let resolver = Resolver::read(RESOLV_CONF)
+                    .map_err(|error| format!("{RESOLV_CONF}: {error}"))?;
+                addresses_of(&resolver.services(&service_name(name, service))?)?
+            }
+        };
+        found.sort();
+        found.dedup();
+        Ok(found)
+    }
+}
+
+fn addresses(host: &str, port: u16) -> Result<Vec<String>, String> {
+    let found =
+        (host, port).to_socket_addrs().map_err(|error| format!("lookup {host}: {error}"))?;
+    Ok(found.map(|address| address.to_string()).collect())
+}
+
+/// A host without an address does not hide the others.
+fn addresses_of(services: &[Service]) -> Result<Vec<String>, String> {
+    let (mut found, mut failure) = (Vec::new(), None);
+    for (host, port) in services {
+        match addresses(host, *port) {
+            Ok(addresses) => found.extend(addresses),
+            Err(error) => failure = Some(error),
+        }
+    }
+    match failure {
+        Some(error) if found.is_empty() => Err(error),
+        _ => Ok(found),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn dns(mode: DiscoMode, text: &str) -> Result<Dns, String> {
+        Dns::new(mode, &Settings::parse(text).expect("valid JSON"), "0.0.0.0:4012")
+    }
+
+    #[test]
+    fn names_are_resolved_and_shown() {
+        let source = dns(DiscoMode::Dns, r#"{"name":"127.0.0.7"}"#).expect("valid");
+        let status = source.status().expect("it has a status");
+        assert_eq!(status["last_contact"], "0001-01-01T00:00:00Z");
+        assert_eq!(
+            source.targets(&Cancel::default()).expect("it is an address"),
+            ["127.0.0.7:4012"]
+        );
+        let status = source.status().expect("it has a status");
+        assert_eq!((&status["mode"], &status["port"]), (&json!("dns"), &json!(4012)));
+        assert_eq!(status["last_addresses"], json!(["127.0.0.7:4012"]));
+        assert!(status["last_contact"].as_str().is_some_and(|time| time.starts_with("20")));
+        assert_eq!(status.get("last_error"), None);
+
+        let cancel = Cancel::default();
+        cancel.cancel();
+        assert!(source.targets(&cancel).is_err());
+        assert!(source.status().expect("it has a status")["last_error"].is_string());
+    }
+
+    #[test]
+    fn defaults_are_those_of_rqlite_and_wrong_values_are_refused() {
+        let status = dns(DiscoMode::DnsSrv, "{}").expect("valid").status().expect("a status");
+        assert_eq!(status["dns_name:"], "_rqlite._tcp.rqlite");
+        assert_eq!((&status["service"], &status["mode"]), (&json!("rqlite"), &json!("dns-srv")));
+        let status = dns(DiscoMode::Dns, r#"{"port":9}"#).expect("valid").status().expect("one");
+        assert_eq!((&status["name"], &status["port"]), (&json!("rqlite"), &json!(9)));
+        for text in [r#"{"name":5}"#, r#"{"port":0}"#, r#"{"port":65536}"#] {
+            assert!(dns(DiscoMode::Dns, text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn one_service_without_an_address_does_not_hide_the_others() {
+        let service = |host: &str| (host.to_owned(), 5);
+        let both = [service("no-such-host.invalid"), service("127.0.0.9")];
+        assert_eq!(addresses_of(&both).expect("one is there"), ["127.0.0.9:5"]);
+        assert!(addresses_of(&both[..1]).is_err());
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds other nodes. [`Source`] says where they may be; `cluster` asks them whether they belong to
+//! a cluster, and joins it or forms one with them.
+//!
+//! Reading order: this file (the interface, and the choice of a source), `settings`
+//! (`-disco-config`), `dns` (name servers) with `resolver` (SRV records), `registry` (a key that
+//! names the leader) with `consul` and `etcd`, `lan` (the local network), `aside` (nobody waits
+//! long for a server outside of the cluster).
+
+mod aside;
+mod consul;
+mod dns;
+mod etcd;
+pub mod lan;
+pub mod registry;
+mod resolver;
+mod settings;
+
+use crate::config::{Config, DiscoMode, NodeProtection};
+use crate::sys::cancel::Cancel;
+use crate::sys::reload::Reloader;
+use crate::tls::{ClusterKey, ClusterKeys};
+use registry::Registry;
+use serde_json::Value;
+use settings::Settings;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Where other nodes may be.
+pub trait Source: Send + Sync + 'static {
+    /// Returns Raft addresses (host:port). This node's own may be among them. Every call looks
+    /// anew. It may take some seconds, and ends at once if it is cancelled.
+    ///
+    /// # Errors
+    /// Why nothing is known now. It may be different a moment later.
+    fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String>;
+
+    /// The key that names the leader, if the source is a key-value service.
+    fn registry(&self) -> Option<&Registry> {
+        None
+    }
+
+    /// The node stops. It may have told others where it is.
+    fn stop(&self) {}
+
+    /// What `/status` shows under `disco`. `None`: nothing.
+    fn status(&self) -> Option<Value> {
+        None
+    }
+}
+
+/// The addresses of `-join`.
+pub struct Fixed(pub Vec<String>);
+
+impl Source for Fixed {
+    fn targets(&self, _: &Cancel) -> Result<Vec<String>, String> {
+        Ok(self.0.clone())
+    }
+}
+
+/// Returns the source that the flags name. It follows its files.
+///
+/// # Errors
+/// Its configuration is wrong. The text is the last line in the log.
+pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Source>, String> {
+    let Some(disco) = &config.cluster.disco else {
+        return Ok(Arc::new(Fixed(config.cluster.join.clone())));
+    };
+    match disco.mode {
+        DiscoMode::Dns | DiscoMode::DnsSrv => {
+            let bad =
+                |error| format!("clustering failure: error reading DNS configuration: {error}");
+            let settings = Settings::read(disco).map_err(bad)?;
+            Ok(Arc::new(dns::Dns::new(disco.mode, &settings, &config.raft.addr).map_err(bad)?))
+        }
+        DiscoMode::Lan => {
+            let NodeProtection::Key(file) = &config.cluster.protection else {
+                return Err("-disco-mode lan requires -cluster-key".to_owned());
+            };
+            let names = |file: &Path| {
+                let keys = ClusterKeys::read(file)?;
+                Ok::<_, String>(keys.all().iter().map(ClusterKey::name).collect())
+            };
+            let lan = Arc::new(lan::Lan::start(&config.raft.adv_addr, names(file)?)?);
+            // New nodes may have only the newest key.
+            let (followed, path) = (Arc::clone(&lan), file.clone());
+            reloader.watch("names of the cluster keys", vec![file.clone()], move || {
+                followed.set_keys(names(&path)?).map_err(|error| error.to_string())
+            });
+            Ok(lan)
+        }
+        DiscoMode::ConsulKv | DiscoMode::EtcdKv => {
+            let bad = |error| format!("failed to start discovery service: {error}");
+            Ok(Arc::new(Registry::open(config, disco).map_err(bad)?))
+        }
+    }
+}
+
+/// A list in the format of the log lines.
+fn list(items: &[String]) -> String {
+    format!("[{}]", items.join(" "))
+}

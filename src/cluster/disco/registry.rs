@@ -1,0 +1,333 @@
+//! One key of a key-value service, which names the leader of a cluster. The first node that writes
+//! it founds the cluster; the others join the node that it names.
+//!
+//! Every write depends on what was read before. So a node that has slept, or whose request was
+//! delayed, never replaces what somebody else has written meanwhile.
+
+use super::aside::Aside;
+use super::dns::last_contact;
+use super::settings::Settings;
+use super::{Source, consul, etcd};
+use crate::config::{Config, DiscoConfig, DiscoMode};
+use crate::sys::cancel::Cancel;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// How long one question to the service may take.
+pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long the callers of this module wait for an answer.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
+/// The shortest pause of a node that waits until there is a leader. A random time of up to the same
+/// length is added.
+pub const REGISTER_INTERVAL: Duration = Duration::from_secs(3);
+/// The leader looks so often whether the key still names it.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A key in a service that can write depending on what is there.
+pub trait Key: Send + Sync + 'static {
+    /// Blocks for at most [`REQUEST_TIME_MAX`], as `write` does.
+    ///
+    /// # Errors
+    /// There is no usable answer.
+    fn read(&self) -> Result<Option<Entry>, String>;
+
+    /// Writes the value if the key has not changed since `seen` was read; `None` means that there
+    /// was no key. Returns whether it was written.
+    ///
+    /// # Errors
+    /// There is no usable answer. The value may have been written or may still be.
+    fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String>;
+}
+
+/// The contents of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub value: Vec<u8>,
+    /// Changes with every write.
+    pub version: u64,
+}
+
+/// The leader as the key names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    pub id: String,
+    /// The URL of its HTTP API.
+    pub api_url: String,
+    /// Its Raft address, host:port.
+    pub address: String,
+    /// Only in the record of a node that wants to found a cluster: marks its directory. So the node
+    /// recognises its own record when the answer was lost or the process has ended, and does not
+    /// mistake one from before it has lost its data.
+    pub founder: Option<u64>,
+}
+
+impl Record {
+    fn to_text(&self) -> String {
+        let mut value = json!({"id": self.id, "api_addr": self.api_url, "addr": self.address});
+        if let Some(founder) = self.founder {
+            value["founder"] = json!(format!("{founder:016x}"));
+        }
+        value.to_string()
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Record> {
+        let value: Value = serde_json::from_slice(bytes).ok()?;
+        let text = |name: &str| value[name].as_str().map(str::to_owned);
+        let founder = value["founder"].as_str();
+        Some(Record {
+            id: text("id")?,
+            api_url: text("api_addr").unwrap_or_default(),
+            address: text("addr").filter(|address| !address.is_empty())?,
+            founder: founder.and_then(|digits| u64::from_str_radix(digits, 16).ok()),
+        })
+    }
+}
+
+/// What a node without a cluster has to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// The key names this node: it founds the cluster.
+    Founder,
+    /// The node joins the one at this Raft address.
+    Member(String),
+    /// There is no leader yet.
+    Nowhere,
+}
+
+/// See the module.
+pub struct Registry {
+    mode: DiscoMode,
+    key: Arc<dyn Key>,
+    me: Record,
+    aside: Aside,
+    answered: Mutex<Option<SystemTime>>,
+}
+
+impl Registry {
+    /// # Errors
+    /// The configuration is wrong.
+    pub fn open(config: &Config, disco: &DiscoConfig) -> Result<Registry, String> {
+        let service = match disco.mode {
+            DiscoMode::ConsulKv => "Consul",
+            _ => "etcd",
+        };
+        let settings =
+            &Settings::read(disco).map_err(|error| format!("create {service} config: {error}"))?;
+        let key: Arc<dyn Key> = match disco.mode {
+            DiscoMode::ConsulKv => Arc::new(consul::Consul::new(&disco.key, settings)?),
+            _ => Arc::new(etcd::Etcd::new(&disco.key, settings)?),
+        };
+        let me = Record {
+            id: config.node_id.clone(),
+            api_url: config.http.url(),
+            address: config.raft.adv_addr.clone(),
+            founder: None,
+        };
+        Registry::with(disco.mode, key, me)
+    }
+
+    fn with(mode: DiscoMode, key: Arc<dyn Key>, me: Record) -> Result<Registry, String> {
+        let aside = Aside::start().map_err(|error| error.to_string())?;
+        Ok(Registry { mode, key, me, aside, answered: Mutex::default() })
+    }
+
+    /// The URL that others find under the key while this node leads.
+    pub fn api_url(&self) -> &str {
+        &self.me.api_url
+    }
+
+    fn ask<T: Send + 'static>(
+        &self,
+        cancel: &Cancel,
+        question: impl FnOnce(&dyn Key) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        let key = Arc::clone(&self.key);
+        let answer = self.aside.run(cancel, ANSWER_TIME_MAX, move || question(&*key));
+        let answer = answer.unwrap_or_else(|| Err("no answer in time".to_owned()))?;
+        *self.answered.lock() = Some(SystemTime::now());
+        Ok(answer)
+    }
+
+    fn read(&self, cancel: &Cancel) -> Result<Option<(Record, u64)>, String> {
+        let Some(entry) = self.ask(cancel, |key| key.read())? else { return Ok(None) };
+        match Record::from_bytes(&entry.value) {
+            Some(record) => Ok(Some((record, entry.version))),
+            None => {
+                Err("the key does not name a node: delete it, or use another -disco-key".to_owned())
+            }
+        }
+    }
+
+    /// Finds the place of a node that has no cluster. A voter writes the key if there is none.
+    /// `founder` marks the node's directory. May be called again after an error.
+    ///
+    /// # Errors
+    /// The text for the log.
+    pub fn register(&self, founder: u64, is_voter: bool, cancel: &Cancel) -> Result<Place, String> {
+        // Twice, because another node may write the key in between.
+        for _ in 0..2 {
+            let read =
+                self.read(cancel).map_err(|error| format!("failed to get leader: {error}"))?;
+            match read {
+                Some((record, _)) if record.founder == Some(founder) => return Ok(Place::Founder),
+                Some((record, _))
+                    if record.address == self.me.address || record.id == self.me.id =>
+                {
+                    return Err(format!(
+                        "failed to get leader: the service names this node ({}), which has lost its data. It waits until another node leads; \
+                         if there is none, delete the key",
+                        record.address
+                    ));
+                }
+                Some((record, _)) => return Ok(Place::Member(record.address)),
+                None if !is_voter => return Ok(Place::Nowhere),
+                None => {}
+            }
+            let record = Record { founder: Some(founder), ..self.me.clone() };
+            if self
+                .ask(cancel, move |key| key.write(None, &record.to_text()))
+                .map_err(|error| format!("failed to initialize as Leader: {error}"))?
+            {
+                return Ok(Place::Founder);
+            }
+        }
+        Ok(Place::Nowhere)
+    }
+
+    /// Lets the key name this node. `leads` must find out whether this node leads now; it is asked
+    /// after the key was read. So if a later leader has written the key before that, this node does
+    /// not lead any more; and if it writes afterwards, this write fails. Returns whether the key
+    /// names this node.
+    ///
+    /// # Errors
+    /// There is no answer from the service.
+    pub fn report(&self, cancel: &Cancel, leads: impl FnOnce() -> bool) -> Result<bool, String> {
+        let entry = self.ask(cancel, |key| key.read())?;
+        let text = self.me.to_text();
+        if !leads() {
+            return Ok(false);
+        }
+        if entry.as_ref().is_some_and(|entry| entry.value == text.as_bytes()) {
+            return Ok(true);
+        }
+        self.ask(cancel, move |key| key.write(entry.map(|entry| entry.version), &text))
+    }
+}
+
+impl Source for Registry {
+    fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String> {
+        Ok(self.read(cancel)?.into_iter().map(|(record, _)| record.address).collect())
+    }
+
+    fn status(&self) -> Option<Value> {
+        let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        Some(json!({
+            "mode": match self.mode {
+                DiscoMode::ConsulKv => "consul-kv",
+                _ => "etcd-kv",
+            },
+            "register_interval": ns(REGISTER_INTERVAL),
+            "report_interval": ns(REPORT_INTERVAL),
+            "last_contact": last_contact(*self.answered.lock()),
+        }))
+    }
+
+    fn registry(&self) -> Option<&Registry> {
+        Some(self)
+    }
+}
+
+#[cfg(test)]
+pub mod testing {
+    //! A key-value service in memory, for the tests of other modules too.
+
+    use super::*;
+
+    /// One key. Answers can get lost.
+    #[derive(Default)]
+    pub struct Memory {
+        entry: Mutex<Option<Entry>>,
+        /// The next write happens, and its answer is lost.
+        pub loses_answer: Mutex<bool>,
+    }
+
+    impl Key for Memory {
+        fn read(&self) -> Result<Option<Entry>, String> {
+            Ok(self.entry.lock().clone())
+        }
+
+        fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
+            let mut entry = self.entry.lock();
+            if entry.as_ref().map(|entry| entry.version) != seen {
+                return Ok(false);
+            }
+            let version = seen.unwrap_or(10) + 1;
+            *entry = Some(Entry { value: value.as_bytes().to_vec(), version });
+            match std::mem::take(&mut *self.loses_answer.lock()) {
+                true => Err("timeout".to_owned()),
+                false => Ok(true),
+            }
+        }
+    }
+
+    pub fn registry(key: &Arc<Memory>, id: &str, address: &str) -> Registry {
+        let me = Record {
+            id: id.to_owned(),
+            api_url: format!("http://{id}:4001"),
+            address: address.to_owned(),
+            founder: None,
+        };
+        Registry::with(DiscoMode::EtcdKv, Arc::clone(key) as _, me).expect("a thread")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::testing::{Memory, registry};
+    use super::*;
+
+    fn address(place: &str) -> Place {
+        Place::Member(place.to_owned())
+    }
+
+    #[test]
+    fn exactly_one_node_founds_the_cluster_even_if_its_answer_is_lost() {
+        let (key, cancel) = (Arc::new(Memory::default()), Cancel::default());
+        let (a, b) = (registry(&key, "a", "a:2"), registry(&key, "b", "b:2"));
+        assert_eq!(b.register(2, false, &cancel), Ok(Place::Nowhere), "a read replica");
+        *key.loses_answer.lock() = true;
+        let error = a.register(1, true, &cancel).expect_err("the answer is lost");
+        assert_eq!(error, "failed to initialize as Leader: timeout");
+        assert_eq!(b.register(2, true, &cancel), Ok(address("a:2")));
+        assert_eq!(a.register(1, true, &cancel), Ok(Place::Founder));
+        assert_eq!(a.register(1, true, &cancel), Ok(Place::Founder), "after a crash");
+        // The same node on another directory has lost its data.
+        assert!(a.register(3, true, &cancel).is_err_and(|error| error.contains("delete the key")));
+    }
+
+    #[test]
+    fn only_a_leader_names_itself_and_never_over_a_later_one() {
+        let (key, cancel) = (Arc::new(Memory::default()), Cancel::default());
+        let (a, b) = (registry(&key, "a", "a:2"), registry(&key, "b", "b:2"));
+        assert_eq!(a.register(1, true, &cancel), Ok(Place::Founder));
+        assert_eq!(a.report(&cancel, || true), Ok(true));
+        let entry = key.read().expect("it answers").expect("it is there");
+        let text = r#"{"id":"a","api_addr":"http://a:4001","addr":"a:2"}"#;
+        let json = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("valid");
+        assert_eq!(json(&entry.value), json(text.as_bytes()));
+        assert_eq!(a.report(&cancel, || true), Ok(true));
+        assert_eq!(key.read(), Ok(Some(entry)), "nothing new is not written");
+
+        assert_eq!(b.report(&cancel, || false), Ok(false));
+        assert_eq!(a.targets(&cancel), Ok(vec!["a:2".to_owned()]));
+        // `a` has believed too long that it leads: `b` writes in between.
+        let is_late = a.report(&cancel, || b.report(&cancel, || true) == Ok(true));
+        assert_eq!(is_late, Ok(true), "a finds its own name there");
+        assert_eq!(a.targets(&cancel), Ok(vec!["b:2".to_owned()]));
+        let other = registry(&key, "c", "c:2");
+        let is_late = other.report(&cancel, || a.report(&cancel, || true) == Ok(true));
+        assert_eq!((is_late, a.targets(&cancel)), (Ok(false), Ok(vec!["a:2".to_owned()])));
+    }
+}

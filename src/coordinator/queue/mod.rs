@@ -1,0 +1,231 @@
+//! Queued writes: the statements of many clients go into the log as one request.
+//!
+//! The queue thread collects the requests and writes one batch at a time. It tries again if a
+//! failure may pass, and answers the clients that wait. It never waits for the log: the answer
+//! comes through a channel of its own.
+//!
+//! If another node leads, it is asked in the name of all clients in the batch. If the leader does
+//! not permit the batch to all of them, each client gets a batch of its own. So a client without
+//! the permission does not harm the writes of others.
+
+mod thread;
+
+use crate::auth::Credentials;
+use crate::command::{Parameter, Statement, Value};
+use crate::coordinator::{Coordinator, Done, Error};
+use crate::node::spawn::spawn_critical;
+use crate::sys::admission::{Room, RoomTaken};
+use crate::telemetry::vars;
+use crossbeam_channel::{SendTimeoutError, Sender, bounded};
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use thread::{QueueInput, QueueThread};
+
+/// How long [`QueueHandle::stop_collecting`] waits for room in the queue.
+const STOP_COLLECTING_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Gets the sequence number of a queued request.
+pub type QueueDone = Done<u64>;
+
+/// What the HTTP API asks about queued writes.
+pub trait QueueWrites: Send + Sync + 'static {
+    /// `/db/execute?queue`: takes statements for a later batch, in order. Blocks while the queue is
+    /// full, for `timeout` at most.
+    ///
+    /// `done` runs exactly once. Without `wait` it runs as soon as the statements are in the queue.
+    /// With `wait` it runs when their batch is written, or when `timeout` is over. An empty list
+    /// with `wait` waits for everything before it. If the leader is asked, it must permit the
+    /// statements to `caller`.
+    fn enqueue(
+        &self,
+        caller: Credentials,
+        statements: Vec<Statement>,
+        wait: bool,
+        timeout: Duration,
+        done: QueueDone,
+    );
+
+    /// The last sequence number whose batch is written; 0 at first.
+    fn written_sequence(&self) -> u64;
+}
+
+/// How requests are collected into batches (`-write-queue-*`).
+#[derive(Clone, Debug)]
+pub struct QueueOptions {
+    /// Requests that may wait in the queue. When it is full, callers block.
+    pub capacity: usize,
+    /// Requests in one batch, at most.
+    pub batch_size: usize,
+    /// How long the first request of a batch waits for others; zero: until the batch is full.
+    pub timeout: Duration,
+    /// One transaction around each batch.
+    pub transaction: bool,
+}
+
+/// Bytes of statements and credentials in all queued requests together, also in those that are
+/// being written. A larger request is taken only when the queue is empty. So each batch fits into a
+/// log entry, unless a single request does not.
+const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// A request in the queue.
+struct Queued {
+    sequence: u64,
+    /// If another node leads, it must permit the statements to them.
+    caller: Credentials,
+    statements: Vec<Statement>,
+    waiter: Option<Waiter>,
+    /// Dropped with the request.
+    _room: RoomTaken,
+}
+
+/// At least as many as in a log entry.
+fn bytes_of(statements: &[Statement]) -> usize {
+    let of_value = |value: &Value| match value {
+        Value::Text(bytes) | Value::Blob(bytes) => bytes.len(),
+        _ => 0,
+    };
+    let of_parameter = |p: &Parameter| {
+        size_of::<Parameter>() + p.name.as_ref().map_or(0, String::len) + of_value(&p.value)
+    };
+    let of_statement = |s: &Statement| {
+        size_of::<Statement>() + s.sql.len() + s.parameters.iter().map(of_parameter).sum::<usize>()
+    };
+    statements.iter().map(of_statement).sum()
+}
+
+struct Waiter {
+    done: QueueDone,
+    deadline: Instant,
+}
+
+/// Puts requests into the queue. Cheap to clone.
+#[derive(Clone)]
+pub struct QueueHandle {
+    coordinator: Arc<Coordinator>,
+    queue_tx: Sender<QueueInput>,
+    /// The last number that a request got. The lock is held while the request is sent, so that the
+    /// numbers rise in the order of the queue.
+    sequence: Arc<Mutex<u64>>,
+    written: Arc<AtomicU64>,
+    room: Arc<Room>,
+}
+
+impl QueueWrites for QueueHandle {
+    fn enqueue(
+        &self,
+        caller: Credentials,
+        statements: Vec<Statement>,
+        wait: bool,
+        timeout: Duration,
+        done: QueueDone,
+    ) {
+        if let Err(error) = self.coordinator.check_queued(&statements) {
+            return done(Err(error));
+        }
+        let deadline = Instant::now() + timeout;
+        let bytes = caller.heap_bytes() + bytes_of(&statements);
+        let Some(room) = self.room.take(bytes, QUEUED_BYTES_MAX, deadline) else {
+            return done(Err(Error::QueueWaitTimeout));
+        };
+        let Some(mut last) = self.sequence.try_lock_until(deadline) else {
+            return done(Err(Error::QueueWaitTimeout));
+        };
+        let sequence = *last + 1;
+        vars::queue::OBJECTS_RX.add(1);
+        let (waiter, at_once) = match wait {
+            true => (Some(Waiter { done, deadline }), None),
+            false => (None, Some(done)),
+        };
+        let queued = Queued { sequence, caller, statements, waiter, _room: room };
+        let sent = self.queue_tx.send_deadline(QueueInput::Push(queued), deadline);
+        if sent.is_ok() {
+            *last = sequence;
+        }
+        drop(last);
+        let (error, refused) = match sent {
+            Ok(()) => (None, None),
+            Err(SendTimeoutError::Timeout(input)) => (Some(Error::QueueWaitTimeout), Some(input)),
+            Err(SendTimeoutError::Disconnected(input)) => (Some(Error::QueueClosed), Some(input)),
+        };
+        let waiting = match refused {
+            Some(QueueInput::Push(queued)) => queued.waiter.map(|waiter| waiter.done),
+            _ => None,
+        };
+        if let Some(done) = at_once.or(waiting) {
+            done(error.map_or(Ok(sequence), Err));
+        }
+    }
+
+    fn written_sequence(&self) -> u64 {
+        self.written.load(Ordering::Acquire)
+    }
+}
+
+impl QueueHandle {
+    /// Starts the queue thread.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn start(
+        coordinator: Arc<Coordinator>,
+        options: QueueOptions,
+    ) -> io::Result<(QueueHandle, JoinHandle<()>)> {
+        let (queue_tx, inbox) = bounded(options.capacity.max(1));
+        let written = Arc::new(AtomicU64::new(0));
+        let thread =
+            QueueThread::new(Arc::clone(&coordinator), options, inbox, Arc::clone(&written));
+        let join = spawn_critical("queue", move || thread.run())?;
+        let start = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64);
+        let sequence = Arc::new(Mutex::new(start));
+        let handle = QueueHandle { coordinator, queue_tx, sequence, written, room: Arc::default() };
+        Ok((handle, join))
+    }
+
+    /// From now on requests are written at once, without waiting for a full batch. For a node that
+    /// stops: clients may be waiting for the batch.
+    pub fn stop_collecting(&self) {
+        // A queue that is full and cannot be written must not hold up the stop.
+        let _ = self.queue_tx.send_timeout(QueueInput::StopCollecting, STOP_COLLECTING_TIMEOUT);
+    }
+
+    /// Writes what is in the queue, then ends the thread. Later requests are refused.
+    pub fn stop(&self) {
+        let _ = self.queue_tx.send(QueueInput::Stop);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Action, Command, Request};
+
+    /// Otherwise requests could make a batch that no log entry can hold, and all would fail.
+    #[test]
+    fn the_room_in_the_queue_counts_all_bytes_of_the_log_entry() {
+        let long = "x".repeat(100_000);
+        let with = |sql: &str, name: Option<&String>, value: Value| {
+            let parameters = vec![Parameter { name: name.cloned(), value }; 3];
+            vec![Statement { sql: sql.to_owned(), parameters }]
+        };
+        let text = || Value::Text(long.as_bytes().to_vec());
+        for statements in [
+            with(&long, None, Value::Null),
+            with("", None, text()),
+            with("", Some(&long), Value::Integer(1)),
+            with("", Some(&String::new()), Value::Real(0.5)),
+            with("", Some(&String::new()), Value::Blob(Vec::new())),
+        ] {
+            let entry = |requests: usize| {
+                let statements = Request::join(std::iter::repeat_n(&statements, requests));
+                let request = Request { statements, queued: true, ..Request::default() };
+                Command::encode_unstamped(&Action::Execute(request), None).len()
+            };
+            let more = entry(11) - entry(1);
+            assert!(more <= 10 * bytes_of(&statements), "{more} bytes");
+        }
+    }
+}

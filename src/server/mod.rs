@@ -1,0 +1,683 @@
+//! Builds every part of a node, and starts and stops every thread. Runs on the main thread.
+//!
+//! The parts stop in the opposite order of their start.
+
+pub mod opening;
+
+use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser};
+use crate::backup::continuous::{self, Archive, Archiving, History};
+use crate::backup::periodic::{Backups, Plan};
+use crate::backup::rqlite::first_start;
+use crate::changes::Following;
+use crate::changes::cdc::{Cdc, Sending};
+use crate::client::TlsSettings;
+use crate::cluster::disco;
+use crate::cluster::{self, Cluster, NetAsk, place};
+use crate::config::address::{is_only_here, split_host_port};
+use crate::config::{CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, build_info};
+use crate::coordinator::inbound::Inbound;
+use crate::coordinator::queue::{QueueHandle, QueueOptions};
+use crate::coordinator::space::SpaceWatch;
+use crate::coordinator::timer::Timer;
+use crate::coordinator::{Coordinator, CoordinatorSettings};
+use crate::db::{build, extensions, limits};
+use crate::http::engine::{Engine, EngineConfig};
+use crate::http::front::{Api, Front};
+use crate::http::https::Https;
+use crate::json::DEFAULT_RESULT_BYTES_MAX;
+use crate::net::{Net, NetOptions};
+use crate::node::change_list;
+use crate::node::crash_note::blame_machine;
+use crate::node::slow_log::SlowLog;
+use crate::node::space::{self, Disk};
+use crate::node::verify::Verifier;
+use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
+use crate::node::{foreign, upgrade};
+use crate::otlp::{Otlp, OtlpSettings};
+use crate::server::opening::{Opening, READ_TIMEOUT_NONE};
+use crate::sys::admission::LARGE_RESULTS_MAX;
+use crate::sys::cancel::Cancel;
+use crate::sys::machine::systemd;
+use crate::sys::reload::Reloader;
+use crate::tls::{NodeCertificates, NodeTls};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use parking_lot::Mutex;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use std::fmt::Display;
+use std::io;
+use std::net::{TcpListener, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// How long requests wait for the next leader. An election rarely takes more than one or two
+/// timeouts, but a machine may be busy.
+const ELECTION_TIMEOUTS: u32 = 5;
+const ELECTION_WAIT_MIN: Duration = Duration::from_secs(10);
+/// Between two attempts to take a port. An earlier process may not have released it yet.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// How long a stop may take after the requests have ended: for queued writes, the last entries and
+/// the files. The next start does what is left.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
+
+// Limits that belong together and are set in different parts. A small machine must have room for
+// the largest results that are made at the same time, and an answer must have room for whatever an
+// entry or a value may hold.
+const _: () = assert!(LARGE_RESULTS_MAX * DEFAULT_RESULT_BYTES_MAX <= 48 * 1024 * 1024);
+const _: () = assert!(limits::ENTRY_RESULT_BYTES_MAX <= DEFAULT_RESULT_BYTES_MAX);
+const _: () = assert!(limits::VALUE_BYTES_MAX as usize <= DEFAULT_RESULT_BYTES_MAX);
+
+/// Runs a node until a signal stops it. Returns the exit status: 0 after a graceful stop, 1 when it
+/// could not start.
+pub fn run(config: Config, launch: Launch) -> i32 {
+    match run_until_signal(&config, &launch) {
+        Ok(()) => {
+            log::info!(target: "rqlited", "{} server stopped", launch.program);
+            0
+        }
+        Err(error) => {
+            log::error!(target: "rqlited", "{error}");
+            1
+        }
+    }
+}
+
+fn run_until_signal(config: &Config, launch: &Launch) -> Result<(), String> {
+    // Before any thread: a signal must find its handler.
+    let signals = Signals::new([SIGHUP, SIGINT, SIGTERM])
+        .map_err(context("failed to install signal handlers"))?;
+    let reloader =
+        Reloader::start().map_err(context("failed to start the thread for changed files"))?;
+    let events =
+        Events::watch(signals, reloader.clone()).map_err(context("failed to watch for signals"))?;
+    space::watch_for_end(Disk::new(&config.data_dir, config.disk_free_min));
+    loop {
+        systemd::starting();
+        let waiting = Cancel::default();
+        events.cancel_also(waiting.clone());
+        let placed = place::find(config, &waiting)?.ok_or("clustering failure: boot canceled")?;
+        let server = match start(&placed, launch, &events, &reloader) {
+            Err(error) if space::is_used_up() => {
+                log::error!(target: "rqlited", "{error}");
+                let waiting = Cancel::default();
+                events.cancel_also(waiting.clone());
+                space::start_again_with_room(|pause| waiting.sleep(pause));
+                return if waiting.is_cancelled() { Ok(()) } else { Err(error) };
+            }
+            started => started?,
+        };
+        systemd::ready(&placed.http.url());
+        let mut watch = place::Watch::new(config, &placed);
+        let event = events.wait(&mut watch);
+        if let Event::Signal(signal) = event {
+            log::info!(target: "rqlited", "received signal \"{signal}\"");
+            systemd::stopping();
+        }
+        server.stop(&placed);
+        if matches!(event, Event::Signal(_)) {
+            return Ok(());
+        }
+    }
+}
+
+/// Why a node stops.
+#[derive(Clone, Copy)]
+enum Event {
+    Signal(&'static str),
+    /// The node belongs to another cluster. It joins that cluster at its next start (see
+    /// `cluster::claimed`).
+    Claimed,
+    /// The machine has another address (`-disco-mode=lan`). The node tells the others at its next
+    /// start.
+    Moved,
+}
+
+/// The main thread waits here for events.
+struct Events {
+    tx: Sender<Event>,
+    rx: Receiver<Event>,
+    /// A signal also ends the waiting of a node that is still starting. The flag says whether a
+    /// signal has come.
+    waiting: Arc<Mutex<(Cancel, bool)>>,
+}
+
+impl Events {
+    /// The first signal that stops the node counts. SIGHUP only reads files again.
+    fn watch(mut signals: Signals, reloader: Reloader) -> io::Result<Events> {
+        // One signal, and one claim by the node that runs.
+        let (tx, rx) = bounded(2);
+        let events = Events { tx: tx.clone(), rx, waiting: Arc::default() };
+        let waiting = Arc::clone(&events.waiting);
+        Builder::new().name("signals".into()).stack_size(128 * 1024).spawn(move || {
+            let mut stops = signals.forever().filter(|signal| {
+                if *signal == SIGHUP {
+                    reloader.reload_all();
+                }
+                *signal != SIGHUP
+            });
+            let name = match stops.next() {
+                Some(SIGTERM) => "terminated",
+                _ => "interrupt",
+            };
+            let _ = tx.send(Event::Signal(name));
+            let mut waiting = waiting.lock();
+            waiting.1 = true;
+            waiting.0.cancel();
+        })?;
+        Ok(events)
+    }
+
+    /// From now on a signal cancels `cancel`. This includes a signal that came before.
+    fn cancel_also(&self, cancel: Cancel) {
+        let mut waiting = self.waiting.lock();
+        waiting.0 = cancel;
+        if waiting.1 {
+            waiting.0.cancel();
+        }
+    }
+
+    fn wait(&self, watch: &mut place::Watch) -> Event {
+        while watch.is_needed() {
+            match self.rx.recv_timeout(place::LOOK_INTERVAL) {
+                Ok(event) => return event,
+                Err(_) if watch.has_moved() => return Event::Moved,
+                Err(_) => {}
+            }
+        }
+        self.rx.recv().unwrap_or(Event::Signal("interrupt"))
+    }
+}
+
+/// Everything that runs.
+struct Server {
+    engine: Engine,
+    queue: QueueHandle,
+    queue_thread: JoinHandle<()>,
+    backups: Option<Backups>,
+    archiving: Option<Archiving>,
+    sending: Option<Sending>,
+    following: Following,
+    space: SpaceWatch,
+    slow_log: Option<SlowLog>,
+    otlp: Option<Otlp>,
+    maintenance: Maintenance,
+    verifier: Verifier,
+    node: Node,
+    cluster: Arc<Cluster>,
+    net: Net,
+    timer: Timer,
+}
+
+fn start(
+    config: &Config,
+    launch: &Launch,
+    events: &Events,
+    reloader: &Reloader,
+) -> Result<Server, String> {
+    let (access, user) =
+        credentials(config, reloader).map_err(context("failed to get credential store"))?;
+    let https = https(config, reloader).map_err(context("failed to start HTTP server"))?;
+    let refusal =
+        foreign::refusal(&config.data_dir).or_else(|| continuous::refusal(&config.data_dir));
+    let refusal = refusal.or_else(|| upgrade::refusal(&config.data_dir));
+    if let Some(text) = refusal.or_else(|| first_start::refusal(config)) {
+        return Err(text);
+    }
+    let source = disco::open(config, reloader)?;
+    let services = &config.services;
+    let file = services.auto_backup.as_deref();
+    let archive = file.map_or(Ok(None), Archive::read);
+    let archive = archive.map_err(context("failed to start auto-backups"))?;
+    let backups = file.filter(|_| archive.is_none()).map(Plan::read).transpose();
+    let backups = backups.map_err(context("failed to start auto-backups"))?;
+    let cdc = services.cdc.as_deref().filter(|value| *value != CDC_OFF).map(Cdc::read).transpose();
+    let cdc = cdc.map_err(context("failed to create CDC Service: failed to create CDC config"))?;
+    let restore = services.auto_restore.as_deref().map(continuous::auto_restore).transpose()?;
+    let tls = protect(config, reloader)?;
+    // A second process must fail before it disturbs anything.
+    let lock = Node::lock(&config.data_dir).map_err(context("failed to open store"))?;
+
+    extensions::offer(&config.data_dir, &config.db.extensions)?;
+
+    // HTTP answers from the first second, also while the store is being opened.
+    let listeners = listen(&config.http.addr, "http", "failed to start HTTP server")?;
+    let timer = Timer::start().map_err(context("failed to start the timer"))?;
+    let coordinator = Coordinator::new(
+        CoordinatorSettings {
+            data_dir: config.data_dir.clone(),
+            read_timeout: config.db.read_timeout.unwrap_or(READ_TIMEOUT_NONE),
+            write_steps_max: config.db.write_steps_max,
+            election_wait: ELECTION_WAIT_MIN
+                .max(ELECTION_TIMEOUTS * config.timing.election_timeout),
+            api_url: config.http.url(),
+            node_id: config.node_id.clone(),
+            version: build_info::VERSION.to_owned(),
+        },
+        timer.handle(),
+    );
+    // Other nodes get an answer from the first second too, if only "not ready".
+    let inbound = Inbound::new(Arc::clone(&coordinator), Arc::clone(&access));
+    let raft_listeners = listen_raft(config)?;
+    let is_reachable = raft_listeners
+        .iter()
+        .any(|listener| listener.local_addr().is_ok_and(|address| !address.ip().is_loopback()));
+    if is_reachable {
+        warn_of_openness(config);
+    }
+    let kind = if tls.is_some() { "TLS " } else { "" };
+    let net = Net::start(raft_listeners, net_options(config, tls)?, Arc::clone(&inbound) as _)
+        .map_err(context(&format!("failed to listen on {}", config.raft.addr)))?;
+    log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
+    net.handle().set_metered(config.cluster.metered_link);
+    coordinator.attach_net(net.handle());
+    let ask = Arc::new(NetAsk::new(net.handle(), user));
+    let settings = cluster::ClusterSettings::from_config(config);
+    let cluster = Cluster::new(settings, ask, Arc::clone(&source));
+    coordinator.attach_membership(Arc::clone(&cluster) as _);
+    events.cancel_also(cluster.canceller());
+    let claims = events.tx.clone();
+    // This happens once for each cluster, so the channel has room.
+    cluster.when_claimed(move || {
+        let _ = claims.try_send(Event::Claimed);
+    });
+    let (queue, queue_thread) = QueueHandle::start(Arc::clone(&coordinator), queue_options(config))
+        .map_err(context("failed to start the write queue"))?;
+    let following =
+        Following::start().map_err(context("failed to start the thread for changes"))?;
+    let front = Front::new(Api {
+        backend: Arc::clone(&coordinator) as _,
+        queue: Arc::new(queue.clone()),
+        config: Arc::new(config.clone()),
+        launch: launch.clone(),
+        access,
+        changes: following.hub(),
+        source,
+        reloader: reloader.clone(),
+        https: https.clone(),
+    });
+    let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
+        .map_err(context("failed to start HTTP server"))?;
+    log::info!(target: "http", "service listening on {}", config.http.addr);
+    log::info!(
+        target: "http",
+        "execute queue processing started with capacity {}, batch size {}, timeout {:?}",
+        config.queue.capacity, config.queue.batch_size, config.queue.timeout.unwrap_or_default(),
+    );
+
+    // Before this node joins anything: a wrong configuration must not be found out later. A node
+    // with data serves whatever the destination says, and raises an alarm.
+    let is_new = !Node::exists(&config.data_dir).map_err(context("failed to open store"))?;
+    if is_new && let Some(backups) = &backups {
+        backups.check().map_err(context("failed to start auto-backups"))?;
+    }
+    if is_new && let Some(archive) = &archive {
+        archive.check().map_err(context("failed to start auto-backups"))?;
+    }
+    let opening = Opening {
+        config,
+        lock,
+        cluster: &cluster,
+        net: &net,
+        coordinator: &coordinator,
+        restore,
+        is_archived: archive.is_some(),
+    };
+    let node = opening.run()?;
+    let verifier = Verifier::start(
+        node.handle(),
+        net.handle(),
+        config.node_id.clone(),
+        config.cluster.verify_interval,
+    )
+    .map_err(context("failed to start the divergence check"))?;
+    coordinator.attach_verifier(verifier.handle());
+    following.hub().attach(node.handle());
+    let space = SpaceWatch::start(&coordinator, node.handle(), net.handle())
+        .map_err(context("failed to watch the disk"))?;
+    let slow_log = config.db.slow_limit.map(|limit| SlowLog::start(node.handle(), limit));
+    let slow_log = slow_log.transpose().map_err(context("failed to log slow statements"))?;
+    let otlp = config.services.otlp.as_ref().map(|otlp| start_otlp(otlp, config, launch));
+    let otlp = otlp.transpose().map_err(context("failed to start OTLP metrics reporting"))?;
+    if let Some(otlp) = &otlp {
+        coordinator.watch_outside("otlp", otlp.last_error());
+    }
+    if config.cluster.disco.is_some() {
+        let cluster = Arc::clone(&cluster);
+        coordinator.watch_outside("discovery", move || cluster.discovery_error());
+    }
+    let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
+        .map_err(context("failed to start maintenance"))?;
+    let start = |cdc: Cdc| cdc.start(&coordinator, node.handle(), following.hub(), &config.node_id);
+    let sending = cdc.map(start).transpose();
+    let sending = sending.map_err(context("failed to create CDC Service"))?;
+    let start = |plan: Plan| plan.start(&coordinator, node.handle(), config.data_dir.clone());
+    let backups = backups.map(start).transpose();
+    let backups = backups.map_err(context("failed to start auto-backups"))?;
+    let archiving = match archive {
+        Some(archive) => {
+            let foreign_keys = config.db.foreign_keys;
+            archive.start(&coordinator, node.handle(), &config.data_dir, foreign_keys).map(Some)
+        }
+        None => History::forget(&config.data_dir).map(|()| None).map_err(|error| error.to_string()),
+    };
+    let archiving = archiving.map_err(context("failed to start auto-backups"))?;
+    announce(config);
+    Ok(Server {
+        engine,
+        queue,
+        queue_thread,
+        backups,
+        archiving,
+        sending,
+        following,
+        space,
+        slow_log,
+        otlp,
+        maintenance,
+        verifier,
+        node,
+        cluster,
+        net,
+        timer,
+    })
+}
+
+fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp, String> {
+    let read = |path: &PathBuf| std::fs::read(path).map_err(context(&path.display().to_string()));
+    let tls = TlsSettings {
+        authorities_pem: otlp.authorities.as_ref().map(read).transpose()?,
+        certificate: otlp.certificate.clone(),
+        server_name: None,
+        accepts_any: otlp.accepts_any,
+    };
+    Otlp::start(OtlpSettings {
+        endpoint: otlp.endpoint.clone(),
+        tls: (!otlp.is_insecure).then_some(tls),
+        interval: otlp.interval,
+        node_id: config.node_id.clone(),
+        version: build_info::VERSION.to_owned(),
+        started_at: launch.started_at,
+    })
+}
+
+/// Reads certificate and key of the API, now and whenever they change.
+fn https(config: &Config, reloader: &Reloader) -> Result<Option<Arc<Https>>, String> {
+    let Some(settings) = &config.http.https else { return Ok(None) };
+    let https = Arc::new(Https::new(settings)?);
+    let changed = Arc::clone(&https);
+    reloader.watch("https", https.files(), move || changed.reload());
+    Ok(Some(https))
+}
+
+/// The permissions of the clients, and the user in whose name this node asks other nodes. Both
+/// follow the file.
+fn credentials(
+    config: &Config,
+    reloader: &Reloader,
+) -> Result<(Arc<AccessControl>, OwnUser), String> {
+    let Some(path) = config.auth.file.clone() else {
+        return Ok((Arc::new(AccessControl::off()), OwnUser::default()));
+    };
+    let join_as = config.auth.join_as.clone();
+    let (file, user) = read_credentials(&path, join_as.as_deref())?;
+    let access = Arc::new(AccessControl::of(&file).map_err(context("no random numbers"))?);
+    let user = OwnUser::new(user);
+    let (to_access, to_user) = (Arc::clone(&access), user.clone());
+    reloader.watch("users", vec![path.clone()], move || {
+        let (file, user) = read_credentials(&path, join_as.as_deref())?;
+        to_access.replace(&file).map_err(context("no random numbers"))?;
+        to_user.set(user);
+        Ok(())
+    });
+    Ok((access, user))
+}
+
+fn read_credentials(
+    path: &Path,
+    join_as: Option<&str>,
+) -> Result<(CredentialFile, Credentials), String> {
+    let file = CredentialFile::read(path).map_err(context(&path.display().to_string()))?;
+    for warning in &file.warnings {
+        log::warn!(target: "rqlited", "credentials in {}: {warning}", path.display());
+    }
+    let user = join_as.map_or_else(
+        || Ok(Credentials::anonymous()),
+        |name| {
+            let lacks = |what| format!("{}: -join-as needs user {name:?} {what}", path.display());
+            file.credentials_of(name).map_err(lacks)
+        },
+    );
+    Ok((file, user?))
+}
+
+impl Server {
+    /// Takes no new requests, finishes those under way, and writes the queued writes. Then the node
+    /// leaves its cluster, if the flags say so, and closes the log and the database.
+    fn stop(self, config: &Config) {
+        let leaves = config.raft.cluster_remove_shutdown;
+        let leave_time = if leaves { cluster::LEAVE_TIME_MAX } else { Duration::ZERO };
+        // The process ends because somebody wants it. If it must be killed, no entry is the reason.
+        blame_machine();
+        let hands_over = config.raft.shutdown_stepdown && !leaves;
+        if let Some(archiving) = self.archiving.as_ref().filter(|_| hands_over) {
+            archiving.send_last();
+        }
+        let _watch = self.watch_stop(config.http.shutdown_timeout + leave_time + CLOSE_TIME_MAX);
+        if hands_over {
+            self.cluster.hand_over();
+        }
+        self.queue.stop_collecting();
+        let cut = self.engine.stop(config.http.shutdown_timeout);
+        if cut > 0 {
+            log::warn!(target: "http", "{cut} requests were cut off at the stop");
+        }
+        self.queue.stop();
+        let _ = self.queue_thread.join();
+        // While this node still leads, it can send the last entries.
+        if let Some(archiving) = self.archiving {
+            archiving.stop();
+        }
+        if let Some(sending) = self.sending {
+            sending.stop();
+        }
+        // Not earlier: queued writes need a leader, and only a member knows it.
+        if leaves && let Err(why) = self.cluster.leave() {
+            log::error!(target: "rqlited", "failed to remove this node from cluster before shutdown: {why}");
+            log::logger().flush();
+            // The flag promises to end at once. No acknowledged write is lost by it.
+            std::process::exit(1);
+        }
+        if let Some(backups) = self.backups {
+            backups.stop();
+        }
+        self.space.stop();
+        if let Some(slow_log) = self.slow_log {
+            slow_log.stop();
+        }
+        if let Some(otlp) = self.otlp {
+            otlp.stop();
+        }
+        self.maintenance.stop();
+        self.following.stop();
+        self.cluster.stop();
+        self.node.stop();
+        self.verifier.stop();
+        self.net.stop();
+        self.timer.stop();
+        log::info!(target: "store", "store closed with node ID {}, listening on {}", config.node_id, config.raft.addr);
+    }
+}
+
+impl Server {
+    /// Ends the process when a stop takes longer than `limit`: the applier may be in a long
+    /// statement, which must not be interrupted. Dropping the result ends the watch.
+    fn watch_stop(&self, limit: Duration) -> Option<Sender<()>> {
+        let node = self.node.handle();
+        let (done_tx, done_rx) = bounded::<()>(1);
+        let watch = Builder::new().name("stop".into()).stack_size(128 * 1024).spawn(move || {
+            if done_rx.recv_timeout(limit) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+            let next = node.state().applier.applied.get().next();
+            log::warn!(
+                target: "rqlited",
+                "the stop is not done after {limit:?}: ending the process while entry {next} or a later one is being \
+                 applied. Nothing acknowledged is lost: SQLite undoes what is unfinished, and the next start applies it \
+                 from the log"
+            );
+            log::logger().flush();
+            blame_machine();
+            std::process::exit(0)
+        });
+        // If there is no thread, nothing watches the stop.
+        watch.is_ok().then_some(done_tx)
+    }
+}
+
+/// Reads the key or the certificates for the traffic between nodes, and follows their files.
+fn protect(config: &Config, reloader: &Reloader) -> Result<Option<Arc<NodeTls>>, String> {
+    let tls = match &config.cluster.protection {
+        NodeProtection::None => return Ok(None),
+        NodeProtection::Key(file) => NodeTls::with_key_file(file.clone()),
+        NodeProtection::Certificates(settings) => NodeTls::with_certificates(settings.clone()),
+    };
+    let tls = Arc::new(tls.map_err(context("failed to start node mux"))?);
+    log::info!(target: "mux", "enabling node-to-node encryption with {tls}");
+    if let Some(file) = tls.exposed_file() {
+        log::warn!(
+            target: "mux",
+            "other users of this machine can read {0}, and whoever has it can join the cluster: chmod 600 {0}",
+            file.display()
+        );
+    }
+    let part = if tls.uses_key() { "cluster key" } else { "node certificates" };
+    let followed = Arc::clone(&tls);
+    reloader.watch(part, tls.files(), move || followed.reload());
+    Ok(Some(tls))
+}
+
+/// Warns if everybody who reaches the port of the nodes can take part in the cluster.
+fn warn_of_openness(config: &Config) {
+    let address = &config.raft.addr;
+    match &config.cluster.protection {
+        NodeProtection::Key(_) => {}
+        NodeProtection::None => log::warn!(
+            target: "mux",
+            "the traffic between nodes is not encrypted, and whoever reaches {address} can read and change all data. To protect it, make a key \
+             with: ferrolite key > cluster.key -- then start every node with: -cluster-key cluster.key"
+        ),
+        NodeProtection::Certificates(NodeCertificates { callers: Some(check), .. })
+            if check.admits_strangers() =>
+        {
+            log::warn!(
+                target: "mux",
+                "whoever reaches {address} with a certificate of any public authority can read and change all data: name the authority of \
+                 your nodes with -node-ca-cert"
+            );
+        }
+        NodeProtection::Certificates(settings) if settings.callers.is_some() => {}
+        NodeProtection::Certificates(_) => log::warn!(
+            target: "mux",
+            "the traffic between nodes is encrypted, but whoever reaches {address} can read and change all data, because callers need no \
+             certificate. To demand one, start every node with -node-verify-client"
+        ),
+    }
+}
+
+fn listen_raft(config: &Config) -> Result<Vec<TcpListener>, String> {
+    listen(&config.raft.addr, "raft", &format!("failed to listen on {}", config.raft.addr))
+}
+
+/// Listens on every address of the name; at least one must be free. `flags` is the beginning of the
+/// names of the flags, for the warning.
+fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>, String> {
+    let wanted = if addr.starts_with(':') { format!("[::]{addr}") } else { addr.to_string() };
+    let addresses: Vec<_> = wanted
+        .to_socket_addrs()
+        .map_err(context(&format!("failed to listen on {addr}")))?
+        .collect();
+    if let Some((host, port)) = split_host_port(addr)
+        && is_only_here(host, &addresses)
+    {
+        let found = addresses[0].ip();
+        log::warn!(
+            target: "rqlited",
+            "on this machine {host} stands for {found} (see /etc/hosts), so no other machine can reach this node at {addr}: use -{flags}-addr \
+             0.0.0.0:{port} -{flags}-adv-addr {addr}"
+        );
+    }
+    let give_up = Instant::now() + BIND_RETRY_MAX;
+    loop {
+        let tried: Vec<_> = addresses.iter().map(TcpListener::bind).collect();
+        if tried.iter().any(Result::is_ok) {
+            return Ok(tried.into_iter().flatten().collect());
+        }
+        if Instant::now() >= give_up {
+            let error = tried.into_iter().find_map(Result::err);
+            let why =
+                error.map_or_else(|| "the name has no address".to_string(), |e| e.to_string());
+            return Err(format!("{what}: listen tcp {addr}: {why}"));
+        }
+        std::thread::sleep(BIND_RETRY_INTERVAL);
+    }
+}
+
+fn announce(config: &Config) {
+    let url = config.http.url();
+    log::info!(target: "rqlited", "node HTTP API available at {url}");
+    log::info!(target: "rqlited", "try it with: curl -G '{url}/db/query' --data-urlencode 'q=SELECT 1'");
+    log::info!(target: "rqlited", "visit the console for this node at {url}/console/");
+}
+
+fn context<E: Display>(what: &str) -> impl Fn(E) -> String {
+    let what = what.to_string();
+    move |error| format!("{what}: {error}")
+}
+
+fn engine_config(config: &Config, https: Option<Arc<Https>>) -> EngineConfig {
+    EngineConfig {
+        encryption: https.map(|https| https as _),
+        body_bytes_max: config.http.body_bytes_max,
+        connections_max: config.http.conns_max,
+        workers_max: config.http.workers_max,
+        scratch_dir: config.data_dir.clone(),
+        ..EngineConfig::default()
+    }
+}
+
+fn net_options(config: &Config, tls: Option<Arc<NodeTls>>) -> Result<NetOptions, String> {
+    Ok(NetOptions {
+        connect_timeout: config.cluster.connect_timeout,
+        compress_snapshots: config.cluster.compress_snapshots,
+        fingerprint: build::fingerprint_for_peers(),
+        advertised: config.raft.adv_addr.clone(),
+        node_id: config.node_id.clone(),
+        tls,
+    })
+}
+
+fn queue_options(config: &Config) -> QueueOptions {
+    QueueOptions {
+        capacity: config.queue.capacity,
+        batch_size: config.queue.batch_size,
+        timeout: config.queue.timeout.unwrap_or_default(),
+        transaction: config.queue.transaction,
+    }
+}
+
+fn maintenance_options(config: &Config) -> MaintenanceOptions {
+    MaintenanceOptions {
+        vacuum: config.db.auto_vacuum_interval,
+        optimize: config.db.auto_optimize_interval,
+        changes: change_list::limits(config),
+        receiver: match config.services.cdc.as_deref() {
+            None => ReceiverOfChanges::Unknown,
+            Some(CDC_OFF) => ReceiverOfChanges::Gone,
+            Some(_) => ReceiverOfChanges::Named,
+        },
+    }
+}
