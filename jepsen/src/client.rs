@@ -216,7 +216,7 @@ pub fn classify(reply: io::Result<Reply>) -> (Outcome, Value) {
     };
     let error = json["error"].as_str().or_else(|| {
         let results = json["results"].as_array()?;
-        results.iter().find_map(|result| result["error"].as_str())
+        results.iter().find_map(error_text)
     });
     let outcome = match error {
         None if reply.status == 200 => Outcome::Ok,
@@ -225,6 +225,13 @@ pub fn classify(reply: io::Result<Reply>) -> (Outcome, Value) {
         Some(text) => Outcome::Fail(text.to_owned()),
     };
     (outcome, json)
+}
+
+/// The error in a result of either API. For a Hrana batch, that of the first step that failed.
+fn error_text(result: &Value) -> Option<&str> {
+    let steps = result["response"]["result"]["step_errors"].as_array().into_iter().flatten();
+    let mut errors = [&result["error"]].into_iter().chain(steps);
+    errors.find_map(|error| error.as_str().or(error["message"].as_str()))
 }
 
 fn says_unknown(text: &str) -> bool {
@@ -265,6 +272,20 @@ mod tests {
             classify(Err(io::ErrorKind::UnexpectedEof.into())).0,
             Outcome::Unknown(_)
         ));
+    }
+
+    #[test]
+    fn hrana_errors_are_found_in_results_and_in_steps() {
+        let outcome =
+            |result: &str| classify(reply(200, &format!(r#"{{"results":[{result}]}}"#))).0;
+        let batch =
+            |error| format!(r#"{{"response":{{"result":{{"step_errors":[null,{error}]}}}}}}"#);
+        assert_eq!(
+            outcome(r#"{"error":{"message":"conflict"}}"#),
+            Outcome::Fail("conflict".into())
+        );
+        assert_eq!(outcome(&batch("null")), Outcome::Ok);
+        assert!(matches!(outcome(&batch(r#"{"message":"outcome unknown"}"#)), Outcome::Unknown(_)));
     }
 
     #[test]

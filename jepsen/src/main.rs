@@ -2,18 +2,21 @@
 //! all checks passed, 1 if not, and 2 if the command line is wrong or the cluster did not start.
 
 use ferrolite_jepsen::args::Args;
-use ferrolite_jepsen::modes::{failover, narrow, operate, rebuild, rolling, run, upgrade};
+use ferrolite_jepsen::modes::{
+    failover, narrow, operate, rebuild, rolling, run, unvalidated, upgrade,
+};
 use ferrolite_jepsen::report::Report;
 use std::process::ExitCode;
 
 type Mode = fn(&mut Args) -> Result<Report, String>;
 
-const MODES: [(&str, Mode, &str); 7] = [
+const MODES: [(&str, Mode, &str); 8] = [
     (
         "run",
         run::main,
-        "--nemesis mix|smoke|NAME,.. --seconds 60 --clients 64 --think-ms 40 --seed S --nodes 3",
+        "--nemesis mix|smoke|NAME,.. --seconds 60 --clients 64 --think-ms 40 --seed S --nodes 3 --transactions",
     ),
+    ("unvalidated", unvalidated::main, "--seconds 5 --clients 12"),
     (
         "failover",
         failover::main,

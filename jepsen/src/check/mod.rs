@@ -4,8 +4,10 @@
 pub mod append;
 pub mod bank;
 pub mod copies;
+mod cycles;
 pub mod once;
 pub mod register;
+pub(crate) mod serializable;
 pub mod session;
 
 use std::fmt::Display;

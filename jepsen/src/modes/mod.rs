@@ -13,12 +13,13 @@ pub mod run;
 mod services;
 pub mod setup;
 mod subject;
+pub mod unvalidated;
 pub mod upgrade;
 pub mod verify;
 
 use crate::cluster::Cluster;
 use crate::http::Client;
-use crate::workload::{SCHEMA, bank};
+use crate::workload::{SCHEMA, bank, lists};
 use std::time::Duration;
 
 /// Sends statements to a node until they are acknowledged. They may be executed twice.
@@ -45,6 +46,7 @@ pub fn execute(port: u16, statements: &[String]) -> Result<(), String> {
 pub fn create_tables(cluster: &Cluster) -> Result<(), String> {
     let mut statements: Vec<String> = SCHEMA
         .iter()
+        .chain([&lists::TABLE])
         .map(|sql| {
             sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS")
                 .replace("CREATE INDEX", "CREATE INDEX IF NOT EXISTS")

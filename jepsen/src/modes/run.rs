@@ -29,12 +29,15 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let faults = nemesis::parse(&setup.option(args, "nemesis", "mix".to_owned())?)?;
     let seconds = setup.option(args, "seconds", 60u64)?;
     let in_turn = setup.option(args, "in-turn", false)?;
+    let transactions = setup.option(args, "transactions", false)?;
     let seed = u64::from(std::process::id());
-    let load = setup.load(args, Load { clients: 64, think_ms: 40, seed })?;
+    let load = setup
+        .load(args, Load { clients: if transactions { 12 } else { 64 }, think_ms: 40, seed })?;
     let Stage { mut cluster, context, mut rng } = setup.stage(args, load)?;
     let report = &mut setup.report;
     let first_term = cluster.term();
-    let crowd = Clients::start(&context, load.clients, &mut rng);
+    let start = if transactions { Clients::start_transactions } else { Clients::start };
+    let crowd = start(&context, load.clients, &mut rng);
     let nemesis_rng = Rng::new(rng.next_u64());
     let mut nemesis = Nemesis::new(&mut cluster, &context, nemesis_rng);
     let events =
@@ -42,6 +45,9 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     nemesis.heal();
     nemesis.failures.drain(..).for_each(|text| report.fail(text));
     let history = crowd.finish(FINISH_LIMIT);
+    if transactions && history.tallies.get("commit").is_none_or(|tally| tally.ok == 0) {
+        report.fail("no transaction was committed, so the run proves nothing");
+    }
     report.figure("elections (terms)", cluster.term() - first_term);
     report_events(&events, &history, seconds, report);
     Ok(setup.close(cluster, history))

@@ -5,7 +5,7 @@ use crate::check::{self, copies, once};
 use crate::client::Outcome;
 use crate::cluster::{Cluster, HEALTHY_LIMIT};
 use crate::report::Report;
-use crate::workload::{History, bank};
+use crate::workload::{History, bank, lists};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -55,6 +55,7 @@ fn write_history(history: &History, path: &Path) {
     lines.extend(history.appends.iter().map(|op| format!("{op:?}")));
     lines.extend(history.list_reads.iter().map(|op| format!("{op:?}")));
     lines.extend(history.own_reads.iter().map(|op| format!("{op:?}")));
+    lines.extend(history.transactions.iter().enumerate().map(|(at, op)| format!("T{at} {op}")));
     if let Err(e) = std::fs::write(path, lines.join("\n")) {
         eprintln!("{}: {e}", path.display());
     }
@@ -102,6 +103,13 @@ pub fn compare_with_history(history: &History, copy: &copies::Copy, report: &mut
     );
     report.verdicts.push(bank);
 
+    if !history.transactions.is_empty() {
+        let list = |row: &Vec<Value>| {
+            (number(&row[0]) as u64, lists::parse(row[2].as_str().unwrap_or("?")))
+        };
+        let stored = table("lists").iter().map(list).collect();
+        report.verdicts.push(check::serializable::check(&history.transactions, &stored));
+    }
     report.verdicts.push(check::register::check(&history.registers));
     let mut lists: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();
     for row in table("appends") {

@@ -5,10 +5,13 @@
 
 pub mod append;
 pub mod bank;
+pub(crate) mod lists;
 pub mod probe;
 pub mod register;
 pub mod rows;
 pub mod session;
+mod stream;
+mod teller;
 
 use crate::client::{Answer, Outcome, Session, Tally};
 use crate::context::Context;
@@ -126,6 +129,7 @@ pub struct History {
     pub appends: Vec<AppendOp>,
     pub list_reads: Vec<ListRead>,
     pub own_reads: Vec<OwnRead>,
+    pub(crate) transactions: Vec<lists::Transaction>,
     /// When writes of all kinds were acknowledged, in microseconds.
     pub acks_us: Vec<u64>,
     /// When writes of the probers were acknowledged, in microseconds.
@@ -142,6 +146,7 @@ impl History {
         self.appends.extend(other.appends);
         self.list_reads.extend(other.list_reads);
         self.own_reads.extend(other.own_reads);
+        self.transactions.extend(other.transactions);
         self.acks_us.extend(other.acks_us);
         self.probes_us.extend(other.probes_us);
         for (kind, tally) in other.tallies {
@@ -243,12 +248,29 @@ const KINDS: [Work; 8] = [
     rows::queued,
 ];
 
+/// Interactive transactions, beside single requests that use the same accounts.
+const TRANSACTION_KINDS: [Work; 6] =
+    [lists::run, teller::run, lists::run, bank::run, lists::run, teller::run];
+
 impl Clients {
     /// Starts clients of all workloads, and a prober for each node.
     pub fn start(context: &Arc<Context>, clients: u64, rng: &mut Rng) -> Clients {
+        Clients::start_kinds(context, clients, rng, &KINDS)
+    }
+
+    /// Starts clients with interactive transactions, and a prober for each node.
+    pub(crate) fn start_transactions(
+        context: &Arc<Context>,
+        clients: u64,
+        rng: &mut Rng,
+    ) -> Clients {
+        Clients::start_kinds(context, clients, rng, &TRANSACTION_KINDS)
+    }
+
+    fn start_kinds(context: &Arc<Context>, clients: u64, rng: &mut Rng, kinds: &[Work]) -> Clients {
         let mut crowd = Clients { context: Arc::clone(context), threads: Vec::new() };
         (0..clients)
-            .for_each(|number| crowd.add(number, rng, KINDS[number as usize % KINDS.len()]));
+            .for_each(|number| crowd.add(number, rng, kinds[number as usize % kinds.len()]));
         (0..context.ports.len()).for_each(|node| crowd.add(node as u64, rng, probe::run));
         crowd
     }
