@@ -27,8 +27,9 @@ class Failed(Exception):
 class Client:
     """A keep-alive connection. It never repeats a request, so after an error the caller does not know the outcome."""
 
-    def __init__(self, port, timeout=120, tls=None):
+    def __init__(self, port, timeout=120, tls=None, headers=None):
         self.port, self.timeout, self.tls, self.conn = port, timeout, tls, None
+        self.headers = headers or {}
 
     def call(self, method, path, body=None):
         """Returns (status, body bytes). Raises OSError or HTTPException if there is no answer."""
@@ -41,7 +42,7 @@ class Client:
             conn.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self.conn = conn
         try:
-            self.conn.request(method, path, body, {"Content-Type": "application/json"} if body is not None else {})
+            self.conn.request(method, path, body, self.headers | ({"Content-Type": "application/json"} if body is not None else {}))
             answer = self.conn.getresponse()
             return answer.status, answer.read()
         except BaseException:
@@ -126,8 +127,8 @@ class Node:
         self.proc.send_signal(signal.SIGTERM)
         return self.proc.wait(limit_s)
 
-    def client(self, timeout=120):
-        return Client(self.port, timeout, self.tls)
+    def client(self, timeout=120, headers=None):
+        return Client(self.port, timeout, self.tls, headers)
 
     def memory(self):
         """Returns (resident memory now, highest resident memory so far) in bytes."""

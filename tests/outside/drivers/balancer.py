@@ -1,0 +1,53 @@
+"""A load balancer on loopback that sends each HTTP request, and each WebSocket, to the next node that accepts a connection."""
+import contextlib
+import itertools
+import select
+import socket
+import socketserver
+import threading
+
+
+class Balancer(socketserver.ThreadingTCPServer):
+    daemon_threads = True
+    request_queue_size = 128
+
+    def __init__(self, ports):
+        super().__init__(("127.0.0.1", 0), Relay)
+        self.ports, self.turns, self.port = ports, itertools.count(), self.server_address[1]
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def connect(self):
+        first = next(self.turns) % len(self.ports)
+        for port in self.ports[first:] + self.ports[:first]:
+            with contextlib.suppress(ConnectionError):
+                return socket.create_connection(("127.0.0.1", port))
+        raise ConnectionError("no node is running")
+
+
+class Relay(socketserver.BaseRequestHandler):
+    def handle(self):
+        head = b""
+        with contextlib.suppress(ConnectionError):
+            while b"\r\n\r\n" not in head:
+                if not (data := self.request.recv(65536)):
+                    return
+                head += data
+            head, body = head.split(b"\r\n\r\n", 1)
+            lines = head.split(b"\r\n")
+            # The node closes the connection after its response, so the next request is balanced again.
+            if b"upgrade: websocket" not in head.lower():
+                lines = [line for line in lines if not line.lower().startswith(b"connection:")] + [b"Connection: close"]
+            with self.server.connect() as node:
+                node.sendall(b"\r\n".join(lines) + b"\r\n\r\n" + body)
+                copy({self.request: node, node: self.request})
+
+
+def copy(peers):
+    """Copies bytes in both directions until one side closes."""
+    for side in peers:
+        side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    while True:
+        for side in select.select(list(peers), [], [])[0]:
+            if not (data := side.recv(65536)):
+                return
+            peers[side].sendall(data)

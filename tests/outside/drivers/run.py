@@ -1,0 +1,241 @@
+#!/usr/bin/env python3
+"""Runs libSQL's drivers, the ORMs on them, and the examples of docs/drivers.md against real nodes.
+
+    run.py --server target/release/ferrolite [--work DIR] [--only TEXT]
+
+The packages come from npm and PyPI into --work (default target/drivers) and are reused by the next run. --only selects the checks whose
+printed name contains the text. Exit status 0 if all passed.
+"""
+import argparse
+import concurrent.futures
+import contextlib
+import json
+import re
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
+import migrations
+from balancer import Balancer
+from project import ROOT, Project, expect, install, token
+from pynode import KEYS, Failed, Node, free_port
+
+JAVASCRIPT = ["with-client.mjs", "with-drizzle.mjs", "with-kysely.mjs", "with-prisma-adapter.mjs"]
+PYTHON = ["with_libsql.py", "with_sqlalchemy.py"]
+ACCOUNTS = "CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)"
+USERS = [{"username": "app", "password": "secret", "perms": ["query", "execute"]},
+         {"username": "reader", "password": "secret", "perms": ["query"]},
+         {"username": "*", "perms": ["ready", "status", "join"]}]
+WAIT_MAX_S = 60
+UNKNOWN = "outcome unknown"
+NETWORK = "fetch failed|terminated|HRANA_WEBSOCKET_ERROR|connection (closed|error|reset)|error reading a body"
+
+
+class Cluster:
+    """Running nodes. Several are behind a balancer."""
+
+    def __init__(self, server, folder, count, users=False, https=False):
+        self.scheme, self.environment, flags, tls = "https" if https else "http", {}, [], None
+        if users:
+            (folder / "users.json").write_text(json.dumps(USERS))
+            flags += ["-auth", str(folder / "users.json")]
+            self.environment.update(FERROLITE_TOKEN=token("app"), READER_TOKEN=token("reader"))
+        if https:
+            cert, key = str(folder / "server.pem"), str(folder / "server.key")
+            subprocess.run(["openssl", "req", "-x509", "-nodes", "-subj", "/CN=test", "-addext", "subjectAltName=DNS:localhost", "-addext",
+                            "basicConstraints=CA:FALSE", "-out", cert, "-keyout", key, "-newkey", *KEYS["EC"].split()], check=True, capture_output=True)
+            flags += ["-http-cert", cert, "-http-key", key]
+            tls = ssl.create_default_context(cafile=cert)
+            self.environment.update(NODE_EXTRA_CA_CERTS=cert, SSL_CERT_FILE=cert)
+        raft = [f"127.0.0.1:{free_port()}" for _ in range(count)]
+        if count > 1:
+            flags += ["-bootstrap-expect", str(count), "-join", ",".join(raft)]
+        self.nodes = [Node(server, "serve", str(folder / f"n{at}"), ["-node-id", f"n{at}", "-raft-addr", address, *flags], tls)
+                      for at, address in enumerate(raft)]
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            list(pool.map(Node.start, self.nodes))
+        self.port = Balancer([node.port for node in self.nodes]).port if count > 1 else self.nodes[0].port
+
+    def url(self, transport, port=None):
+        return f"{self.scheme.replace('http', transport)}://localhost:{port or self.port}"
+
+    def client(self):
+        return contextlib.closing(self.nodes[0].client(headers={"Authorization": f"Bearer {token('app')}"}))
+
+    def execute(self, statements):
+        with self.client() as client:
+            client.execute(statements)
+
+    def query(self, sql):
+        with self.client() as client:
+            return client.query(sql, level="linearizable")
+
+    def clear(self):
+        tables = self.query("SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite%' ORDER BY rowid DESC")
+        for (table,) in tables:
+            self.execute([f'DROP TABLE "{table}"'])
+
+    def leader(self):
+        with self.client() as client:
+            nodes = json.loads(client.call("GET", "/nodes")[1])
+        return next((node for at, node in enumerate(self.nodes) if nodes[f"n{at}"]["leader"]), None)
+
+
+def wait(what, probe):
+    end = time.monotonic() + WAIT_MAX_S
+    while not (found := probe()):
+        if time.monotonic() > end:
+            raise Failed(f"waited {WAIT_MAX_S} s for {what}")
+        time.sleep(0.05)
+    return found
+
+
+class Depositor(threading.Thread):
+    """One process that adds 1 to its account again and again, with `deposit` of an example."""
+
+    def __init__(self, project, example, account):
+        super().__init__(name=f"{example} at {project.environment['FERROLITE_URL']}", daemon=True)
+        self.account, self.done, self.errors, self.is_stopping = account, 0, [], False
+        self.process = project.start("deposits" + Path(example).suffix, example, str(account), stdin=subprocess.PIPE)
+        self.start()
+
+    def run(self):
+        with contextlib.suppress(BrokenPipeError), self.process:
+            while not self.is_stopping:
+                print(file=self.process.stdin, flush=True)
+                if not (line := self.process.stdout.readline().strip()):
+                    return
+                if line == "ok":
+                    self.done += 1
+                else:
+                    self.errors.append(line)
+                time.sleep(0.02)
+
+    def wait_for(self, count):
+        try:
+            wait(f"deposit {count}", lambda: self.done >= count or not self.is_alive())
+            expect(self.process.poll(), None)
+        except Failed as failure:
+            raise Failed(f"{self.name}: {failure}; last errors: {self.errors[-3:]}") from None
+
+
+@contextlib.contextmanager
+def depositing(cluster, examples, allowed):
+    """Runs each (project, example) meanwhile. Then checks the balances, and that every error matches the pattern `allowed`."""
+    cluster.execute([ACCOUNTS] + [f"INSERT INTO accounts VALUES({account}, 0)" for account in range(len(examples))])
+    clients = [Depositor(project, example, account) for account, (project, example) in enumerate(examples)]
+
+    def progress():
+        for client, count in [(client, client.done + 3) for client in clients]:
+            client.wait_for(count)
+
+    try:
+        yield progress
+        for client in clients:
+            client.is_stopping = True
+        wait("the last deposits", lambda: not any(client.is_alive() for client in clients))
+    finally:
+        for client in clients:
+            client.process.kill()
+    balances = dict(cluster.query("SELECT id, balance FROM accounts"))
+    wrong = [f"{client.name}: {error}" for client in clients for error in client.errors if not (allowed and re.search(allowed, error))]
+    wrong += [f"{client.name}: {client.done} deposits and {len(client.errors)} errors, but the balance is {balances[client.account]}"
+              for client in clients if not client.done <= balances[client.account] <= client.done + len(client.errors)]
+    if wrong:
+        raise Failed("\n".join(wrong))
+
+
+def examples(project, cluster):
+    with depositing(cluster, [(project, example) for example in JAVASCRIPT + PYTHON], allowed=None) as progress:
+        progress()
+
+
+def readme(project, cluster):
+    expect(project.run("app.mjs"), "1\n")
+    expect(cluster.query("SELECT count(*) FROM visits"), [[1]])
+
+
+def javascript(project, _):
+    project.run("checks.mjs")
+
+
+def python(project, _):
+    project.run("checks.py")
+
+
+def failover_at_follower(project, cluster):
+    """The clients' own node survives, so `retry` hides everything but a commit that was under way."""
+    leader = wait("a leader", cluster.leader)
+    port = next(node.port for node in cluster.nodes if node is not leader)
+    failover(project, cluster, port, UNKNOWN, [leader])
+
+
+def failover_at_balancer(project, cluster):
+    failover(project, cluster, cluster.port, f"{UNKNOWN}|{NETWORK}", (wait("a leader", cluster.leader) for _ in range(2)))
+
+
+def failover(project, cluster, port, allowed, leaders):
+    http, ws = (Project(project.work, cluster.url(transport, port), cluster.environment) for transport in ("http", "ws"))
+    clients = [(http, example) for example in JAVASCRIPT + PYTHON] + [(ws, "with-client.mjs")]
+    with http, ws, depositing(cluster, clients, allowed) as progress:
+        for leader in leaders:
+            progress()
+            leader.kill()
+            progress()
+            leader.start()
+
+
+DRIVERS = [(examples, "http"), (javascript, "http"), (javascript, "ws"), (python, "http")]
+MIGRATIONS = [(migrations.drizzle_push, "http"), (migrations.drizzle_migrate, "http"), (migrations.alembic, "http")]
+SETUPS = {
+    "one node": ({"count": 1}, [(readme, "http"), *DRIVERS, *MIGRATIONS]),
+    "HTTPS and users": ({"count": 1, "users": True, "https": True}, DRIVERS),
+    "three nodes": ({"count": 3, "users": True}, [*DRIVERS, *MIGRATIONS, (failover_at_follower, "http"), (failover_at_balancer, "http")]),
+}
+
+
+def run(server, work, setup, only):
+    """Runs the checks of one setup, each on an empty database. Returns whether each has passed."""
+    settings, checks = SETUPS[setup]
+    named = {f"{setup}: {check.__name__} over {transport}": (check, transport) for check, transport in checks}
+    passed = []
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = Cluster(server, Path(folder), **settings)
+        for name, (check, transport) in named.items():
+            if only not in name:
+                continue
+            began = time.monotonic()
+            try:
+                cluster.clear()
+                with Project(work, cluster.url(transport), cluster.environment) as project:
+                    check(project, cluster)
+                print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
+                passed.append(True)
+            except Failed as failure:
+                print(f"{name}: FAILED\n{failure}\n" + "\n\n".join(node.tail(5) for node in cluster.nodes), flush=True)
+                passed.append(False)
+        for node in cluster.nodes:
+            node.kill()
+    return passed
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--server", required=True, type=Path)
+    parser.add_argument("--work", default=ROOT / "target/drivers", type=Path)
+    parser.add_argument("--only", default="")
+    options = parser.parse_args()
+    work = options.work.resolve()
+    install(work)
+    passed = [outcome for setup in SETUPS for outcome in run(str(options.server.resolve()), work, setup, options.only)]
+    print(f"{sum(passed)} of {len(passed)} checks passed")
+    sys.exit(0 if passed and all(passed) else 1)
+
+
+if __name__ == "__main__":
+    main()
