@@ -79,7 +79,7 @@ const NAMES: [(&str, Permission); 15] = [
 ];
 
 impl Permission {
-    fn from_name(name: &str) -> Option<Permission> {
+    pub(crate) fn from_name(name: &str) -> Option<Permission> {
         NAMES.iter().find(|(known, _)| *known == name).map(|(_, permission)| *permission)
     }
 

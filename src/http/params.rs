@@ -399,6 +399,14 @@ mod tests {
     }
 
     #[test]
+    fn every_flag_with_an_effect_is_in_the_openapi_file() {
+        for (name, _) in FLAGS.iter().filter(|it| !matches!(it.1, Flag::NoParse | Flag::Bypass)) {
+            let named = format!("\"name\": \"{name}\"");
+            assert!(crate::http::handlers::openapi::DOCUMENT.contains(&named), "{name}");
+        }
+    }
+
+    #[test]
     fn the_first_of_several_values_is_used() {
         let params = Params::parse("q=SELECT+1&q=SELECT%202&level=none&level=strong&ver=2&ver=3")
             .expect("valid");

@@ -3,7 +3,7 @@
 use super::front::ApiCall;
 use super::handlers::{
     admin, backup, boot, changes, console, debug, execute, import, leader, licenses, load, metrics,
-    nodes, query, readyz, remove, request, sql, status, verify,
+    nodes, openapi, query, readyz, remove, request, sql, status, verify,
 };
 use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
@@ -119,7 +119,7 @@ use Permission::{
 
 /// The first match is used, so that the order matters.
 #[rustfmt::skip]
-static ROUTES: [Route; 25] = [
+static ROUTES: &[Route] = &[
     route("", Exact, ANY, &[], console::root),
     route("/", Exact, ANY, &[], console::root),
     route("/console", Exact, ANY, &[], console::without_slash),
@@ -142,6 +142,7 @@ static ROUTES: [Route; 25] = [
     route("/leader", Exact, GET_POST, &[LeaderOps], leader::handle).typed(JSON),
     route("/readyz", Prefix, GET, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ),
     route("/licenses", Exact, GET, &[Status], licenses::handle).typed(TEXT),
+    route("/openapi.json", Exact, GET, &[Status], openapi::handle).typed(JSON),
     route("/metrics", Exact, GET, &[Status], metrics::handle),
     route("/debug/vars", Exact, ANY, &[Status], debug::vars).typed(JSON),
     route("/debug/pprof", Prefix, ANY, &[Status], debug::pprof),
@@ -151,6 +152,37 @@ static ROUTES: [Route; 25] = [
 mod tests {
     use super::*;
     use crate::auth::Operation;
+    use serde_json::Value;
+
+    #[test]
+    fn the_openapi_file_has_exactly_the_routes_with_their_methods_and_permissions() {
+        let api: Value = serde_json::from_str(openapi::DOCUMENT).expect("it is JSON");
+        let mut described = Vec::new();
+        for (path, operations) in api["paths"].as_object().expect("it has paths") {
+            let route = find(path).unwrap_or_else(|| panic!("{path} has no route"));
+            for (method, operation) in operations.as_object().expect("a path has operations") {
+                let method = method.to_uppercase();
+                assert!(route.allows(&method), "{method} {path} has no route");
+                let names = operation["x-permissions"].as_array().expect("x-permissions is a list");
+                let named = names.iter().map(|name| Permission::from_name(name.as_str()?));
+                let named: Option<Vec<_>> = named.collect();
+                assert_eq!(named.as_deref(), Some(route.permissions), "{method} {path}");
+                described.push((route, method));
+            }
+        }
+        // OpenAPI has no empty path, and HEAD goes without saying.
+        for route in ROUTES.iter().filter(|route| !route.path.is_empty()) {
+            let own = described.iter().filter(|(other, _)| std::ptr::eq(*other, route));
+            let methods: Vec<&str> = own.map(|(_, method)| method.as_str()).collect();
+            let is_described = |method: &&str| *method == "HEAD" || methods.contains(method);
+            assert!(
+                !methods.is_empty() && route.methods.iter().all(is_described),
+                "add {:?} {} to docs/openapi.json",
+                route.methods,
+                route.path
+            );
+        }
+    }
 
     #[test]
     fn the_leader_checks_the_same_permissions_as_the_node_that_the_client_asked() {

@@ -5,4 +5,5 @@ mod support;
 
 mod dependencies;
 mod docs;
+mod reference;
 mod tidy;

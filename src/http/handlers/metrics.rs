@@ -1,7 +1,7 @@
 //! `GET /metrics`: the state of the node for Prometheus.
 //!
 //! Every name begins with `ferrolite_`, except those of the process, which are the same for all
-//! programs. Labels have few values. `docs/monitoring.md` explains what to watch.
+//! programs. Labels have few values. `docs/metrics.md` is generated from the help texts.
 
 use crate::config::build_info;
 use crate::coordinator::StoreStatus;
@@ -45,8 +45,8 @@ fn process(text: &mut Text, api: &Api) {
         started.as_secs_f64(),
     );
     let usage = process::usage();
-    text.counter("process_cpu_seconds_total", "Time on processors.", usage.cpu_seconds);
-    text.gauge("process_resident_memory_bytes", "Memory in use.", usage.resident_bytes);
+    text.counter("process_cpu_seconds_total", "CPU time.", usage.cpu_seconds);
+    text.gauge("process_resident_memory_bytes", "Resident memory.", usage.resident_bytes);
     text.gauge("process_virtual_memory_bytes", "Size of the address space.", usage.virtual_bytes);
     text.gauge("process_open_fds", "Open files and sockets.", usage.open_files);
     text.gauge("process_threads", "Threads.", usage.threads);
@@ -54,14 +54,14 @@ fn process(text: &mut Text, api: &Api) {
 
 fn requests(text: &mut Text) {
     let name = "ferrolite_http_requests_total";
-    text.family(name, "counter", "Answered requests by endpoint and class of the status.");
+    text.family(name, "counter", "Responses by endpoint and status class.");
     for endpoint in ENDPOINTS {
         for (code, count) in endpoint.answers().filter(|(_, count)| *count > 0) {
             text.sample(name, &[("endpoint", endpoint.name), ("code", code)], count);
         }
     }
     let name = "ferrolite_http_request_duration_seconds";
-    text.family(name, "histogram", "Time from a request to its answer, without the transfer.");
+    text.family(name, "histogram", "Request latency, without the transfer.");
     for endpoint in ENDPOINTS {
         text.histogram(name, &[("endpoint", endpoint.name)], &endpoint.duration);
     }
@@ -71,7 +71,7 @@ fn requests(text: &mut Text) {
         vars::http::AUTH_FAIL.get(),
     );
     let name = "ferrolite_statements_total";
-    text.family(name, "counter", "SQL statements that ran on this node.");
+    text.family(name, "counter", "SQL statements that ran on this node: read or write.");
     let writes = vars::db::EXECUTIONS.get() + vars::db::REQUESTS.get();
     text.sample(name, &[("kind", "write")], writes);
     text.sample(name, &[("kind", "read")], vars::db::QUERIES.get());
@@ -86,7 +86,7 @@ fn writes(text: &mut Text) {
     text.family(
         name,
         "histogram",
-        "Time of a write on the leader: waiting for the next batch, in the log of a majority, in the database.",
+        "Write latency on the leader: wait (for the next batch), log (until a quorum has synced), apply (in SQLite).",
     );
     for (stage, histogram) in [
         ("wait", &metrics::WRITE_WAIT),
@@ -101,7 +101,7 @@ fn writes(text: &mut Text) {
     };
     histogram(
         "ferrolite_log_sync_duration_seconds",
-        "Time to write and sync the log.",
+        "Latency of a log write with its fsync.",
         &metrics::LOG_SYNC,
     );
     histogram("ferrolite_log_sync_entries", "Entries in one sync.", &metrics::LOG_ENTRIES);
@@ -134,17 +134,17 @@ fn services(text: &mut Text, api: &Api) {
         api.backend.alarms().len(),
     );
     let name = "ferrolite_backups_total";
-    text.family(name, "counter", "Automatic backups.");
+    text.family(name, "counter", "Periodic backups: ok or failed.");
     text.sample(name, &[("result", "ok")], vars::uploader::NUM_UPLOADS_OK.get());
     text.sample(name, &[("result", "failed")], vars::uploader::NUM_UPLOADS_FAIL.get());
     text.gauge(
         "ferrolite_backup_last_success_timestamp_seconds",
-        "The last automatic backup by this node, in seconds since the Unix epoch; 0: none.",
+        "The last successful backup by this node, in seconds since the Unix epoch; 0: none.",
         metrics::BACKUP_TIME.load(Ordering::Relaxed),
     );
     text.counter(
         "ferrolite_archive_failures_total",
-        "Attempts of the continuous backup that failed.",
+        "Failed attempts of the continuous backup.",
         vars::archive::NUM_FAILURES.get(),
     );
     let days = [
@@ -152,7 +152,7 @@ fn services(text: &mut Text, api: &Api) {
         ("node", api.backend.node_tls().and_then(|tls| tls.days_left())),
     ];
     let name = "ferrolite_certificate_remaining_seconds";
-    text.family(name, "gauge", "Time until a certificate ends.");
+    text.family(name, "gauge", "Time until a TLS certificate expires, by port: http or node.");
     for (port, days) in days {
         if let Some(days) = days {
             text.sample(name, &[("port", port)], days * DAY_SECONDS);
@@ -186,7 +186,7 @@ fn upgrade(text: &mut Text, api: &Api) {
 fn raft(text: &mut Text, status: &StoreStatus) {
     let raft = &status.raft;
     let leads = raft.last_contact_ms.is_none();
-    text.gauge("ferrolite_raft_is_leader", "1 if this node leads.", u8::from(leads));
+    text.gauge("ferrolite_raft_is_leader", "1 if this node is the leader.", u8::from(leads));
     text.gauge(
         "ferrolite_raft_has_leader",
         "1 if this node knows a leader.",
@@ -198,18 +198,26 @@ fn raft(text: &mut Text, status: &StoreStatus) {
         "How often this node has seen a new leader.",
         vars::store::LEADER_CHANGES_OBSERVED.get(),
     );
-    text.gauge("ferrolite_raft_last_index", "The last entry of the log.", raft.last_log_index);
-    text.gauge("ferrolite_raft_commit_index", "The last committed entry.", raft.commit_index);
-    text.gauge("ferrolite_raft_applied_index", "The last applied entry.", raft.applied_index);
+    text.gauge("ferrolite_raft_last_index", "Index of the last log entry.", raft.last_log_index);
+    text.gauge(
+        "ferrolite_raft_commit_index",
+        "Index of the last committed entry.",
+        raft.commit_index,
+    );
+    text.gauge(
+        "ferrolite_raft_applied_index",
+        "Index of the last applied entry.",
+        raft.applied_index,
+    );
     if let Some(Some(ms)) = raft.last_contact_ms {
         text.gauge(
             "ferrolite_raft_leader_contact_seconds",
-            "Time since this node has heard its leader.",
+            "Time since the last message from the leader; on followers.",
             ms as f64 / 1e3,
         );
     }
     let name = "ferrolite_raft_members";
-    text.family(name, "gauge", "Members of the cluster.");
+    text.family(name, "gauge", "Members of the cluster: voter or reader (read replica).");
     for (role, votes) in [("voter", true), ("reader", false)] {
         let has_role = |member: &&Member| (member.suffrage == Suffrage::Voter) == votes;
         let count = status.members.iter().filter(has_role).count();
@@ -229,15 +237,19 @@ fn peers(text: &mut Text, status: &StoreStatus) {
             text.sample(name, &[("peer", &peer.id)], value(peer));
         }
     };
-    family("ferrolite_peer_lag_entries", "Entries that a node lacks.", &|peer| {
+    family("ferrolite_peer_lag_entries", "Replication lag in entries; on the leader.", &|peer| {
         last.saturating_sub(peer.matched.index.0) as f64
     });
-    family("ferrolite_peer_lag_seconds", "Age of the oldest entry that a node lacks.", &|peer| {
-        peer.behind_ms as f64 / 1e3
-    });
-    family("ferrolite_peer_contact_seconds", "Time since a node has answered.", &|peer| {
-        peer.last_contact_ms as f64 / 1e3
-    });
+    family(
+        "ferrolite_peer_lag_seconds",
+        "Replication lag: age of the oldest entry that a peer lacks; on the leader.",
+        &|peer| peer.behind_ms as f64 / 1e3,
+    );
+    family(
+        "ferrolite_peer_contact_seconds",
+        "Time since a peer has responded; on the leader.",
+        &|peer| peer.last_contact_ms as f64 / 1e3,
+    );
 }
 
 fn links(text: &mut Text, api: &Api) {
@@ -246,13 +258,13 @@ fn links(text: &mut Text, api: &Api) {
     let links = links.and_then(|(_, links)| links.as_object()).filter(|links| !links.is_empty());
     let Some(links) = links else { return };
     for (name, kind, key, help) in [
-        ("ferrolite_peer_sent_bytes_total", "counter", "sent_bytes", "Bytes to a node."),
-        ("ferrolite_peer_received_bytes_total", "counter", "received_bytes", "Bytes from a node."),
+        ("ferrolite_peer_sent_bytes_total", "counter", "sent_bytes", "Bytes to a peer."),
+        ("ferrolite_peer_received_bytes_total", "counter", "received_bytes", "Bytes from a peer."),
         (
             "ferrolite_peer_round_trip_seconds",
             "gauge",
             "round_trip_seconds",
-            "The last round-trip time to a node.",
+            "The last round-trip time to a peer.",
         ),
     ] {
         text.family(name, kind, help);
@@ -269,7 +281,7 @@ fn sizes(text: &mut Text, status: &StoreStatus) {
     text.gauge("ferrolite_database_size_bytes", "Size of the database file.", db.file_bytes);
     text.gauge(
         "ferrolite_database_unused_bytes",
-        "Room inside the database file for new rows.",
+        "Size of the free pages in the database file.",
         db.freelist_count * db.page_bytes,
     );
     text.gauge(
@@ -286,7 +298,7 @@ fn sizes(text: &mut Text, status: &StoreStatus) {
     );
     text.gauge(
         "ferrolite_disk_is_short",
-        "1 if the disk has less free space than that.",
+        "1 if free space is below -disk-min-free.",
         u8::from(status.disk.is_short),
     );
 }

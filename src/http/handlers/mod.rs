@@ -15,6 +15,7 @@ pub mod licenses;
 pub mod load;
 pub mod metrics;
 pub mod nodes;
+pub(super) mod openapi;
 pub mod query;
 pub mod readyz;
 pub mod remove;

@@ -1,0 +1,10 @@
+//! `GET /openapi.json`: the description of this API. The router's test keeps it true.
+
+use crate::http::front::ApiCall;
+use crate::http::reply::{self, ApiReply};
+
+pub const DOCUMENT: &str = include_str!("../../../docs/openapi.json");
+
+pub fn handle(_: ApiCall, reply: ApiReply) {
+    reply.send(reply::json(DOCUMENT));
+}
