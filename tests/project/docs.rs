@@ -364,7 +364,13 @@ fn the_two_commands_of_the_readme_are_those_of_ci() {
     }
 }
 
-/// Links between the pages, and from the pages to files of the project.
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let words = heading.trim_start_matches('#').trim().to_lowercase();
+    words.replace(|c: char| !c.is_alphanumeric() && !" -_".contains(c), "").replace(' ', "-")
+}
+
+/// Links between the pages and their sections, and from the pages to files of the project.
 #[test]
 fn every_link_leads_somewhere() {
     let mut broken = Vec::new();
@@ -372,8 +378,14 @@ fn every_link_leads_somewhere() {
         let dir = root().join(&page).parent().expect("a page lies in a directory").to_owned();
         for (number, line) in text.lines().enumerate() {
             for target in line.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-                let file = target.split('#').next().expect("a text has a first part");
-                if !file.is_empty() && !file.contains("://") && !dir.join(file).exists() {
+                let (file, section) = target.split_once('#').unwrap_or((target, ""));
+                let path = if file.is_empty() { root().join(&page) } else { dir.join(file) };
+                let has_section = || {
+                    let text = fs::read_to_string(&path).unwrap_or_default();
+                    text.lines().any(|line| line.starts_with('#') && anchor(line) == section)
+                };
+                let is_found = if section.is_empty() { path.exists() } else { has_section() };
+                if !file.contains("://") && !is_found {
                     broken.push(format!("{page}:{}: {target}", number + 1));
                 }
             }

@@ -149,6 +149,16 @@ fn a_node_serves_the_openapi_file_and_answers_as_it_says() {
 }
 
 #[test]
+fn the_security_page_lists_every_endpoint_under_its_permission() {
+    let (api, page) = (openapi(), read("docs/security.md"));
+    for (_, path, operation) in operations(&api) {
+        let Some(permission) = items(&operation["x-permissions"]).last() else { continue };
+        let row = page.lines().find(|row| row.starts_with(&format!("| `{}` |", text(permission))));
+        assert!(row.is_some_and(|row| row.contains(&format!("`{path}`"))), "{path}: {permission}");
+    }
+}
+
+#[test]
 #[cfg(not(feature = "tiny-http"))] // That build marks the HTTPS flags as refused.
 fn the_flags_page_is_current() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ferrolite"));

@@ -139,7 +139,7 @@ fn services(text: &mut Text, api: &Api) {
     text.sample(name, &[("result", "failed")], vars::uploader::NUM_UPLOADS_FAIL.get());
     text.gauge(
         "ferrolite_backup_last_success_timestamp_seconds",
-        "The last successful backup by this node, in seconds since the Unix epoch; 0: none.",
+        "Unix time of this node's last periodic backup; 0: none.",
         metrics::BACKUP_TIME.load(Ordering::Relaxed),
     );
     text.counter(
