@@ -17,6 +17,7 @@
 //!   u64, hash 32 bytes; keep changes: bytes_max u64, age_max u32;
 //!   changes sent: index u64; use extensions: see [`Extensions`]
 //! - since feature level 2, configure: level u8, foreign keys u8
+//! - since feature level 3, batch: see `batch_codec`
 //!
 //! Version 1 has no flags and no request ids. It is still read, but never written.
 
@@ -24,8 +25,8 @@ use super::bytes::{
     Input, KIND_NAMED, decode_value, encode_bytes, encode_length, encode_value, kind_of,
 };
 use super::{
-    Action, Command, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Parameter,
-    Request, RequestId, Settings, Statement, Value,
+    Action, Batch, Command, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit,
+    Parameter, Request, RequestId, Settings, Statement, Value,
 };
 use raft::{Index, LogId, Term};
 use std::fmt;
@@ -48,6 +49,7 @@ const ACTION_KEEP_CHANGES: u8 = 12;
 const ACTION_CHANGES_SENT: u8 = 13;
 const ACTION_USE_EXTENSIONS: u8 = 14;
 const ACTION_CONFIGURE: u8 = 15;
+const ACTION_BATCH: u8 = 16;
 
 /// A request id follows.
 const FLAG_ID: u8 = 1;
@@ -119,7 +121,17 @@ pub fn unix_time_us(bytes: &[u8]) -> Option<i64> {
 
 /// Whether the bytes are a command with SQL. Only the tag is checked.
 pub fn has_sql(bytes: &[u8]) -> bool {
-    matches!(bytes, [_, ACTION_EXECUTE | ACTION_REQUEST | ACTION_SCRIPT, ..])
+    matches!(bytes, [_, ACTION_EXECUTE | ACTION_REQUEST | ACTION_SCRIPT | ACTION_BATCH, ..])
+}
+
+/// If the bytes are the COMMIT of an interactive transaction: the name of its turn.
+pub(crate) fn turn(bytes: &[u8]) -> Option<u64> {
+    let [_, ACTION_BATCH, ..] = bytes else { return None };
+    let mut input = Input::new(bytes.get(SEED_RANGE.end..)?);
+    if input.u8().ok()? == FLAG_ID {
+        RequestId::decode(&mut input).ok()?;
+    }
+    Batch::decode_seed(&mut input).ok()?
 }
 
 /// Whether the bytes are an [`Action::Configure`]. Only the tag is checked.
@@ -208,6 +220,10 @@ fn action_bytes_guess(action: &Action) -> usize {
     const PER_PARAMETER: usize = 13;
     let request = match action {
         Action::Execute(request) | Action::Request(request) | Action::Script(request) => request,
+        Action::Batch(batch) => {
+            return 64
+                + batch.steps.iter().map(|step| 64 + step.statement.sql.len()).sum::<usize>();
+        }
         Action::LoadChunk(chunk) => return 21 + chunk.bytes.len(),
         _ => return 61,
     };
@@ -239,6 +255,7 @@ fn tag(action: &Action) -> u8 {
         Action::ChangesSent(_) => ACTION_CHANGES_SENT,
         Action::UseExtensions(_) => ACTION_USE_EXTENSIONS,
         Action::Configure(_) => ACTION_CONFIGURE,
+        Action::Batch(_) => ACTION_BATCH,
     }
 }
 
@@ -259,6 +276,7 @@ fn encode_action(out: &mut Vec<u8>, action: &Action) {
         }
         Action::ChangesSent(index) => out.extend_from_slice(&index.0.to_le_bytes()),
         Action::UseExtensions(extensions) => extensions.encode_into(out),
+        Action::Batch(batch) => batch.encode(out),
         Action::Configure(settings) => out.extend_from_slice(&settings.encode()),
         Action::KeepChanges(KeepChanges { bytes_max, age_max }) => {
             out.extend_from_slice(&bytes_max.to_le_bytes());
@@ -292,6 +310,7 @@ fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> 
         }
         ACTION_CHANGES_SENT => Action::ChangesSent(Index(input.u64()?)),
         ACTION_USE_EXTENSIONS => Action::UseExtensions(Extensions::decode_from(input)?),
+        ACTION_BATCH => Action::Batch(Batch::decode(input)?),
         ACTION_CONFIGURE => Action::Configure(Settings::decode(input.rest())?),
         ACTION_KEEP_CHANGES => {
             Action::KeepChanges(KeepChanges { bytes_max: input.u64()?, age_max: input.u32()? })
@@ -325,16 +344,18 @@ fn encode_request(out: &mut Vec<u8>, request: &Request) {
     out.push(transaction | qualify | queued);
     out.extend_from_slice(&request.vm_steps_max.to_le_bytes());
     encode_length(out, request.statements.len());
-    for statement in &request.statements {
-        encode_bytes(out, statement.sql.as_bytes());
-        encode_length(out, statement.parameters.len());
-        for Parameter { name, value } in &statement.parameters {
-            out.push(kind_of(value.as_ref()) | if name.is_some() { KIND_NAMED } else { 0 });
-            if let Some(name) = name {
-                encode_bytes(out, name.as_bytes());
-            }
-            encode_value(out, value.as_ref());
+    request.statements.iter().for_each(|statement| encode_statement(out, statement));
+}
+
+pub(super) fn encode_statement(out: &mut Vec<u8>, statement: &Statement) {
+    encode_bytes(out, statement.sql.as_bytes());
+    encode_length(out, statement.parameters.len());
+    for Parameter { name, value } in &statement.parameters {
+        out.push(kind_of(value.as_ref()) | if name.is_some() { KIND_NAMED } else { 0 });
+        if let Some(name) = name {
+            encode_bytes(out, name.as_bytes());
         }
+        encode_value(out, value.as_ref());
     }
 }
 
@@ -347,13 +368,7 @@ fn decode_request(input: &mut Input<'_>) -> Result<Request, DecodeError> {
     let count = input.count(STATEMENT_BYTES_MIN)?;
     let mut statements = Vec::with_capacity(count);
     for _ in 0..count {
-        let sql = input.text()?;
-        let count = input.count(PARAMETER_BYTES_MIN)?;
-        let mut parameters = Vec::new();
-        for _ in 0..count {
-            parameters.push(decode_parameter(input)?);
-        }
-        statements.push(Statement { sql, parameters });
+        statements.push(decode_statement(input)?);
     }
     Ok(Request {
         statements,
@@ -362,6 +377,15 @@ fn decode_request(input: &mut Input<'_>) -> Result<Request, DecodeError> {
         qualify_columns: flags & FLAG_QUALIFY != 0,
         vm_steps_max,
     })
+}
+
+pub(super) fn decode_statement(input: &mut Input<'_>) -> Result<Statement, DecodeError> {
+    let sql = input.text()?;
+    let mut parameters = Vec::new();
+    for _ in 0..input.count(PARAMETER_BYTES_MIN)? {
+        parameters.push(decode_parameter(input)?);
+    }
+    Ok(Statement { sql, parameters })
 }
 
 fn decode_parameter(input: &mut Input<'_>) -> Result<Parameter, DecodeError> {

@@ -3,8 +3,11 @@
 //!
 //! Reading order: [`Value`] and [`Statement`] (what a client sends), [`Request`] and [`Command`]
 //! (the content of an entry; `codec` has its bytes), [`RequestId`] (recognises a repeated request),
-//! [`StatementResult`], [`Outcome`] and [`ResultSink`] (the results).
+//! [`StatementResult`], [`Outcome`] and [`ResultSink`] (the results), [`Step`] and [`Batch`] (the
+//! same for sessions).
 
+mod batch;
+mod batch_codec;
 mod bytes;
 pub mod change;
 pub mod codec;
@@ -13,10 +16,14 @@ pub mod outcome;
 pub mod request_id;
 pub mod result;
 mod settings;
+mod sql_error;
 pub mod statement;
 pub(crate) mod time;
 pub mod value;
 
+pub use batch::{
+    Batch, BatchResult, Condition, Description, SessionState, Step, StepResult, StepRows, Told,
+};
 pub use codec::DecodeError;
 pub use extensions::{Extension, Extensions};
 pub use outcome::{Outcome, Repeat};
@@ -24,6 +31,7 @@ pub use request_id::{KeyError, RequestId};
 pub use result::{Column, ResultSink, SinkFull, StatementResult};
 pub(crate) use settings::Level;
 pub use settings::Settings;
+pub use sql_error::{Code, SqlError};
 pub use statement::{
     Action, Command, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Parameter, Request,
     Statement,

@@ -11,9 +11,10 @@
 //!     column; time f64 bits
 //!   - write: last insert id i64, rows affected i64, time f64 bits
 //!   - error: text, is_read u8
+//!   - since feature level 3, batch: see `batch_codec`
 
 use super::bytes::{Input, decode_value, encode_bytes, encode_length, encode_value, kind_of};
-use super::{Column, DecodeError, StatementResult, VALUE_BYTES, Value};
+use super::{BatchResult, Column, DecodeError, StatementResult, VALUE_BYTES, Value};
 use raft::{Index, LogId, Term};
 
 /// The outcome of a log entry.
@@ -58,6 +59,7 @@ const REPEAT_EXPIRED: u8 = 4;
 const RESULT_ROWS: u8 = 1;
 const RESULT_WRITE: u8 = 2;
 const RESULT_ERROR: u8 = 3;
+const RESULT_BATCH: u8 = 4;
 
 /// Bytes of the shortest result (an error), column (two lengths) and value (a kind). Counts are
 /// checked with them.
@@ -171,22 +173,7 @@ fn encode_result(out: &mut Vec<u8>, result: &StatementResult, bytes_max: usize, 
     match result {
         StatementResult::Rows { columns, rows, time } => {
             out.push(RESULT_ROWS);
-            encode_length(out, columns.len());
-            for column in columns {
-                encode_bytes(out, column.name.as_bytes());
-                encode_bytes(out, column.decl_type.as_bytes());
-            }
-            encode_length(out, rows.len());
-            for row in rows {
-                assert_eq!(row.len(), columns.len(), "a row has a value for each column");
-                for value in row {
-                    out.push(kind_of(value.as_ref()));
-                    encode_value(out, value.as_ref());
-                }
-                if out.len() > bytes_max {
-                    return;
-                }
-            }
+            encode_table(out, columns, rows, bytes_max);
             out.extend_from_slice(&bits(*time).to_le_bytes());
         }
         StatementResult::Write { last_insert_id, rows_affected, time } => {
@@ -194,6 +181,10 @@ fn encode_result(out: &mut Vec<u8>, result: &StatementResult, bytes_max: usize, 
             out.extend_from_slice(&last_insert_id.to_le_bytes());
             out.extend_from_slice(&rows_affected.to_le_bytes());
             out.extend_from_slice(&bits(*time).to_le_bytes());
+        }
+        StatementResult::Batch(result) => {
+            out.push(RESULT_BATCH);
+            result.encode(out, bytes_max);
         }
         StatementResult::Error { text, is_read } => {
             out.push(RESULT_ERROR);
@@ -203,15 +194,48 @@ fn encode_result(out: &mut Vec<u8>, result: &StatementResult, bytes_max: usize, 
     }
 }
 
+/// Appends columns and rows. It stops soon after `out` is longer than `bytes_max`.
+pub(super) fn encode_table(
+    out: &mut Vec<u8>,
+    columns: &[Column],
+    rows: &[Vec<Value>],
+    bytes_max: usize,
+) {
+    encode_length(out, columns.len());
+    for column in columns {
+        encode_bytes(out, column.name.as_bytes());
+        encode_bytes(out, column.decl_type.as_bytes());
+    }
+    encode_length(out, rows.len());
+    for row in rows {
+        assert_eq!(row.len(), columns.len(), "a row has a value for each column");
+        for value in row {
+            out.push(kind_of(value.as_ref()));
+            encode_value(out, value.as_ref());
+        }
+        if out.len() > bytes_max {
+            return;
+        }
+    }
+}
+
+pub(super) fn decode_table(
+    input: &mut Input<'_>,
+    left: &mut usize,
+) -> Result<(Vec<Column>, Vec<Vec<Value>>), DecodeError> {
+    let count = input.count(COLUMN_BYTES_MIN)?;
+    let mut columns = Vec::with_capacity(count);
+    for _ in 0..count {
+        columns.push(Column { name: input.text()?, decl_type: input.text()? });
+    }
+    let rows = decode_rows(input, columns.len(), left)?;
+    Ok((columns, rows))
+}
+
 fn decode_result(input: &mut Input<'_>, left: &mut usize) -> Result<StatementResult, DecodeError> {
     match input.u8()? {
         RESULT_ROWS => {
-            let count = input.count(COLUMN_BYTES_MIN)?;
-            let mut columns = Vec::with_capacity(count);
-            for _ in 0..count {
-                columns.push(Column { name: input.text()?, decl_type: input.text()? });
-            }
-            let rows = decode_rows(input, columns.len(), left)?;
+            let (columns, rows) = decode_table(input, left)?;
             Ok(StatementResult::Rows { columns, rows, time: f64::from_bits(input.u64()?) })
         }
         RESULT_WRITE => Ok(StatementResult::Write {
@@ -219,6 +243,7 @@ fn decode_result(input: &mut Input<'_>, left: &mut usize) -> Result<StatementRes
             rows_affected: input.i64()?,
             time: f64::from_bits(input.u64()?),
         }),
+        RESULT_BATCH => Ok(StatementResult::Batch(Box::new(BatchResult::decode(input, left)?))),
         RESULT_ERROR => {
             let text = input.text()?;
             match input.u8()? {

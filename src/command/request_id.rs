@@ -1,7 +1,7 @@
 //! The id of a request. A request that is sent several times with the same id is applied only once.
 
 use super::bytes::Input;
-use super::{Action, DecodeError, LoadCommit, Request, codec};
+use super::{Action, Batch, DecodeError, LoadCommit, Request, SessionState, codec};
 use raft::Index;
 use std::fmt;
 
@@ -59,6 +59,9 @@ impl fmt::Display for KeyError {
 impl std::error::Error for KeyError {}
 
 impl RequestId {
+    /// The fingerprint of a request that only asks for the outcome under its key, whatever it was.
+    pub(crate) const ASKS: u64 = u64::MAX - 1;
+
     /// The id of a request for which the client chose the key.
     ///
     /// # Errors
@@ -127,8 +130,9 @@ impl RequestId {
     }
 }
 
-/// Hash of what an action does. The limit of steps (`db_timeout`) and the random number of a load
-/// are left out, because they may differ when a client repeats the request.
+/// Hash of what an action does. The limit of steps (`db_timeout`), the state of a session and
+/// the random number of a load are left out,
+/// because they may differ when a client repeats the request.
 fn fingerprint(action: &Action) -> u64 {
     let without_bound = |request: &Request| Request { vm_steps_max: 0, ..request.clone() };
     let bytes = match action {
@@ -143,6 +147,11 @@ fn fingerprint(action: &Action) -> u64 {
         }
         Action::LoadCommit(commit) => {
             codec::action_bytes(&Action::LoadCommit(LoadCommit { load: 0, ..commit.clone() }))
+        }
+        Action::Batch(batch) if batch.is_question() => return RequestId::ASKS,
+        Action::Batch(batch) => {
+            let state = SessionState::default();
+            codec::action_bytes(&Action::Batch(Batch { vm_steps_max: 0, state, ..batch.clone() }))
         }
         _ => codec::action_bytes(action),
     };

@@ -1,6 +1,6 @@
 //! Results of statements. The applier collects them, readers stream them.
 
-use super::{Value, ValueRef};
+use super::{BatchResult, Code, Value, ValueRef};
 
 /// A result column.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,6 +21,8 @@ pub enum StatementResult {
     Write { last_insert_id: i64, rows_affected: i64, time: f64 },
     /// SQLite's error text. With `is_read`, the associative form of the answer has an empty `rows`.
     Error { text: String, is_read: bool },
+    /// The results of a session's steps. Only a session gets it.
+    Batch(Box<BatchResult>),
 }
 
 /// The answer has reached its size limit, and the sink accepts no more rows.
@@ -48,6 +50,10 @@ pub trait ResultSink {
     fn end_rows(&mut self, time: f64);
     fn write(&mut self, last_insert_id: i64, rows_affected: i64, time: f64);
     fn error(&mut self, text: &str, is_read: bool);
+    /// The `error` of a reader, which also knows the code.
+    fn failed_read(&mut self, _code: Code, text: &str) {
+        self.error(text, true);
+    }
 }
 
 impl StatementResult {
@@ -76,6 +82,7 @@ impl StatementResult {
                 sink.write(*last_insert_id, *rows_affected, *time)
             }
             StatementResult::Error { text, is_read } => sink.error(text, *is_read),
+            StatementResult::Batch(_) => sink.error("this is the result of a session", false),
         }
         Ok(())
     }

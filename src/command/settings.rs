@@ -14,8 +14,10 @@ impl Level {
     pub const FIRST: Level = Level(1);
     /// Release 0.2.0.
     pub const SECOND: Level = Level(2);
+    /// Sessions: interactive transactions and conditional batches.
+    pub const THIRD: Level = Level(3);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: Level = Level::SECOND;
+    pub const NEWEST: Level = Level::THIRD;
 }
 
 impl Default for Level {

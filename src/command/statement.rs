@@ -1,6 +1,6 @@
 //! SQL statements with their parameters, and the actions that log entries contain.
 
-use super::{Extensions, RequestId, Settings, Value};
+use super::{Batch, Extensions, RequestId, Settings, Value};
 use raft::{Index, LogId};
 
 /// A value for a placeholder in SQL. With a name, it is for `:name`, `@name` and `$name`. Without a
@@ -95,6 +95,8 @@ pub enum Action {
     UseExtensions(Extensions),
     /// From the next entry on, these settings are in force. The entry has no time.
     Configure(Settings),
+    /// Steps of a session. Its outcome has one result, a [`super::BatchResult`].
+    Batch(Batch),
 }
 
 impl Action {

@@ -6,7 +6,8 @@
 
 use super::Error;
 use crate::auth::Operation;
-use crate::command::{Action, Command};
+use crate::command::{Action, Command, Step};
+use crate::db::session::kind;
 use crate::net::call::{Call, CallFailure, FailureKind, WriteCall};
 
 /// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
@@ -36,6 +37,7 @@ pub(super) fn operation(
         Call::StepDown { .. } => Some(Operation::StepDown),
         Call::Write(write) => Some(write_operation(write)?),
         Call::ReadIndex { purpose, .. } => Some((*purpose).into()),
+        Call::Turn { .. } => Some(Operation::Execute),
         Call::Verify { .. } => Some(Operation::Verify),
     })
 }
@@ -58,6 +60,7 @@ pub(super) fn of_action(action: &Action) -> Option<Operation> {
     match action {
         Action::Execute(_) => Some(Operation::Execute),
         Action::Request(_) => Some(Operation::Request),
+        Action::Batch(batch) => Some(of_steps(&batch.steps)),
         Action::Script(_) | Action::LoadChunk(_) | Action::LoadCommit(_) => Some(Operation::Load),
         Action::Barrier
         | Action::Vacuum
@@ -70,6 +73,11 @@ pub(super) fn of_action(action: &Action) -> Option<Operation> {
         | Action::Configure(_)
         | Action::ChangesSent(_) => None,
     }
+}
+
+/// The operation of a log entry with these steps of a session.
+pub(super) fn of_steps(steps: &[Step]) -> Operation {
+    if kind::any_reads(steps) { Operation::Request } else { Operation::Execute }
 }
 
 /// Counts a request that the leader is asked for, or one that it did not do.

@@ -11,7 +11,7 @@ use crate::command::{Action, codec};
 use crate::db::extensions;
 use crate::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
-    ReadLevel, UNAUTHORIZED, WriteCall,
+    ReadLevel, TurnStep, UNAUTHORIZED, WriteCall,
 };
 use crate::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
 use crate::node::{NodeError, NodeHandle, snapshot_in, suspect};
@@ -89,6 +89,7 @@ impl Service for Inbound {
             Call::ReadIndex { level, purpose: _ } => {
                 self.coordinator.read_index_for_peer(level, reply)
             }
+            Call::Turn { id, step } => self.coordinator.turn_for_peer(id, step, reply),
             Call::Verify { timeout } => self.coordinator.verify_for_peer(timeout, reply),
             Call::SendCopy { id } => match self.coordinator.leading() {
                 Ok(node) => {
@@ -255,6 +256,25 @@ impl Coordinator {
                 }),
             ),
         }
+    }
+
+    fn turn_for_peer(&self, id: u64, step: TurnStep, reply: AnswerSender) {
+        let node = match self.leading() {
+            Ok(node) => node,
+            Err(answer) => return reply.send(*answer),
+        };
+        if step != TurnStep::Take {
+            node.keep_turn(id, step == TurnStep::Renew);
+            return reply.send(CallAnswer::Done);
+        }
+        let (coordinator, of_term) = (self.shared_self(), node.clone());
+        let taken = Box::new(move |index| {
+            reply.send(match index {
+                Ok(index) => CallAnswer::Readable { term: of_term.term(), index, logged: None },
+                Err(error) => coordinator.failure(&error),
+            });
+        });
+        node.take_turn(id, taken);
     }
 
     fn verify_for_peer(&self, timeout: Duration, reply: AnswerSender) {

@@ -114,18 +114,21 @@ impl ServeReads for Coordinator {
         options: &ReadOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
-        let limit = match options.db_timeout.is_zero() {
-            true => self.settings.read_timeout,
-            false => options.db_timeout.min(self.settings.read_timeout),
-        };
-        self.node()?
-            .readers()
-            .query(request, Some(Instant::now() + limit), sink)
-            .map_err(Error::from)
+        let deadline = self.read_deadline(options);
+        self.node()?.readers().query(request, Some(deadline), sink).map_err(Error::from)
     }
 }
 
 impl Coordinator {
+    /// The end of a read that begins now.
+    pub(super) fn read_deadline(&self, options: &ReadOptions) -> Instant {
+        let limit = match options.db_timeout.is_zero() {
+            true => self.settings.read_timeout,
+            false => options.db_timeout.min(self.settings.read_timeout),
+        };
+        Instant::now() + limit
+    }
+
     /// With `min_index`, a read of any level also waits until this node has applied so much. The
     /// leader is asked for its commit index, because it announces commits only a little later.
     fn behind_min_index(&self, options: &ReadOptions, done: PermitDone) -> PermitDone {

@@ -3,12 +3,13 @@
 
 use super::leader::Place;
 use super::submit::Submission;
-use super::{Coordinator, Done, Error, ReadOptions};
-use crate::auth::Callers;
-use crate::command::{Action, Outcome, Repeat, Request, RequestId, StatementResult};
+use super::{Coordinator, Done, Error, ReadOptions, Session};
+use crate::auth::{AccessControl, Callers};
+use crate::command::{Action, Outcome, Repeat, Request, RequestId, SessionState, StatementResult};
 use crate::node::handle::{AppliedEntry, ApplyDone};
 use crate::sys::random;
 use raft::{Index, LogId};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The result of a write, or of a request that went through the log.
@@ -38,6 +39,12 @@ pub trait ServeWrites {
     /// `/db/load` with SQL text: through the log as one string, in which transactions may begin and
     /// end.
     fn load_text(&self, request: Request, options: &ReadOptions, done: WriteDone);
+
+    /// A session that has this state, and checks its callers against `access`. `None`: this backend
+    /// has no sessions.
+    fn open_session(&self, _access: &Arc<AccessControl>, _state: SessionState) -> Option<Session> {
+        None
+    }
 }
 
 impl ServeWrites for Coordinator {
@@ -52,6 +59,10 @@ impl ServeWrites for Coordinator {
     fn load_text(&self, request: Request, options: &ReadOptions, done: WriteDone) {
         self.write(request, options, Action::Script, done);
     }
+
+    fn open_session(&self, access: &Arc<AccessControl>, state: SessionState) -> Option<Session> {
+        Some(Session::new(self.shared_self(), Arc::clone(access), state))
+    }
 }
 
 impl Coordinator {
@@ -65,21 +76,36 @@ impl Coordinator {
         if let Err(error) = Self::check_statements(&request.statements) {
             return done(Err(error));
         }
+        request.vm_steps_max = self.vm_steps_max(options);
+        self.write_action(action(request), options, options.once, done);
+    }
+
+    pub(super) fn vm_steps_max(&self, options: &ReadOptions) -> u64 {
+        vm_steps(options.db_timeout, self.settings.write_steps_max)
+    }
+
+    /// With `once`, the action gets a request id even if this node leads.
+    pub(super) fn write_action(
+        &self,
+        action: Action,
+        options: &ReadOptions,
+        once: bool,
+        done: WriteDone,
+    ) {
         let redirect = options.redirect.then_some(options.timeout);
         let Some((place, done)) = self.place_for_client(redirect, done) else { return };
-        request.vm_steps_max = vm_steps(options.db_timeout, self.settings.write_steps_max);
         if let Place::Here(node) = place {
             if node.is_quarantined() {
                 // Nothing is applied before there is another copy: the answer would not come.
                 return done(Err(Error::Quarantined));
             }
             // The common case: this node leads, and the client would not send the write again.
-            if options.idempotency_key.is_none() && !options.once {
-                return node.propose(action(request), answer(done));
+            if options.idempotency_key.is_none() && !once {
+                return node.propose(action, answer(done));
             }
         }
         let (callers, key) = (options.callers.clone(), options.idempotency_key.as_deref());
-        self.submit(action(request), callers, key, options.timeout, done);
+        self.submit(action, callers, key, options.timeout, done);
     }
 
     /// Has an action applied exactly once, whichever node leads meanwhile. The request id is the

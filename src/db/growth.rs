@@ -18,6 +18,10 @@ pub fn may_grow(action: &Action) -> bool {
         Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
             statements_may_grow(&request.statements)
         }
+        Action::Batch(batch) => batch
+            .steps
+            .iter()
+            .any(|step| statements_may_grow(std::slice::from_ref(&step.statement))),
         Action::Vacuum | Action::Optimize { .. } | Action::LoadChunk(_) | Action::LoadCommit(_) => {
             true
         }

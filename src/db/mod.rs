@@ -5,6 +5,7 @@
 //! | `writer` | the one connection that writes: the interface for the applier thread |
 //! | `apply` | applies log entries; its `mod.rs` explains the flow |
 //! | `read` | the pool of read-only connections for clients' reads |
+//! | `session` | the private layers on which open transactions run |
 //! | [`changes`] | reads the list of what has changed |
 //! | `rules` | what clients' SQL may do, and what keeps its results equal on all nodes |
 //! | [`extensions`] | shared libraries that extend SQLite |
@@ -38,6 +39,7 @@ mod own_table;
 mod quote;
 mod read;
 mod rules;
+pub(crate) mod session;
 pub mod slow;
 mod snapshot;
 pub mod split;

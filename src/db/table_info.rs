@@ -20,7 +20,16 @@ pub struct Column {
 
 /// The columns of a table in their order. None if there is no such table.
 pub fn columns(connection: &Connection, table: &str) -> Result<Vec<Column>, SqliteError> {
-    ask(connection, "table_xinfo", table, |row| {
+    columns_in(connection, "main", table)
+}
+
+/// The same in the schema `main` or `temp`.
+pub fn columns_in(
+    connection: &Connection,
+    schema: &str,
+    table: &str,
+) -> Result<Vec<Column>, SqliteError> {
+    ask(connection, &format!("{schema}.table_xinfo"), table, |row| {
         let hidden = row.column_integer(6);
         Column {
             name: String::from_utf8_lossy(row.column_bytes(1)).into_owned(),
@@ -43,17 +52,18 @@ pub fn has_rowids(connection: &Connection, table: &str) -> Result<bool, SqliteEr
     // SQLite answers this by the name of a table only if it is WITHOUT ROWID. The list of all
     // tables would tell it too, but it compiles every view first, and a few views that name each
     // other twice use up all memory.
-    Ok(ask(connection, "index_info", table, |_| ())?.is_empty())
+    Ok(ask(connection, "main.index_info", table, |_| ())?.is_empty())
 }
 
 /// Whether the primary key has an index. It has none if it is the rowid.
 pub fn has_key_index(connection: &Connection, table: &str) -> Result<bool, SqliteError> {
-    Ok(ask(connection, "index_list", table, |row| row.column_bytes(3) == b"pk")?.contains(&true))
+    Ok(ask(connection, "main.index_list", table, |row| row.column_bytes(3) == b"pk")?
+        .contains(&true))
 }
 
 /// The tables to which foreign keys of this one point.
 pub fn parents(connection: &Connection, table: &str) -> Result<Vec<String>, SqliteError> {
-    ask(connection, "foreign_key_list", table, |row| {
+    ask(connection, "main.foreign_key_list", table, |row| {
         String::from_utf8_lossy(row.column_bytes(2)).into_owned()
     })
 }
@@ -70,7 +80,7 @@ fn ask<T>(
     table: &str,
     read: impl Fn(&PreparedStatement) -> T,
 ) -> Result<Vec<T>, SqliteError> {
-    let (rows, _) = connection.prepare(&format!("PRAGMA main.{pragma}({})", literal(table)))?;
+    let (rows, _) = connection.prepare(&format!("PRAGMA {pragma}({})", literal(table)))?;
     let mut rows = rows.expect("SQL of our own is not empty");
     let mut found = Vec::new();
     while rows.step()? == Step::Row {

@@ -153,6 +153,7 @@ pub fn show(outcome: &Outcome) -> Vec<String> {
             format!("{last_insert_id}/{rows_affected}")
         }
         StatementResult::Error { text, .. } => format!("error: {text}"),
+        StatementResult::Batch(result) => format!("{result:?}"),
     };
     match &outcome.request_error {
         Some(text) => vec![format!("request: {text}")],

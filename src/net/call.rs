@@ -69,6 +69,17 @@ pub enum Call {
     ShortOfSpace,
     /// Asks which extensions of SQLite the node was started with.
     Extensions,
+    /// About the turn of an interactive transaction. For the leader, from feature level 3 on.
+    Turn { id: u64, step: TurnStep },
+}
+
+/// What a transaction does with its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TurnStep {
+    /// The answer is `Readable`, when the turn has come.
+    Take = 1,
+    Renew = 2,
+    End = 3,
 }
 
 /// A request to become a member.

@@ -25,6 +25,7 @@
 //!             Readmit 14:   id, cluster u128, incarnation u64, removed u8
 //!             ShortOfSpace 15: nothing
 //!             Extensions 16: nothing
+//!             Turn 17:      id u64, step u8 (1 take, 2 renew, 3 end)
 //! answer    = version u8 = 3, kind u8, body
 //! body      = Done 1:       nothing
 //!             Meta 2:       id, api_url, version, commit_index u64, is_leader u8, optional cluster u128,
@@ -44,7 +45,7 @@
 
 use super::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, Candidate, FailureKind, Fate, JoinRequest,
-    LeaderHint, NodeInfo, ReadLevel, ReadPurpose, Readmission, WriteCall,
+    LeaderHint, NodeInfo, ReadLevel, ReadPurpose, Readmission, TurnStep, WriteCall,
 };
 use crate::auth::{Callers, Credentials};
 use crate::command::Extensions;
@@ -180,6 +181,11 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
         }
         Call::ShortOfSpace => out.push(15),
         Call::Extensions => out.push(16),
+        Call::Turn { id, step } => {
+            out.push(17);
+            put_u64(out, *id);
+            out.push(*step as u8);
+        }
         Call::Readmit(Readmission { id, cluster, incarnation, removed }) => {
             out.push(14);
             put_text(out, &id.0)?;
@@ -426,6 +432,15 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
         11 => Call::SendCopy { id: rest.string()? },
         15 => Call::ShortOfSpace,
         16 => Call::Extensions,
+        17 => Call::Turn {
+            id: rest.u64()?,
+            step: match rest.u8()? {
+                1 => TurnStep::Take,
+                2 => TurnStep::Renew,
+                3 => TurnStep::End,
+                _ => return Err(CodecError("unknown step of a turn")),
+            },
+        },
         12 => Call::Verify { timeout: Duration::from_millis(rest.u64()?) },
         13 => Call::Fate { entry: Index(rest.u64()?) },
         14 => Call::Readmit(Readmission {

@@ -644,6 +644,7 @@ fn refuse_non_member(
         | Call::Fate { .. }
         | Call::SendCopy { .. }
         | Call::ShortOfSpace
+        | Call::Turn { .. }
         | Call::Verify { .. } => match (theirs, ours) {
             (Some(theirs), Some(ours)) if theirs == ours => None,
             (_, None) => {

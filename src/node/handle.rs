@@ -200,6 +200,23 @@ impl NodeHandle {
         }));
     }
 
+    /// Asks for a turn (`raft_turns`). `done` gets the index at which the transaction must begin,
+    /// which is enough for a linearizable read too. Never blocks.
+    pub(crate) fn take_turn(&self, id: u64, done: ReadDone) {
+        let node = self.without_waiting();
+        // Before the turn, so that it does not hold up the others.
+        self.without_waiting().read_index(Box::new(move |index| match index {
+            Ok(_) => node.send(RaftInput::TakeTurn(id, done)),
+            Err(error) => done(Err(error)),
+        }));
+    }
+
+    /// Renews a turn, or gives it back. Never blocks.
+    pub(crate) fn keep_turn(&self, id: u64, keeps: bool) {
+        let input = if keeps { RaftInput::RenewTurn(id) } else { RaftInput::EndTurn(id) };
+        let _ = self.raft_tx.try_send(input);
+    }
+
     /// Changes the members.
     pub fn change_membership(&self, change: Change, done: ChangeDone) {
         self.send(RaftInput::ChangeMembership { change, done });
@@ -259,6 +276,10 @@ impl NodeHandle {
     }
 
     pub fn readers(&self) -> &Readers {
+        &self.readers
+    }
+
+    pub(crate) fn shared_readers(&self) -> &Arc<Readers> {
         &self.readers
     }
 

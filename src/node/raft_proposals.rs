@@ -36,6 +36,8 @@ const TOGETHER_MIN: usize = 2;
 pub struct Proposals {
     /// In order of arrival.
     held: VecDeque<Held>,
+    /// Writes that wait for the end of a turn (`raft_turns`).
+    behind_turn: VecDeque<Held>,
     batch: Option<Batch>,
     /// The last time when the thread wanted to propose, it decided to wait until then.
     waits_until: Option<Instant>,
@@ -87,6 +89,11 @@ impl Proposals {
         gathers_until.or(is_kept_back.then_some(now))
     }
 
+    /// A turn has ended.
+    pub(super) fn release(&mut self) {
+        self.held.append(&mut self.behind_turn);
+    }
+
     pub(super) fn refuse_all(&mut self, error: &NodeError) {
         for held in self.held.drain(..) {
             (held.done)(Err(error.clone()));
@@ -97,13 +104,20 @@ impl Proposals {
 impl RaftThread {
     /// Keeps a proposal until `propose_held` proposes it.
     pub(super) fn hold(&mut self, payload: Vec<u8>, done: ApplyDone) {
-        if self.proposals.held.len() >= HELD_MAX {
+        if self.proposals.held.len() + self.proposals.behind_turn.len() >= HELD_MAX {
             return done(Err(NodeError::EnqueueTimeout));
         }
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: Instant::now() };
+        if let Some(turn) = self.turns.ended_by(&held.payload) {
+            self.proposals.held.push_back(held);
+            return self.end_turn(turn);
+        }
         match goes_first {
+            false if self.turns.holds_back(&held.payload) => {
+                self.proposals.behind_turn.push_back(held)
+            }
             true => self.proposals.held.push_front(held),
             false => self.proposals.held.push_back(held),
         }

@@ -17,6 +17,7 @@ use super::pending::Pending;
 use super::raft_admin::Transferring;
 use super::raft_peers::{ArrivedCopy, PeerNotes};
 use super::raft_proposals::Proposals;
+use super::raft_turns::Turns;
 use super::replay::Replay;
 use super::skips::Skips;
 use super::space::Level;
@@ -56,6 +57,10 @@ pub enum RaftInput {
         done: ApplyDone,
     },
     ReadIndex(ReadDone),
+    /// A transaction asks for a turn, keeps it, or gives it back.
+    TakeTurn(u64, ReadDone),
+    RenewTurn(u64),
+    EndTurn(u64),
     ChangeMembership {
         change: Change,
         done: ChangeDone,
@@ -142,7 +147,7 @@ impl RaftInput {
     pub fn refuse(self, error: NodeError) {
         match self {
             RaftInput::Propose { done, .. } => done(Err(error)),
-            RaftInput::ReadIndex(done) => done(Err(error)),
+            RaftInput::ReadIndex(done) | RaftInput::TakeTurn(_, done) => done(Err(error)),
             RaftInput::ChangeMembership { done, .. } => {
                 done(Err(AdminError::Failed(error.to_string())))
             }
@@ -188,6 +193,7 @@ pub struct RaftThread {
     pub(super) transferring: Option<Transferring>,
     pub(super) notes: PeerNotes,
     pub(super) proposals: Proposals,
+    pub(super) turns: Turns,
     reads: VecDeque<WaitingRead>,
     read_token_last: u64,
     /// Keeps the order of what goes to the applier.
@@ -224,6 +230,7 @@ impl RaftThread {
             transferring: None,
             notes,
             proposals: Proposals::default(),
+            turns: Turns::default(),
             reads: VecDeque::new(),
             read_token_last: 0,
             replay: Replay::default(),
@@ -269,9 +276,11 @@ impl RaftThread {
                 }
             }
             self.tell_applied();
+            self.expire_turns();
             self.propose_held();
             self.carry_out();
             self.ask_for_applied();
+            self.grant_turn();
             self.pending.expire(Instant::now());
             self.look_at_contacts();
             // Proposals that would have to wait here need not wake this thread. The end of its
@@ -281,7 +290,8 @@ impl RaftThread {
             let gathers = self.append_last > self.durable_last || look_at.is_some();
             self.inbox.set_busy(&self.state.raft.gathers, gathers);
             let sleep_end = Instant::now() + self.sleep();
-            wake = [look_at, self.tail_until].into_iter().flatten().fold(sleep_end, Instant::min);
+            let wakes = [look_at, self.tail_until, self.turns.look_at()];
+            wake = wakes.into_iter().flatten().fold(sleep_end, Instant::min);
         }
     }
 
@@ -325,6 +335,9 @@ impl RaftThread {
         match input {
             RaftInput::Propose { payload, done } => self.hold(payload, done),
             RaftInput::ReadIndex(done) => self.read_index(done),
+            RaftInput::TakeTurn(id, done) => self.ask_for_turn(id, done),
+            RaftInput::RenewTurn(id) => self.turns.renew(id),
+            RaftInput::EndTurn(id) => self.end_turn(id),
             RaftInput::ChangeMembership { change, done } => self.change_membership(change, done),
             RaftInput::Transfer { target, done } => self.transfer(target, done),
             RaftInput::Message(envelope, address) => self.message(envelope, &address),
@@ -582,6 +595,7 @@ impl RaftThread {
     fn stop(mut self) {
         // Others may have these entries, and will apply them.
         self.pending.fail_all(&NodeError::LeadershipLost);
+        self.refuse_turns(&NodeError::Stopped);
         self.proposals.refuse_all(&NodeError::Stopped);
         if let Some(waiting) = self.transferring.take() {
             (waiting.done)(Err(AdminError::Unknown));

@@ -172,7 +172,7 @@ fn timeless(outcome: &Outcome) -> Outcome {
     for result in &mut outcome.results {
         match result {
             StatementResult::Rows { time, .. } | StatementResult::Write { time, .. } => *time = 0.0,
-            StatementResult::Error { .. } => {}
+            StatementResult::Error { .. } | StatementResult::Batch(_) => {}
         }
     }
     outcome

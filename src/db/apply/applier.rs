@@ -31,6 +31,9 @@ use raft::{ClusterId, Index, LogId};
 /// The page cache, in KiB. It fills only as far as it is used.
 const CACHE_KIB: u32 = 4096;
 
+const CHECKS: &str =
+    "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON; PRAGMA cell_size_check = ON";
+
 /// The state of everything that applies entries. See the module.
 pub struct Applier {
     statements: TransactionStatements,
@@ -56,6 +59,15 @@ pub struct ExtensionsInUse {
     pub in_force: InForce,
     /// Functions and tables of theirs that may not be used in writes.
     pub refused: Vec<String>,
+}
+
+impl ExtensionsInUse {
+    fn load(connection: &Connection) -> Result<ExtensionsInUse, Fatal> {
+        let in_force = InForce::read(connection)?;
+        let refused = add_for_writes(connection, &in_force.extensions)
+            .map_err(|error| Fatal::sqlite("loading extensions", &error))?;
+        Ok(ExtensionsInUse { in_force, refused })
+    }
 }
 
 /// The PRAGMAs that are in force now.
@@ -132,17 +144,13 @@ impl Applier {
         }
         let settings = format!(
             "PRAGMA synchronous = NORMAL;
-             PRAGMA journal_size_limit = {WAL_BYTES_KEPT}; PRAGMA cache_size = -{CACHE_KIB}; PRAGMA mmap_size = 0;
-             PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON; PRAGMA cell_size_check = ON"
+             PRAGMA journal_size_limit = {WAL_BYTES_KEPT}; PRAGMA cache_size = -{CACHE_KIB}; PRAGMA mmap_size = 0; {CHECKS}"
         );
         connection.execute(&settings).map_err(failed)?;
-        let mut extensions = ExtensionsInUse::default();
-        if found.is_some() {
-            extensions.in_force = InForce::read(&connection)?;
-            let set = &extensions.in_force.extensions;
-            extensions.refused = add_for_writes(&connection, set)
-                .map_err(|error| Fatal::sqlite("loading extensions", &error))?;
-        }
+        let extensions = match found {
+            Some(_) => ExtensionsInUse::load(&connection)?,
+            None => ExtensionsInUse::default(),
+        };
         let record = match found {
             Some(record) => {
                 record.upgrade(&connection)?;
@@ -155,14 +163,39 @@ impl Applier {
                 record
             }
         };
+        Applier::on(connection, record, extensions, foreign_keys, true)
+    }
+
+    /// Prepares the connection of a layer. It runs statements, but applies no entries and never
+    /// commits.
+    pub fn open_private(
+        connection: Connection,
+        record: Record,
+        foreign_keys: bool,
+    ) -> Result<Applier, Fatal> {
+        connection.execute(CHECKS).map_err(|error| Fatal::sqlite("opening", &error))?;
+        let extensions = ExtensionsInUse::load(&connection)?;
+        Applier::on(connection, record, extensions, foreign_keys, false)
+    }
+
+    fn on(
+        connection: Connection,
+        record: Record,
+        extensions: ExtensionsInUse,
+        foreign_keys: bool,
+        applies_entries: bool,
+    ) -> Result<Applier, Fatal> {
+        let failed = |error| Fatal::sqlite("opening", &error);
         let agreed = own_table::settings::read(&connection)?;
         let foreign_keys = agreed.map_or(foreign_keys, |agreed| agreed.foreign_keys);
         // Prepared before foreign keys are enforced. With them, SQLite may refuse to compile it.
         let statements = TransactionStatements::prepare(&connection)?;
-        let request_ids = RequestIds::open(&connection)?;
+        let (request_ids, changes) = match applies_entries {
+            true => (RequestIds::open(&connection)?, ChangeList::open(&connection)?),
+            false => (RequestIds::unread(&connection)?, ChangeList::default()),
+        };
         let trail = Trail::prepare(&connection)?;
         let load_parts = LoadParts::open(&connection)?;
-        let changes = ChangeList::open(&connection)?;
         connection.harden(foreign_keys).map_err(failed)?;
         connection.plan_without_values().map_err(failed)?;
         functions::install(&connection).map_err(failed)?;

@@ -168,7 +168,7 @@ impl Changes {
             list.tables.forget();
             // ANALYZE changes nothing that a client can see.
             let analyzes = info.noticed.gathers_statistics() && !info.noticed.drops;
-            if has_failed || statement.is_explain() || analyzes {
+            if has_failed || statement.is_explain() || analyzes || info.noticed.temporary {
                 return Ok(());
             }
             if !copies(info) {

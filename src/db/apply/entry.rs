@@ -1,6 +1,6 @@
 //! Applies one entry: inside the transaction of its batch, or alone in transactions of its own.
 
-use crate::command::{Action, Command, KeepChanges, Outcome, Repeat, StatementResult, time};
+use crate::command::{Action, Batch, Command, KeepChanges, Outcome, Repeat, StatementResult, time};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
@@ -16,6 +16,7 @@ use crate::db::own_table::record::{self, EntryProgress};
 use crate::db::own_table::{catalogue, settings};
 use crate::db::rules::context;
 use crate::db::rules::settings::PragmaSettings;
+use crate::db::session::kind::{self, Agreed};
 use crate::db::slow;
 use raft::{Index, LogId};
 
@@ -109,6 +110,10 @@ impl Applier {
                 self.with_foreign_keys_off(|applier| in_force.write(&applier.connection))?;
                 Ok(Some(Outcome::default()))
             }
+            Action::Batch(batch) => {
+                self.record.changed = id.index;
+                self.apply_steps(id.index, command.seed, batch, false)
+            }
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 let mut run = Run::new(id, command, request, false);
                 let Some(outcome) = self.run_request_in_batch(&mut run)? else { return Ok(None) };
@@ -186,7 +191,8 @@ impl Applier {
             command,
             outcome,
             request,
-            is_incomplete: matches!(how, How::Applied(Lost::Errors | Lost::Results)),
+            is_incomplete: matches!(how, How::Applied(Lost::Errors | Lost::Results))
+                || command.is_some_and(has_local_results),
             is_skipped: how == How::Skipped,
         };
         self.with_foreign_keys_off(|applier| {
@@ -314,6 +320,7 @@ impl Applier {
                 self.end_run(&run)?;
                 outcome
             }
+            Action::Batch(batch) => self.apply_steps_alone(id.index, command.seed, batch)?,
             Action::Vacuum => {
                 let request_error = self.vacuum()?;
                 self.observers.changes.add_schema("VACUUM");
@@ -438,7 +445,10 @@ impl Applier {
         is_alone: bool,
     ) -> Result<(), Fatal> {
         self.note_time(command.unix_time_us);
-        self.switch_settings(progress.settings)?;
+        // A session puts its own in force.
+        if !matches!(command.action, Action::Batch(_)) {
+            self.switch_settings(progress.settings)?;
+        }
         context::with(|c| c.now_us.set(Some(self.record.time_us)));
         let time_us = self.record.time_us;
         let entry = EntryStart { index, time_us, command, progress: &progress, is_alone };
@@ -456,6 +466,13 @@ impl Applier {
         }
         self.switch_settings(PragmaSettings::default())
     }
+}
+
+/// Whether the outcome has results that differ between nodes. It must not be stored then.
+fn has_local_results(command: &Command) -> bool {
+    let Action::Batch(batch @ Batch { told: None, .. }) = &command.action else { return false };
+    command.request.is_some()
+        && batch.steps.iter().any(|step| kind::agreed(&step.statement.sql) != Agreed::All)
 }
 
 /// How an entry got its outcome.

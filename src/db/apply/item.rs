@@ -61,7 +61,7 @@ impl Item {
             Item::Command(command) => {
                 matches!(
                     command.action,
-                    Action::Execute(_) | Action::Request(_) | Action::Script(_)
+                    Action::Execute(_) | Action::Request(_) | Action::Script(_) | Action::Batch(_)
                 )
             }
             Item::Encoded(_) => true,

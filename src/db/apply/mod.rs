@@ -13,6 +13,7 @@
 //! 3. `strings` walks through the SQL strings of the entry. It knows what is no ordinary statement:
 //!    `transactions` handles BEGIN, COMMIT and savepoints of clients, `pragmas` their settings, and
 //!    `restored` what `.dump` writes into the catalogue.
+//!    The steps of a session go through `session_entry` and `session` instead.
 //! 4. `statement` runs one statement, and undoes it where it must be undone.
 //! 5. `applier` has the connection to SQLite. It begins and ends all transactions.
 //!
@@ -56,8 +57,10 @@ mod restored;
 mod restored_tables;
 mod result;
 pub mod rowids;
-mod run;
+pub mod run;
 mod schema;
+pub mod session;
+mod session_entry;
 pub mod statement;
 mod steps;
 mod strings;

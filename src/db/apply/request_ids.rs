@@ -230,7 +230,14 @@ impl<'a> Row<'a> {
 impl RequestIds {
     /// Reads all ids that are kept: their number is bounded.
     pub fn open(connection: &Connection) -> Result<RequestIds, Fatal> {
-        let mut retries = RequestIds {
+        let mut ids = RequestIds::unread(connection)?;
+        ids.read_all(connection)?;
+        Ok(ids)
+    }
+
+    /// For a connection that applies no entries.
+    pub fn unread(connection: &Connection) -> Result<RequestIds, Fatal> {
+        Ok(RequestIds {
             insert: own_table::prepare(
                 connection,
                 &format!("INSERT INTO {RESERVED_TABLE} VALUES(?1, ?2)"),
@@ -247,9 +254,7 @@ impl RequestIds {
             trimmed_to: [Index(0); 2],
             undo: Vec::new(),
             trimmed_to_before: [Index(0); 2],
-        };
-        retries.read_all(connection)?;
-        Ok(retries)
+        })
     }
 
     fn read_all(&mut self, connection: &Connection) -> Result<(), Fatal> {
@@ -316,7 +321,7 @@ impl RequestIds {
             return Ok(None);
         }
         let first = LogId { index, term: row.term };
-        if row.fingerprint != id.fingerprint {
+        if row.fingerprint != id.fingerprint && id.fingerprint != RequestId::ASKS {
             let text = "the idempotency key was used before, for another request: this one was not applied";
             return Ok(Some(Outcome::error(text, Repeat::OtherRequest(first))));
         }

@@ -3,6 +3,7 @@
 use crate::command::{Column, StatementResult, Value};
 
 /// The rows of a statement that has columns.
+#[derive(Default)]
 pub struct Rows {
     pub columns: Vec<Column>,
     pub rows: Vec<Vec<Value>>,

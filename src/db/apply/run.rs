@@ -22,6 +22,8 @@ pub struct Run<'a> {
     pub resumed: Option<Resumed>,
     /// The string that was only partly done before the crash, until it continues.
     pub within: Option<Within>,
+    /// SQLite's code of the last error.
+    pub sqlite_code: Option<i32>,
 }
 
 /// The entry itself, which does not change.
@@ -36,10 +38,13 @@ pub struct RunEntry<'a> {
     pub is_script: bool,
     /// The entry has transactions of its own.
     pub is_alone: bool,
+    /// Set for a step of a session: whether its client has a transaction open.
+    pub session: Option<bool>,
 }
 
 /// What the entry has used of its limits. What counts is equal on all nodes. For queued writes:
 /// what the client's request has used.
+#[derive(Clone, Copy)]
 pub struct Used {
     /// VM steps, of the budget of the request.
     pub steps: u64,
@@ -131,15 +136,21 @@ pub struct UndoneResults {
 impl<'a> Run<'a> {
     /// `request` is that of the command.
     pub fn new(id: LogId, command: &Command, request: &'a Request, is_alone: bool) -> Run<'a> {
+        Run::of(RunEntry {
+            index: id.index.0,
+            seed: command.seed,
+            request,
+            rows_from_reads: matches!(command.action, Action::Request(_)),
+            is_script: matches!(command.action, Action::Script(_)),
+            is_alone,
+            session: None,
+        })
+    }
+
+    pub fn of(entry: RunEntry<'a>) -> Run<'a> {
         Run {
-            entry: RunEntry {
-                index: id.index.0,
-                seed: command.seed,
-                request,
-                rows_from_reads: matches!(command.action, Action::Request(_)),
-                is_script: matches!(command.action, Action::Script(_)),
-                is_alone,
-            },
+            entry,
+            sqlite_code: None,
             statements: 0,
             changes_set: false,
             used: Used::nothing(),
@@ -166,13 +177,13 @@ impl<'a> Run<'a> {
 
     /// The statement that runs is one of several that succeed or fail together.
     pub fn in_transaction(&self) -> bool {
-        self.entry.request.transaction || self.has_begun()
+        self.entry.request.transaction || self.has_begun() || self.entry.session == Some(true)
     }
 
     /// Each statement is a scope of its own for `changes()`, so that a crash between two of them
     /// changes nothing.
     pub fn stands_alone(&self) -> bool {
-        self.entry.is_alone && !self.in_transaction()
+        self.entry.is_alone && !self.in_transaction() && self.entry.session.is_none()
     }
 
     /// What a statement answers that neither reads nor writes.

@@ -8,6 +8,7 @@ use crate::db::apply::observer::Observer;
 use crate::db::fatal::Fatal;
 use crate::db::read::pool::Readers;
 use crate::db::rules::context::{self, Noticed};
+use crate::db::rules::settings::PragmaSettings;
 use crate::db::rules::shadow::{self, Names};
 use crate::db::sqlite::{Connection, StatementCache};
 use crate::db::tokens;
@@ -47,7 +48,12 @@ pub fn may_fail_partly<'a>(
 
 /// See the module.
 pub struct SchemaMemory {
-    pub cache: StatementCache<StatementInfo>,
+    /// The statements of requests, and those of sessions, which are compiled by other rules.
+    caches: [StatementCache<StatementInfo>; 2],
+    /// The PRAGMAs with which those of sessions were compiled.
+    session_settings: PragmaSettings,
+    /// The open transaction has made temporary tables or the like. They end with it.
+    pub has_temporary: bool,
     /// Virtual tables and their shadow tables. During a batch they are in the context of the
     /// thread.
     names: Names,
@@ -70,7 +76,9 @@ impl SchemaMemory {
     pub fn open(connection: &Connection) -> Result<SchemaMemory, Fatal> {
         let names = Names::read(connection)?;
         Ok(SchemaMemory {
-            cache: StatementCache::new(CACHED_STATEMENTS_MAX),
+            caches: [(); 2].map(|()| StatementCache::new(CACHED_STATEMENTS_MAX)),
+            session_settings: PragmaSettings::default(),
+            has_temporary: false,
             is_tampered: shadow::is_tampered(connection, &names)?,
             names,
             has_statistics: has_statistics(connection)?,
@@ -84,6 +92,22 @@ impl SchemaMemory {
     /// Sets the readers that must use new statistics.
     pub fn attach_readers(&mut self, readers: Arc<Readers>) {
         self.readers = Some(readers);
+    }
+
+    pub fn cache(&mut self, of_sessions: bool) -> &mut StatementCache<StatementInfo> {
+        &mut self.caches[usize::from(of_sessions)]
+    }
+
+    /// With other PRAGMAs a statement may do other things than were noticed when it was compiled.
+    pub fn use_session_settings(&mut self, settings: PragmaSettings) {
+        if std::mem::replace(&mut self.session_settings, settings) != settings {
+            self.cache(true).clear();
+        }
+    }
+
+    /// The open transaction has changed the schema or the statistics, or has tried to.
+    pub fn is_changed(&self) -> bool {
+        self.is_changed || self.has_new_statistics
     }
 
     pub fn enter_context(&mut self) {
@@ -110,7 +134,7 @@ impl SchemaMemory {
     /// must not be mixed.
     pub fn follow_changes(&mut self, connection: &Connection) -> Result<(), Fatal> {
         if self.is_changed {
-            self.cache.clear();
+            self.caches.iter_mut().for_each(StatementCache::clear);
             let names = Names::read(connection)?;
             self.is_tampered = shadow::is_tampered(connection, &names)?;
             context::with(|c| c.names.replace(names));
@@ -123,7 +147,7 @@ impl SchemaMemory {
     /// between transactions, because virtual tables may hold unwritten data.
     pub fn reload(&mut self, connection: &Connection) -> Result<(), Fatal> {
         assert!(connection.is_autocommit(), "the schema is not dropped inside a transaction");
-        self.cache.clear();
+        self.caches.iter_mut().for_each(StatementCache::clear);
         connection
             .forget_schema()
             .map_err(|error| Fatal::sqlite("reloading statistics", &error))?;
@@ -132,6 +156,17 @@ impl SchemaMemory {
         let names = Names::read(connection)?;
         context::with(|c| c.names.replace(names));
         Ok(())
+    }
+
+    /// Closes the temporary database. To drop its tables would leave `sqlite_sequence` behind.
+    fn drop_temporary(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        if !std::mem::take(&mut self.has_temporary) {
+            return Ok(());
+        }
+        connection
+            .execute("PRAGMA temp_store = FILE; PRAGMA temp_store = DEFAULT")
+            .map_err(|error| Fatal::sqlite("dropping temporary tables", &error))?;
+        self.reload(connection)
     }
 
     fn use_new_statistics(&mut self, connection: &Connection) -> Result<(), Fatal> {
@@ -148,12 +183,14 @@ impl SchemaMemory {
 impl Observer for SchemaMemory {
     fn committed(&mut self, connection: &Connection) -> Result<(), Fatal> {
         self.is_changed = false;
+        self.drop_temporary(connection)?;
         self.use_new_statistics(connection)
     }
 
     fn rolled_back(&mut self, connection: &Connection) -> Result<(), Fatal> {
         self.follow_changes(connection)?;
         self.is_changed = false;
+        self.drop_temporary(connection)?;
         self.use_new_statistics(connection)
     }
 

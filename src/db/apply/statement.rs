@@ -22,14 +22,16 @@ use crate::db::rules::functions::NO_ROWID;
 use crate::db::rules::random::Random;
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Cached, Connection, PreparedStatement, SqliteError, Step, code};
-use crate::db::table_info;
 use crate::db::tables::TableSet;
 use crate::db::tokens::Leading;
+use crate::db::{session, table_info};
 
 pub const TEXT_FOREIGN_KEY: &str = "FOREIGN KEY constraint failed";
 pub const TEXT_WRITE_TIMEOUT: &str = "execute timeout";
 const TEXT_MEMORY: &str = "the statement needs too much memory";
-const TEXT_READ_TIMEOUT: &str = "query timeout";
+pub const TEXT_TOO_LARGE: &str = "the result is larger than 16777216 bytes";
+const _: () = assert!(ENTRY_RESULT_BYTES_MAX == 16_777_216);
+pub const TEXT_READ_TIMEOUT: &str = "query timeout";
 const TEXT_SAME_NAMES: &str = "too many columns of the same name: give them names";
 
 impl Applier {
@@ -45,7 +47,7 @@ impl Applier {
         let gone = self.connection.is_autocommit();
         let chosen = context::with(|c| c.suspect_digest.get()) != 0;
         let undo = matches!(ran, Ran::Failed { undo: true, .. }) && !run.entry.request.transaction;
-        let violated = !run.entry.request.transaction && self.violates_foreign_keys();
+        let violated = !run.in_transaction() && self.violates_foreign_keys();
         if gone || chosen || undo || violated {
             return Ok(Ran::NeedsAlone);
         }
@@ -140,7 +142,7 @@ impl Applier {
             );
             return Ok(ran);
         }
-        if copies && matches!(ran, Ran::Done(_)) && random_names(&self.connection)? {
+        if copies && matches!(ran, Ran::Done(_)) && random_names(&self.connection, cached.meta)? {
             ran = Ran::Failed { text: TEXT_SAME_NAMES.to_owned(), is_read: false, undo: true };
         }
         if !run.in_transaction() && self.violates_foreign_keys() {
@@ -314,7 +316,7 @@ impl Applier {
                 })
             }
             Ok(Stepped::TooLarge) => {
-                let text = format!("the result is larger than {ENTRY_RESULT_BYTES_MAX} bytes");
+                let text = TEXT_TOO_LARGE.to_owned();
                 Ok(Ran::Failed { text, is_read, undo: !meta.readonly })
             }
             Err(error) if !run.entry.is_alone && needs_undoing(&error, meta) => Ok(Ran::NeedsAlone),
@@ -327,6 +329,7 @@ impl Applier {
     /// Gives the text for the client if the error is the client's. The open transaction may be
     /// rolled back then.
     pub fn sql_error(&mut self, run: &mut Run<'_>, error: SqliteError) -> Result<String, Fatal> {
+        run.sqlite_code = Some(error.code);
         if error.primary() == code::SQLITE_AUTH
             && let Some(refusal) = context::with(|c| c.refusal.take())
         {
@@ -365,11 +368,16 @@ impl Applier {
 
 /// Whether the newest table has random column names. CREATE TABLE AS SELECT makes equal names
 /// unique with numbers: `a`, then `a:1` to `a:4`, then random ones.
-fn random_names(connection: &Connection) -> Result<bool, Fatal> {
+fn random_names(connection: &Connection, meta: StatementInfo) -> Result<bool, Fatal> {
     let failed = |error| Fatal::sqlite("examining a new table", &error);
-    let last = "SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY rowid DESC LIMIT 1";
-    let Some(table) = connection.query_texts(last).map_err(failed)?.pop() else { return Ok(false) };
-    let columns = table_info::columns(connection, &table).map_err(failed)?;
+    let schema = if meta.noticed.temporary { "temp" } else { "main" };
+    let last = format!(
+        "SELECT name FROM {schema}.sqlite_schema WHERE type = 'table' ORDER BY rowid DESC LIMIT 1"
+    );
+    let Some(table) = connection.query_texts(&last).map_err(failed)?.pop() else {
+        return Ok(false);
+    };
+    let columns = table_info::columns_in(connection, schema, &table).map_err(failed)?;
     let numbered = |name: &str| {
         let (base, number) = name.rsplit_once(':')?;
         Some((base.to_lowercase(), number.parse::<u32>().ok()?))
@@ -441,8 +449,10 @@ fn step_through(
         return Ok(Stepped::Rows(None));
     }
     let qualify = run.entry.request.qualify_columns && meta.readonly;
-    let columns =
-        (0..statement.column_count()).map(|index| column(statement, index, qualify)).collect();
+    let columns = match run.entry.session {
+        Some(_) => session::statement::columns(statement),
+        None => (0..statement.column_count()).map(|at| column(statement, at, qualify)).collect(),
+    };
     Ok(Stepped::Rows(Some(Rows { columns, rows: collected.unwrap_or_default() })))
 }
 

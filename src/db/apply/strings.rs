@@ -3,7 +3,7 @@
 use crate::command::{self, StatementResult};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::result::{End, PendingRows, Ran, Rows};
-use crate::db::apply::run::{ClientTransaction, Run};
+use crate::db::apply::run::{ClientTransaction, Run, RunEntry};
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::statement::TEXT_WRITE_TIMEOUT;
 use crate::db::apply::trail::Position;
@@ -60,7 +60,7 @@ impl Applier {
             {
                 return Ok(failed(refused, false));
             }
-            let mut cached = match self.next_statement(&mut script, run.entry.is_script) {
+            let mut cached = match self.next_statement(&mut script, run.entry) {
                 Ok(Some(cached)) => cached,
                 Ok(None) => break,
                 Err(error) if !run.entry.is_alone && blame(&error) == Blame::Unclear => {
@@ -94,14 +94,7 @@ impl Applier {
                 },
                 Err(BindError::Sqlite(error)) => Ran::failed(&self.sql_error(run, error)?),
             };
-            if run.entry.is_script
-                || cached.meta.ddl
-                || self.plan_depends_on_time(cached.meta.noticed)
-            {
-                drop(cached);
-            } else {
-                self.observers.schema.cache.put(cached);
-            }
+            self.keep_statement(cached, run.entry);
             match ran {
                 Ran::Done(rows) => {
                     run.string.rows = std::mem::take(&mut run.string.rows).then(rows)
@@ -130,6 +123,13 @@ impl Applier {
         }))
     }
 
+    /// Puts a statement that has run into the cache, if it may be used again.
+    pub fn keep_statement(&mut self, cached: Cached<StatementInfo>, entry: RunEntry<'_>) {
+        if !entry.is_script && !cached.meta.ddl && !self.plan_depends_on_time(cached.meta.noticed) {
+            self.observers.schema.cache(entry.session.is_some()).put(cached);
+        }
+    }
+
     /// With samples of the data, SQLite evaluates `ts > datetime('now')` when it prepares a
     /// statement, to choose a plan. A cached statement would keep the plan of an earlier time, but
     /// a node that was just started has a new plan. The two could return other rows before a LIMIT,
@@ -139,10 +139,10 @@ impl Applier {
     }
 
     /// Takes the next statement from the script. The authorizer checks it.
-    fn next_statement(
+    pub fn next_statement(
         &mut self,
         script: &mut Script<'_>,
-        is_script: bool,
+        entry: RunEntry<'_>,
     ) -> Result<Option<Cached<StatementInfo>>, SqliteError> {
         let leading = tokens::leading(script.rest());
         let _guard = AuthorityGuard::new(if leading == Leading::Alter {
@@ -156,16 +156,17 @@ impl Applier {
             c.noticed.set(Noticed::NOTHING);
         });
         let describe = |statement: &PreparedStatement| describe(statement, leading);
-        match is_script {
+        let cache = self.observers.schema.cache(entry.session.is_some());
+        match entry.is_script {
             // Statements that were compiled for another authority cannot be used, and texts of this
             // kind do not come twice.
             true => StatementCache::new(0).next(&self.connection, script, describe),
-            false => self.observers.schema.cache.next(&self.connection, script, describe),
+            false => cache.next(&self.connection, script, describe),
         }
     }
 
     /// Runs one statement to its end, in the way that the entry and the statement need.
-    fn run_statement(
+    pub fn run_statement(
         &mut self,
         run: &mut Run<'_>,
         cached: &mut Cached<StatementInfo>,
@@ -194,7 +195,9 @@ impl Applier {
             None => {}
         }
         run.client.has_acted = true;
-        let vacuums = cached.meta.leading == Leading::Vacuum && !run.in_transaction();
+        let is_session = run.entry.session.is_some();
+        let vacuums =
+            cached.meta.leading == Leading::Vacuum && !run.in_transaction() && !is_session;
         // SQLite makes its estimates of a changed table from the estimates before. So they could
         // depend on the history of the schema in this process. To prevent that, the schema is read
         // again after each change, as at a start.
@@ -215,7 +218,12 @@ impl Applier {
             // Virtual tables write some data only with the commit, so their content shows where
             // commits were.
             false if vacuums || statistics || noticed.writes_virtual => Ok(Ran::NeedsAlone),
+            false if noticed.temporary => Ok(Ran::NeedsAlone),
             false => self.run_in_batch(run, cached, number),
+            true if is_session => {
+                self.observers.schema.has_temporary |= noticed.temporary;
+                self.run_undoable(run, cached, number)
+            }
             true if vacuums => self.run_vacuum(run, cached, number),
             true if run.in_transaction() => {
                 let ran = self.run_undoable(run, cached, number)?;

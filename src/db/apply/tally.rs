@@ -3,7 +3,7 @@
 //!
 //! Runs on the applier thread. Nothing depends on it.
 
-use crate::command::{Action, Command, Repeat};
+use crate::command::{Action, Command, Repeat, StatementResult};
 use crate::db::Outcome;
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
@@ -32,6 +32,15 @@ impl Tally {
             }
             Action::Request(request) => {
                 (&mut self.requests, &mut self.request_transactions, request)
+            }
+            Action::Batch(batch) => {
+                self.requests += batch.steps.len() as u64;
+                self.request_transactions += u64::from(batch.told.is_some());
+                if let [StatementResult::Batch(result)] = &outcome.results[..] {
+                    self.errors +=
+                        result.steps.iter().flatten().filter(|step| step.is_err()).count() as u64;
+                }
+                return;
             }
             Action::Barrier
             | Action::Vacuum

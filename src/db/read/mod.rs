@@ -4,4 +4,5 @@ pub mod pool;
 pub mod reader;
 pub mod rules;
 mod sources;
-mod unlisted;
+mod step;
+pub mod unlisted;

@@ -10,9 +10,12 @@
 //! few connections do most of the work and profit from their page caches and prepared statements,
 //! and the others can be closed.
 
-use crate::command::{Extensions, Request, ResultSink};
+use crate::command::{
+    Description, Extensions, Request, ResultSink, SqlError, Statement, StepResult,
+};
 use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::rules::pragma::is_disallowed_pragma;
+use crate::db::session::layers::Layers;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError};
 use crate::db::tables::{TableClock, TableSet};
 use crate::telemetry::vars::db as vars;
@@ -85,6 +88,12 @@ impl fmt::Display for ReadError {
 
 impl std::error::Error for ReadError {}
 
+impl From<ReadError> for SqlError {
+    fn from(error: ReadError) -> SqlError {
+        SqlError::new(crate::command::Code::UNAVAILABLE, error.to_string())
+    }
+}
+
 /// Counters of the pool, for `/status`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PoolStatus {
@@ -114,6 +123,7 @@ pub struct Readers {
     statistics: AtomicU64,
     written: TableClock,
     is_wal_large: AtomicBool,
+    layers: Layers,
 }
 
 #[derive(Default)]
@@ -169,6 +179,7 @@ impl Readers {
             statistics: AtomicU64::new(0),
             written: TableClock::default(),
             is_wal_large: AtomicBool::new(false),
+            layers: Layers::default(),
         }
     }
 
@@ -220,6 +231,34 @@ impl Readers {
         outcome
     }
 
+    /// Runs a step of a session that only reads.
+    pub(crate) fn step(
+        &self,
+        statement: &Statement,
+        deadline: Instant,
+    ) -> Result<StepResult, ReadError> {
+        vars::QUERIES.add(1);
+        let mut lease = self.lend(deadline)?;
+        lease.reader().step(statement, deadline).inspect_err(|_| lease.discard())
+    }
+
+    /// Prepares a statement of a session without running it.
+    pub(crate) fn describe(&self, sql: &str) -> Result<Result<Description, SqlError>, ReadError> {
+        Ok(self.lend(self.deadline(None))?.reader().describe(sql))
+    }
+
+    /// The layers of open transactions, which hold snapshots as reads do.
+    pub(crate) fn layers(&self) -> &Layers {
+        &self.layers
+    }
+
+    /// Runs `open` when a read could begin, and counts it as one: the database is not replaced
+    /// meanwhile. It is told whether foreign keys are usually enforced.
+    pub(in crate::db) fn as_read<T>(&self, open: impl FnOnce(bool) -> T) -> Result<T, ReadError> {
+        let _lease = self.take(self.deadline(None))?;
+        Ok(open(self.foreign_keys.load(Ordering::Acquire)))
+    }
+
     /// Whether every statement of the request only reads, so that it need not go through the log.
     /// SQLite decides this, on a connection whose prepared statements the read will find again
     /// afterwards.
@@ -266,6 +305,7 @@ impl Readers {
     /// New statistics for SQLite's planner are committed: reads that begin from now on use them.
     pub fn note_new_statistics(&self) {
         self.statistics.fetch_add(1, Ordering::Release);
+        self.layers.renew();
     }
 
     /// From now on, reads use these extensions of SQLite. Those under way end with the ones before.
@@ -284,6 +324,7 @@ impl Readers {
     }
 
     fn renew_connections(&self) {
+        self.layers.renew();
         let mut pool = self.pool.lock();
         pool.outdated = pool.last_id;
         let idle = pool.take_idle();
@@ -331,6 +372,8 @@ impl Readers {
             }
             self.freed.wait_until(&mut pool, patience_ends.max(now + INTERRUPT_INTERVAL));
         }
+        drop(pool);
+        self.layers.close();
     }
 
     /// As [`Readers::close`], but new reads wait, each until its deadline, and are not refused.

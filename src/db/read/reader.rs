@@ -5,13 +5,18 @@
 //! lends it. It must never leave a transaction, a running statement or a changed setting behind,
 //! and never judge SQL by its text.
 
-use crate::command::{self, Column, Extensions, Request, ResultSink, ValueRef};
+use crate::command::{
+    self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, StepResult,
+    ValueRef,
+};
 use crate::db::bind::{BindError, Binder};
 use crate::db::extensions;
 use crate::db::limits;
 use crate::db::read::pool::ReadError;
+use crate::db::read::step::StepSink;
 use crate::db::read::unlisted::Unlisted;
 use crate::db::read::{rules, sources};
+use crate::db::session::statement as of_session;
 use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
 use crate::db::sqlite::{
@@ -103,11 +108,23 @@ struct Meta {
     columns: Vec<Column>,
     /// The columns with the names of their tables. They are computed when they are first needed.
     qualified: Option<Vec<Column>>,
+    /// The same with their types as they are written.
+    of_session: Option<Vec<Column>>,
+}
+
+/// How parameters are bound and columns are shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Plain,
+    /// With the names of the tables.
+    Qualified,
+    Session,
 }
 
 /// Why a string of SQL gave no result.
 enum Failure {
     Client(String),
+    Coded(SqlError),
     Sqlite(SqliteError),
     TimedOut,
     SinkFull,
@@ -256,6 +273,7 @@ impl Reader {
         let mut statements =
             request.statements.iter().filter(|statement| !statement.sql.is_empty());
         let _deadline = Deadline::set(deadline);
+        let form = if request.qualify_columns { Form::Qualified } else { Form::Plain };
         // All statements see one snapshot in any case, so BEGIN and COMMIT around them need not do
         // anything.
         let mut texts = statements.clone().map(|statement| statement.sql.as_str());
@@ -264,9 +282,7 @@ impl Reader {
         HOLDS_TRANSACTIONS.set(begins && tokens::ends_what_it_begins(&mut texts));
         let outcome = match self.begin() {
             Ok(()) => statements.try_for_each(|statement| {
-                slow::watched(&statement.sql, false, || {
-                    self.answer(statement, request.qualify_columns, sink)
-                })
+                slow::watched(&statement.sql, false, || self.answer(statement, form, sink))
             }),
             Err(error) => {
                 statements.try_for_each(|_| send_error(Failure::Sqlite(error.clone()), sink))
@@ -274,6 +290,47 @@ impl Reader {
         };
         self.end();
         outcome.map_err(ReadError::Broken)
+    }
+
+    /// Runs a step of a session that only reads.
+    pub(super) fn step(
+        &mut self,
+        statement: &command::Statement,
+        deadline: Instant,
+    ) -> Result<StepResult, ReadError> {
+        let _deadline = Deadline::set(deadline);
+        HOLDS_TRANSACTIONS.set(false);
+        let mut sink = StepSink::new();
+        let outcome = match of_session::check_single(&statement.sql)
+            .map_err(Failure::Coded)
+            .and_then(|()| Ok(self.begin()?))
+        {
+            Ok(()) => slow::watched(&statement.sql, false, || {
+                self.answer(statement, Form::Session, &mut sink)
+            }),
+            Err(failure) => send_error(failure, &mut sink),
+        };
+        self.end();
+        outcome.map(|()| sink.result).map_err(ReadError::Broken)
+    }
+
+    /// Prepares a statement of a session without running it.
+    pub(super) fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
+        of_session::check_single(sql)?;
+        let _budget = Budget::begin_large_read(sql.len());
+        let mut parts = std::mem::take(&mut self.parts);
+        let prepared = self
+            .begin()
+            .map_err(Failure::Sqlite)
+            .and_then(|()| self.prepare(sql, &mut parts, true));
+        let described = match (prepared, parts.first()) {
+            (Ok(()), Some(part)) => Ok(of_session::describe(&part.statement)),
+            (Ok(()), None) => Err(of_session::no_statement()),
+            (Err(failure), _) => Err(error_of(failure)),
+        };
+        self.put_back(parts);
+        self.end();
+        described
     }
 
     /// Whether every statement only reads. A statement that cannot be prepared counts as a write:
@@ -340,7 +397,7 @@ impl Reader {
     fn answer(
         &mut self,
         sql: &command::Statement,
-        qualify: bool,
+        form: Form,
         sink: &mut dyn ResultSink,
     ) -> Result<(), SqliteError> {
         let mut is_schema_fresh = false;
@@ -350,7 +407,7 @@ impl Reader {
                 None => Budget::begin_small_read(),
                 Some(_) => Budget::begin_large_read(sql.sql.len()),
             };
-            let outcome = self.attempt(sql, qualify, is_schema_fresh, sink);
+            let outcome = self.attempt(sql, form, is_schema_fresh, sink);
             drop(budget);
             match outcome {
                 Ok(()) => return Ok(()),
@@ -359,7 +416,7 @@ impl Reader {
                     is_schema_fresh = true;
                 }
                 Err(Failure::ReadsCatalogue) => {
-                    let answered = self.answer_unlisted(sql, qualify, sink);
+                    let answered = self.answer_unlisted(sql, form, sink);
                     return answered.or_else(|error| send_error(Failure::Sqlite(error), sink));
                 }
                 Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
@@ -379,7 +436,7 @@ impl Reader {
     fn attempt(
         &mut self,
         sql: &command::Statement,
-        qualify: bool,
+        form: Form,
         is_schema_fresh: bool,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Failure> {
@@ -400,7 +457,7 @@ impl Reader {
             {
                 return Err(Failure::ReadsCatalogue);
             }
-            self.run(&mut parts, &sql.parameters, qualify, started, sink)
+            self.run(&mut parts, &sql.parameters, form, started, sink)
         });
         self.put_back(parts);
         outcome
@@ -410,7 +467,7 @@ impl Reader {
     fn answer_unlisted(
         &mut self,
         sql: &command::Statement,
-        qualify: bool,
+        form: Form,
         sink: &mut dyn ResultSink,
     ) -> Result<(), SqliteError> {
         let mut unlisted = match self.unlisted.take() {
@@ -420,7 +477,7 @@ impl Reader {
         let answered = unlisted
             .follow(&self.connection, self.statistics)
             .and_then(|()| unlisted.reader.begin())
-            .and_then(|()| unlisted.reader.answer(sql, qualify, sink));
+            .and_then(|()| unlisted.reader.answer(sql, form, sink));
         unlisted.reader.end();
         answered.map_err(|error| unlisted.cause(error))?;
         self.unlisted = Some(unlisted);
@@ -463,7 +520,7 @@ impl Reader {
         &mut self,
         parts: &mut [Cached<Meta>],
         parameters: &[command::Parameter],
-        qualify: bool,
+        form: Form,
         started: Instant,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Failure> {
@@ -473,12 +530,16 @@ impl Reader {
         if parts.iter().any(|part| part.meta.is_control) && !HOLDS_TRANSACTIONS.get() {
             return Err(Failure::Client(TEXT_OPEN.to_owned()));
         }
-        let mut binder = Binder::new(parameters).map_err(Failure::Client)?;
-        for part in parts.iter_mut() {
-            binder.bind(&mut part.statement).map_err(|error| match error {
-                BindError::Client(text) => Failure::Client(text),
-                BindError::Sqlite(error) => Failure::Sqlite(error),
-            })?;
+        if let (Form::Session, [part]) = (form, &mut *parts) {
+            of_session::bind(&mut part.statement, parameters).map_err(Failure::Coded)?;
+        } else {
+            let mut binder = Binder::new(parameters).map_err(Failure::Client)?;
+            for part in parts.iter_mut() {
+                binder.bind(&mut part.statement).map_err(|error| match error {
+                    BindError::Client(text) => Failure::Client(text),
+                    BindError::Sqlite(error) => Failure::Sqlite(error),
+                })?;
+            }
         }
         if is_deadline_passed() {
             return Err(Failure::TimedOut);
@@ -492,7 +553,7 @@ impl Reader {
             }
         }
         if let Some(place) = answers {
-            return self.stream(&mut parts[place], qualify, started, sink);
+            return self.stream(&mut parts[place], form, started, sink);
         }
         sink.begin_rows(&[]);
         sink.end_rows(started.elapsed().as_secs_f64());
@@ -503,13 +564,13 @@ impl Reader {
     fn stream(
         &mut self,
         part: &mut Cached<Meta>,
-        qualify: bool,
+        form: Form,
         started: Instant,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Failure> {
         let statement = &mut part.statement;
         let mut step = statement.step()?;
-        sink.begin_rows(part.meta.columns(qualify, statement));
+        sink.begin_rows(part.meta.columns(form, statement));
         let columns = part.meta.columns.len();
         let mut rows: u64 = 0;
         while step == Step::Row {
@@ -541,19 +602,32 @@ impl Reader {
 fn send_error(failure: Failure, sink: &mut dyn ResultSink) -> Result<(), SqliteError> {
     vars::QUERY_ERRORS.add(1);
     match failure {
-        Failure::Client(text) => sink.error(&text, true),
-        Failure::TimedOut => sink.error(TIMED_OUT, true),
-        Failure::SinkFull => sink.error("result too large", true),
-        Failure::SchemaInUse | Failure::ReadsCatalogue => unreachable!("such a read is run again"),
         Failure::Sqlite(error) if is_damage(&error) => return Err(error),
-        Failure::Sqlite(error) => match error.primary() {
-            code::SQLITE_INTERRUPT if is_deadline_passed() => sink.error(TIMED_OUT, true),
-            code::SQLITE_READONLY => sink.error(WRITE_REFUSED, true),
-            code::SQLITE_AUTH => sink.error(rules::take_refusal().unwrap_or(&error.text), true),
-            _ => sink.error(&error.text, true),
-        },
+        failure => {
+            let error = error_of(failure);
+            sink.failed_read(error.code, &error.message);
+        }
     }
     Ok(())
+}
+
+fn error_of(failure: Failure) -> SqlError {
+    match failure {
+        Failure::Client(text) => SqlError::new(Code::ERROR, text),
+        Failure::Coded(error) => error,
+        Failure::TimedOut => SqlError::new(Code::INTERRUPT, TIMED_OUT),
+        Failure::SinkFull => SqlError::new(Code::TOO_LARGE, "result too large"),
+        Failure::SchemaInUse | Failure::ReadsCatalogue => unreachable!("such a read is run again"),
+        Failure::Sqlite(error) => {
+            let text = match error.primary() {
+                code::SQLITE_INTERRUPT if is_deadline_passed() => TIMED_OUT,
+                code::SQLITE_READONLY => WRITE_REFUSED,
+                code::SQLITE_AUTH => rules::take_refusal().unwrap_or(&error.text),
+                _ => &error.text,
+            };
+            SqlError::new(Code(error.code), text)
+        }
+    }
 }
 
 /// Empties the vector and keeps its memory for another lifetime: collecting a vector's own iterator
@@ -606,14 +680,16 @@ impl Meta {
             is_control,
             columns,
             qualified: None,
+            of_session: None,
         }
     }
 
-    fn columns(&mut self, qualify: bool, statement: &PreparedStatement) -> &[Column] {
-        if !qualify {
-            return &self.columns;
+    fn columns(&mut self, form: Form, statement: &PreparedStatement) -> &[Column] {
+        match form {
+            Form::Plain => &self.columns,
+            Form::Qualified => self.qualified.get_or_insert_with(|| read_columns(statement, true)),
+            Form::Session => self.of_session.get_or_insert_with(|| of_session::columns(statement)),
         }
-        self.qualified.get_or_insert_with(|| read_columns(statement, true))
     }
 }
 

@@ -111,7 +111,12 @@ fn pages(connection: &Connection) -> Result<u32, SqliteError> {
         .unwrap_or_default())
 }
 
-fn read_page(source: &mut PreparedStatement, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
+/// Reads a page with a statement on `sqlite_dbpage`.
+pub fn read_page(
+    source: &mut PreparedStatement,
+    page: u32,
+    out: &mut [u8],
+) -> Result<(), SqliteError> {
     source.bind(1, ValueRef::Integer(i64::from(page)))?;
     let step = without_client_rules(|| source.step());
     let is_whole = matches!(step, Ok(Step::Row)) && source.column_bytes(0).len() == out.len();

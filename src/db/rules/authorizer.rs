@@ -18,6 +18,7 @@ pub const RESERVED_TABLE: &str = "sqlite_ferrolite";
 
 pub const TEXT_TRANSACTION: &str = "BEGIN, COMMIT, ROLLBACK and SAVEPOINT are not allowed: send the statements in one request with 'transaction'";
 pub const TEXT_TEMP: &str = "temporary tables, indexes, triggers and views are not allowed";
+const TEXT_TEMP_KIND: &str = "temporary tables cannot be virtual, and cannot be analyzed";
 pub const TEXT_ATTACH: &str = "ATTACH and DETACH are not allowed";
 pub const TEXT_VACUUM_INTO: &str = "VACUUM INTO is not allowed";
 pub const TEXT_PRAGMA: &str = "disallowed pragma";
@@ -68,7 +69,37 @@ fn vacuum(c: &Context, request: &AuthRequest<'_>) -> Verdict {
     Verdict::Allow
 }
 
+/// What a session may do in the temporary database, which ends with its entry.
+fn temporary(c: &Context, request: &AuthRequest<'_>) -> Verdict {
+    let name = request.first.unwrap_or("");
+    match request.action {
+        code::SQLITE_CREATE_VTABLE | code::SQLITE_ANALYZE => return refuse(c, TEXT_TEMP_KIND),
+        code::SQLITE_PRAGMA => {
+            return match pragma::rule(name) {
+                Rule::Schema | Rule::Report => pragma_verdict(c, request),
+                _ => refuse(c, TEXT_PRAGMA),
+            };
+        }
+        // Whatever is created gets a row in the catalogue.
+        code::SQLITE_INSERT if belongs_to_sqlite(name) => notice(c, |n| n.temporary = true),
+        code::SQLITE_READ => notice(c, |n| n.reads = true),
+        code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE => {}
+        code::SQLITE_CREATE_TABLE | code::SQLITE_CREATE_TEMP_TABLE => {
+            notice(c, |n| (n.creates_table, n.temporary) = (true, true));
+        }
+        // An ordinary table that is dropped takes its temporary triggers along.
+        _ => notice(c, |n| n.temporary |= !n.drops),
+    }
+    Verdict::Allow
+}
+
 fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
+    if c.is_session.get() {
+        let alters = request.action == code::SQLITE_ALTER_TABLE;
+        if Some("temp") == if alters { request.first } else { request.database } {
+            return temporary(c, request);
+        }
+    }
     // The qualified form, `CREATE TABLE temp.t`, is reported as an ordinary action on this
     // database. ALTER TABLE looks through the (empty) temporary schema for what mentions the table.
     if request.database == Some("temp") {
@@ -226,7 +257,12 @@ fn table(c: &Context, request: &AuthRequest<'_>) -> Verdict {
                 && is_one_of(name, &["sqlite_master", "sqlite_schema"]) =>
         {
             notice(c, |n| n.reads_catalogue = true);
-            Verdict::Allow
+            // Replicas do not agree on page numbers, and a result decides whether a transaction
+            // commits. So a session reads NULL.
+            let is_of_sqlite = c.authority.get() == Authority::Altering || c.noticed.get().drops;
+            let is_hidden =
+                c.is_session.get() && !is_of_sqlite && request.second == Some("rootpage");
+            if is_hidden { Verdict::Ignore } else { Verdict::Allow }
         }
         Some(b's') if request.action != code::SQLITE_READ && is_statistics(name) => {
             notice(c, |n| n.statistics = true);

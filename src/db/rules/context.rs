@@ -62,6 +62,8 @@ pub struct Noticed {
     /// A table is created; rows are selected. Both together: CREATE TABLE AS SELECT.
     pub creates_table: bool,
     pub selects: bool,
+    /// A temporary table, index, view or trigger is created, altered or dropped.
+    pub temporary: bool,
     pub control: Option<Control>,
     /// A PRAGMA that is in force until the request ends, with its value.
     pub setting: Option<(PragmaSetting, i64)>,
@@ -82,6 +84,7 @@ impl Noticed {
         writes: TableSet::NONE,
         creates_table: false,
         selects: false,
+        temporary: false,
         control: None,
         setting: None,
         affects_later_statements: false,
@@ -121,6 +124,8 @@ pub struct Context {
     /// The database's `now` in microseconds since the Unix epoch; `None`: the time of the machine.
     pub now_us: Cell<Option<i64>>,
     pub authority: Cell<Authority>,
+    /// The statement is a step of a session.
+    pub is_session: Cell<bool>,
     /// Why the authorizer refused, if SQLite's own text would say too little.
     pub refusal: Cell<Option<&'static str>>,
     pub noticed: Cell<Noticed>,
@@ -153,6 +158,7 @@ thread_local! {
         Context {
             now_us: Cell::new(None),
             authority: Cell::new(Authority::Internal),
+            is_session: Cell::new(false),
             refusal: Cell::new(None),
             noticed: Cell::new(Noticed::NOTHING),
             total_changes_base: Cell::new(0),

@@ -335,13 +335,16 @@ unsafe extern "C" fn preupdate(
     data: *mut c_void,
     db: *mut ffi::sqlite3,
     operation: c_int,
-    _database: *const c_char,
+    database: *const c_char,
     table: *const c_char,
     old_rowid: i64,
     new_rowid: i64,
 ) {
     // SAFETY: `data` is what `set_row_hook` stored; the name and the row live for the call.
     unsafe {
+        if text(database) == Some("temp") {
+            return;
+        }
         let hook: fn(&RowAccess<'_>) = mem::transmute(data);
         hook(&RowAccess {
             db,

@@ -6,7 +6,7 @@
 //! files that its connection opens (such as the one that `VACUUM INTO` creates) go to the default
 //! VFS.
 
-use super::vfs::{Default, register_changed_default};
+use super::vfs::{Default, now_julian_ms, register_changed_default};
 use super::{Access, Connection, SqliteError};
 use parking_lot::Mutex;
 use rusqlite::ffi;
@@ -28,7 +28,7 @@ const COUNTS: [std::ops::Range<usize>; 2] = [24..28, 92..96];
 /// The value of these bytes for the older kind of journal.
 pub const JOURNAL_DELETE: u8 = 1;
 /// Most bytes of changed pages. Beyond this, a change fails as on a full disk.
-const CHANGED_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const CHANGED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Reads a page (counted from 1) into the buffer, which it must fill completely.
 pub type ReadPage = Box<dyn FnMut(u32, &mut [u8]) -> Result<(), SqliteError> + Send>;
@@ -42,6 +42,8 @@ struct Content {
     /// Changed pages by number. `None`: the page is all zeros.
     changed: BTreeMap<u32, Option<Box<[u8]>>>,
     changed_bytes: usize,
+    /// A page has found no room.
+    is_full: bool,
     source: ReadPage,
     /// Replaces the change count of the source.
     count: Option<u32>,
@@ -77,6 +79,7 @@ impl Content {
             self.changed.get(&page).map_or(0, |held| held.as_ref().map_or(0, |bytes| bytes.len()));
         let after = if is_empty { 0 } else { bytes.len() };
         if self.changed_bytes - before + after > CHANGED_BYTES_MAX {
+            self.is_full = true;
             return false;
         }
         self.changed_bytes = self.changed_bytes - before + after;
@@ -109,6 +112,7 @@ impl Overlay {
             source_pages: pages,
             changed: BTreeMap::new(),
             changed_bytes: 0,
+            is_full: false,
             source,
             count: None,
             failure: None,
@@ -145,6 +149,16 @@ impl Overlay {
         content.changed_bytes = 0;
         (content.pages, content.source_pages) = (pages, pages);
         Ok(())
+    }
+
+    /// The memory of the changed pages.
+    pub(crate) fn changed_bytes(&self) -> usize {
+        self.content.lock().changed_bytes
+    }
+
+    /// Whether a change has failed because of that memory.
+    pub(crate) fn is_full(&self) -> bool {
+        self.content.lock().is_full
     }
 
     /// The current number of pages.
@@ -206,6 +220,7 @@ fn register() {
             let room = c_int::try_from(mem::size_of::<File>()).expect("two pointers");
             ours.szOsFile = ours.szOsFile.max(room);
             ours.xOpen = Some(open);
+            ours.xCurrentTimeInt64 = Some(current_time);
             ours.xFullPathname = Some(full_pathname);
         })
     });
@@ -213,6 +228,19 @@ fn register() {
 
 fn default_vfs() -> *mut ffi::sqlite3_vfs {
     DEFAULT.get().expect("it was found before ours was registered").0
+}
+
+/// The clock of the database, as on the connection that applies entries.
+unsafe extern "C" fn current_time(_vfs: *mut ffi::sqlite3_vfs, out: *mut i64) -> c_int {
+    // SAFETY: `out` can be written. The default VFS was found before ours was registered.
+    unsafe {
+        let Some(now) = now_julian_ms() else {
+            let method = (*default_vfs()).xCurrentTimeInt64.expect("the default VFS has a clock");
+            return method(default_vfs(), out);
+        };
+        *out = now;
+    }
+    ffi::SQLITE_OK
 }
 
 static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {

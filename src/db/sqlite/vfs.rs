@@ -294,7 +294,7 @@ unsafe extern "C" fn file_control(
     })
 }
 
-fn now_julian_ms() -> Option<i64> {
+pub(super) fn now_julian_ms() -> Option<i64> {
     let (clock, _) = REGISTERED.get()?;
     clock().map(|us| us.div_euclid(1000).saturating_add(UNIX_EPOCH_JULIAN_MS))
 }

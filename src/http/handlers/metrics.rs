@@ -24,6 +24,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     process(&mut text, &call.api);
     requests(&mut text);
     writes(&mut text);
+    transactions(&mut text);
     services(&mut text, &call.api);
     links(&mut text, &call.api);
     upgrade(&mut text, &call.api);
@@ -120,6 +121,16 @@ fn writes(text: &mut Text) {
         "Requests in the queue that are not written yet.",
         vars::queue::OBJECTS_RX.get().saturating_sub(vars::queue::OBJECTS_TX.get()),
     );
+}
+
+fn transactions(text: &mut Text) {
+    let help = "Interactive transactions that are open on this node.";
+    text.gauge("ferrolite_transactions_open", help, metrics::OpenTransaction::count());
+    let name = "ferrolite_transactions_total";
+    text.family(name, "counter", "Interactive transactions of this node, by how they ended.");
+    for (outcome, count) in metrics::ended_transactions() {
+        text.sample(name, &[("outcome", outcome)], count);
+    }
 }
 
 fn services(text: &mut Text, api: &Api) {

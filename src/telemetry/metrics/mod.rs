@@ -91,6 +91,51 @@ pub static APPLY_ENTRIES: Histogram = Histogram::of_counts();
 /// When the last automatic backup succeeded, in seconds since the Unix epoch; 0: never.
 pub static BACKUP_TIME: AtomicU64 = AtomicU64::new(0);
 
+static TRANSACTIONS_OPEN: AtomicU64 = AtomicU64::new(0);
+static TRANSACTIONS_ENDED: [AtomicU64; 5] = [const { AtomicU64::new(0) }; 5];
+
+/// Counts as an open interactive transaction until it is dropped.
+pub(crate) struct OpenTransaction(());
+
+impl OpenTransaction {
+    pub fn new() -> OpenTransaction {
+        TRANSACTIONS_OPEN.fetch_add(1, Ordering::Relaxed);
+        OpenTransaction(())
+    }
+
+    pub fn count() -> u64 {
+        TRANSACTIONS_OPEN.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for OpenTransaction {
+    fn drop(&mut self) {
+        TRANSACTIONS_OPEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// How an interactive transaction has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Committed,
+    Conflict,
+    /// By its client.
+    RolledBack,
+    /// By the node.
+    Aborted,
+    Unknown,
+}
+
+pub(crate) fn count_transaction(ending: Ending) {
+    TRANSACTIONS_ENDED[ending as usize].fetch_add(1, Ordering::Relaxed);
+}
+
+/// The names of the endings, and how many transactions had each.
+pub(crate) fn ended_transactions() -> impl Iterator<Item = (&'static str, u64)> {
+    let counts = TRANSACTIONS_ENDED.iter().map(|count| count.load(Ordering::Relaxed));
+    ["committed", "conflict", "rolled_back", "aborted", "unknown"].into_iter().zip(counts)
+}
+
 /// The requests to an endpoint, or to several.
 pub struct Endpoint {
     pub name: &'static str,

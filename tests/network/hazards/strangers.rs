@@ -157,7 +157,8 @@ fn calls() -> impl Iterator<Item = Call> {
             Call::Verify { .. } => Call::Hash { index: Index(1) },
             Call::Hash { .. } => Call::Fate { entry: Index(1) },
             Call::Fate { .. } => Call::ShortOfSpace,
-            Call::ShortOfSpace => Call::Extensions,
+            Call::ShortOfSpace => Call::Turn { id: 1, step: ferrolite::net::call::TurnStep::End },
+            Call::Turn { .. } => Call::Extensions,
             Call::Extensions => return None,
         })
     };

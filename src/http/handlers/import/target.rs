@@ -79,7 +79,7 @@ impl Target for Cluster {
             .unwrap_or_else(|_| Err(Error::Request("the node is stopping".to_owned())));
         let count = |result| match result {
             StatementResult::Write { rows_affected, .. } => Ok(i64::unsigned_abs(rows_affected)),
-            StatementResult::Rows { .. } => Ok(0),
+            StatementResult::Rows { .. } | StatementResult::Batch(_) => Ok(0),
             StatementResult::Error { text, .. } => Err(text),
         };
         Ok(written.map_err(|error| self.failed(&error))?.results.into_iter().map(count).collect())

@@ -1,0 +1,582 @@
+//! One call of a session. It runs steps until it needs something from the cluster, asks for that,
+//! and goes on with the answer.
+
+use super::progress::{Answer, Mailbox, Progress, Waiting};
+use super::transaction::{self, Transaction};
+use super::{Session, Stage};
+use crate::auth::Operation;
+use crate::command::outcome::VALUES_BYTES_MAX;
+use crate::command::{
+    self, Action, Batch, BatchResult, Code, Condition, Description, Request, SqlError,
+    StatementResult, Step, StepResult, StepRows,
+};
+use crate::coordinator::{Coordinator, Error, Level, ReadOptions, ServeReads, Written, access};
+use crate::db::session::kind::{Control, Kind, Mode};
+use crate::db::session::statement::no_transaction;
+use crate::node::NodeHandle;
+use crate::telemetry::metrics::Ending;
+use std::time::{Duration, Instant};
+
+/// Between two looks for a leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// See the module.
+pub struct Job {
+    session: Session,
+    steps: Vec<Step>,
+    kinds: Vec<Kind>,
+    results: Vec<Option<StepResult>>,
+    result_bytes: usize,
+    /// Set if the call describes this statement, and has no steps.
+    to_describe: Option<String>,
+    options: ReadOptions,
+    /// The answer to `Need::Permit`, until the session writes.
+    permit: Option<Result<(), SqlError>>,
+    /// No step before this one begins a log entry.
+    unlogged_until: usize,
+    need: Need,
+    /// Since when no leader is found.
+    lost_at: Option<Instant>,
+    began: Instant,
+}
+
+/// What a job needs from the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Need {
+    /// The permission to read this node's copy, at the level of the call.
+    Permit,
+    /// The same for the snapshot of a transaction.
+    Snapshot,
+    Turn,
+    /// A log entry of the steps from the next one up to this one.
+    Entry {
+        end: usize,
+    },
+    Vacuum,
+    Commit,
+    /// The outcome of an earlier COMMIT.
+    Question,
+}
+
+/// What a job has waited for.
+pub enum Event {
+    /// With the outcome, if it was a write.
+    Answered(Result<Option<Written>, Error>),
+    /// It is time to ask again.
+    Paused,
+    /// No answer will come: the node stops.
+    Stopped,
+}
+
+impl From<Error> for SqlError {
+    fn from(error: Error) -> SqlError {
+        let code = match error {
+            Error::OutcomeUnknown { .. } | Error::LeadershipLost => Code::OUTCOME_UNKNOWN,
+            Error::Unauthorized(_) => Code::UNAUTHORIZED,
+            Error::NoSpace(_) => Code::FULL,
+            Error::Request(_) | Error::DisallowedPragma => Code::ERROR,
+            _ => Code::UNAVAILABLE,
+        };
+        SqlError::new(code, error.to_string())
+    }
+}
+
+impl Coordinator {
+    pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
+        let node = self.node()?;
+        if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }
+    }
+}
+
+fn done() -> StepResult {
+    Ok(StepRows::default())
+}
+
+/// Why a step has no result yet, or has failed before it ran.
+enum Stop {
+    Needs(Need),
+    Fails(SqlError),
+}
+
+impl<E: Into<SqlError>> From<E> for Stop {
+    fn from(error: E) -> Stop {
+        Stop::Fails(error.into())
+    }
+}
+
+impl Job {
+    pub fn new(
+        session: Session,
+        steps: Vec<Step>,
+        to_describe: Option<String>,
+        options: ReadOptions,
+    ) -> Box<Job> {
+        let mut job = Box::new(Job {
+            session,
+            kinds: steps.iter().map(|step| Kind::of(&step.statement.sql)).collect(),
+            results: Vec::with_capacity(steps.len()),
+            steps,
+            result_bytes: 0,
+            to_describe,
+            options: ReadOptions { redirect: false, ..options },
+            permit: None,
+            unlogged_until: 0,
+            need: Need::Permit,
+            lost_at: None,
+            began: Instant::now(),
+        });
+        let depth = Condition::DEPTH_MAX;
+        if !job.steps.iter().flat_map(|step| &step.condition).all(|it| it.is_within(depth)) {
+            let text = format!("a condition is nested more than {depth} levels deep");
+            job.fail_until(job.steps.len(), &SqlError::new(Code::ERROR, text));
+        }
+        job
+    }
+
+    pub fn advance(mut self: Box<Self>, mut event: Option<Event>) -> Progress {
+        loop {
+            let mailbox = Mailbox::default();
+            match event {
+                Some(Event::Paused) => self.ask(&mailbox),
+                Some(Event::Answered(Err(error))) if self.waits_for_leader(&error) => {
+                    let sender = mailbox.sender();
+                    let wake = move || sender.send(Event::Paused);
+                    self.session.coordinator.timer().after(RETRY_INTERVAL, wake);
+                }
+                event => {
+                    match event {
+                        Some(Event::Answered(answer)) => self.take(answer),
+                        Some(_) => self.take(Err(self.stopped())),
+                        None => {}
+                    }
+                    match self.work() {
+                        Ok(answer) => return Progress::Done(self.session, answer),
+                        Err(need) => self.need = need,
+                    }
+                    self.ask(&mailbox);
+                }
+            }
+            event = mailbox.take();
+            if event.is_none() {
+                return Progress::Waits(Waiting { job: self, mailbox });
+            }
+        }
+    }
+
+    /// Drivers do not retry, so an election is waited out here. After these errors nothing was
+    /// done.
+    fn waits_for_leader(&mut self, error: &Error) -> bool {
+        matches!(error, Error::LeaderNotFound | Error::NotLeader | Error::StoreNotReady)
+            && self.began.elapsed() < self.options.timeout
+            && self.session.coordinator.awaits_leader(&mut self.lost_at)
+    }
+
+    fn stopped(&self) -> Error {
+        match self.need {
+            Need::Permit | Need::Snapshot | Need::Turn => Error::StoreNotOpen,
+            _ => Error::OutcomeUnknown { why: "the node stops".to_owned(), key: None },
+        }
+    }
+
+    fn transaction(&mut self) -> &mut Transaction {
+        match &mut self.session.stage {
+            Stage::Open(transaction) => transaction,
+            _ => unreachable!("only an open transaction asks for this"),
+        }
+    }
+
+    // ---- what the cluster is asked, and what it answers
+
+    fn ask(&mut self, mailbox: &Mailbox) {
+        let sender = mailbox.sender();
+        let answered = move |answer| sender.send(Event::Answered(answer));
+        let action = match self.need {
+            Need::Permit | Need::Snapshot => {
+                let done = Box::new(move |permit: Result<_, _>| answered(permit.map(|_| None)));
+                let coordinator = &self.session.coordinator;
+                if self.need == Need::Permit || self.options.level == Level::None {
+                    return coordinator.permit_read(&self.options, done);
+                }
+                let options = ReadOptions { level: Level::Linearizable, ..self.options.clone() };
+                return coordinator.permit_read(&options, done);
+            }
+            Need::Turn => {
+                let timeout = self.options.timeout;
+                let turn = self.transaction().turn.as_ref().expect("it has queued");
+                return turn.take(timeout, Box::new(move |taken| answered(taken.map(|()| None))));
+            }
+            Need::Entry { end } => Action::Batch(self.entry(end)),
+            Need::Vacuum => {
+                let statements = vec![self.steps[self.results.len()].statement.clone()];
+                Action::Execute(Request { statements, ..Request::default() })
+            }
+            Need::Commit => Action::Batch(self.transaction().entry()),
+            Need::Question => Action::Batch(Batch::question()),
+        };
+        let once = self.options.once || self.need == Need::Commit;
+        let done = Box::new(move |written: Result<_, _>| answered(written.map(Some)));
+        self.session.coordinator.write_action(action, &self.options, once, done);
+    }
+
+    fn entry(&self, end: usize) -> Batch {
+        let step = |Step { condition, statement }: &Step| Step {
+            condition: condition.as_ref().map(|condition| condition.after(&self.results)),
+            statement: statement.clone(),
+        };
+        let steps = self.steps[self.results.len()..end].iter().map(step).collect();
+        Batch { steps, state: self.session.state, vm_steps_max: self.vm_steps_max(), told: None }
+    }
+
+    fn vm_steps_max(&self) -> u64 {
+        self.session.coordinator.vm_steps_max(&self.options)
+    }
+
+    fn take(&mut self, answer: Result<Option<Written>, Error>) {
+        self.lost_at = None;
+        let unavailable = |error: Error| match SqlError::from(error) {
+            SqlError { code: Code::ERROR, message } => SqlError::new(Code::UNAVAILABLE, message),
+            error => error,
+        };
+        match (self.need, answer) {
+            (Need::Permit, answer) => self.permit = Some(answer.map(drop).map_err(unavailable)),
+            (Need::Snapshot, Err(error)) => self.abort(unavailable(error)),
+            // Without a turn the transaction goes on too.
+            (Need::Snapshot | Need::Turn, answer) => self.transaction().is_fresh = answer.is_ok(),
+            (Need::Entry { end }, answer) => match self.batch_result(answer) {
+                Ok(BatchResult { steps, state }) => {
+                    // Without results, a transaction was left open: it needs a layer.
+                    self.unlogged_until = self.results.len() + 1;
+                    self.session.state = state;
+                    steps.into_iter().for_each(|result| self.push(result));
+                }
+                Err(error) => self.fail_until(end, &error),
+            },
+            (Need::Vacuum | Need::Question, answer) => {
+                let result = self.only_result(answer);
+                self.push(Some(result));
+            }
+            (Need::Commit, answer) => {
+                let was_proposed = answer.is_ok();
+                let result = self.only_result(answer);
+                let transaction = self.transaction();
+                transaction.turn.iter_mut().for_each(|turn| turn.is_over = was_proposed);
+                self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
+                self.session.state.has_failed_commit = result.is_err();
+                self.push(Some(result));
+            }
+        }
+    }
+
+    fn batch_result(
+        &mut self,
+        answer: Result<Option<Written>, Error>,
+    ) -> Result<BatchResult, SqlError> {
+        self.permit = None;
+        let mut written = answer?.expect("a write has an outcome");
+        self.session.raft_index = Some(written.raft_index);
+        match written.results.pop() {
+            Some(StatementResult::Batch(result)) => Ok(*result),
+            Some(StatementResult::Error { text, .. }) => Err(SqlError::new(Code::ERROR, text)),
+            _ if self.need == Need::Vacuum => {
+                Ok(BatchResult { steps: vec![Some(done())], state: self.session.state })
+            }
+            _ => Err(used_key()),
+        }
+    }
+
+    fn only_result(&mut self, answer: Result<Option<Written>, Error>) -> StepResult {
+        match <[_; 1]>::try_from(self.batch_result(answer)?.steps) {
+            Ok([Some(result)]) => result,
+            _ => Err(used_key()),
+        }
+    }
+
+    fn push(&mut self, result: Option<StepResult>) {
+        if let Some(Ok(rows)) = &result {
+            self.result_bytes += rows.bytes();
+        }
+        self.results.push(result);
+    }
+
+    fn fail_until(&mut self, end: usize, error: &SqlError) {
+        self.results.resize(end, Some(Err(error.clone())));
+    }
+
+    fn end(&mut self, ending: Ending) {
+        if let Stage::Open(transaction) = &mut self.session.stage {
+            transaction.ending = ending;
+        }
+        self.session.stage = Stage::Autocommit;
+        self.session.state.defers_foreign_keys = false;
+    }
+
+    fn abort(&mut self, error: SqlError) {
+        self.end(ending_of(&error));
+        self.session.stage = Stage::Aborted(error);
+    }
+
+    // ---- what runs here
+
+    fn work(&mut self) -> Result<Answer, Need> {
+        if let Some(sql) = self.to_describe.clone() {
+            return match self.describe(&sql) {
+                Ok(description) => Ok(Answer::Described(Ok(description))),
+                Err(Stop::Fails(error)) => Ok(Answer::Described(Err(error))),
+                Err(Stop::Needs(need)) => Err(need),
+            };
+        }
+        if let (Stage::Open(transaction), []) = (&mut self.session.stage, &self.steps[..]) {
+            transaction.layer().into_iter().for_each(|layer| layer.keep_alive());
+        }
+        while let Some(step) = self.steps.get(self.results.len()) {
+            if !step.is_due(&self.results, self.session.is_autocommit()) {
+                self.push(None);
+                continue;
+            }
+            match self.step(self.results.len()) {
+                Ok(rows) => self.push(Some(Ok(rows))),
+                Err(Stop::Fails(error)) => self.push(Some(Err(error))),
+                Err(Stop::Needs(need)) => return Err(need),
+            }
+        }
+        Ok(Answer::Steps(std::mem::take(&mut self.results)))
+    }
+
+    fn check_permitted(&self, operation: Operation) -> Result<(), SqlError> {
+        if self.session.access.permits_all(&self.options.callers, operation) {
+            return Ok(());
+        }
+        let needed = match operation {
+            Operation::Query => "permission query",
+            Operation::Execute => "permission execute",
+            _ => "permissions query and execute",
+        };
+        Err(SqlError::new(Code::UNAUTHORIZED, format!("not authorized: this needs the {needed}")))
+    }
+
+    fn check_level(&self) -> Result<(), SqlError> {
+        let (level, needed) = (self.session.coordinator.node()?.level(), command::Level::THIRD);
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "this needs feature level {needed}, and the cluster is at level {level}: upgrade all \
+             nodes, and start them without a lower -feature-level-max"
+        );
+        Err(SqlError::new(Code::UNAVAILABLE, text))
+    }
+
+    /// As [`Job::check_level`]. A node that has just started may be behind, so it catches up first.
+    fn require_level(&self) -> Result<(), Stop> {
+        self.check_level().or_else(|error| self.require_permit().and(Err(error.into())))
+    }
+
+    fn require_permit(&self) -> Result<(), Stop> {
+        Ok(self.permit.clone().ok_or(Stop::Needs(Need::Permit))??)
+    }
+
+    fn describe(&mut self, sql: &str) -> Result<Description, Stop> {
+        self.check_permitted(Operation::Query)?;
+        if matches!(Kind::of(sql), Kind::Control(_)) {
+            return Ok(Description { is_readonly: true, ..Description::default() });
+        }
+        if let Stage::Open(transaction) = &mut self.session.stage
+            && let Some(layer) = transaction.layer()
+        {
+            return Ok(layer.describe(sql).inspect_err(|error| self.abort(error.clone()))??);
+        }
+        self.require_permit()?;
+        if Kind::of(sql) == Kind::OfSession {
+            let start = transaction::start(self.session.state, 0)?;
+            let mut layer = self.session.coordinator.open_layer(&self.options.callers, start)?;
+            return Ok(layer.describe(sql)??);
+        }
+        Ok(self.session.coordinator.readable_node()?.readers().describe(sql)??)
+    }
+
+    fn step(&mut self, at: usize) -> Result<StepRows, Stop> {
+        let kind = self.kinds[at].clone();
+        let follows_failed_commit = std::mem::take(&mut self.session.state.has_failed_commit);
+        match &kind {
+            // Clients expect that the transaction is still open then, as in SQLite.
+            Kind::Control(Control::Rollback) if follows_failed_commit => return Ok(done()?),
+            Kind::Control(_) => self
+                .check_permitted(Operation::Query)
+                .or_else(|_| self.check_permitted(Operation::Execute))?,
+            _ if self.result_bytes > VALUES_BYTES_MAX => {
+                let text = format!("the results before it have more than {VALUES_BYTES_MAX} bytes");
+                return Err(SqlError::new(Code::TOO_LARGE, text).into());
+            }
+            kind if kind.writes() => self.check_permitted(Operation::Execute)?,
+            _ => self.check_permitted(Operation::Query)?,
+        }
+        if let Stage::Open(transaction) = &mut self.session.stage
+            && let Some(error) = transaction.layer().and_then(|layer| layer.ended())
+        {
+            self.abort(error);
+        }
+        match (&self.session.stage, kind) {
+            (Stage::Autocommit, kind) => self.step_in_autocommit(at, kind),
+            (_, Kind::Control(Control::Rollback)) => {
+                self.end(Ending::RolledBack);
+                Ok(done()?)
+            }
+            (Stage::Aborted(error), kind) => {
+                let error = error.clone();
+                if kind == Kind::Control(Control::Commit) {
+                    self.end(Ending::Aborted);
+                    self.session.state.has_failed_commit = true;
+                }
+                Err(error.into())
+            }
+            (Stage::Open(_), kind) => self.step_in_transaction(at, &kind),
+        }
+    }
+
+    fn step_in_autocommit(&mut self, at: usize, kind: Kind) -> Result<StepRows, Stop> {
+        if at >= self.unlogged_until {
+            let (end, writes) = closed_part(&self.kinds[at..]);
+            self.unlogged_until = at + end;
+            let operation = || access::of_steps(&self.steps[at..at + end]);
+            // Otherwise the steps are judged one by one.
+            if writes && (!self.session.access.is_on() || self.check_permitted(operation()).is_ok())
+            {
+                self.unlogged_until = at;
+                self.require_level()?;
+                return Err(Stop::Needs(Need::Entry { end: at + end }));
+            }
+        }
+        let coordinator = &self.session.coordinator;
+        let statement = &self.steps[at].statement;
+        match kind {
+            Kind::Write => {
+                self.require_level()?;
+                Err(Stop::Needs(Need::Entry { end: at + 1 }))
+            }
+            Kind::Vacuum => {
+                crate::db::session::statement::check_single(&statement.sql)?;
+                Err(Stop::Needs(Need::Vacuum))
+            }
+            Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))) => {
+                self.require_level()?;
+                let mode = if let Control::Begin(mode) = control { mode } else { Mode::Deferred };
+                let start = transaction::start(self.session.state, self.vm_steps_max())?;
+                self.session.stage = Stage::Open(Transaction::new(statement.clone(), mode, start));
+                Ok(done()?)
+            }
+            Kind::Control(Control::Commit)
+                if self.steps.len() == 1 && self.options.idempotency_key.is_some() =>
+            {
+                self.check_permitted(Operation::Execute)?;
+                self.require_level()?;
+                Err(Stop::Needs(Need::Question))
+            }
+            Kind::Control(control) => Err(no_transaction(&control).into()),
+            Kind::Read if !self.session.state.has_unusual_pragmas() => {
+                self.require_permit()?;
+                let deadline = coordinator.read_deadline(&self.options);
+                Ok(coordinator.readable_node()?.readers().step(statement, deadline)??)
+            }
+            Kind::Read | Kind::OfSession => {
+                self.require_permit()?;
+                let start = transaction::start(self.session.state, self.vm_steps_max())?;
+                let mut layer = coordinator.open_layer(&self.options.callers, start)?;
+                let result = layer.run(statement)?;
+                if layer.has_written {
+                    let text = "this form of the statement is not supported";
+                    return Err(SqlError::new(Code::ERROR, text).into());
+                }
+                self.session.state = layer.state;
+                Ok(result?)
+            }
+        }
+    }
+
+    fn step_in_transaction(&mut self, at: usize, kind: &Kind) -> Result<StepRows, Stop> {
+        let may_write = self.check_permitted(Operation::Execute).is_ok();
+        let Session { coordinator, stage: Stage::Open(transaction), state, .. } = &mut self.session
+        else {
+            unreachable!("the caller has looked");
+        };
+        if transaction.is_empty() && *kind == Kind::Control(Control::Commit) {
+            self.end(Ending::Committed);
+            return Ok(done()?);
+        }
+        let wants_turn = match transaction.mode {
+            Mode::Immediate => may_write,
+            Mode::Deferred => kind.writes(),
+            Mode::Concurrent => false,
+        };
+        if wants_turn && transaction.turn.is_none() {
+            transaction.queue(coordinator, &self.options.callers);
+            return Err(Stop::Needs(Need::Turn));
+        }
+        if !transaction.is_fresh {
+            return Err(Stop::Needs(Need::Snapshot));
+        }
+        let statement = self.steps[at].statement.clone();
+        let (result, layer) = match transaction.run(coordinator, &self.options.callers, statement) {
+            Ok(ran) => ran,
+            Err(error) => {
+                // The step is taken again, by the rules for a transaction that is aborted.
+                self.abort(error);
+                return self.step(at);
+            }
+        };
+        *state = layer.state;
+        match (layer.is_autocommit, &result) {
+            (false, _) => {}
+            (true, Ok(_)) if layer.has_written && !may_write => {
+                self.end(Ending::Aborted);
+                self.check_permitted(Operation::Execute)?;
+                return Err(SqlError::from(Error::Unauthorized(Operation::Execute)).into());
+            }
+            (true, Ok(_)) if layer.has_written => {
+                transaction.leave_layer();
+                return Err(Stop::Needs(Need::Commit));
+            }
+            (true, Ok(_)) => self.end(Ending::Committed),
+            (true, Err(_)) => self.end(Ending::RolledBack),
+        }
+        Ok(result?)
+    }
+}
+
+fn ending_of(error: &SqlError) -> Ending {
+    match error.code {
+        Code::BUSY => Ending::Conflict,
+        Code::OUTCOME_UNKNOWN => Ending::Unknown,
+        _ => Ending::Aborted,
+    }
+}
+
+fn used_key() -> SqlError {
+    SqlError::new(Code::ERROR, "the idempotency key was used for another request")
+}
+
+/// How many of these steps can be one log entry, and whether one of those writes. They begin
+/// outside of a transaction, and end there unless something fails.
+fn closed_part(kinds: &[Kind]) -> (usize, bool) {
+    // The statement that began the open transaction.
+    let mut opener: Option<&Control> = None;
+    let (mut closed, mut writes) = ((0, false), false);
+    for (number, kind) in kinds.iter().enumerate() {
+        match (kind, opener) {
+            (Kind::Vacuum, None) => break,
+            (Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))), None) => {
+                opener = Some(control);
+            }
+            (Kind::Control(Control::Commit | Control::Rollback), _) => opener = None,
+            (Kind::Control(Control::Release(name)), Some(Control::Savepoint(first)))
+                if name.eq_ignore_ascii_case(first) =>
+            {
+                opener = None;
+            }
+            (kind, _) => writes |= kind.writes(),
+        }
+        if opener.is_none() {
+            closed = (number + 1, writes);
+        }
+    }
+    closed
+}

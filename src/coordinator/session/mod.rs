@@ -1,0 +1,86 @@
+//! A session: what one connection to SQLite is for a client, on any node and below every protocol.
+//!
+//! - Outside of a transaction, a read is a read like any other, and steps that write are one log
+//!   entry together, with their conditions (`job`).
+//! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT is a log
+//!   entry with all its steps and the digests of their results (`transaction`).
+//! - A transaction that writes takes a turn, so that it does not conflict with others (`turn`).
+//!
+//! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
+
+mod job;
+mod progress;
+mod transaction;
+mod turn;
+
+pub use progress::{Answer, Progress, Ready, Waiting};
+
+use super::{Coordinator, ReadOptions};
+use crate::auth::AccessControl;
+use crate::command::{Condition, SessionState, SqlError, Statement, Step};
+use crate::db::split;
+use job::Job;
+use raft::Index;
+use std::sync::Arc;
+use transaction::Transaction;
+
+/// See the module. Dropping it rolls its transaction back.
+pub struct Session {
+    coordinator: Arc<Coordinator>,
+    access: Arc<AccessControl>,
+    state: SessionState,
+    stage: Stage,
+    raft_index: Option<Index>,
+}
+
+enum Stage {
+    Autocommit,
+    Open(Box<Transaction>),
+    /// The node has rolled the transaction back. Until the client ends it too, every step gets this
+    /// error. Otherwise the rest of the transaction would be applied without its beginning.
+    Aborted(SqlError),
+}
+
+impl Session {
+    pub(super) fn new(
+        coordinator: Arc<Coordinator>,
+        access: Arc<AccessControl>,
+        state: SessionState,
+    ) -> Session {
+        Session { coordinator, access, state, stage: Stage::Autocommit, raft_index: None }
+    }
+
+    /// Runs the steps in order, as far as `options.callers` may. Ends with [`Answer::Steps`].
+    /// Without steps, it only keeps an open transaction from being idle.
+    pub fn run(self, steps: Vec<Step>, options: ReadOptions) -> Progress {
+        Job::new(self, steps, None, options).advance(None)
+    }
+
+    /// Prepares a statement without running it. Ends with [`Answer::Described`].
+    pub fn describe(self, sql: String, options: ReadOptions) -> Progress {
+        Job::new(self, Vec::new(), Some(sql), options).advance(None)
+    }
+
+    /// No transaction is open. Then any node can go on with a new session that has the same state.
+    pub fn is_autocommit(&self) -> bool {
+        matches!(self.stage, Stage::Autocommit)
+    }
+
+    pub fn state(&self) -> SessionState {
+        self.state
+    }
+
+    /// The place of the session's last write in the log.
+    pub fn raft_index(&self) -> Option<Index> {
+        self.raft_index
+    }
+}
+
+/// The statements of a script as steps, of which each runs only if the one before has succeeded.
+pub fn script_steps(sql: &str) -> Vec<Step> {
+    let step = |(sql, number): (&str, u32)| Step {
+        condition: number.checked_sub(1).map(Condition::Ok),
+        statement: Statement { sql: sql.to_owned(), parameters: Vec::new() },
+    };
+    split::statements(sql).into_iter().zip(0..).map(step).collect()
+}

@@ -1,0 +1,366 @@
+//! Runs the steps of a session as one connection of SQLite would: in the applier for a `Batch`, and
+//! on a layer for an open transaction. Both must come to the same results.
+//!
+//! All steps run inside one transaction of ours, so a crash leaves nothing of an entry. The
+//! client's transaction is a savepoint in it.
+
+use crate::command::{
+    Code, Description, Request, SessionState, SqlError, Statement, StepResult, StepRows,
+};
+use crate::db::apply::applier::{Applier, SavepointStep};
+use crate::db::apply::result::{Ran, Rows};
+use crate::db::apply::run::{Run, RunEntry, Used};
+use crate::db::apply::schema::StatementInfo;
+use crate::db::apply::statement::{
+    TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE, TEXT_WRITE_TIMEOUT,
+};
+use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::rules::context::{self, Changes};
+use crate::db::rules::settings::{PragmaSetting, PragmaSettings};
+use crate::db::session::kind::{self, Control, Kind};
+use crate::db::session::statement;
+use crate::db::slow;
+use crate::db::sqlite::{Cached, Script, code};
+
+/// Each savepoint may keep a copy of every page that is changed.
+const SAVEPOINTS_MAX: usize = 256;
+
+/// A session while its steps run.
+pub struct SessionRun {
+    pub state: SessionState,
+    /// With `seed`, the key of the random numbers.
+    index: u64,
+    seed: u64,
+    pub is_alone: bool,
+    /// Has no statements, only the limit.
+    request: Request,
+    pub used: Used,
+    statements: u64,
+    total_changes: i64,
+    /// The open savepoints by name. One without a name stands for BEGIN.
+    savepoints: Vec<Option<String>>,
+    /// A statement that may write has run.
+    pub has_written: bool,
+    /// Without it, a COMMIT that would succeed fails.
+    pub may_commit: bool,
+}
+
+/// How a step ended.
+pub enum Stepped {
+    Done(StepResult),
+    /// The error has rolled back our transaction as well, with all steps so far.
+    Lost(SqlError),
+    /// The entry must be applied alone.
+    NeedsAlone,
+}
+
+impl SessionRun {
+    pub fn new(state: SessionState, index: u64, seed: u64, steps_max: u64, is_alone: bool) -> Self {
+        SessionRun {
+            state,
+            index,
+            seed,
+            is_alone,
+            request: Request { vm_steps_max: steps_max, ..Request::default() },
+            used: Used::nothing(),
+            statements: 0,
+            total_changes: 0,
+            savepoints: Vec::new(),
+            has_written: false,
+            may_commit: true,
+        }
+    }
+
+    pub fn is_autocommit(&self) -> bool {
+        self.savepoints.is_empty()
+    }
+
+    fn run(&self) -> Run<'_> {
+        let mut run = Run::of(RunEntry {
+            index: self.index,
+            seed: self.seed,
+            request: &self.request,
+            rows_from_reads: true,
+            is_script: false,
+            is_alone: self.is_alone,
+            session: Some(!self.is_autocommit()),
+        });
+        (run.statements, run.used, run.changes_set) = (self.statements, self.used, true);
+        run
+    }
+}
+
+fn done() -> Stepped {
+    Stepped::Done(Ok(StepRows::default()))
+}
+
+fn failed(code: Code, text: impl Into<String>) -> Stepped {
+    Stepped::Done(Err(SqlError::new(code, text)))
+}
+
+/// The error of a statement that has failed with this text.
+fn error_of(run: &Run<'_>, text: String) -> Stepped {
+    let code = match text.as_str() {
+        TEXT_FOREIGN_KEY => Code::FOREIGN_KEY,
+        TEXT_READ_TIMEOUT | TEXT_WRITE_TIMEOUT => Code::INTERRUPT,
+        TEXT_TOO_LARGE => Code::TOO_LARGE,
+        _ => run.sqlite_code.map_or(Code::ERROR, Code),
+    };
+    failed(code, text)
+}
+
+/// Makes the authorizer use the rules for sessions until it is dropped.
+struct SessionRules;
+
+impl SessionRules {
+    fn begin() -> SessionRules {
+        context::with(|c| c.is_session.set(true));
+        SessionRules
+    }
+}
+
+impl Drop for SessionRules {
+    fn drop(&mut self) {
+        context::with(|c| c.is_session.set(false));
+    }
+}
+
+impl Applier {
+    /// Puts the session's PRAGMAs in force. A transaction of ours must be open.
+    pub fn enter_session(&mut self, session: &SessionRun) -> Result<(), Fatal> {
+        self.switch_session_settings(PragmaSettings::decode(session.state.pragmas))?;
+        if session.state.defers_foreign_keys { self.defer_foreign_keys(true) } else { Ok(()) }
+    }
+
+    /// Takes them back. Foreign keys stay as they are until an entry needs them otherwise, because
+    /// SQLite compiles all statements again after each change.
+    pub fn leave_session(&mut self, session: &SessionRun) -> Result<(), Fatal> {
+        if session.state.defers_foreign_keys {
+            self.defer_foreign_keys(false)?;
+        }
+        let foreign_keys = self.pragmas.settings.foreign_keys;
+        self.switch_settings(PragmaSettings { foreign_keys, ..PragmaSettings::default() })
+    }
+
+    fn switch_session_settings(&mut self, settings: PragmaSettings) -> Result<(), Fatal> {
+        self.observers.schema.use_session_settings(settings);
+        self.switch_settings(settings)
+    }
+
+    pub fn run_step(
+        &mut self,
+        session: &mut SessionRun,
+        step: &Statement,
+    ) -> Result<Stepped, Fatal> {
+        let _rules = SessionRules::begin();
+        let base = self.connection.total_changes() - session.total_changes;
+        context::with(|c| c.total_changes_base.set(base));
+        let stepped = match Kind::of(&step.sql) {
+            Kind::Control(control) => self.run_control(session, control)?,
+            kind => {
+                session.has_written |= kind.writes();
+                let run = || self.run_step_statement(session, step);
+                let stepped = slow::watched(&step.sql, true, run)?;
+                if kind.writes() && session.is_autocommit() {
+                    self.end_deferral(session)?;
+                }
+                stepped
+            }
+        };
+        let base = context::with(|c| c.total_changes_base.get());
+        session.total_changes = self.connection.total_changes() - base;
+        Ok(match stepped {
+            Stepped::Done(Err(error)) if self.connection.is_autocommit() => {
+                session.savepoints.clear();
+                session.state.defers_foreign_keys = false;
+                if session.is_alone { Stepped::Lost(error) } else { Stepped::NeedsAlone }
+            }
+            stepped => stepped,
+        })
+    }
+
+    /// Prepares a statement without running it.
+    pub fn describe_step(
+        &mut self,
+        session: &SessionRun,
+        sql: &str,
+    ) -> Result<Result<Description, SqlError>, Fatal> {
+        let _rules = SessionRules::begin();
+        Ok(match self.prepare_step(&mut session.run(), sql)? {
+            Ok(cached) => Ok(statement::describe(&cached.statement)),
+            Err(Stepped::Done(Err(error))) => Err(error),
+            Err(_) => unreachable!("a session that describes is alone"),
+        })
+    }
+
+    fn prepare_step(
+        &mut self,
+        run: &mut Run<'_>,
+        sql: &str,
+    ) -> Result<Result<Cached<StatementInfo>, Stepped>, Fatal> {
+        if let Err(error) = statement::check_single(sql) {
+            return Ok(Err(Stepped::Done(Err(error))));
+        }
+        Ok(match self.next_statement(&mut Script::new(sql), run.entry) {
+            Ok(Some(cached)) => Ok(cached),
+            Ok(None) => Err(Stepped::Done(Err(statement::no_statement()))),
+            Err(error) if !run.entry.is_alone && blame(&error) == Blame::Unclear => {
+                Err(Stepped::NeedsAlone)
+            }
+            Err(error) if error.primary() == code::SQLITE_CORRUPT => {
+                return Err(Fatal::sqlite("reading the schema", &error));
+            }
+            Err(error) => {
+                let text = self.sql_error(run, error)?;
+                Err(error_of(run, text))
+            }
+        })
+    }
+
+    fn run_step_statement(
+        &mut self,
+        session: &mut SessionRun,
+        step: &Statement,
+    ) -> Result<Stepped, Fatal> {
+        let mut run = session.run();
+        let mut cached = match self.prepare_step(&mut run, &step.sql)? {
+            Ok(cached) => cached,
+            Err(stepped) => return Ok(stepped),
+        };
+        let meta = cached.meta;
+        if let Err(error) = statement::bind(&mut cached.statement, &step.parameters) {
+            return Ok(Stepped::Done(Err(error)));
+        }
+        if meta.noticed.control.is_some() {
+            return Ok(failed(Code::ERROR, "this form of the statement is not supported"));
+        }
+        if let Some((setting, value)) = meta.noticed.setting {
+            return self.run_session_setting(session, setting, value);
+        }
+        self.show_counters(&session.state, meta)?;
+        // These are what requests without a session see of the entries before them.
+        let shown = (self.record.last_insert_id, self.record.rows_affected);
+        let ran = self.run_statement(&mut run, &mut cached)?;
+        let (rowid, changes) = (self.record.last_insert_id, self.record.rows_affected);
+        (self.record.last_insert_id, self.record.rows_affected) = shown;
+        self.keep_statement(cached, run.entry);
+        let stepped = match ran {
+            Ran::NeedsAlone => Stepped::NeedsAlone,
+            Ran::Failed { text, .. } => error_of(&run, text),
+            Ran::Done(rows) => {
+                let Rows { columns, rows } = rows.unwrap_or_default();
+                let rows_affected = meta.dml.then_some(changes.cast_unsigned());
+                let last_insert_rowid = (meta.dml && kind::inserts(&step.sql)).then_some(rowid);
+                Stepped::Done(Ok(StepRows { columns, rows, rows_affected, last_insert_rowid }))
+            }
+        };
+        (session.statements, session.used) = (run.statements, run.used);
+        session.has_written |= meta.dml;
+        if meta.dml && matches!(stepped, Stepped::Done(Ok(_))) {
+            (session.state.last_insert_rowid, session.state.changes) = (rowid, changes);
+        }
+        Ok(stepped)
+    }
+
+    /// Makes `last_insert_rowid()` and `changes()` those of the session.
+    fn show_counters(&mut self, state: &SessionState, meta: StatementInfo) -> Result<(), Fatal> {
+        self.observers.counters.uses_changes |= meta.mentions_changes;
+        if self.observers.counters.uses_changes {
+            // Triggers can see SQLite's own number, which must not depend on the node.
+            self.reset_changes()?;
+        }
+        self.connection.set_last_insert_rowid(state.last_insert_rowid);
+        let (changes, total_changes) = (state.changes, self.connection.total_changes());
+        context::with(|c| c.changes.set(Changes::Hidden { changes, total_changes }));
+        Ok(())
+    }
+
+    fn run_session_setting(
+        &mut self,
+        session: &mut SessionRun,
+        setting: PragmaSetting,
+        value: i64,
+    ) -> Result<Stepped, Fatal> {
+        match setting {
+            PragmaSetting::DeferForeignKeys => {
+                session.state.defers_foreign_keys = value != 0;
+                self.defer_foreign_keys(value != 0)?;
+            }
+            // As in SQLite, it does nothing there.
+            PragmaSetting::ForeignKeys if !session.is_autocommit() => {}
+            _ => {
+                let settings = self.pragmas.settings.with(setting, value);
+                session.state.pragmas = settings.encode();
+                self.switch_session_settings(settings)?;
+            }
+        }
+        Ok(done())
+    }
+
+    fn end_deferral(&mut self, session: &mut SessionRun) -> Result<(), Fatal> {
+        match std::mem::take(&mut session.state.defers_foreign_keys) {
+            true => self.defer_foreign_keys(false),
+            false => Ok(()),
+        }
+    }
+
+    pub fn run_control(
+        &mut self,
+        session: &mut SessionRun,
+        control: Control,
+    ) -> Result<Stepped, Fatal> {
+        use SavepointStep::{Release, RollBackTo, Set};
+        let open = session.savepoints.len();
+        let (steps, at): (&[SavepointStep], usize) = match &control {
+            Control::Begin(_) if open > 0 => {
+                return Ok(failed(Code::ERROR, "cannot start a transaction within a transaction"));
+            }
+            Control::Commit | Control::Rollback if open == 0 => {
+                return Ok(Stepped::Done(Err(statement::no_transaction(&control))));
+            }
+            Control::Savepoint(_) if open == SAVEPOINTS_MAX => {
+                let text = format!("more than {SAVEPOINTS_MAX} savepoints are open");
+                return Ok(failed(Code::ERROR, text));
+            }
+            Control::Begin(_) | Control::Savepoint(_) => (&[Set], open),
+            Control::Commit => (&[Release], 0),
+            Control::Rollback => (&[RollBackTo, Release], 0),
+            Control::Release(name) | Control::RollbackTo(name) => {
+                let is_it = |open: &Option<String>| {
+                    open.as_ref().is_some_and(|open| open.eq_ignore_ascii_case(name))
+                };
+                let Some(at) = session.savepoints.iter().rposition(is_it) else {
+                    return Ok(Stepped::Done(Err(statement::no_transaction(&control))));
+                };
+                (
+                    if matches!(control, Control::Release(_)) { &[Release] } else { &[RollBackTo] },
+                    at,
+                )
+            }
+        };
+        if steps == [Release] && at == 0 {
+            if self.violates_foreign_keys() {
+                return Ok(failed(Code::FOREIGN_KEY, TEXT_FOREIGN_KEY));
+            }
+            if !session.may_commit {
+                return Ok(Stepped::Done(Err(statement::conflict())));
+            }
+        }
+        for step in steps {
+            if let Some(text) = self.move_client_savepoint(*step, at)? {
+                self.roll_back()?;
+                return Ok(failed(Code::ERROR, text));
+            }
+        }
+        match control {
+            Control::Begin(_) => session.savepoints.push(None),
+            Control::Savepoint(name) => session.savepoints.push(Some(name)),
+            Control::RollbackTo(_) => session.savepoints.truncate(at + 1),
+            _ => session.savepoints.truncate(at),
+        }
+        if session.is_autocommit() {
+            self.end_deferral(session)?;
+        }
+        Ok(done())
+    }
+}

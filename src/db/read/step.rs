@@ -1,0 +1,52 @@
+//! Collects what a reader answers to a step of a session.
+
+use crate::command::{
+    Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, VALUE_BYTES, ValueRef,
+};
+use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
+
+/// See the module.
+pub struct StepSink {
+    pub result: StepResult,
+    bytes: usize,
+}
+
+impl StepSink {
+    pub fn new() -> StepSink {
+        StepSink { result: Ok(StepRows::default()), bytes: 0 }
+    }
+}
+
+impl ResultSink for StepSink {
+    fn begin_rows(&mut self, columns: &[Column]) {
+        self.result = Ok(StepRows { columns: columns.to_vec(), ..StepRows::default() });
+        self.bytes = 0;
+    }
+
+    fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
+        let bytes = |value: &ValueRef<'_>| match value {
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
+            _ => VALUE_BYTES,
+        };
+        self.bytes += values.iter().map(bytes).sum::<usize>();
+        match &mut self.result {
+            Ok(result) if self.bytes <= ENTRY_RESULT_BYTES_MAX => {
+                result.rows.push(values.iter().map(|value| ValueRef::to_owned(*value)).collect());
+                Ok(())
+            }
+            _ => Err(SinkFull),
+        }
+    }
+
+    fn end_rows(&mut self, _: f64) {}
+
+    fn write(&mut self, _: i64, _: i64, _: f64) {}
+
+    fn error(&mut self, text: &str, _: bool) {
+        self.failed_read(Code::ERROR, text);
+    }
+
+    fn failed_read(&mut self, code: Code, text: &str) {
+        self.result = Err(SqlError::new(code, text));
+    }
+}

@@ -1,0 +1,180 @@
+//! A private, writable view of a snapshot of the database.
+//!
+//! It is an applier of its own, on an overlay in memory (`sqlite::overlay`). So statements run by
+//! the same code and the same rules as when their transaction is applied. One thread at a time.
+
+use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
+use crate::db::apply::applier::Applier;
+use crate::db::apply::run::Used;
+use crate::db::apply::session::{SessionRun, Stepped};
+use crate::db::fatal::{self, Fatal};
+use crate::db::own_table::record::{self, Record};
+use crate::db::read::unlisted::read_page;
+use crate::db::rules::context;
+use crate::db::sqlite::overlay::{CHANGED_BYTES_MAX, Overlay};
+use crate::db::sqlite::{Access, Connection, Interrupter, SqliteError};
+use crate::db::{limits, own_table};
+use std::path::Path;
+
+const BUSY_TIMEOUT_MS: i32 = 5000;
+/// The page caches, in KiB. What is changed beyond the first goes into the overlay.
+const CACHE_KIB: u32 = 1024;
+const SNAPSHOT_CACHE_KIB: u32 = 64;
+
+/// How a transaction begins.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    pub state: SessionState,
+    pub seed: u64,
+    pub vm_steps_max: u64,
+    /// Microseconds since the Unix epoch.
+    pub time_us: i64,
+    /// The time may still be moved, so that it is not before that of the last entry.
+    pub is_new: bool,
+}
+
+/// See the module. Between two transactions it holds no snapshot, but it keeps the schema and its
+/// prepared statements.
+pub struct Layer {
+    applier: Applier,
+    overlay: Overlay,
+    snapshot: Connection,
+    schema_version: i64,
+    pub session: SessionRun,
+    pub time_us: i64,
+}
+
+fn failed(error: SqliteError) -> Fatal {
+    Fatal::sqlite("opening a transaction", &error)
+}
+
+/// Holds the newest state of the database. Gives its record, schema version and number of pages.
+fn pin(snapshot: &Connection) -> Result<(Record, i64, u32), Fatal> {
+    snapshot.execute("BEGIN").map_err(failed)?;
+    let record = record::read(snapshot)?.ok_or_else(|| Fatal::new("it holds no applied row"))?;
+    let schema_version = own_table::number(snapshot, "PRAGMA schema_version")?;
+    Ok((record, schema_version, own_table::number(snapshot, "PRAGMA page_count")?))
+}
+
+impl Layer {
+    /// Begins a transaction on a new layer. `foreign_keys` is the setting of this node.
+    pub fn open(path: &Path, foreign_keys: bool, start: Start) -> Result<Layer, Fatal> {
+        fatal::forget_failures();
+        let snapshot = Connection::open(path, Access::ReadOnly, None).map_err(failed)?;
+        snapshot.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
+        snapshot.execute(&format!("PRAGMA cache_size = -{SNAPSHOT_CACHE_KIB}")).map_err(failed)?;
+        let (record, schema_version, pages) = pin(&snapshot)?;
+        let mut source =
+            own_table::prepare(&snapshot, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;
+        let read = Box::new(move |page, out: &mut [u8]| read_page(&mut source, page, out));
+        let overlay = Overlay::new(own_table::number(&snapshot, "PRAGMA page_size")?, pages, read);
+        // From now on the overlay counts its own changes.
+        overlay.reset(pages).map_err(failed)?;
+        let connection = overlay.connect().map_err(failed)?;
+        limits::set_all(&connection, 1);
+        let settings = format!("PRAGMA journal_mode = MEMORY; PRAGMA cache_size = -{CACHE_KIB}");
+        connection.execute(&settings).map_err(failed)?;
+        let applier = Applier::open_private(connection, record.clone(), foreign_keys)?;
+        let session = session_of(start);
+        let mut layer = Layer { applier, overlay, snapshot, schema_version, session, time_us: 0 };
+        layer.begin(record, start)?;
+        Ok(layer)
+    }
+
+    /// Begins another transaction. `None`: the schema has changed, and a new layer is needed.
+    pub fn reuse(mut self, start: Start) -> Result<Option<Layer>, Fatal> {
+        fatal::forget_failures();
+        let (record, schema_version, pages) = pin(&self.snapshot)?;
+        if schema_version != self.schema_version {
+            return Ok(None);
+        }
+        self.overlay.reset(pages).map_err(failed)?;
+        self.session = session_of(start);
+        self.begin(record, start)?;
+        Ok(Some(self))
+    }
+
+    fn begin(&mut self, record: Record, start: Start) -> Result<(), Fatal> {
+        self.time_us = match start.is_new {
+            true => time::after(record.time_us, start.time_us),
+            false => start.time_us,
+        };
+        self.applier.record = record;
+        let session = &self.session;
+        self.applier.in_context(|applier| {
+            applier.begin()?;
+            applier.enter_session(session)
+        })
+    }
+
+    /// Ends the transaction and gives the snapshot up. `None`: the layer is not worth keeping.
+    pub fn end(mut self) -> Option<Layer> {
+        let is_plain = !self.applier.observers.schema.is_changed()
+            && !self.applier.connection.is_autocommit()
+            && self.changed_bytes() == 0;
+        if !is_plain {
+            return None;
+        }
+        let session = &self.session;
+        let ended = self.applier.in_context(|applier| {
+            applier.leave_session(session)?;
+            applier.roll_back()
+        });
+        (ended.is_ok() && self.snapshot.execute("ROLLBACK").is_ok()).then_some(self)
+    }
+
+    /// Runs a step. The outer error means that the transaction cannot go on.
+    pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
+        fatal::forget_failures();
+        let (session, time_us) = (&mut self.session, self.time_us);
+        // Each result has a limit of its own, and written bytes are counted for each thread.
+        session.used = Used { steps: session.used.steps, ..Used::nothing() };
+        let stepped = self.applier.in_context(|applier| {
+            context::with(|c| c.now_us.set(Some(time_us)));
+            applier.run_step(session, step)
+        });
+        if self.overlay.is_full() {
+            let text = format!("it has changed more than {} MiB", CHANGED_BYTES_MAX >> 20);
+            return Err(SqlError::new(Code::FULL, text));
+        }
+        let result = match stepped.map_err(|fatal| self.unavailable(fatal))? {
+            Stepped::Done(result) => result,
+            Stepped::Lost(error) => Err(error),
+            Stepped::NeedsAlone => unreachable!("a layer serves one transaction"),
+        };
+        match result {
+            // The applier would not reach these limits at the same place.
+            Err(error) if [Code::INTERRUPT, Code::NOMEM].contains(&error.code) => Err(error),
+            result => Ok(result),
+        }
+    }
+
+    pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
+        fatal::forget_failures();
+        let session = &self.session;
+        let described = self.applier.in_context(|applier| applier.describe_step(session, sql));
+        if self.applier.connection.is_autocommit() {
+            return Err(SqlError::new(Code::ERROR, "a statement could not be prepared"));
+        }
+        described.map_err(|fatal| self.unavailable(fatal))
+    }
+
+    /// Only the applier ends the process when the machine fails.
+    fn unavailable(&self, fatal: Fatal) -> SqlError {
+        let text = self.overlay.failure().map_or(fatal.text, |cause| cause.text);
+        SqlError::new(Code::UNAVAILABLE, text)
+    }
+
+    pub fn changed_bytes(&self) -> usize {
+        self.overlay.changed_bytes()
+    }
+
+    pub fn interrupter(&self) -> Interrupter {
+        self.applier.connection.interrupter()
+    }
+}
+
+/// The index of the entry is not known yet, so the random numbers do not depend on it.
+fn session_of(start: Start) -> SessionRun {
+    SessionRun::new(start.state, 0, start.seed, start.vm_steps_max, true)
+}

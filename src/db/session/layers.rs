@@ -1,0 +1,303 @@
+//! The layers of a node: one for each open transaction, and idle ones for the next. Any thread.
+//!
+//! A client may never come back, so its layer can be taken away at any time: when a limit is
+//! reached, or before the database is replaced.
+
+use super::layer::Layer;
+pub use super::layer::Start;
+use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult};
+use crate::db::fatal::Fatal;
+use crate::db::read::pool::{LongRead, Readers};
+use crate::db::sqlite::Interrupter;
+use crate::sys::machine::memory;
+use crate::telemetry::metrics::OpenTransaction;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+/// Open transactions of a node, and those of one user among them.
+const OPEN_MAX: usize = 256;
+const OPEN_FOR_USER_MAX: usize = 192;
+/// Statements of one transaction, and their bytes. They must fit into one log entry.
+const STATEMENTS_MAX: usize = 100_000;
+const STATEMENT_BYTES_MAX: usize = 12 * 1024 * 1024;
+/// Changed pages and statements of all transactions of a node.
+const NODE_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A transaction is rolled back after this time without a statement, and after this time in all.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+const LIFE_MAX: Duration = Duration::from_secs(300);
+/// A layer that nobody has used for this time is closed.
+const SPARE_TIME: Duration = Duration::from_secs(5);
+/// An interrupt ends only one statement, so it is repeated.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
+
+/// See the module.
+#[derive(Default)]
+pub struct Layers {
+    pool: Mutex<Pool>,
+    bytes: AtomicUsize,
+}
+
+#[derive(Default)]
+struct Pool {
+    /// The one that was used last is at the end.
+    spare: Vec<(Layer, Instant)>,
+    lent: Vec<Arc<Slot>>,
+    /// Rises when the layers that exist must not be used again.
+    generation: u64,
+    is_watched: bool,
+}
+
+/// The place of a layer while a transaction has it. It is locked while a statement runs.
+struct Slot {
+    held: Mutex<Option<Held>>,
+    user: String,
+    since: Instant,
+    generation: u64,
+    interrupter: OnceLock<Interrupter>,
+    /// Why the transaction was rolled back.
+    ended: OnceLock<SqlError>,
+}
+
+struct Held {
+    layer: Layer,
+    long_read: LongRead,
+    used_at: Instant,
+    statements: usize,
+    statement_bytes: usize,
+    /// Its part of `Layers::bytes`.
+    bytes: usize,
+    _open: OpenTransaction,
+}
+
+fn rolled_back(code: Code, why: &str) -> SqlError {
+    SqlError::new(code, format!("the transaction is rolled back: {why}"))
+}
+
+impl Layers {
+    fn take_out(&self, held: &mut Option<Held>) -> Option<Layer> {
+        let held = held.take()?;
+        self.bytes.fetch_sub(held.bytes, Ordering::Relaxed);
+        Some(held.layer)
+    }
+
+    /// Rolls a transaction back. False: its statement still runs after `wait`.
+    fn end(&self, slot: &Slot, why: SqlError, wait: Duration) -> bool {
+        let _ = slot.ended.set(why);
+        slot.interrupter.get().inspect(|interrupter| interrupter.interrupt());
+        slot.held.try_lock_for(wait).map(|mut held| self.take_out(&mut held)).is_some()
+    }
+
+    /// New transactions get new layers: the extensions, settings or statistics have changed.
+    pub(in crate::db) fn renew(&self) {
+        let mut pool = self.pool.lock();
+        pool.generation += 1;
+        pool.spare.clear();
+    }
+
+    /// Rolls all transactions back, and returns when no layer has the database open.
+    pub(in crate::db) fn close(&self) {
+        self.renew();
+        let lent = self.pool.lock().lent.clone();
+        for slot in lent {
+            let why = || rolled_back(Code::BUSY, "the database is being replaced");
+            while !self.end(&slot, why(), INTERRUPT_INTERVAL) {}
+        }
+    }
+
+    /// True: from now on the caller must call [`Layers::enforce_limits`] every second.
+    pub fn needs_watching(&self) -> bool {
+        !std::mem::replace(&mut self.pool.lock().is_watched, true)
+    }
+
+    /// Ends transactions that take too long, and closes spare layers. It does not wait. False:
+    /// nothing is left to watch.
+    pub fn enforce_limits(&self, now: Instant) -> bool {
+        let lent = self.pool.lock().lent.clone();
+        for slot in lent {
+            let seen = slot.held.try_lock().and_then(|held| {
+                held.as_ref().map(|held| (now - held.used_at, held.long_read.is_ended()))
+            });
+            let why = match seen {
+                Some((idle, _)) if idle > IDLE_MAX => {
+                    format!("it was idle for more than {} seconds", IDLE_MAX.as_secs())
+                }
+                Some((_, true)) => "its snapshot kept the -wal file from being reused".to_owned(),
+                _ if now - slot.since > LIFE_MAX => {
+                    format!("it was open for more than {} seconds", LIFE_MAX.as_secs())
+                }
+                _ => continue,
+            };
+            self.end(&slot, rolled_back(Code::TIMEOUT, &why), Duration::ZERO);
+        }
+        let mut pool = self.pool.lock();
+        pool.lent.retain(|slot| slot.is_in_use());
+        pool.spare.retain(|(_, since)| now - *since < SPARE_TIME);
+        pool.is_watched = !pool.lent.is_empty() || !pool.spare.is_empty();
+        let is_watched = pool.is_watched;
+        drop(pool);
+        if !is_watched {
+            memory::release();
+        }
+        is_watched
+    }
+
+    /// Counts a new transaction, and gives it a spare layer if there is one.
+    fn admit(&self, user: &str) -> Result<(Arc<Slot>, Option<Layer>), SqlError> {
+        let mut pool = self.pool.lock();
+        if pool.lent.len() >= OPEN_MAX {
+            let why = format!("this node has {OPEN_MAX} open transactions");
+            return Err(rolled_back(Code::LIMIT, &why));
+        }
+        let of_user = pool.lent.iter().filter(|slot| !user.is_empty() && slot.user == user);
+        if of_user.count() >= OPEN_FOR_USER_MAX {
+            let why = format!("its user has {OPEN_FOR_USER_MAX} open transactions on this node");
+            return Err(rolled_back(Code::LIMIT, &why));
+        }
+        let slot = Arc::new(Slot {
+            held: Mutex::new(None),
+            user: user.to_owned(),
+            since: Instant::now(),
+            generation: pool.generation,
+            interrupter: OnceLock::new(),
+            ended: OnceLock::new(),
+        });
+        pool.lent.push(Arc::clone(&slot));
+        Ok((slot, pool.spare.pop().map(|(layer, _)| layer)))
+    }
+}
+
+impl Slot {
+    fn is_in_use(&self) -> bool {
+        self.ended.get().is_none() || self.held.try_lock().is_none_or(|held| held.is_some())
+    }
+}
+
+/// The layer of an open transaction. Dropping it rolls the transaction back.
+pub struct OpenLayer {
+    readers: Arc<Readers>,
+    slot: Arc<Slot>,
+    /// The time that its SQL sees.
+    pub time_us: i64,
+    /// These three are as after the last step.
+    pub state: SessionState,
+    pub is_autocommit: bool,
+    pub has_written: bool,
+}
+
+impl OpenLayer {
+    /// Begins a transaction on the newest state of the database. `user` is empty if there is none.
+    pub fn begin(readers: &Arc<Readers>, user: &str, start: Start) -> Result<OpenLayer, SqlError> {
+        let unavailable = |why: &str| rolled_back(Code::UNAVAILABLE, why);
+        let opened = readers.as_read(|foreign_keys| {
+            let (slot, spare) = readers.layers().admit(user)?;
+            let mut open = OpenLayer {
+                readers: Arc::clone(readers),
+                slot,
+                time_us: 0,
+                state: start.state,
+                is_autocommit: true,
+                has_written: false,
+            };
+            let begin = || -> Result<Layer, Fatal> {
+                let reused = spare.map(|layer| layer.reuse(start)).transpose()?.flatten();
+                reused.map_or_else(|| Layer::open(readers.path(), foreign_keys, start), Ok)
+            };
+            let layer = begin().map_err(|fatal| unavailable(&fatal.text))?;
+            open.time_us = layer.time_us;
+            let _ = open.slot.interrupter.set(layer.interrupter());
+            *open.slot.held.lock() = Some(Held {
+                layer,
+                long_read: readers.register_long_read(),
+                used_at: Instant::now(),
+                statements: 0,
+                statement_bytes: 0,
+                bytes: 0,
+                _open: OpenTransaction::new(),
+            });
+            Ok(open)
+        });
+        opened.map_err(|error| unavailable(&error.to_string()))?
+    }
+
+    /// Runs a step. After the outer error the transaction is rolled back.
+    pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
+        let node_bytes = &self.readers.layers().bytes;
+        let (result, after) = self.with(|held| {
+            held.statements += 1;
+            held.statement_bytes += entry_bytes(step);
+            if held.statements > STATEMENTS_MAX || held.statement_bytes > STATEMENT_BYTES_MAX {
+                let mib = STATEMENT_BYTES_MAX >> 20;
+                let why =
+                    format!("it has more than {STATEMENTS_MAX} statements, or {mib} MiB of them");
+                return Err(SqlError::new(Code::FULL, why));
+            }
+            let result = held.layer.run(step)?;
+            let more =
+                (held.statement_bytes + held.layer.changed_bytes()).saturating_sub(held.bytes);
+            held.bytes += more;
+            if node_bytes.fetch_add(more, Ordering::Relaxed) + more > NODE_BYTES_MAX {
+                let mib = NODE_BYTES_MAX >> 20;
+                let why = format!("the open transactions of this node hold more than {mib} MiB");
+                return Err(SqlError::new(Code::LIMIT, why));
+            }
+            let session = &held.layer.session;
+            Ok((result, (session.state, session.is_autocommit(), session.has_written)))
+        })?;
+        (self.state, self.is_autocommit, self.has_written) = after;
+        Ok(result)
+    }
+
+    /// Prepares a statement without running it. After the outer error the transaction is rolled
+    /// back.
+    pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
+        self.with(|held| held.layer.describe(sql))
+    }
+
+    pub fn keep_alive(&mut self) {
+        let _ = self.with(|_| Ok(()));
+    }
+
+    /// Why the transaction was rolled back, if it was.
+    pub fn ended(&self) -> Option<SqlError> {
+        self.slot.ended.get().cloned()
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut Held) -> Result<T, SqlError>) -> Result<T, SqlError> {
+        let mut guard = self.slot.held.lock();
+        if let Some(held) = guard.as_mut().filter(|_| self.slot.ended.get().is_none()) {
+            let result = work(held);
+            held.used_at = Instant::now();
+            match result {
+                Ok(result) if self.slot.ended.get().is_none() => return Ok(result),
+                Ok(_) => {}
+                Err(error) => drop(self.slot.ended.set(rolled_back(error.code, &error.message))),
+            }
+        }
+        self.readers.layers().take_out(&mut guard);
+        Err(self.ended().expect("a layer is only taken away for a reason"))
+    }
+}
+
+impl Drop for OpenLayer {
+    fn drop(&mut self) {
+        let layers = self.readers.layers();
+        // The slot stays locked and listed until the layer is spare or closed: see `Layers::close`.
+        let mut held = self.slot.held.lock();
+        let is_sound = self.slot.ended.get().is_none() && !std::thread::panicking();
+        let layer = layers.take_out(&mut held).filter(|_| is_sound).and_then(Layer::end);
+        let mut pool = layers.pool.lock();
+        if let Some(layer) = layer.filter(|_| pool.generation == self.slot.generation) {
+            pool.spare.push((layer, Instant::now()));
+        }
+        pool.lent.retain(|slot| !Arc::ptr_eq(slot, &self.slot));
+    }
+}
+
+/// At least the bytes of a step in a log entry.
+fn entry_bytes(step: &Statement) -> usize {
+    let name = |name: &Option<String>| name.as_ref().map_or(0, String::len);
+    let parameters = step.parameters.iter().map(|p| 9 + name(&p.name) + p.value.bytes());
+    25 + step.sql.len() + parameters.sum::<usize>()
+}

@@ -1,0 +1,17 @@
+//! What sessions need of the database.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `kind` | tells from its text how a step must be served |
+//! | `statement` | parameters, descriptions and digests of steps |
+//! | `layer` | a private, writable view of a snapshot, on which an open transaction runs |
+//! | `layers` | the layers of a node, and their limits |
+//!
+//! `apply::session` runs the steps, on a layer and in the applier alike.
+
+pub mod kind;
+mod layer;
+pub mod layers;
+pub mod statement;
+#[cfg(test)]
+mod tests;

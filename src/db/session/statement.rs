@@ -1,0 +1,122 @@
+//! What is done with the statement of a step in the same way wherever it runs. Any thread.
+
+use super::kind::{self, Agreed, Control};
+use crate::command::{Code, Column, Description, Parameter, SqlError, StepResult, StepRows, Told};
+use crate::db::split;
+use crate::db::sqlite::{PreparedStatement, SqliteError};
+use crate::db::tokens::Tokens;
+
+impl From<SqliteError> for SqlError {
+    fn from(error: SqliteError) -> SqlError {
+        SqlError::new(Code(error.code), error.text)
+    }
+}
+
+/// Fails unless the text is exactly one statement.
+pub fn check_single(sql: &str) -> Result<(), SqlError> {
+    let statements = match sql.contains(';') {
+        true => split::statements(sql).len(),
+        false => Tokens::new(sql).take(1).count(),
+    };
+    match statements {
+        0 => Err(no_statement()),
+        1 => Ok(()),
+        _ => {
+            Err(SqlError::new(Code::MANY_STATEMENTS, "SQL string contains more than one statement"))
+        }
+    }
+}
+
+pub fn no_statement() -> SqlError {
+    SqlError::new(Code::NO_STATEMENT, "SQL string does not contain any statement")
+}
+
+/// Gives each placeholder its value: by position, or by its name with or without the prefix. Every
+/// placeholder needs a value, and every value a placeholder.
+pub fn bind(statement: &mut PreparedStatement, parameters: &[Parameter]) -> Result<(), SqlError> {
+    let invalid = |text: String| SqlError::new(Code::ARGUMENTS, text);
+    let wanted = statement.parameter_count();
+    let miscounted =
+        || invalid(format!("the statement has {wanted} parameters, got {}", parameters.len()));
+    if parameters.len() > wanted {
+        return Err(miscounted());
+    }
+    let mut is_used = vec![false; parameters.len()];
+    for number in 1..=wanted {
+        let name = statement.parameter_name(number);
+        let named = |name: &str| parameters.iter().position(|p| p.name.as_deref() == Some(name));
+        let at = match (parameters.get(number - 1), name) {
+            (Some(Parameter { name: None, .. }), _) => number - 1,
+            (Some(parameter), _) if parameter.name.as_deref() == name => number - 1,
+            (_, Some(name)) => named(name)
+                .or_else(|| named(&name[1..]))
+                .ok_or_else(|| invalid(format!("the parameter {name} has no value")))?,
+            (_, None) => return Err(miscounted()),
+        };
+        is_used[at] = true;
+        statement.bind(number, parameters[at].value.as_ref())?;
+    }
+    match is_used.iter().position(|is_used| !is_used) {
+        Some(at) => {
+            let name = parameters[at].name.as_deref().unwrap_or("?");
+            Err(invalid(format!("the statement has no parameter {name}")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The columns, with their types as they are written in the schema.
+pub fn columns(statement: &PreparedStatement) -> Vec<Column> {
+    let column = |index| Column {
+        name: statement.column_name(index).to_owned(),
+        decl_type: statement.column_decl_type(index).unwrap_or("").to_owned(),
+    };
+    (0..statement.column_count()).map(column).collect()
+}
+
+pub fn describe(statement: &PreparedStatement) -> Description {
+    let name = |number| statement.parameter_name(number).map(str::to_owned);
+    Description {
+        parameters: (1..=statement.parameter_count()).map(name).collect(),
+        columns: columns(statement),
+        is_explain: statement.is_explain(),
+        is_readonly: statement.is_readonly(),
+    }
+}
+
+/// The digest of a result. It covers only what is the same on all nodes: otherwise they would not
+/// agree on whether a transaction commits.
+pub fn digest(sql: &str, result: &StepResult) -> u128 {
+    match (kind::agreed(sql), result) {
+        (Agreed::Nothing, _) => Told::ANY,
+        (Agreed::Rows, Ok(StepRows { columns, rows, .. })) => {
+            let of_row = |row: &Vec<_>| {
+                let (columns, rows) = (columns.clone(), vec![row.clone()]);
+                Told::digest(&Ok(StepRows { columns, rows, ..StepRows::default() }))
+            };
+            rows.iter().map(of_row).fold(1, u128::wrapping_add)
+        }
+        _ => Told::digest(result),
+    }
+}
+
+/// Whether a step has given the result that its client was told.
+pub fn is_as_told(sql: &str, result: &StepResult, told: u128) -> bool {
+    told == Told::ANY || told == digest(sql, result)
+}
+
+pub fn conflict() -> SqlError {
+    let text = "database is locked: another write has changed what this transaction has read. \
+                It is rolled back: run it again";
+    SqlError::new(Code::BUSY, text)
+}
+
+/// SQLite's error if the transaction or the savepoint that the statement is about does not exist.
+pub fn no_transaction(control: &Control) -> SqlError {
+    let text = match control {
+        Control::Release(name) | Control::RollbackTo(name) => format!("no such savepoint: {name}"),
+        Control::Rollback => "cannot rollback - no transaction is active".to_owned(),
+        _ => "cannot commit - no transaction is active".to_owned(),
+    };
+    SqlError::new(Code::ERROR, text)
+}

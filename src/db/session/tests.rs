@@ -1,0 +1,1 @@
+//! Sessions on layers and in the applier.
