@@ -28,6 +28,8 @@ pub(super) fn operation(
         | Call::Fate { .. }
         | Call::SendCopy { .. }
         | Call::ShortOfSpace => None,
+        // The session checks each statement.
+        Call::Stream(_) => None,
         // A member that joins again keeps its vote. So a client that may only add read replicas
         // must not use the name of a voter.
         Call::Join(request) if request.voter || is_voter(&request.id) => Some(Operation::Join),

@@ -90,6 +90,9 @@ impl Service for Inbound {
                 self.coordinator.read_index_for_peer(level, reply)
             }
             Call::Turn { id, step } => self.coordinator.turn_for_peer(id, step, reply),
+            Call::Stream(request) => {
+                self.coordinator.stream_for_peer(call.callers.as_slice(), request, reply)
+            }
             Call::Verify { timeout } => self.coordinator.verify_for_peer(timeout, reply),
             Call::SendCopy { id } => match self.coordinator.leading() {
                 Ok(node) => {

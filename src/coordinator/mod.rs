@@ -23,6 +23,7 @@ mod outside;
 pub mod peers;
 pub mod queue;
 pub mod read;
+pub(crate) mod relay;
 mod session;
 pub mod space;
 pub mod status;
@@ -148,6 +149,7 @@ pub struct Coordinator {
     net: OnceLock<NetHandle>,
     verifier: OnceLock<VerifierHandle>,
     membership: OnceLock<Arc<dyn Membership>>,
+    relay: OnceLock<relay::RelayReceiver>,
     /// What else this node does, for `/status` and the alarms.
     services: Mutex<Vec<Arc<dyn Service>>>,
     /// When a client of this node last received a whole backup.
@@ -170,6 +172,7 @@ impl Coordinator {
             net: OnceLock::new(),
             verifier: OnceLock::new(),
             membership: OnceLock::new(),
+            relay: OnceLock::new(),
             services: Mutex::default(),
             last_backup: Mutex::default(),
             me: me.clone(),
@@ -234,7 +237,7 @@ impl Coordinator {
         self.net.get()
     }
 
-    fn timer(&self) -> &TimerHandle {
+    pub(crate) fn timer(&self) -> &TimerHandle {
         &self.timer
     }
 

@@ -19,6 +19,11 @@ fn decode(value: &str) -> Option<Credentials> {
         let (scheme, rest) = value.split_at_checked(known.len())?;
         scheme.eq_ignore_ascii_case(known).then_some(rest)
     })?;
+    of_token(encoded)
+}
+
+/// The name and password in a token: base64 of `name:password`.
+pub fn of_token(encoded: &str) -> Option<Credentials> {
     let text = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
     let (username, password) = text.split_once(':')?;
     Credentials::new(username.to_owned(), password.to_owned())

@@ -13,6 +13,7 @@ use super::params::{self, Flag, Params};
 use super::reply::{self, ApiReply};
 use super::router::{self, Route};
 use super::sites;
+use super::streams::{self, Streams};
 use crate::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
 use crate::changes::Hub;
 use crate::cluster::disco::Source;
@@ -84,6 +85,7 @@ impl ApiCall {
 pub struct Front {
     api: Arc<Api>,
     common: Arc<CommonHeaders>,
+    streams: Option<Arc<Streams>>,
 }
 
 /// The result of the checks for a request that passed them.
@@ -107,7 +109,12 @@ impl Front {
             allow_origin: api.config.http.allow_origin.clone(),
             authenticates: api.access.is_on(),
         });
-        Front { api: Arc::new(api), common }
+        Front { api: Arc::new(api), common, streams: None }
+    }
+
+    /// The same front with transactions and Hrana.
+    pub(crate) fn with_streams(self, streams: Arc<Streams>) -> Front {
+        Front { streams: Some(streams), ..self }
     }
 
     /// Runs the checks. It changes nothing, because it may be called twice for a request.
@@ -130,8 +137,15 @@ impl Front {
         }
         let caller = basic::caller(head.headers);
         let origin = Origin::new(head.peer.ip());
-        match access.check(&caller, Some(origin), route.permissions) {
+        let verdict = match route.has_sessions() {
+            true => streams::admission(access, &caller, origin),
+            false => access.check(&caller, Some(origin), route.permissions),
+        };
+        match verdict {
             Verdict::Permitted => {}
+            Verdict::Refused if route.has_sessions() => {
+                return Err(Refused { route: Some(route), answer: streams::unauthorized(&caller) });
+            }
             Verdict::Refused => return Err(Refused::by(route, 401)),
             Verdict::Later(wait) => return Err(Refused::until(route, wait)),
         }
@@ -156,7 +170,7 @@ impl Front {
         if let Some(hits) = route.hits {
             hits.add(1);
         }
-        if self.api.access.is_on() && !route.permissions.is_empty() {
+        if self.api.access.is_on() && (!route.permissions.is_empty() || route.has_sessions()) {
             let counter = if is_permitted { &vars::http::AUTH_OK } else { &vars::http::AUTH_FAIL };
             counter.add(1);
         }
@@ -220,10 +234,14 @@ impl Handler for Front {
             Err(refused) => reply.send(self.refuse(refused)),
             Ok(Admitted { route, params, caller }) => {
                 self.count(route, true);
-                (route.handle)(
-                    ApiCall { api: self.api.clone(), request, params, caller, started, turn: None },
-                    reply,
-                );
+                let api = self.api.clone();
+                let call = ApiCall { api, request, params, caller, started, turn: None };
+                match &self.streams {
+                    Some(streams) if Streams::takes(route, &call) => {
+                        streams.handle(route, call, reply)
+                    }
+                    _ => (route.handle)(call, reply),
+                }
             }
         }
     }

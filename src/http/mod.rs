@@ -6,6 +6,7 @@
 //!   (the table of paths) and `sites` (what pages of other sites may not do).
 //! - `handlers` has one file for each endpoint. They read the body with `statements` and `scan`
 //!   (JSON), and `rewrite` is for `/db/sql`.
+//! - `streams` has the requests that belong together: transactions, and libSQL's protocol.
 //! - `coordinator::Backend` lists what the handlers need from the node.
 //! - `results`, `exact`, `errors`, `reply` and `headers` make the answer.
 //!
@@ -31,8 +32,12 @@ pub mod router;
 mod scan;
 mod sites;
 pub mod statements;
+mod streams;
 
 pub use front::Front;
+pub(crate) use streams::Streams;
+#[doc(hidden)]
+pub use streams::fuzz_hrana;
 
 #[doc(hidden)]
 pub use crate::released::http::*;

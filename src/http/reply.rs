@@ -1,6 +1,6 @@
 //! Makes and sends the answers of the API.
 
-use super::engine::{Responder, Response, ResponseBody};
+use super::engine::{Dialog, Responder, Response, ResponseBody};
 use super::headers::{self, CommonHeaders};
 use crate::telemetry::metrics::Endpoint;
 use std::fmt::Display;
@@ -43,6 +43,18 @@ impl ApiReply {
             endpoint.answered(response.status, started.elapsed());
             response
         });
+    }
+
+    /// Runs `work` on a worker, which may answer or wait again.
+    pub(super) fn resume(self, work: impl FnOnce(ApiReply) + Send + 'static) {
+        let ApiReply { responder, common, endpoint, started } = self;
+        responder.resume(move |responder| work(ApiReply { responder, common, endpoint, started }));
+    }
+
+    /// Accepts a WebSocket.
+    pub(super) fn upgrade(self, mut response: Response, dialog: Box<dyn Dialog>) {
+        self.common.add_to(&mut response);
+        self.responder.upgrade(response, dialog);
     }
 }
 

@@ -7,6 +7,7 @@ use super::handlers::{
 };
 use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
+use super::streams;
 use crate::auth::Permission;
 use crate::telemetry::metrics::Endpoint;
 use crate::telemetry::vars::{self, Counter};
@@ -38,6 +39,10 @@ pub struct Route {
 
 /// What `/metrics` tells apart. The endpoints of operators and unknown paths are one.
 pub static ENDPOINTS: [&Endpoint; 6] = [&EXECUTE, &QUERY, &REQUEST, &BACKUP, &LOAD, &OTHER];
+/// The same for the routes with sessions.
+pub(super) static SESSION_ENDPOINTS: [&Endpoint; 2] = [&TRANSACTION, &HRANA];
+static TRANSACTION: Endpoint = Endpoint::new("transaction");
+static HRANA: Endpoint = Endpoint::new("hrana");
 static EXECUTE: Endpoint = Endpoint::new("execute");
 static QUERY: Endpoint = Endpoint::new("query");
 static REQUEST: Endpoint = Endpoint::new("request");
@@ -48,6 +53,12 @@ pub static OTHER: Endpoint = Endpoint::new("other");
 impl Route {
     pub fn allows(&self, method: &str) -> bool {
         self.methods.is_empty() || self.methods.contains(&method)
+    }
+
+    /// Whether `streams` serves it. The client needs the permission to read or to write, and the
+    /// session checks each statement.
+    pub(super) fn has_sessions(&self) -> bool {
+        SESSION_ENDPOINTS.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
     }
 
     fn matches(&self, path: &str) -> bool {
@@ -70,6 +81,8 @@ pub fn takes_database(path: &str) -> bool {
 
 /// Its body is a file that is never in memory as a whole, like a database.
 pub(super) const IMPORT: &str = "/db/import";
+
+pub(super) const TRANSACTIONS: &str = "/db/transactions";
 
 const GET: &[&str] = &["GET"];
 const POST: &[&str] = &["POST"];
@@ -132,6 +145,15 @@ static ROUTES: &[Route] = &[
     route("/db/load", Prefix, POST, &[Load], load::handle).counted(&vars::http::LOADS).measured(&LOAD),
     route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
     route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),
+    route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),
+    route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v3/cursor", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v1/execute", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v1/batch", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v1", Exact, GET, &[], streams::version),
+    route("/v2", Exact, GET, &[], streams::version),
+    route("/v3", Exact, GET, &[], streams::version),
     route("/boot", Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
     route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),
     route("/reap", Exact, POST, &[Snapshot], admin::reap).counted(&vars::http::USER_REAPS),

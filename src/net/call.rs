@@ -69,6 +69,8 @@ pub enum Call {
     ShortOfSpace,
     /// Asks which extensions of SQLite the node was started with.
     Extensions,
+    /// A client's request for a stream or a transaction that the node holds (`http::streams`).
+    Stream(Vec<u8>),
     /// About the turn of an interactive transaction. For the leader, from feature level 3 on.
     Turn { id: u64, step: TurnStep },
 }
@@ -189,6 +191,8 @@ pub enum CallAnswer {
     Hash(Option<[u8; 32]>),
     Fate(Fate),
     Extensions(Extensions),
+    /// The answer for the client of a stream.
+    Stream(Vec<u8>),
     NotLeader {
         leader: Option<LeaderHint>,
     },

@@ -26,6 +26,7 @@
 //!             ShortOfSpace 15: nothing
 //!             Extensions 16: nothing
 //!             Turn 17:      id u64, step u8 (1 take, 2 renew, 3 end)
+//!             Stream 32:    bytes
 //! answer    = version u8 = 3, kind u8, body
 //! body      = Done 1:       nothing
 //!             Meta 2:       id, api_url, version, commit_index u64, is_leader u8, optional cluster u128,
@@ -40,6 +41,7 @@
 //!             Fate 10:      u8 (1 open, 2 past, 3 withheld)
 //!             Readmissible 11: running, in milliseconds u64
 //!             Extensions 12: bytes, as in a log entry
+//!             Stream 32:    bytes
 //! fetch     = version u8 = 3, callers, what is wanted
 //! ```
 
@@ -82,6 +84,7 @@ fn body_bytes(call: &Call) -> usize {
         Call::Write(write) => 16 + write.payload.len(),
         Call::Join(JoinRequest { id, address, .. })
         | Call::Notify(Candidate { id, address, .. }) => 64 + id.len() + address.len(),
+        Call::Stream(request) => 16 + request.len(),
         Call::Remove { id } => 16 + id.len(),
         Call::Readmit(readmission) => 64 + readmission.id.0.len(),
         _ => 64,
@@ -93,6 +96,7 @@ pub fn answer_bytes(answer: &CallAnswer) -> usize {
     match answer {
         CallAnswer::Written { outcome, .. } => 64 + outcome.len(),
         CallAnswer::Meta(meta) => 64 + meta.id.len() + meta.api_url.len() + meta.version.len(),
+        CallAnswer::Stream(answer) => 16 + answer.len(),
         CallAnswer::Failed(failure) => 16 + failure.text.len(),
         _ => 64,
     }
@@ -186,6 +190,10 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
             put_u64(out, *id);
             out.push(*step as u8);
         }
+        Call::Stream(request) => {
+            out.push(32);
+            put_bytes(out, request);
+        }
         Call::Readmit(Readmission { id, cluster, incarnation, removed }) => {
             out.push(14);
             put_text(out, &id.0)?;
@@ -273,6 +281,10 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
         CallAnswer::Extensions(extensions) => {
             out.push(12);
             put_bytes(out, &extensions.encode());
+        }
+        CallAnswer::Stream(answer) => {
+            out.push(32);
+            put_bytes(out, answer);
         }
         CallAnswer::Verified { report } => {
             out.push(9);
@@ -441,6 +453,7 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
                 _ => return Err(CodecError("unknown step of a turn")),
             },
         },
+        32 => Call::Stream(rest.bytes()?.to_vec()),
         12 => Call::Verify { timeout: Duration::from_millis(rest.u64()?) },
         13 => Call::Fate { entry: Index(rest.u64()?) },
         14 => Call::Readmit(Readmission {
@@ -464,6 +477,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
     rest.version()?;
     let answer = match rest.u8()? {
         1 => CallAnswer::Done,
+        32 => CallAnswer::Stream(rest.bytes()?.to_vec()),
         2 => CallAnswer::Meta(NodeInfo {
             id: rest.string()?,
             api_url: rest.string()?,

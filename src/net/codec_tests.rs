@@ -84,6 +84,7 @@ fn plain_calls() -> Vec<Call> {
         Call::Fate { entry: Index(13) },
         Call::ShortOfSpace,
         Call::Turn { id: u64::MAX, step: super::call::TurnStep::Renew },
+        Call::Stream(b"a request".to_vec()),
         Call::Extensions,
         Call::Readmit(Readmission { id: NodeId("n1".into()), cluster, incarnation, removed: true }),
     ]
@@ -104,6 +105,7 @@ fn answers() -> Vec<CallAnswer> {
     let failed = |kind| CallAnswer::Failed(CallFailure { kind, text: "why".to_owned() });
     vec![
         CallAnswer::Done,
+        CallAnswer::Stream(b"an answer".to_vec()),
         CallAnswer::Meta(NodeInfo { cluster: Some(ClusterId(3)), ..meta.clone() }),
         CallAnswer::Meta(meta),
         CallAnswer::Joined { cluster: ClusterId(9) },

@@ -15,13 +15,16 @@ pub(super) const TIMED: u32 = 1 << 3;
 /// The node pays for every byte. Unlike the others, this holds if either end says it.
 pub(super) const METERED: u32 = 1 << 4;
 
+/// The node takes requests for the streams and transactions that it holds (`Call::Stream`).
+pub(super) const STREAMS: u32 = 1 << 8;
+
 /// Not sent, but concluded: no proxy or tunnel ends TCP between the nodes. The tags of hello and
 /// welcome hold the port of the caller as each end sees it, and they are equal.
 pub(super) const DIRECT: u32 = 1 << 5;
 
 /// The bits that this node sends.
 pub(super) fn offered(shared: &NetState) -> u32 {
-    PACED | DELTA | TIMED | if shared.traffic.is_metered() { METERED } else { 0 }
+    STREAMS | PACED | DELTA | TIMED | if shared.traffic.is_metered() { METERED } else { 0 }
 }
 
 /// Sets up a connection after the handshake with `peer`, which has sent the bits `theirs`.

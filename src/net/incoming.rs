@@ -639,6 +639,7 @@ fn refuse_non_member(
         | Call::Remove { .. }
         | Call::StepDown { .. }
         | Call::Write(_)
+        | Call::Stream(_)
         | Call::ReadIndex { .. }
         | Call::Hash { .. }
         | Call::Fate { .. }

@@ -21,6 +21,7 @@ use crate::coordinator::space::SpaceWatch;
 use crate::coordinator::timer::Timer;
 use crate::coordinator::{Coordinator, CoordinatorSettings};
 use crate::db::{build, extensions, limits};
+use crate::http::Streams;
 use crate::http::engine::{Engine, EngineConfig};
 use crate::http::front::{Api, Front};
 use crate::http::https::Https;
@@ -288,6 +289,7 @@ fn start(
         .map_err(context("failed to start the write queue"))?;
     let following =
         Following::start().map_err(context("failed to start the thread for changes"))?;
+    let streams = Streams::new(Arc::clone(&coordinator), Arc::clone(&access), config);
     let front = Front::new(Api {
         backend: Arc::clone(&coordinator) as _,
         queue: Arc::new(queue.clone()),
@@ -299,8 +301,10 @@ fn start(
         reloader: reloader.clone(),
         https: https.clone(),
     });
+    let front = front.with_streams(Arc::clone(&streams));
     let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
         .map_err(context("failed to start HTTP server"))?;
+    streams.attach(engine.executor());
     log::info!(target: "http", "service listening on {}", config.http.addr);
     log::info!(
         target: "http",

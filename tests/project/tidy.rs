@@ -42,6 +42,7 @@ const CONFINED: &[(&str, &[&str], &str)] = &[
     ("rusqlite", &["src/db"], "go through the types of src/db"),
     ("libsqlite3_sys", &["src/db"], "go through the types of src/db"),
     ("httparse", &["src/http/engine"], "go through the interface of src/http/engine"),
+    ("tungstenite", &["src/http/engine"], "go through the interface of src/http/engine"),
     ("epoll", &["src/http/engine"], "go through the interface of src/http/engine"),
     ("polling::", &["src/http/engine"], "go through the interface of src/http/engine"),
     ("ureq::", &["src/client"], "go through the interface of src/client"),

@@ -7,6 +7,7 @@
 //! | `editor` | the prompt, with completion and history |
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
+//! | `transaction` | a transaction that is begun at the prompt |
 //! | `nodes` | the node that is asked, and others if it goes away |
 //! | `answer`, `format`, `screen` | results: how they arrive, and how they are printed |
 //! | `interrupt` | Ctrl-C |
@@ -26,6 +27,7 @@ mod screen;
 mod script;
 mod session;
 mod similar;
+mod transaction;
 mod watch;
 
 use crate::config::build_info;
@@ -154,6 +156,7 @@ fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<(), String> 
         let mut script = Script::new(session.manner == Manner::Rqlite);
         session.run(script.lines(&text));
     }
+    session.end_conversation();
     Ok(())
 }
 

@@ -81,6 +81,16 @@ impl<'a> Call<'a> {
         Call { timeout: Some(TRANSFER_MAX), silence_max, ..Call::get(path) }
     }
 
+    /// SQL that must not be sent twice.
+    pub fn once(path: impl Into<String>, json: String) -> Call<'a> {
+        Call { timeout: Some(TRANSFER_MAX), ..Call::post(path, json) }
+    }
+
+    /// Nobody wants to wait for it.
+    pub fn brief(self) -> Call<'a> {
+        Call { timeout: Some(GLANCE_MAX), ..self }
+    }
+
     /// SQL: it waits for a new leader, and may be sent twice.
     pub fn statements(path: impl Into<String>, json: String) -> Call<'a> {
         let key = random::u128().ok().map(|key| format!("shell-{key:032x}"));
@@ -140,6 +150,24 @@ impl Nodes {
             client,
             interrupt,
             version: "unknown".to_owned(),
+        })
+    }
+
+    /// The same nodes for another thread. Ctrl-C has no effect on it.
+    ///
+    /// # Errors
+    /// What is wrong with the certificates.
+    pub fn twin(&self) -> Result<Nodes, String> {
+        let settings = ClientSettings { cancel: Cancel::default(), ..self.settings.clone() };
+        Ok(Nodes {
+            urls: self.urls.clone(),
+            prefix: self.prefix.clone(),
+            user: self.user.clone(),
+            client: Client::new(settings.clone()).map_err(|error| error.to_string())?,
+            settings,
+            interrupt: Interrupt::default(),
+            version: self.version.clone(),
+            ..*self
         })
     }
 

@@ -10,6 +10,8 @@ use super::output::Output;
 use super::screen::harmless;
 use super::script::Input;
 use super::similar::closest;
+use super::transaction::{self, Transaction};
+use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::tokens::{Token, Tokens};
 use crate::sys::cancel::Cancel;
@@ -65,9 +67,11 @@ pub struct Session {
     pub names: Vec<String>,
     /// What stands before the number of a line in errors, if a script runs: `line ` or `FILE:`.
     pub script: Option<String>,
-    /// The statements since `BEGIN`, with their lines. They run together at `COMMIT`, because a
-    /// node keeps no transaction open between two requests.
+    /// The statements of a script since `BEGIN`, with their lines. They run together at `COMMIT`:
+    /// that is one request, and it cannot conflict.
     transaction: Option<Vec<(String, u64)>>,
+    /// The transaction that was begun at the prompt. Each of its statements runs at once.
+    open: Option<Transaction>,
     /// How many files `.read` has open.
     pub depth: usize,
 }
@@ -105,6 +109,7 @@ impl Session {
             names: Vec::new(),
             script: None,
             transaction: None,
+            open: None,
             depth: 0,
         }
     }
@@ -177,27 +182,34 @@ impl Session {
     }
 
     pub fn is_in_transaction(&self) -> bool {
-        self.transaction.is_some()
+        self.transaction.is_some() || self.open.is_some()
     }
 
     fn sql(&mut self, sql: &str, line: u64) -> Result<(), String> {
         let statement = (sql.to_owned(), line);
         let word = first_word(sql);
         self.schema_is_old |=
-            matches!(word.as_str(), "create" | "drop" | "alter" | "commit" | "end");
+            matches!(word.as_str(), "create" | "drop" | "alter" | "commit" | "end" | "rollback");
         if self.manner == Manner::Rqlite {
             return self.send(&[statement], false);
         }
         // `ROLLBACK TO` a savepoint does not end the transaction.
-        let is_to = |token| matches!(token, Token::Word(word) if word.eq_ignore_ascii_case("to"));
-        match (word.as_str(), &mut self.transaction) {
-            ("begin", None) => {
-                self.transaction = Some(Vec::new());
-                if self.is_interactive && self.script.is_none() {
-                    self.say("The statements up to COMMIT run together, at COMMIT.");
-                }
-                Ok(())
+        let is_rollback = word == "rollback" && !has_word(sql, "to");
+        let is_commit = matches!(word.as_str(), "commit" | "end");
+        if let Some(open) = self.open.take_if(|_| is_commit || is_rollback) {
+            if is_commit {
+                return open.commit(&mut self.nodes).map_err(|text| format!("Error: {text}"));
             }
+            open.roll_back(&mut self.nodes);
+            return Ok(());
+        }
+        if let Some(open) = &self.open {
+            let options = self.options();
+            let answer = open.send(&mut self.nodes, &options, json(&[sql]));
+            return self.show(answer, &[statement], "");
+        }
+        match (word.as_str(), &mut self.transaction) {
+            ("begin", None) => self.begin(sql),
             ("commit" | "end", Some(statements)) => {
                 let statements = std::mem::take(statements);
                 self.transaction = None;
@@ -213,15 +225,57 @@ impl Session {
                     )),
                 }
             }
-            ("rollback", Some(_)) if !Tokens::new(sql).any(is_to) => {
+            (_, Some(statements)) if is_rollback => {
+                let mut statements = std::mem::take(statements);
                 self.transaction = None;
-                Ok(())
+                statements.push(statement);
+                self.try_out(&statements)
             }
             (_, Some(statements)) => {
                 statements.push(statement);
                 Ok(())
             }
             _ => self.send(&[statement], false),
+        }
+    }
+
+    fn begin(&mut self, sql: &str) -> Result<(), String> {
+        if self.is_interactive && self.script.is_none() {
+            let is_immediate = has_word(sql, "immediate") || has_word(sql, "exclusive");
+            match Transaction::begin(&mut self.nodes, is_immediate) {
+                Ok(Some(open)) => {
+                    self.open = Some(open);
+                    return Ok(());
+                }
+                Ok(None) => {}
+                // What is pasted behind a failed BEGIN must not run statement by statement.
+                Err(text) => self.say(format_args!("The node cannot hold a transaction: {text}.")),
+            }
+            self.say("The statements up to COMMIT run together, at COMMIT.");
+        }
+        self.transaction = Some(Vec::new());
+        Ok(())
+    }
+
+    /// Runs a script's transaction that ends with ROLLBACK, if it has something to show.
+    fn try_out(&mut self, statements: &[(String, u64)]) -> Result<(), String> {
+        let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
+        if !texts.iter().any(|sql| is_read(sql) || has_word(sql, "returning")) {
+            return Ok(());
+        }
+        let path = format!("{}?mode=deferred&{}", transaction::PATH, self.options());
+        match self.nodes.ask(&Call::once(path, json(&texts))) {
+            // An older node cannot.
+            Ok(answer) if answer.status() == 404 => Ok(()),
+            answer => self.show(answer.and_then(transaction::accepted), statements, ""),
+        }
+    }
+
+    /// Rolls back what the person has left open.
+    pub fn end_conversation(&mut self) {
+        if let Some(open) = self.open.take() {
+            open.roll_back(&mut self.nodes);
+            self.say("The open transaction was rolled back.");
         }
     }
 
@@ -236,31 +290,41 @@ impl Session {
     fn send(&mut self, statements: &[(String, u64)], is_transaction: bool) -> Result<(), String> {
         let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
         let endpoint = if self.settings.force_writes { "execute" } else { "request" };
-        let mut options = format!("level={}", self.settings.consistency);
-        let flags = [
-            ("exact&blob_array", self.manner == Manner::Ferrolite),
-            ("blob_array", self.settings.blob_array),
-            ("timings", self.settings.timer),
-            ("transaction", is_transaction),
-        ];
-        for (flag, _) in flags.iter().filter(|(_, is_set)| *is_set) {
-            options = options + "&" + flag;
-        }
+        let options = self.options() + if is_transaction { "&transaction" } else { "" };
         let mut send = |endpoint| {
             let path = format!("db/{endpoint}?{options}");
             self.nodes.send(&Call::statements(path, json(&texts)))
         };
-        let reads = ["select", "with", "values", "explain", "pragma"];
         let answer = match send(endpoint) {
             // Who may only read must say that this is a read.
-            Err(text)
-                if text == UNAUTHORIZED
-                    && texts.iter().all(|sql| reads.contains(&&*first_word(sql))) =>
-            {
+            Err(text) if text == UNAUTHORIZED && texts.iter().all(|sql| is_read(sql)) => {
                 send("query")
             }
             answer => answer,
         };
+        let end = if is_transaction { " (nothing of the transaction was kept)" } else { "" };
+        self.show(answer, statements, end)
+    }
+
+    /// The query string for statements.
+    fn options(&self) -> String {
+        let flags = [
+            ("exact&blob_array", self.manner == Manner::Ferrolite),
+            ("blob_array", self.settings.blob_array),
+            ("timings", self.settings.timer),
+        ];
+        let level = format!("level={}", self.settings.consistency);
+        flags.iter().filter(|(_, is_set)| *is_set).fold(level, |all, (flag, _)| all + "&" + flag)
+    }
+
+    /// Prints the results of statements. `end` follows the text of a statement's error.
+    fn show(
+        &mut self,
+        answer: Result<Answer, String>,
+        statements: &[(String, u64)],
+        end: &str,
+    ) -> Result<(), String> {
+        let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
         let answer = answer.map_err(|text| format!("ERR! {text}"))?;
         // A node of rqlite does not know `exact`. It gives a BLOB as a list.
         let is_exact = self.manner == Manner::Ferrolite && self.nodes.is_ferrolite();
@@ -280,7 +344,6 @@ impl Session {
         };
         let read = answer::read(answer, is_exact, &mut printer);
         let error = printer.error;
-        let end = if is_transaction { " (nothing of the transaction was kept)" } else { "" };
         match read {
             Ok(()) => error.map_or(Ok(()), |(at, text)| {
                 Err(self.explain(&text, statements.get(at).or(statements.last())) + end)
@@ -368,8 +431,12 @@ impl Session {
     /// Why there is no answer.
     pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<Value>>, String> {
         let statement: Vec<&str> = [sql].iter().chain(parameters).copied().collect();
-        let path = format!("db/query?exact&blob_array&level={}", self.settings.consistency);
-        let answer = self.nodes.send(&Call::statements(path, json(&[statement])))?;
+        let options = format!("exact&blob_array&level={}", self.settings.consistency);
+        let body = json(&[statement]);
+        let answer = match &self.open {
+            Some(open) => open.send(&mut self.nodes, &options, body)?,
+            None => self.nodes.send(&Call::statements(format!("db/query?{options}"), body))?,
+        };
         let mut results = Collected::default();
         match answer::read(answer, self.nodes.is_ferrolite(), &mut results) {
             Ok(()) => results.error.map_or(Ok(results.rows), Err),
@@ -382,6 +449,15 @@ impl Session {
 /// JSON of texts, and of lists of texts.
 pub fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
     serde_json::Value::from(items.to_vec()).to_string()
+}
+
+fn is_read(sql: &str) -> bool {
+    ["select", "with", "values", "explain", "pragma"].contains(&&*first_word(sql))
+}
+
+fn has_word(sql: &str, wanted: &str) -> bool {
+    Tokens::new(sql)
+        .any(|token| matches!(token, Token::Word(word) if word.eq_ignore_ascii_case(wanted)))
 }
 
 /// The first word behind comments, in small letters.

@@ -16,6 +16,7 @@ use super::slots::{
     Slot, WRITABLE,
 };
 use super::socket::Socket;
+use super::websocket::Talking;
 use super::worker::Worker;
 use super::{StreamFn, budget::Charge};
 use std::net::SocketAddr;
@@ -68,6 +69,8 @@ pub(super) enum ConnStage {
     Queued(Box<QueuedStream>),
     /// Sends pieces of an answer whenever there are some.
     Feeding(Box<Feeding>),
+    /// Exchanges the messages of a WebSocket.
+    Talking(Box<Talking>),
     /// Reads and drops input, up to this number of bytes, the deadline or the end of the input.
     Linger(u64),
 }
@@ -246,6 +249,7 @@ impl Conn {
             ConnStage::Writing(_) => self.step_writing(worker),
             ConnStage::Queued(_) => self.step_queued(worker),
             ConnStage::Feeding(_) => self.step_feeding(worker, turn),
+            ConnStage::Talking(_) => self.step_talking(worker, turn),
             ConnStage::Linger(_) => self.step_linger(worker, turn),
         }
     }
@@ -312,7 +316,9 @@ impl Conn {
                 self.flow.ended = true;
                 match self.stage {
                     ConnStage::Head(..) if worker.input.filled().is_empty() => self.end(),
-                    ConnStage::Linger(_) | ConnStage::Feeding(_) => NextStep::Close,
+                    ConnStage::Linger(_) | ConnStage::Feeding(_) | ConnStage::Talking(_) => {
+                        NextStep::Close
+                    }
                     // The request is not complete. The client may still read an answer.
                     _ => self.refuse(worker, Refusal(400)),
                 }
@@ -392,6 +398,7 @@ impl Conn {
             }
             ConnStage::Waiting => NextStep::Park,
             ConnStage::Feeding(_) => self.feeding_is_late(worker),
+            ConnStage::Talking(_) => self.talking_is_late(worker),
             ConnStage::Linger(_) => NextStep::Close,
         }
     }

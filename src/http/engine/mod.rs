@@ -17,11 +17,11 @@
 //! # Files
 //!
 //! - a connection: `conn` (its state), `receive` (reads bodies), `answer`, `stream` and `feed`
-//!   (write answers), `socket`, `handshake` (begins encrypted ones)
-//! - formats, as pure functions: `head`, `chunked`, `reply`
+//!   (write answers), `socket`, `handshake` (begins encrypted ones), `websocket`
+//! - formats, as pure functions: `head`, `chunked`, `reply`, `frames`
 //! - limits: `config`, `budget`; and where bodies and answers wait when they are large: `body`,
 //!   `output`
-//! - `server` starts and stops everything
+//! - `server` starts and stops everything; `executor` runs work that belongs to no connection
 //!
 //! With the cargo feature `tiny-http`, [`Engine`] is built on the crate of that name instead
 //! (`tiny`).
@@ -33,7 +33,9 @@ mod budget;
 mod chunked;
 pub mod config;
 mod conn;
+mod executor;
 mod feed;
+mod frames;
 pub mod fuzz;
 mod handshake;
 mod head;
@@ -53,11 +55,16 @@ mod stream;
 mod tests;
 #[cfg(feature = "tiny-http")]
 mod tiny;
+mod websocket;
 mod worker;
 
+pub(crate) use budget::{ByteBudget, Charge};
 pub(crate) use chunked::{Chunked, Piece};
 pub use config::{CounterValues, Deadlines, EngineConfig};
+pub(crate) use executor::Executor;
 pub use feed::{Bell, Feed, FeedStep};
+pub use frames::fuzz_websocket;
+pub(crate) use frames::{Closing, accept, is_upgrade, write_text};
 pub use fuzz::{fuzz_head, fuzz_stream};
 pub(crate) use poller::Poller;
 #[cfg(not(feature = "tiny-http"))]
@@ -67,6 +74,7 @@ pub use server::Engine;
 pub use server::Engine as OwnEngine;
 #[cfg(feature = "tiny-http")]
 pub use tiny::Engine;
+pub(crate) use websocket::{Dialog, DialogState, Line};
 
 pub(super) use crate::text::percent;
 

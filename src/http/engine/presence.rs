@@ -34,12 +34,19 @@ pub(super) fn begin(shared: &Arc<EngineShared>) {
     cancel::let_work_end(has_client_gone);
 }
 
-/// Runs `work` for a client. Only this worker handles the signals of the connection meanwhile.
+/// Runs `work` for a client. Only this worker handles the signals of the connection meanwhile,
+/// except for a WebSocket, which another worker may close.
 pub(super) fn working_for<T>(token: ConnToken, work: impl FnOnce() -> T) -> T {
+    /// Forgets the client after a panic too.
+    struct Ends;
+    impl Drop for Ends {
+        fn drop(&mut self) {
+            CLIENT.set(None);
+        }
+    }
     CLIENT.set(Some(Client { token, since: None, sends_nothing_more: false }));
-    let result = work();
-    CLIENT.set(None);
-    result
+    let _ends = Ends;
+    work()
 }
 
 fn has_client_gone() -> bool {
@@ -47,6 +54,9 @@ fn has_client_gone() -> bool {
     SHARED.with_borrow(|shared| {
         let Some(shared) = shared else { return false };
         let slot = shared.slots.at(client.token.index());
+        if slot.generation() != client.token.generation() {
+            return true;
+        }
         let has_hung_up = slot.has(HANGUP);
         let since = *client.since.get_or_insert_with(Instant::now);
         if has_hung_up && !client.sends_nothing_more {

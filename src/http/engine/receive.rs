@@ -140,12 +140,16 @@ impl Conn {
         count(&worker.shared.counters.requests);
         let Head { method, path, query, headers, .. } = head;
         let request = HttpRequest { method, path, query, headers, body, peer: self.peer() };
-        let responder = Responder::to_connection(Arc::clone(&worker.shared), self.token);
         let handler = Arc::clone(&worker.shared.handler);
+        self.call(worker, |responder| handler.handle(request, responder))
+    }
+
+    fn call(&mut self, worker: &mut Worker, handle: impl FnOnce(Responder)) -> NextStep {
+        let responder = Responder::to_connection(Arc::clone(&worker.shared), self.token);
         worker.enter_handler();
         let mut panicked = false;
         let answer = run_handler(self.token, || {
-            let handle = AssertUnwindSafe(|| handler.handle(request, responder));
+            let handle = AssertUnwindSafe(|| handle(responder));
             panicked = working_for(self.token, || catch_unwind(handle)).is_err();
         });
         worker.leave_handler();
@@ -164,6 +168,8 @@ impl Conn {
         let Some(answer) = slot.mailbox.lock().take() else { return NextStep::Park };
         match answer {
             Answer::Ready(response) => self.answer(worker, response),
+            Answer::Resume(work) => self.call(worker, work),
+            Answer::Upgrade(response, dialog) => self.upgrade(worker, &response, dialog),
             Answer::Make(make) => {
                 worker.enter_handler();
                 let made = working_for(self.token, || catch_unwind(AssertUnwindSafe(make)));

@@ -138,6 +138,7 @@ pub(super) fn refusal(status: u16, body_bytes_max: u64) -> Response {
 pub fn reason(status: u16) -> &'static str {
     match status {
         100 => "Continue",
+        101 => "Switching Protocols",
         200 => "OK",
         201 => "Created",
         202 => "Accepted",

@@ -5,9 +5,11 @@
 //! queue of jobs, so that only workers write to sockets.
 
 use super::config::count;
+use super::executor::Executor;
 use super::reply::plain;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::ConnToken;
+use super::websocket::Dialog;
 use super::{Responder, Response};
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -17,6 +19,10 @@ pub enum Answer {
     Ready(Response),
     /// The worker calls the function, which makes the answer.
     Make(Box<dyn FnOnce() -> Response + Send>),
+    /// The worker calls the function as it would a handler.
+    Resume(Box<dyn FnOnce(Responder) + Send>),
+    /// The connection becomes a WebSocket.
+    Upgrade(Response, Box<dyn Dialog>),
 }
 
 /// Where the answer of a [`Responder`] goes.
@@ -97,6 +103,7 @@ impl Responder {
         let take = move |answer| match answer {
             Answer::Ready(response) => take(response),
             Answer::Make(make) => take(make()),
+            Answer::Resume(_) | Answer::Upgrade(..) => take(plain(501)),
         };
         Responder { target: Some(Target::Queue(NO_REQUEST, Box::new(take))) }
     }
@@ -120,6 +127,25 @@ impl Responder {
             self.send(response);
         } else if let Some(target) = self.target.take() {
             target.give(Answer::Make(Box::new(make)));
+        }
+    }
+
+    /// Runs `work` on a worker, which may answer or wait again. If the connection is closed, `work`
+    /// is dropped.
+    pub(crate) fn resume(mut self, work: impl FnOnce(Responder) + Send + 'static) {
+        match self.target.take() {
+            Some(target @ Target::Connection(..)) => target.give(Answer::Resume(Box::new(work))),
+            target => {
+                let responder = Responder { target };
+                Executor::default().run(Box::new(move || work(responder)));
+            }
+        }
+    }
+
+    /// Sends `response`, which has the status 101, and hands the connection to `dialog`.
+    pub(crate) fn upgrade(mut self, response: Response, dialog: Box<dyn Dialog>) {
+        if let Some(target) = self.target.take() {
+            target.give(Answer::Upgrade(response, dialog));
         }
     }
 }

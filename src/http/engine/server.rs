@@ -3,6 +3,7 @@
 use super::Handler;
 use super::acceptor::Acceptor;
 use super::config::{CounterValues, DESCRIPTORS_RESERVED, EngineConfig};
+use super::executor::Executor;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{CUT, Phase, STOP};
 use rustix::net::sockopt;
@@ -69,6 +70,11 @@ impl Engine {
     /// The addresses on which it listens.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
+    pub(crate) fn executor(&self) -> Executor {
+        Executor::of(&self.shared)
     }
 
     /// The counters since the start.

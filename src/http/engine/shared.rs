@@ -11,6 +11,7 @@ use super::config::{
     BUFFERS_BYTES_MAX, Counters, DISK_WRITERS_MAX, EngineConfig, REFUSALS_MAX, SCRATCH_BYTES_MAX,
     count,
 };
+use super::executor::Work;
 use super::handshake::Turns;
 use super::poller::{Poller, Waker};
 use super::pool::WorkerPool;
@@ -32,6 +33,7 @@ pub enum WorkerJob {
     Answer(ConnToken, Answer),
     /// Signals for this connection, see `slots`.
     Signal(ConnToken, u32),
+    Run(Work),
 }
 
 pub struct EngineShared {
@@ -101,6 +103,11 @@ impl EngineShared {
     pub fn post(&self, job: WorkerJob) {
         self.jobs.lock().push_back(job);
         self.call_worker();
+    }
+
+    /// Adds a job and wakes nobody. For a worker that goes to the queue next.
+    pub fn post_for_self(&self, job: WorkerJob) {
+        self.jobs.lock().push_back(job);
     }
 
     pub fn take_job(&self) -> Option<WorkerJob> {

@@ -75,6 +75,10 @@ struct Pending {
 }
 
 impl Engine {
+    pub(crate) fn executor(&self) -> super::Executor {
+        super::Executor::default()
+    }
+
     /// Serves `handler` on the listeners until [`Engine::stop`].
     ///
     /// # Errors
@@ -343,6 +347,7 @@ impl Worker {
         let Pending { request, mode, answer } = pending;
         let response = match answer {
             Answer::Ready(response) => response,
+            Answer::Resume(_) | Answer::Upgrade(..) => reply::plain(501),
             Answer::Make(make) => catch_unwind(AssertUnwindSafe(make)).unwrap_or_else(|_| {
                 count(&self.shared.counters.handler_panics);
                 reply::plain(500)

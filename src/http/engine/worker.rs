@@ -3,7 +3,7 @@
 //! in a stream; the pool then starts another worker if necessary.
 
 use super::budget::Charge;
-use super::config::HEAD_BYTES_MAX;
+use super::config::{HEAD_BYTES_MAX, count};
 use super::conn::NextStep;
 use super::output::{Output, Progress};
 use super::pool::WorkerStat;
@@ -30,6 +30,8 @@ pub struct Worker {
     pub(super) date: DateCache,
     /// This worker was woken for the queue of jobs. Before it blocks, it must wake another one.
     at_jobs: bool,
+    /// This worker may have added jobs without waking another one.
+    pub(super) has_own_jobs: bool,
 }
 
 impl Worker {
@@ -41,6 +43,7 @@ impl Worker {
             output: Vec::with_capacity(4096),
             date: DateCache::default(),
             at_jobs: false,
+            has_own_jobs: false,
         }
     }
 
@@ -67,6 +70,9 @@ impl Worker {
                 signals |= if is_set { signal } else { 0 };
             }
             self.signal(ConnToken(event.token), signals);
+            if self.has_own_jobs {
+                self.run_jobs();
+            }
         }
         // If this worker was woken for a job, another one must do it now.
         self.shared.leave_jobs();
@@ -86,12 +92,19 @@ impl Worker {
                     }
                 }
                 WorkerJob::Signal(token, signals) => self.signal(token, signals),
+                WorkerJob::Run(work) => {
+                    self.enter_handler();
+                    if catch_unwind(AssertUnwindSafe(work)).is_err() {
+                        count(&self.shared.counters.handler_panics);
+                    }
+                    self.leave_handler();
+                }
             }
             if yielded {
                 break;
             }
         }
-        self.at_jobs = false;
+        (self.at_jobs, self.has_own_jobs) = (false, false);
         self.shared.leave_jobs();
     }
 

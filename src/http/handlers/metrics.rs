@@ -8,7 +8,7 @@ use crate::coordinator::StoreStatus;
 use crate::coordinator::status::PeerContact;
 use crate::http::front::{Api, ApiCall};
 use crate::http::reply::{self, ApiReply};
-use crate::http::router::ENDPOINTS;
+use crate::http::router::{ENDPOINTS, SESSION_ENDPOINTS};
 use crate::sys::machine::process;
 use crate::telemetry::metrics::text::{CONTENT_TYPE, Text};
 use crate::telemetry::metrics::{self, Histogram};
@@ -56,14 +56,14 @@ fn process(text: &mut Text, api: &Api) {
 fn requests(text: &mut Text) {
     let name = "ferrolite_http_requests_total";
     text.family(name, "counter", "Responses by endpoint and status class.");
-    for endpoint in ENDPOINTS {
+    for endpoint in ENDPOINTS.into_iter().chain(SESSION_ENDPOINTS) {
         for (code, count) in endpoint.answers().filter(|(_, count)| *count > 0) {
             text.sample(name, &[("endpoint", endpoint.name), ("code", code)], count);
         }
     }
     let name = "ferrolite_http_request_duration_seconds";
     text.family(name, "histogram", "Request latency, without the transfer.");
-    for endpoint in ENDPOINTS {
+    for endpoint in ENDPOINTS.into_iter().chain(SESSION_ENDPOINTS) {
         text.histogram(name, &[("endpoint", endpoint.name)], &endpoint.duration);
     }
     text.counter(

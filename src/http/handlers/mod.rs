@@ -62,7 +62,7 @@ fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Respon
 }
 
 /// Takes the body. If it is large, this waits for the permission to handle a large body.
-fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
+pub(super) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
     if call.request.body.len() > admission::LARGE_BODY_BYTES {
         call.turn = admission::LARGE_BODIES.enter();
         if call.turn.is_none() {
@@ -103,17 +103,19 @@ fn read_options(call: &ApiCall, purpose: ReadPurpose) -> ReadOptions {
 
 /// The options of a write: the parameters, the user, and the `Idempotency-Key`.
 fn write_options(call: &ApiCall) -> Result<ReadOptions, Response> {
-    let mut options = read_options(call, ReadPurpose::default());
-    if let Some(key) = call.request.headers.get("idempotency-key") {
-        if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
-            let text = format_args!(
-                "Idempotency-Key must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
-            );
-            return Err(reply::text_error(400, text));
-        }
-        options.idempotency_key = Some(key.as_bytes().into());
+    let idempotency_key = idempotency_key(call)?;
+    Ok(ReadOptions { idempotency_key, ..read_options(call, ReadPurpose::default()) })
+}
+
+pub(super) fn idempotency_key(call: &ApiCall) -> Result<Option<Box<[u8]>>, Response> {
+    let Some(key) = call.request.headers.get("idempotency-key") else { return Ok(None) };
+    if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
+        let text = format_args!(
+            "Idempotency-Key must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
+        );
+        return Err(reply::text_error(400, text));
     }
-    Ok(options)
+    Ok(Some(key.as_bytes().into()))
 }
 
 /// The options of a request that only the leader can handle.

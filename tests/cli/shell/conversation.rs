@@ -181,3 +181,36 @@ fn the_shell_goes_to_another_node_when_its_own_has_gone() {
     let is_other = |node: &Node| prompt.contains(&format!(":{} ", node.port()));
     assert!(others.iter().any(is_other), "{prompt}");
 }
+
+#[test]
+fn begin_at_the_prompt_holds_until_commit() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t(a)"], "");
+    let committed = || place.print(&["-csv", "SELECT total(a) AS n FROM t"], "");
+    let mut terminal = place.talk(80);
+    terminal.keys("BEGIN; INSERT INTO t VALUES(4000); CREATE TABLE penguins(a);\r");
+    terminal.see("1 row affected");
+    terminal.see("leader*> ");
+    assert_eq!(committed(), "n\n0.0\n");
+    // A person thinks for longer than a node waits for a silent client.
+    std::thread::sleep(Duration::from_secs(12));
+    for (keys, result) in [("SELECT b;\r", "no such column"), ("SELECT a + 2 FROM t;\r", "4002")] {
+        terminal.keys(keys);
+        terminal.see(result);
+        terminal.see("leader*> ");
+    }
+    terminal.keys(".tables\r");
+    terminal.see("penguins");
+    terminal.see("leader*> ");
+    terminal.keys("COMMIT;\r");
+    terminal.see("leader> ");
+    assert_eq!(committed(), "n\n4000.0\n");
+    for end in ["ROLLBACK;\r", CTRL_D] {
+        terminal.keys("BEGIN IMMEDIATE; DELETE FROM t;\r");
+        terminal.see("1 row affected");
+        terminal.see("leader*> ");
+        terminal.keys(end);
+        terminal.see(if end == CTRL_D { "was rolled back" } else { "leader> " });
+        assert_eq!(committed(), "n\n4000.0\n");
+    }
+}

@@ -71,6 +71,14 @@ fn a_transaction_runs_whole_or_not_at_all() {
 }
 
 #[test]
+fn a_transaction_that_is_rolled_back_shows_what_it_has_read() {
+    let place = Place::new();
+    let script = "CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES(7); SELECT a FROM t; ROLLBACK;\
+                  SELECT count(*) AS n FROM t;";
+    assert_eq!(place.print(&["-csv"], script), "a\n7\nn\n0\n");
+}
+
+#[test]
 fn a_transaction_that_is_too_long_for_a_request_says_what_to_do() {
     let long = format!("BEGIN;\n{}COMMIT;\n", "SELECT 1;\n".repeat(250_001));
     let errors = Place::new().shell(&[], &long).errors;

@@ -199,3 +199,22 @@ fn requests_that_come_together_are_all_answered() {
     connection.0.close_write();
     assert_eq!(connection.read(&mut room).expect("the end"), 0);
 }
+
+#[test]
+fn a_websocket_works_over_tls() {
+    needs!("openssl");
+    let pki = Pki::new();
+    let server = Server::start(&pki.server("node").flags(), &client(&pki, None));
+    let stream = Patient::connect(&server, &settings(&pki, None).tls).expect("a handshake");
+    let (mut socket, _) = tungstenite::client("wss://localhost/", stream).expect("an upgrade");
+    let request = |request| format!(r#"{{"type":"request","request_id":1,"request":{request}}}"#);
+    let mut ask = |text: String| {
+        socket.send(tungstenite::Message::text(text)).expect("it is open");
+        socket.read().expect("an answer").into_text().expect("a text")
+    };
+    ask(r#"{"type":"hello"}"#.to_owned());
+    ask(request(r#"{"type":"open_stream","stream_id":0}"#));
+    // More than the socket takes at once.
+    let large = r#"{"type":"execute","stream_id":0,"stmt":{"sql":"SELECT zeroblob(6000000)"}}"#;
+    assert!(ask(request(large)).contains(&"A".repeat(8_000_000)));
+}

@@ -158,7 +158,8 @@ fn calls() -> impl Iterator<Item = Call> {
             Call::Hash { .. } => Call::Fate { entry: Index(1) },
             Call::Fate { .. } => Call::ShortOfSpace,
             Call::ShortOfSpace => Call::Turn { id: 1, step: ferrolite::net::call::TurnStep::End },
-            Call::Turn { .. } => Call::Extensions,
+            Call::Turn { .. } => Call::Stream(b"a request".to_vec()),
+            Call::Stream(_) => Call::Extensions,
             Call::Extensions => return None,
         })
     };

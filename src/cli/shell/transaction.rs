@@ -1,0 +1,90 @@
+//! A transaction that a person has begun at the prompt. A node rolls a silent one back after a few
+//! seconds, so a thread gives signs of life while the person thinks.
+
+use super::nodes::{Call, Nodes, UNAUTHORIZED};
+use crate::client::Answer;
+use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use parking_lot::Mutex;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub const PATH: &str = "db/transactions";
+const SIGN_INTERVAL: Duration = Duration::from_secs(2);
+
+pub struct Transaction {
+    path: String,
+    /// A transaction takes one request at a time.
+    in_use: Arc<Mutex<()>>,
+    /// The thread ends when this is dropped.
+    _alive: Sender<()>,
+}
+
+impl Transaction {
+    /// `None`: the node knows no such transactions.
+    ///
+    /// # Errors
+    /// The text is for the user.
+    pub fn begin(nodes: &mut Nodes, is_immediate: bool) -> Result<Option<Transaction>, String> {
+        let mode = if is_immediate { "immediate" } else { "deferred" };
+        let answer = nodes.ask(&Call::once(format!("{PATH}?mode={mode}"), String::new()))?;
+        if answer.status() == 404 {
+            return Ok(None);
+        }
+        let text = accepted(answer)?.text().map_err(|error| error.to_string())?;
+        let begun: Value = serde_json::from_str(&text).unwrap_or_default();
+        let id = begun["transaction"].as_str().ok_or("the node has begun no transaction")?;
+        let (path, in_use) = (format!("{PATH}/{id}"), Arc::new(Mutex::new(())));
+        let (alive, ended) = bounded(0);
+        let (mut nodes, lock) = (nodes.twin()?, Arc::clone(&in_use));
+        let sign = Call::post(path.clone(), String::new()).brief();
+        let keep_alive = move || {
+            while ended.recv_timeout(SIGN_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let _in_use = lock.lock();
+                // If the transaction is lost, the person's next statement says so.
+                let _ = nodes.ask(&sign).map(Answer::text);
+            }
+        };
+        std::thread::Builder::new().spawn(keep_alive).map_err(|error| error.to_string())?;
+        Ok(Some(Transaction { path, in_use, _alive: alive }))
+    }
+
+    /// Sends statements, as JSON.
+    ///
+    /// # Errors
+    /// The text is for the user.
+    pub fn send(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer, String> {
+        let _in_use = self.in_use.lock();
+        let answer = nodes.ask(&Call::once(format!("{}?{options}", self.path), json))?;
+        accepted(answer).map_err(|text| format!("{text}. Leave it with ROLLBACK"))
+    }
+
+    /// # Errors
+    /// The text is for the user.
+    pub fn commit(self, nodes: &mut Nodes) -> Result<(), String> {
+        let _in_use = self.in_use.lock();
+        let call = Call::statements(format!("{}/commit", self.path), String::new());
+        accepted(nodes.ask(&call)?).map(drop)
+    }
+
+    /// If the node cannot be told, it rolls back by itself.
+    pub fn roll_back(self, nodes: &mut Nodes) {
+        let _in_use = self.in_use.lock();
+        let _ = nodes.ask(&Call::post(format!("{}/rollback", self.path), String::new()).brief());
+    }
+}
+
+/// The answer if its status is 200, or else the node's reason.
+pub fn accepted(answer: Answer) -> Result<Answer, String> {
+    let status = answer.status();
+    if status == 200 {
+        return Ok(answer);
+    }
+    let text = answer.text().unwrap_or_default();
+    let refusal: Value = serde_json::from_str(&text).unwrap_or_default();
+    Err(match refusal["error"].as_str() {
+        _ if status == 401 => UNAUTHORIZED.to_owned(),
+        Some(error) => error.to_owned(),
+        None => format!("server responded with {status}: {}", text.trim()),
+    })
+}

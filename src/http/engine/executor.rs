@@ -1,0 +1,35 @@
+//! Runs work on a worker that belongs to no connection, such as a request that another node has
+//! forwarded.
+
+use super::config::WORKER_STACK_BYTES;
+use super::shared::{EngineShared, WorkerJob};
+use std::sync::{Arc, Weak};
+
+pub(crate) type Work = Box<dyn FnOnce() + Send>;
+
+/// Any thread may use it. It never blocks.
+#[derive(Clone, Default)]
+pub(crate) struct Executor {
+    /// `None`: an engine without a queue of jobs. Each piece of work gets a thread.
+    shared: Option<Weak<EngineShared>>,
+}
+
+impl Executor {
+    pub(super) fn of(shared: &Arc<EngineShared>) -> Executor {
+        Executor { shared: Some(Arc::downgrade(shared)) }
+    }
+
+    /// If the engine has stopped, `work` is dropped.
+    pub fn run(&self, work: Work) {
+        match self.shared.as_ref().map(Weak::upgrade) {
+            Some(Some(shared)) => shared.post(WorkerJob::Run(work)),
+            Some(None) => {}
+            None => {
+                let thread = std::thread::Builder::new().stack_size(WORKER_STACK_BYTES);
+                if let Err(error) = thread.name("http-work".to_owned()).spawn(work) {
+                    log::warn!("a request is dropped, there is no thread for it: {error}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! A connection after its upgrade to WebSocket. Like every other, it has no thread: a worker comes
+//! when there is input, or when its [`Dialog`] has something to send.
+
+use super::Response;
+use super::budget::Charge;
+use super::config::count;
+use super::conn::{Conn, ConnStage, NextStep, TransferWindow, TurnUsage};
+use super::frames::{Closing, Incoming, MessageReader};
+use super::output::{Output, Progress};
+use super::presence::working_for;
+use super::reply::{self, ReplyMode};
+use super::shared::{EngineShared, WorkerJob};
+use super::slots::{ConnToken, NEVER, RESUME};
+use super::socket::Socket;
+use super::worker::Worker;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+/// Most bytes of a message.
+const MESSAGE_BYTES_MAX: u64 = 24 << 20;
+/// The same before the client has said who it is.
+const STRANGER_BYTES_MAX: u64 = 32 << 10;
+
+/// The protocol that is spoken over a WebSocket. One worker at a time calls it, and it must not
+/// wait for other nodes. It is dropped when the connection ends.
+pub trait Dialog: Send {
+    /// # Errors
+    /// The connection ends, after what `collect` gives.
+    fn receive(&mut self, text: &str, line: &Line) -> Result<(), Closing>;
+
+    /// Takes the frames to send. Called again only when the socket has taken them.
+    fn collect(&mut self, line: &Line) -> Vec<u8>;
+
+    fn state(&self) -> DialogState;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DialogState {
+    /// The client has yet to say who it is. It has little time and memory for that.
+    Greeting,
+    Idle,
+    /// Some messages have no answer yet.
+    Busy,
+    /// So many that no more are read.
+    Full,
+    /// It cannot go on, by a fault of the server.
+    Failed,
+}
+
+/// The way from other threads back to a connection. It stays valid when the connection has ended.
+#[derive(Clone)]
+pub struct Line {
+    shared: Arc<EngineShared>,
+    token: ConnToken,
+}
+
+impl Line {
+    /// Has [`Dialog::collect`] called.
+    pub fn ring(&self) {
+        self.shared.post(WorkerJob::Signal(self.token, RESUME));
+    }
+
+    /// Runs `work` on a worker. Its reads end early if the connection does.
+    pub fn run(&self, work: impl FnOnce() + Send + 'static) {
+        self.shared.post(self.job(work));
+    }
+
+    /// As `ring`, but no other worker is woken. Only as the last act of a piece of work.
+    pub fn ring_next(&self) {
+        self.shared.post_for_self(WorkerJob::Signal(self.token, RESUME));
+    }
+
+    /// As `run`, but no other worker is woken. Only for the methods of a [`Dialog`].
+    pub fn run_next(&self, work: impl FnOnce() + Send + 'static) {
+        self.shared.post_for_self(self.job(work));
+    }
+
+    fn job(&self, work: impl FnOnce() + Send + 'static) -> WorkerJob {
+        let token = self.token;
+        WorkerJob::Run(Box::new(move || working_for(token, work)))
+    }
+}
+
+/// The state of such a connection.
+pub(super) struct Talking {
+    dialog: Box<dyn Dialog>,
+    line: Line,
+    reader: MessageReader,
+    /// For a message that has arrived in part.
+    charge: Charge,
+    /// What the socket has not taken yet.
+    output: Option<Output>,
+    /// Bytes in both directions.
+    moved: u64,
+    /// While the server waits for the client.
+    window: Option<TransferWindow>,
+    /// The last frame is written, or in `output`.
+    is_over: bool,
+}
+
+impl Talking {
+    /// Hands the messages that have arrived to the dialog. Returns what is to be sent, and whether
+    /// more input is wanted.
+    fn exchange(&mut self, worker: &mut Worker) -> (Vec<u8>, bool) {
+        let mut replies = Vec::new();
+        let received = self.receive(worker, &mut replies);
+        let mut out = self.dialog.collect(&self.line);
+        out.append(&mut replies);
+        if let Err(closing) = &received {
+            closing.write(&mut out);
+            self.is_over = true;
+        }
+        (out, received == Ok(true))
+    }
+
+    fn receive(&mut self, worker: &mut Worker, replies: &mut Vec<u8>) -> Result<bool, Closing> {
+        loop {
+            let bytes_max = match (self.dialog.state(), worker.shared.is_stopping()) {
+                (DialogState::Greeting | DialogState::Idle, true) => {
+                    return Err(Closing::new(Closing::GOING_AWAY, "the node is stopping"));
+                }
+                (DialogState::Failed, _) => {
+                    return Err(Closing::new(Closing::INTERNAL, "internal error"));
+                }
+                (DialogState::Full, _) | (DialogState::Busy, true) => return Ok(false),
+                (DialogState::Greeting, _) => STRANGER_BYTES_MAX,
+                _ => MESSAGE_BYTES_MAX.min(worker.shared.config.body_bytes_max),
+            };
+            let mut input = worker.input.filled();
+            let before = input.len();
+            let next = self.reader.next(&mut input, replies, bytes_max);
+            let used = before - input.len();
+            worker.input.consume(used);
+            self.moved += used as u64;
+            if !self.charge.set(self.reader.held_bytes()) {
+                return Err(Closing::new(Closing::LATER, "busy with other large messages"));
+            }
+            match next? {
+                Incoming::Text(text) => self.dialog.receive(text.as_str(), &self.line)?,
+                Incoming::More => return Ok(true),
+                Incoming::End => {
+                    self.is_over = true;
+                    return Ok(false);
+                }
+            }
+        }
+    }
+
+    /// Writes `bytes`, and keeps what the socket does not take.
+    fn send(&mut self, socket: &mut Socket, worker: &mut Worker, bytes: Vec<u8>) -> io::Result<()> {
+        let mut at = 0;
+        while at < bytes.len() {
+            match socket.write(&bytes[at..], &[]) {
+                Ok(count) => at += count,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    worker.enter_handler();
+                    let kept = Output::keep(&[], bytes, at, &worker.shared);
+                    worker.leave_handler();
+                    self.output = Some(kept?.0);
+                    self.window = None;
+                    // If the socket has room again already, this call causes an event.
+                    return worker
+                        .shared
+                        .poller
+                        .watch_output(socket.descriptor(), self.line.token.0);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.moved += at as u64;
+        Ok(())
+    }
+
+    /// Continues to write. `false`: the socket is still full.
+    fn flush(&mut self, socket: &mut Socket, worker: &mut Worker) -> io::Result<bool> {
+        let Some(output) = &mut self.output else { return Ok(true) };
+        let before = output.moved();
+        let progress = worker.write_kept(socket, output)?;
+        self.moved += output.moved() - before;
+        if progress == Progress::Done {
+            (self.output, self.window) = (None, None);
+        }
+        Ok(progress == Progress::Done)
+    }
+
+    /// An idle client has no deadline: the kernel finds out whether its machine is still there.
+    fn deadline_ms(&mut self, shared: &EngineShared) -> u64 {
+        let is_awaited = self.output.is_some()
+            || self.reader.held_bytes() > 0
+            || self.dialog.state() == DialogState::Greeting;
+        if !is_awaited {
+            self.window = None;
+            return NEVER;
+        }
+        let ends_ms = shared.now_ms() + shared.config.deadlines.window_ms;
+        self.window.get_or_insert(TransferWindow { ends_ms, start_moved: self.moved }).ends_ms
+    }
+}
+
+impl Conn {
+    /// Sends the answer 101.
+    pub(super) fn upgrade(
+        &mut self,
+        worker: &mut Worker,
+        response: &Response,
+        dialog: Box<dyn Dialog>,
+    ) -> NextStep {
+        let mode = ReplyMode { is_http_1_0: false, head_only: false, keep_alive: true };
+        let mut head = Vec::new();
+        reply::encode_head(response, mode, &mut worker.date, &mut head);
+        let mut talking = Talking {
+            dialog,
+            line: Line { shared: Arc::clone(&worker.shared), token: self.token },
+            reader: MessageReader::new(),
+            charge: Charge::none(&worker.shared.memory),
+            output: None,
+            moved: 0,
+            window: None,
+            is_over: false,
+        };
+        if talking.send(&mut self.socket, worker, head).is_err() {
+            return NextStep::Close;
+        }
+        self.stage = ConnStage::Talking(Box::new(talking));
+        NextStep::Again
+    }
+
+    pub(super) fn step_talking(&mut self, worker: &mut Worker, turn: &mut TurnUsage) -> NextStep {
+        let ConnStage::Talking(talking) = &mut self.stage else {
+            unreachable!("only called in this stage")
+        };
+        match talking.flush(&mut self.socket, worker) {
+            Ok(true) => {}
+            Ok(false) => {
+                self.deadline_ms = talking.deadline_ms(&worker.shared);
+                return NextStep::Park;
+            }
+            Err(_) => return NextStep::Close,
+        }
+        if talking.is_over {
+            // The client may still be sending.
+            (self.mode.keep_alive, self.refused) = (false, true);
+            return self.answer_sent(worker);
+        }
+        worker.enter_handler();
+        let exchanged = catch_unwind(AssertUnwindSafe(|| talking.exchange(worker)));
+        worker.leave_handler();
+        worker.has_own_jobs = true;
+        let (out, wants_input) = exchanged.unwrap_or_else(|_| {
+            count(&worker.shared.counters.handler_panics);
+            let mut out = Vec::new();
+            Closing::new(Closing::INTERNAL, "internal error").write(&mut out);
+            talking.is_over = true;
+            (out, false)
+        });
+        if !out.is_empty() || talking.is_over {
+            return match talking.send(&mut self.socket, worker, out) {
+                Ok(()) => NextStep::Again,
+                Err(_) => NextStep::Close,
+            };
+        }
+        self.deadline_ms = talking.deadline_ms(&worker.shared);
+        match wants_input {
+            true if self.flow.readable => self.read_more(worker, turn),
+            false if self.flow.hangup => NextStep::Close,
+            _ => NextStep::Park,
+        }
+    }
+
+    pub(super) fn talking_is_late(&mut self, worker: &mut Worker) -> NextStep {
+        let ConnStage::Talking(talking) = &mut self.stage else {
+            unreachable!("only called in this stage")
+        };
+        // The kernel reports free space only when there is much of it.
+        if talking.flush(&mut self.socket, worker).is_err() {
+            return NextStep::Close;
+        }
+        let bytes_min = worker.shared.config.deadlines.window_bytes;
+        if talking.window.take().is_some_and(|window| window.is_slow(talking.moved, bytes_min))
+            || talking.dialog.state() == DialogState::Greeting
+        {
+            count(&worker.shared.counters.deadlines_missed);
+            return NextStep::Close;
+        }
+        NextStep::Again
+    }
+}

@@ -1,0 +1,309 @@
+//! Writes results and errors as JSON.
+
+use super::Shape;
+use crate::auth::Credentials;
+use crate::command::{Code, Column, Description, SqlError, StepResult, StepRows, Value};
+use crate::coordinator::Answer;
+use crate::http::engine::Response;
+use crate::http::reply;
+use crate::json::{write_array, write_i64, write_string, write_u64};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+
+/// `@libsql/client` reads an error only if its content type is exactly this.
+pub(super) const JSON: &str = "application/json";
+
+/// An error as drivers get it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::http::streams) struct Fault {
+    pub code: &'static str,
+    extended_code: &'static str,
+    pub message: String,
+}
+
+impl Fault {
+    pub fn new(code: &'static str, message: impl Into<String>) -> Fault {
+        Fault { code, extended_code: code, message: message.into() }
+    }
+
+    /// The client has broken a rule of the protocol.
+    pub fn protocol(message: impl Into<String>) -> Fault {
+        Fault::new("PROTOCOL_ERROR", message)
+    }
+
+    pub fn unauthorized(caller: &Credentials) -> Fault {
+        match caller.is_anonymous() {
+            true => Fault::new(
+                "AUTH_JWT_MISSING",
+                "unauthorized: the token must be base64 of name:password",
+            ),
+            false => Fault::new(
+                "AUTH_JWT_INVALID",
+                "unauthorized: wrong name or password, or no permission for SQL",
+            ),
+        }
+    }
+
+    pub fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(b"{\"message\":");
+        write_string(out, self.message.as_bytes());
+        out.extend_from_slice(b",\"code\":");
+        write_string(out, self.code.as_bytes());
+        if self.extended_code != self.code {
+            out.extend_from_slice(b",\"extended_code\":");
+            write_string(out, self.extended_code.as_bytes());
+        }
+        out.push(b'}');
+    }
+
+    /// To a driver, an error status means that its stream is dead. Go's reads only `error`.
+    pub fn response(&self, status: u16) -> Response {
+        let mut body = Vec::new();
+        self.write(&mut body);
+        body.pop();
+        body.extend_from_slice(b",\"error\":");
+        write_string(&mut body, self.message.as_bytes());
+        body.push(b'}');
+        reply::body(status, JSON, body)
+    }
+}
+
+impl From<SqlError> for Fault {
+    fn from(SqlError { code, message }: SqlError) -> Fault {
+        let message = if code.0 > 0 { format!("SQLite error: {message}") } else { message };
+        Fault { code: code.name(), extended_code: code.extended_name(), message }
+    }
+}
+
+/// Appends to an answer of at most `bytes_max` bytes.
+pub(super) struct Encoder<'a> {
+    pub out: &'a mut Vec<u8>,
+    pub bytes_max: usize,
+}
+
+impl Encoder<'_> {
+    /// Writes the object `response`.
+    ///
+    /// # Errors
+    /// The request has failed. The caller must remove what was written.
+    pub fn response(&mut self, shape: Shape, answer: Answer) -> Result<(), Fault> {
+        self.put(match shape {
+            Shape::Execute => "{\"type\":\"execute\",\"result\":",
+            Shape::Batch => "{\"type\":\"batch\",\"result\":",
+            Shape::Describe => "{\"type\":\"describe\",\"result\":",
+            Shape::Sequence => "{\"type\":\"sequence\"",
+            Shape::Cursor => unreachable!("a cursor has lines instead"),
+        });
+        self.result(shape, answer)?;
+        self.put("}");
+        Ok(())
+    }
+
+    /// Writes the value of `result`, or the lines of a cursor.
+    ///
+    /// # Errors
+    /// As for `response`.
+    pub fn result(&mut self, shape: Shape, answer: Answer) -> Result<(), Fault> {
+        let mut steps = match answer {
+            Answer::Steps(steps) => steps,
+            Answer::Described(description) => {
+                self.description(&description?);
+                return Ok(());
+            }
+        };
+        match shape {
+            Shape::Batch => self.batch(steps),
+            Shape::Cursor => self.cursor(steps),
+            Shape::Sequence => steps.into_iter().flatten().try_for_each(|step| step.map(drop))?,
+            Shape::Execute | Shape::Describe => {
+                let step = steps.pop().flatten().expect("a step without a condition runs");
+                self.rows(&step?)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn batch(&mut self, steps: Vec<Option<StepResult>>) {
+        let mut faults = Vec::with_capacity(steps.len());
+        self.put("{\"step_results\":[");
+        for step in steps {
+            self.put(if faults.is_empty() { "" } else { "," });
+            let start = self.out.len();
+            let written = step.map(|step| self.rows(&step?));
+            if !matches!(written, Some(Ok(()))) {
+                self.out.truncate(start);
+                self.put("null");
+            }
+            faults.push(written.and_then(Result::err));
+        }
+        self.put("],\"step_errors\":");
+        write_array(self.out, faults, |out, fault| match fault {
+            Some(fault) => fault.write(out),
+            None => out.extend_from_slice(b"null"),
+        });
+        self.put("}");
+    }
+
+    /// One line for each entry.
+    fn cursor(&mut self, steps: Vec<Option<StepResult>>) {
+        for (number, step) in steps.into_iter().enumerate() {
+            let Some(step) = step else { continue };
+            let start = self.out.len();
+            if let Err(fault) =
+                step.map_err(Fault::from).and_then(|rows| self.entries(number, &rows))
+            {
+                self.out.truncate(start);
+                self.put("{\"type\":\"step_error\",\"step\":");
+                write_u64(self.out, number as u64);
+                self.put(",\"error\":");
+                fault.write(self.out);
+                self.put("}\n");
+            }
+        }
+    }
+
+    fn entries(&mut self, number: usize, rows: &StepRows) -> Result<(), Fault> {
+        self.put("{\"type\":\"step_begin\",\"step\":");
+        write_u64(self.out, number as u64);
+        self.put(",\"cols\":");
+        self.columns(&rows.columns);
+        self.put("}\n");
+        for row in &rows.rows {
+            self.put("{\"type\":\"row\",\"row\":");
+            self.row(row)?;
+            self.put("}\n");
+        }
+        self.put("{\"type\":\"step_end\",");
+        self.counts(rows);
+        self.put("}\n");
+        Ok(())
+    }
+
+    fn rows(&mut self, rows: &StepRows) -> Result<(), Fault> {
+        self.put("{\"cols\":");
+        self.columns(&rows.columns);
+        self.put(",\"rows\":[");
+        for (at, row) in rows.rows.iter().enumerate() {
+            self.put(if at == 0 { "" } else { "," });
+            self.row(row)?;
+        }
+        self.put("],");
+        self.counts(rows);
+        self.put("}");
+        Ok(())
+    }
+
+    fn row(&mut self, row: &[Value]) -> Result<(), Fault> {
+        write_array(self.out, row, write_value);
+        if self.out.len() <= self.bytes_max {
+            return Ok(());
+        }
+        let text = format!(
+            "the statement has run, but the answer is larger than {} bytes (-db-max-result-size): \
+             select fewer rows or columns, or page with LIMIT",
+            self.bytes_max
+        );
+        Err(Fault::new(Code::TOO_LARGE.name(), text))
+    }
+
+    fn counts(&mut self, rows: &StepRows) {
+        self.put("\"affected_row_count\":");
+        write_u64(self.out, rows.rows_affected.unwrap_or(0));
+        let Some(rowid) = rows.last_insert_rowid else {
+            return self.put(",\"last_insert_rowid\":null");
+        };
+        self.put(",\"last_insert_rowid\":\"");
+        write_i64(self.out, rowid);
+        self.put("\"");
+    }
+
+    fn columns(&mut self, columns: &[Column]) {
+        write_array(self.out, columns, |out, column| {
+            out.extend_from_slice(b"{\"name\":");
+            write_string(out, column.name.as_bytes());
+            out.extend_from_slice(b",\"decltype\":");
+            write_optional(out, Some(column.decl_type.as_str()).filter(|name| !name.is_empty()));
+            out.push(b'}');
+        });
+    }
+
+    fn description(&mut self, description: &Description) {
+        self.put("{\"params\":");
+        write_array(self.out, &description.parameters, |out, name| {
+            out.extend_from_slice(b"{\"name\":");
+            write_optional(out, name.as_deref());
+            out.push(b'}');
+        });
+        self.put(",\"cols\":");
+        self.columns(&description.columns);
+        self.put(",\"is_explain\":");
+        self.put(boolean(description.is_explain));
+        self.put(",\"is_readonly\":");
+        self.put(boolean(description.is_readonly));
+        self.put("}");
+    }
+
+    /// Writes a `response` that has only its type.
+    pub fn plain(&mut self, kind: &str) {
+        self.put("{\"type\":\"");
+        self.put(kind);
+        self.put("\"}");
+    }
+
+    pub fn autocommit(&mut self, is_autocommit: bool) {
+        self.put("{\"type\":\"get_autocommit\",\"is_autocommit\":");
+        self.put(boolean(is_autocommit));
+        self.put("}");
+    }
+
+    pub fn put(&mut self, text: &str) {
+        self.out.extend_from_slice(text.as_bytes());
+    }
+}
+
+pub(super) fn boolean(value: bool) -> &'static str {
+    if value { "true" } else { "false" }
+}
+
+pub(super) fn write_optional(out: &mut Vec<u8>, text: Option<&str>) {
+    match text {
+        Some(text) => write_string(out, text.as_bytes()),
+        None => out.extend_from_slice(b"null"),
+    }
+}
+
+fn write_value(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::Integer(integer) => {
+            out.extend_from_slice(b"{\"type\":\"integer\",\"value\":\"");
+            write_i64(out, *integer);
+            out.push(b'"');
+        }
+        Value::Real(real) if !real.is_nan() => {
+            out.extend_from_slice(b"{\"type\":\"float\",\"value\":");
+            let mut buffer = zmij::Buffer::new();
+            // JSON has no word for infinity, but parsers read these as one.
+            let digits = match *real {
+                f64::INFINITY => "1e999",
+                f64::NEG_INFINITY => "-1e999",
+                finite => buffer.format_finite(finite),
+            };
+            out.extend_from_slice(digits.as_bytes());
+        }
+        Value::Null | Value::Real(_) => out.extend_from_slice(b"{\"type\":\"null\""),
+        Value::Text(text) => {
+            out.extend_from_slice(b"{\"type\":\"text\",\"value\":");
+            write_string(out, text);
+        }
+        Value::Blob(bytes) => {
+            // Without padding: Go's driver reads a padded blob as NULL.
+            out.extend_from_slice(b"{\"type\":\"blob\",\"base64\":\"");
+            let start = out.len();
+            out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+            let written = STANDARD_NO_PAD.encode_slice(bytes, &mut out[start..]);
+            out.truncate(start + written.expect("room for the padded length was made"));
+            out.push(b'"');
+        }
+    }
+    out.push(b'}');
+}

@@ -1,0 +1,65 @@
+//! Hrana, the protocol of libSQL's drivers, with JSON.
+//!
+//! `decode` reads requests and `texts` puts stored SQL into them. `pipeline` (HTTP) and `socket`
+//! (WebSocket) hand them to sessions, and `encode` writes the results.
+
+mod decode;
+mod encode;
+pub(super) mod pipeline;
+pub(super) mod socket;
+mod texts;
+
+pub(super) use encode::Fault;
+pub(super) use texts::Texts;
+
+use crate::command::{SessionState, Step};
+use crate::coordinator::{Progress, ReadOptions, Session};
+
+/// libSQL's drivers count on foreign keys being enforced, whatever `-fk` says.
+fn first_state() -> SessionState {
+    SessionState::new(Some(true))
+}
+
+/// The request that has asked for SQL. It decides the form of the answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
+    Execute,
+    Batch,
+    Sequence,
+    Describe,
+    Cursor,
+}
+
+/// Work for a session.
+#[derive(Debug, PartialEq)]
+enum Task {
+    Run(Shape, Vec<Step>),
+    Describe(String),
+}
+
+impl Task {
+    fn start(self, session: Session, options: ReadOptions) -> (Shape, Progress) {
+        match self {
+            Task::Run(shape, steps) => (shape, session.run(steps, options)),
+            Task::Describe(sql) => (Shape::Describe, session.describe(sql, options)),
+        }
+    }
+}
+
+/// For `fuzz/`: no decoder of this module or of `streams` panics, and none takes what is not JSON.
+#[doc(hidden)]
+pub fn fuzz_hrana(bytes: &[u8]) {
+    super::relay::fuzz(bytes);
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let _ = super::ticket::Ticket::decode(text, &crate::auth::Credentials::anonymous());
+    let budget = crate::http::engine::ByteBudget::new(1 << 20);
+    let mut texts = Texts::new(&budget);
+    let mut is_taken = decode::message(text).is_ok();
+    for form in [None, Some(Shape::Execute), Some(Shape::Batch)] {
+        let Ok(body) = decode::body(text, form) else { continue };
+        is_taken = true;
+        let _ = pipeline::actions(body.requests, &mut texts);
+    }
+    let mut scanner = crate::http::scan::Scanner::new(text);
+    assert!(!is_taken || scanner.skip().is_ok() && scanner.peek().is_none(), "not JSON");
+}

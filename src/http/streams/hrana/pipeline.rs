@@ -1,0 +1,324 @@
+//! Hrana over HTTP: `/v2/pipeline`, `/v3/pipeline`, `/v3/cursor`, `/v1/execute` and `/v1/batch`.
+
+use super::decode::{self, Request};
+use super::encode::{Encoder, JSON, write_optional};
+use super::{Fault, Shape, Task, Texts, first_state};
+use crate::auth::Credentials;
+use crate::command::{Code, Step, StepRows};
+use crate::coordinator::{Answer, Progress, ReadOptions, Session};
+use crate::db::tokens::{Token, Tokens};
+use crate::http::engine::Response;
+use crate::http::reply;
+use crate::http::streams::registry::{Lease, Refusal, Stream};
+use crate::http::streams::ticket::{Kind, Ticket};
+use crate::http::streams::{Asked, Back, Streams, relay, when_done};
+use crate::net::CallError;
+use crate::sys::random;
+use std::sync::Arc;
+
+const TEXT: &str = "text/plain";
+
+/// What the path asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Pipeline,
+    Cursor,
+    /// Version 1: one request on a stream of its own.
+    Single(Shape),
+}
+
+/// A request whose stored SQL is resolved.
+pub(super) enum Action {
+    Task(Task),
+    /// The ROLLBACK of a transaction that is gone already.
+    Forget(Shape, usize),
+    GetAutocommit,
+    Close,
+    /// The type of the response of a request that is done.
+    Settled(Result<&'static str, Fault>),
+}
+
+/// An HTTP request while its actions run.
+struct Pipeline {
+    streams: Arc<Streams>,
+    form: Form,
+    caller: Credentials,
+    options: ReadOptions,
+    /// The baton that came with the request.
+    ticket: Option<Ticket>,
+    lease: Option<Lease>,
+    texts: Texts,
+    actions: std::vec::IntoIter<Action>,
+    /// The results so far, with commas between them.
+    results: Vec<u8>,
+    /// The error of a request of version 1.
+    fault: Option<Fault>,
+}
+
+pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
+    let (form, single) = match asked.path.as_str() {
+        "/v1/execute" => (Form::Single(Shape::Execute), Some(Shape::Execute)),
+        "/v1/batch" => (Form::Single(Shape::Batch), Some(Shape::Batch)),
+        "/v3/cursor" => (Form::Cursor, Some(Shape::Cursor)),
+        _ => (Form::Pipeline, None),
+    };
+    let text = std::str::from_utf8(&asked.body).map_err(|_| decode::Unreadable::Json);
+    let decode::Body { baton, requests } = match text.and_then(|text| decode::body(text, single)) {
+        Ok(body) => body,
+        Err(error) => return back.send(Fault::protocol(error.to_string()).response(400)),
+    };
+    let ticket = match baton.map(|baton| Ticket::decode(&baton, &asked.caller)) {
+        None => None,
+        Some(Some(ticket)) if ticket.kind != Kind::Transaction => Some(ticket),
+        Some(_) => return back.send(refused(Refusal::Stranger)),
+    };
+    let elsewhere = ticket
+        .filter(|ticket| ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &back))
+        .map(|ticket| (ticket.holder, relay::Request::of(&asked)));
+    let pipeline = Pipeline {
+        streams: Arc::clone(streams),
+        form,
+        options: asked.options(),
+        caller: asked.caller,
+        ticket,
+        lease: None,
+        texts: Texts::new(&streams.texts),
+        actions: Vec::new().into_iter(),
+        results: Vec::with_capacity(512),
+        fault: None,
+    };
+    drop(asked.body);
+    let Some((holder, request)) = elsewhere else { return pipeline.open(requests, back) };
+    relay::forward(streams, holder, request, back, move |error, back| match error {
+        CallError::NotSent(why) => {
+            let text = format!("The stream has expired: its node cannot be reached ({why})");
+            pipeline.continue_lost(requests, text, back);
+        }
+        CallError::Unknown(why) => {
+            let text = format!("the node of this stream gave no answer: {why} (outcome unknown)");
+            back.send(Fault::new(Code::OUTCOME_UNKNOWN.name(), text).response(502));
+        }
+    });
+}
+
+/// Stores and resolves texts for all requests before any runs: that depends on no result.
+///
+/// # Errors
+/// The client has broken a rule of the protocol.
+pub(super) fn actions(requests: Vec<Request>, texts: &mut Texts) -> Result<Vec<Action>, Fault> {
+    let mut expanded = 0;
+    let action = |request| {
+        Ok(match request {
+            Request::Order(order) => Action::Task(texts.resolve(order, &mut expanded)?),
+            Request::StoreSql(id, sql) => {
+                let is_in_use = texts.has(id);
+                match texts.store(id, sql) {
+                    // The statements that follow would get the wrong text.
+                    Err(fault) if is_in_use => return Err(fault),
+                    stored => Action::Settled(stored.map(|()| "store_sql")),
+                }
+            }
+            Request::CloseSql(id) => {
+                texts.close(id);
+                Action::Settled(Ok("close_sql"))
+            }
+            Request::GetAutocommit => Action::GetAutocommit,
+            Request::Close => Action::Close,
+            _ => return Err(Fault::protocol("this type of request needs a WebSocket")),
+        })
+    };
+    requests.into_iter().map(action).collect()
+}
+
+impl Pipeline {
+    /// Finds the stream on this node, and runs the requests.
+    fn open(mut self, requests: Vec<Request>, back: Back) {
+        let registry = &self.streams.registry;
+        let session = match self.ticket {
+            None => Ok(self.streams.session(first_state())),
+            Some(ticket) if ticket.kind == Kind::Free => {
+                registry.spend(&ticket).map(|()| self.streams.session(ticket.state))
+            }
+            Some(ticket) => registry.claim(&ticket, &self.caller).map(|(stream, lease)| {
+                (self.texts, self.lease) = (stream.texts, Some(lease));
+                stream.session
+            }),
+        };
+        match session {
+            Ok(session) => match actions(requests, &mut self.texts) {
+                Ok(actions) => self.start(session, actions, back),
+                Err(fault) => back.send(fault.response(400)),
+            },
+            Err(Refusal::Gone) => {
+                let text = "The stream has expired due to inactivity, or its node has restarted";
+                self.continue_lost(requests, text.to_owned(), back);
+            }
+            Err(refusal) => back.send(refused(refusal)),
+        }
+    }
+
+    /// The rest of a lost transaction must not run in autocommit mode. But some drivers send the
+    /// same baton for ever, so that a client that gives the transaction up gets a new stream.
+    fn continue_lost(mut self, requests: Vec<Request>, why: String, back: Back) {
+        let mut actions = actions(requests, &mut self.texts).unwrap_or_default();
+        match actions.iter_mut().find(|action| !matches!(action, Action::Settled(_))) {
+            Some(Action::Close) => {}
+            Some(action) => match action {
+                Action::Task(Task::Run(shape, steps)) if is_rollback(steps) => {
+                    *action = Action::Forget(*shape, steps.len());
+                }
+                _ => return back.send(Fault::new("STREAM_EXPIRED", why).response(400)),
+            },
+            None => return back.send(Fault::new("STREAM_EXPIRED", why).response(400)),
+        }
+        let state = self.ticket.take().map_or_else(first_state, |ticket| ticket.state);
+        let session = self.streams.session(state);
+        self.start(session, actions, back);
+    }
+
+    fn start(mut self, session: Session, actions: Vec<Action>, back: Back) {
+        self.actions = actions.into_iter();
+        self.advance(Some(session), back);
+    }
+
+    /// Runs actions until one has to wait. Without a session, the stream is closed.
+    fn advance(mut self, mut stream: Option<Session>, back: Back) {
+        while let Some(action) = self.actions.next() {
+            let Some(session) = stream.take() else {
+                self.record(|_| Err(Fault::protocol("the stream is closed")));
+                continue;
+            };
+            match action {
+                Action::Task(task) => {
+                    match task.start(session, self.options.clone()) {
+                        (shape, Progress::Done(session, answer)) => {
+                            self.record_answer(shape, answer);
+                            stream = Some(session);
+                        }
+                        (shape, waits) => {
+                            return when_done(waits, back, move |session, answer, back| {
+                                self.record_answer(shape, answer);
+                                self.advance(Some(session), back);
+                            });
+                        }
+                    }
+                    continue;
+                }
+                Action::Close => {
+                    self.record_plain(Ok("close"));
+                    continue;
+                }
+                Action::Forget(shape, count) => {
+                    let steps = vec![Some(Ok(StepRows::default())); count];
+                    self.record_answer(shape, Answer::Steps(steps));
+                }
+                Action::GetAutocommit => self.record(|encoder| {
+                    encoder.autocommit(session.is_autocommit());
+                    Ok(())
+                }),
+                Action::Settled(settled) => self.record_plain(settled),
+            }
+            stream = Some(session);
+        }
+        back.send(self.finish(stream));
+    }
+
+    fn record_plain(&mut self, kind: Result<&str, Fault>) {
+        self.record(|encoder| kind.map(|kind| encoder.plain(kind)));
+    }
+
+    fn record_answer(&mut self, shape: Shape, answer: Answer) {
+        if self.form == Form::Pipeline {
+            return self.record(|encoder| encoder.response(shape, answer));
+        }
+        let bytes_max = self.streams.result_bytes_max;
+        self.fault = Encoder { out: &mut self.results, bytes_max }.result(shape, answer).err();
+    }
+
+    /// Adds one result of a pipeline.
+    fn record(&mut self, write: impl FnOnce(&mut Encoder<'_>) -> Result<(), Fault>) {
+        let mut encoder =
+            Encoder { out: &mut self.results, bytes_max: self.streams.result_bytes_max };
+        encoder.put(if encoder.out.is_empty() { "" } else { "," });
+        let start = encoder.out.len();
+        encoder.put("{\"type\":\"ok\",\"response\":");
+        if let Err(fault) = write(&mut encoder) {
+            encoder.out.truncate(start);
+            encoder.put("{\"type\":\"error\",\"error\":");
+            fault.write(encoder.out);
+        }
+        encoder.put("}");
+    }
+
+    fn finish(mut self, stream: Option<Session>) -> Response {
+        if let Some(fault) = &self.fault {
+            let is_later = [Code::BUSY, Code::UNAVAILABLE, Code::OUTCOME_UNKNOWN, Code::LIMIT]
+                .iter()
+                .any(|code| code.name() == fault.code);
+            return fault.response(if is_later { 503 } else { 400 });
+        }
+        let (form, results) = (self.form, std::mem::take(&mut self.results));
+        let mut body = Vec::with_capacity(results.len() + 160);
+        let (content_type, before, after) = match form {
+            Form::Single(_) => (JSON, "{\"result\":", "}"),
+            Form::Pipeline => (JSON, ",\"base_url\":null,\"results\":[", "]}"),
+            Form::Cursor => (TEXT, ",\"base_url\":null}\n", ""),
+        };
+        if !matches!(form, Form::Single(_)) {
+            let baton = match stream.map(|session| self.keep(session)).transpose() {
+                Ok(baton) => baton,
+                Err(fault) => return fault.response(503),
+            };
+            body.extend_from_slice(b"{\"baton\":");
+            write_optional(&mut body, baton.as_deref());
+        }
+        for part in [before.as_bytes(), &results, after.as_bytes()] {
+            body.extend_from_slice(part);
+        }
+        reply::body(200, content_type, body)
+    }
+
+    /// Keeps the stream if it has something to lose, and returns the next baton.
+    fn keep(self, session: Session) -> Result<String, Fault> {
+        // The requests have run, and some may have written.
+        let failed = |why: &str| {
+            let text = format!("{why}: the stream is closed and rolled back (outcome unknown)");
+            Fault::new(Code::OUTCOME_UNKNOWN.name(), text)
+        };
+        let next = self.ticket.and_then(|last| Some((last.id, last.sequence.checked_add(1)?)));
+        let (id, sequence, lease) = match next {
+            Some((id, sequence)) => (id, sequence, self.lease),
+            None => (random::bytes().map_err(|error| failed(&error.to_string()))?, 0, None),
+        };
+        let is_free = session.is_autocommit() && self.texts.is_empty();
+        let kind = if is_free { Kind::Free } else { Kind::Held };
+        let ticket =
+            Ticket { kind, holder: self.streams.own, id, sequence, state: session.state() };
+        if !is_free {
+            let stream = Stream { session, texts: self.texts };
+            let held = self.streams.registry.hold(&ticket, &self.caller, stream, lease);
+            held.map_err(|_| failed("this node has too many open streams"))?;
+        }
+        Ok(ticket.encode(&self.caller))
+    }
+}
+
+/// Whether the steps are one ROLLBACK of the whole transaction, and perhaps the `SELECT 1` by which
+/// some drivers ask whether a transaction is open.
+fn is_rollback(steps: &[Step]) -> bool {
+    let is =
+        |token: &Token<'_>, word| matches!(token, Token::Word(it) if it.eq_ignore_ascii_case(word));
+    let [first, rest @ ..] = steps else { return false };
+    let mut tokens = Tokens::new(&first.statement.sql);
+    tokens.next().is_some_and(|token| is(&token, "rollback"))
+        && !tokens.any(|token| is(&token, "to"))
+        && rest.iter().all(|step| step.statement.sql == "SELECT 1")
+}
+
+fn refused(refusal: Refusal) -> Response {
+    let text = match refusal {
+        Refusal::Used => "Received a baton that has already been used",
+        Refusal::Stranger | Refusal::Gone => "Received an invalid baton",
+    };
+    reply::body(400, TEXT, text)
+}

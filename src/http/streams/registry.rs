@@ -1,0 +1,201 @@
+//! The streams that wait on this node for their next request. Any thread.
+
+use super::hrana::Texts;
+use super::ticket::{Kind, StreamId, Ticket};
+use crate::auth::Credentials;
+use crate::coordinator::Session;
+use crate::coordinator::timer::TimerHandle;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A stream without a request for this long is rolled back and forgotten.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Most streams. Those without a transaction or stored SQL do not count: they are not kept.
+const STREAMS_MAX: usize = 4096;
+/// Most used batons that are remembered from one period of [`SILENCE_MAX`].
+const SPENT_MAX: usize = 14_000;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Stream {
+    pub session: Session,
+    pub texts: Texts,
+}
+
+/// Why a ticket does not give its stream. The stream stays as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The password differs.
+    Stranger,
+    /// A request has used the ticket. It may still run.
+    Used,
+    /// The stream has ended or expired, or this process never had it.
+    Gone,
+}
+
+/// There are [`STREAMS_MAX`] streams.
+pub(super) struct Full;
+
+pub(super) struct Registry {
+    state: Mutex<State>,
+    timer: TimerHandle,
+}
+
+struct State {
+    held: HashMap<StreamId, Entry>,
+    /// The last baton that each stream has used, in this period and in the one before.
+    spent: [HashMap<StreamId, u32>; 2],
+    period_began: Instant,
+    is_sweeping: bool,
+}
+
+struct Entry {
+    user: Credentials,
+    sequence: u32,
+    since: Instant,
+    /// `None` while a request runs.
+    stream: Option<Stream>,
+}
+
+/// The place of a stream while its request runs. If it is dropped, the stream has ended.
+pub(super) struct Lease {
+    registry: Option<Arc<Registry>>,
+    id: StreamId,
+}
+
+impl Registry {
+    pub fn new(timer: TimerHandle) -> Arc<Registry> {
+        let state = State {
+            held: HashMap::new(),
+            spent: Default::default(),
+            period_began: Instant::now(),
+            is_sweeping: false,
+        };
+        Arc::new(Registry { state: Mutex::new(state), timer })
+    }
+
+    /// Uses up a baton of the kind `Free`.
+    ///
+    /// # Errors
+    /// This node remembers that it was used.
+    pub fn spend(self: &Arc<Self>, ticket: &Ticket) -> Result<(), Refusal> {
+        let mut state = self.state.lock();
+        if state.is_spent(ticket) || state.held.contains_key(&ticket.id) {
+            return Err(Refusal::Used);
+        }
+        state.spend(ticket);
+        self.keep_sweeping(&mut state);
+        Ok(())
+    }
+
+    /// Takes a stream out for one request.
+    ///
+    /// # Errors
+    /// See [`Refusal`].
+    pub fn claim(
+        self: &Arc<Self>,
+        ticket: &Ticket,
+        user: &Credentials,
+    ) -> Result<(Stream, Lease), Refusal> {
+        let mut state = self.state.lock();
+        let Some(entry) = state.held.get_mut(&ticket.id) else {
+            return Err(if state.is_spent(ticket) { Refusal::Used } else { Refusal::Gone });
+        };
+        if entry.user != *user {
+            return Err(Refusal::Stranger);
+        }
+        if entry.is_expired(Instant::now()) {
+            return Err(Refusal::Gone);
+        }
+        let is_current = entry.sequence == ticket.sequence;
+        let stream = entry.stream.take_if(|_| is_current).ok_or(Refusal::Used)?;
+        if ticket.kind == Kind::Held {
+            state.spend(ticket);
+        }
+        Ok((stream, Lease { registry: Some(Arc::clone(self)), id: ticket.id }))
+    }
+
+    /// Keeps a stream until `ticket` comes. A new stream has no lease.
+    ///
+    /// # Errors
+    /// There is no room for a new one. It is rolled back.
+    pub fn hold(
+        self: &Arc<Self>,
+        ticket: &Ticket,
+        user: &Credentials,
+        stream: Stream,
+        lease: Option<Lease>,
+    ) -> Result<(), Full> {
+        let is_known = lease.is_some_and(|mut lease| lease.registry.take().is_some());
+        let mut state = self.state.lock();
+        // The id is taken if a client has used one baton on two requests at once.
+        if !is_known && (state.held.len() >= STREAMS_MAX || state.held.contains_key(&ticket.id)) {
+            drop(state);
+            return Err(Full);
+        }
+        let (user, sequence, since) = (user.clone(), ticket.sequence, Instant::now());
+        state.held.insert(ticket.id, Entry { user, sequence, since, stream: Some(stream) });
+        self.keep_sweeping(&mut state);
+        Ok(())
+    }
+
+    fn keep_sweeping(self: &Arc<Self>, state: &mut State) {
+        if !std::mem::replace(&mut state.is_sweeping, true) {
+            let registry = Arc::downgrade(self);
+            self.timer.after(SWEEP_INTERVAL, move || {
+                if let Some(registry) = registry.upgrade() {
+                    registry.sweep();
+                }
+            });
+        }
+    }
+
+    fn sweep(self: &Arc<Self>) {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        let expired: Vec<_> = state.held.extract_if(|_, entry| entry.is_expired(now)).collect();
+        if now >= state.period_began + SILENCE_MAX {
+            state.spent[1] = std::mem::take(&mut state.spent[0]);
+            state.period_began = now;
+            state.held.shrink_to_fit();
+        }
+        state.is_sweeping = false;
+        if !state.held.is_empty() || state.spent.iter().any(|spent| !spent.is_empty()) {
+            self.keep_sweeping(&mut state);
+        }
+        // Sessions roll back when they are dropped, which needs no lock of ours.
+        drop(state);
+        drop(expired);
+    }
+}
+
+impl State {
+    fn is_spent(&self, ticket: &Ticket) -> bool {
+        self.spent
+            .iter()
+            .filter_map(|spent| spent.get(&ticket.id))
+            .any(|last| ticket.sequence <= *last)
+    }
+
+    fn spend(&mut self, ticket: &Ticket) {
+        let spent = &mut self.spent[0];
+        if spent.len() < SPENT_MAX || spent.contains_key(&ticket.id) {
+            spent.insert(ticket.id, ticket.sequence);
+        }
+    }
+}
+
+impl Entry {
+    fn is_expired(&self, now: Instant) -> bool {
+        self.stream.is_some() && now >= self.since + SILENCE_MAX
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if let Some(registry) = self.registry.take() {
+            registry.state.lock().held.remove(&self.id);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! What a client holds between two requests: a baton of Hrana, or the id of a transaction.
+//!
+//! ```text
+//! ticket = kind u8, holder (8 bytes), id (16 bytes), [sequence u32, session state], check (8 bytes)
+//! ```
+//!
+//! The id is random, and it alone guards an open transaction. The check needs no secret, so that
+//! every node can read a ticket: it only refuses damaged ones and those of another user. Whoever
+//! makes up a ticket gets at most a new session with his own permissions.
+
+use crate::auth::Credentials;
+use crate::command::SessionState;
+use crate::coordinator::relay::NodeTag;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+pub(super) type StreamId = [u8; 16];
+
+const CHECK_BYTES: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The ticket has all that the stream consists of. Any node continues it, at any time.
+    Free = 1,
+    /// The stream has a transaction or stored SQL, and only the holder continues it.
+    Held = 2,
+    /// A transaction of our own API. Its ticket never changes, and has no sequence and no state.
+    Transaction = 3,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Ticket {
+    pub kind: Kind,
+    pub holder: NodeTag,
+    pub id: StreamId,
+    /// Rises with each request, so that a baton is used only once.
+    pub sequence: u32,
+    pub state: SessionState,
+}
+
+impl Ticket {
+    pub fn encode(&self, user: &Credentials) -> String {
+        let mut bytes = Vec::with_capacity(64);
+        bytes.push(self.kind as u8);
+        bytes.extend_from_slice(&self.holder);
+        bytes.extend_from_slice(&self.id);
+        if self.kind != Kind::Transaction {
+            bytes.extend_from_slice(&self.sequence.to_le_bytes());
+            bytes.extend_from_slice(&self.state.encode());
+        }
+        bytes.extend_from_slice(&check(&bytes, user));
+        URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    /// `None`: no node has given this to `user`.
+    pub fn decode(text: &str, user: &Credentials) -> Option<Ticket> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (content, told) = bytes.split_last_chunk::<CHECK_BYTES>()?;
+        if *told != check(content, user) {
+            return None;
+        }
+        let (kind, rest) = content.split_first()?;
+        let kinds = [Kind::Free, Kind::Held, Kind::Transaction];
+        let kind = kinds.into_iter().find(|known| *known as u8 == *kind)?;
+        let (holder, rest) = rest.split_first_chunk()?;
+        let (id, rest) = rest.split_first_chunk()?;
+        let (sequence, state) = match kind {
+            Kind::Transaction => rest.is_empty().then(|| (0, SessionState::new(None)))?,
+            Kind::Free | Kind::Held => {
+                let (sequence, state) = rest.split_first_chunk()?;
+                (u32::from_le_bytes(*sequence), SessionState::decode(state.try_into().ok()?))
+            }
+        };
+        Some(Ticket { kind, holder: *holder, id: *id, sequence, state })
+    }
+}
+
+fn check(content: &[u8], user: &Credentials) -> [u8; CHECK_BYTES] {
+    let hash = blake3::Hasher::new().update(content).update(user.username().as_bytes()).finalize();
+    *hash.as_bytes().first_chunk().expect("a hash has 32 bytes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exact_ticket_of_the_same_user_is_read() {
+        let user = |name: &str| Credentials::new(name.to_owned(), "secret".to_owned()).unwrap();
+        for kind in [Kind::Free, Kind::Held, Kind::Transaction] {
+            let state = SessionState::new(Some(true));
+            let ticket = Ticket { kind, holder: [1; 8], id: [2; 16], sequence: 3, state };
+            let text = ticket.encode(&user("ann"));
+            let read = Ticket::decode(&text, &user("ann")).unwrap();
+            assert_eq!((read.kind, read.holder, read.id), (kind, [1; 8], [2; 16]));
+            assert_eq!(read.encode(&user("ann")), text);
+            assert!(Ticket::decode(&text, &user("bob")).is_none());
+            for at in 0..text.len() {
+                let other = if &text[at..=at] == "A" { "B" } else { "A" };
+                let changed = format!("{}{other}{}", &text[..at], &text[at + 1..]);
+                assert!(Ticket::decode(&changed, &user("ann")).is_none(), "{changed}");
+                assert!(Ticket::decode(&text[..at], &user("ann")).is_none());
+            }
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! `POST /db/transactions`, `/db/transactions/ID`, `.../commit` and `.../rollback`: a transaction
+//! over several requests, with the statements and results of `/db/request`.
+//!
+//! These are paths of their own and not a parameter of `/db/execute`, which an older node would
+//! ignore: it would commit the statement at once.
+
+use super::hrana::Texts;
+use super::registry::{Lease, Refusal, SILENCE_MAX, Stream};
+use super::ticket::{Kind, Ticket};
+use super::{Asked, Back, Streams, relay, when_done};
+use crate::command::{
+    Code, Condition, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
+};
+use crate::coordinator::{Answer, ReadOptions, Session, split_statements};
+use crate::http::engine::Response;
+use crate::http::params::Flag;
+use crate::http::{headers, reply, router, statements};
+use crate::json::{self, EncodeOptions, ResponseTail, ResultEncoder};
+use crate::net::CallError;
+use crate::sys::random;
+use crate::text::script;
+use std::sync::Arc;
+use std::time::Instant;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Begin,
+    Work,
+    Commit,
+    Rollback,
+}
+
+/// A request for a transaction.
+struct Exchange {
+    streams: Arc<Streams>,
+    asked: Asked,
+    verb: Verb,
+    ticket: Ticket,
+    started: Instant,
+}
+
+/// Makes a list of statements of a body with the type `text/plain`.
+pub(super) fn of_script(mut body: Vec<u8>) -> Result<Vec<u8>, Response> {
+    if body.trim_ascii().is_empty() {
+        return Ok(body);
+    }
+    script::mend_line_ends(&mut body);
+    let script =
+        statements::plain_statement(body).map_err(|error| reply::text_error(400, error))?;
+    let mut list = Vec::new();
+    json::write_array(&mut list, split_statements(&script.sql), |out, sql| {
+        json::write_string(out, sql.as_bytes());
+    });
+    Ok(list)
+}
+
+pub(super) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
+    let (verb, ticket) = match target(streams, &asked) {
+        Ok(target) => target,
+        Err(answer) => return back.send(answer),
+    };
+    let started = Instant::now();
+    let exchange = Exchange { streams: Arc::clone(streams), asked, verb, ticket, started };
+    let steps = match exchange.steps() {
+        Ok(steps) => steps,
+        Err(text) => return back.send(failure(400, "BAD_REQUEST", &text)),
+    };
+    if verb == Verb::Begin {
+        return exchange.run(streams.session(ticket.state), None, steps, back);
+    }
+    if streams.is_elsewhere(ticket.holder, &back) {
+        return exchange.forward(steps, back);
+    }
+    match streams.registry.claim(&ticket, &exchange.asked.caller) {
+        Ok((stream, lease)) => exchange.run(stream.session, Some(lease), steps, back),
+        Err(Refusal::Gone) if verb == Verb::Commit => exchange.inquire(steps, back),
+        Err(Refusal::Gone | Refusal::Stranger) => back.send(not_open()),
+        Err(Refusal::Used) => {
+            let text = "another request of this transaction is still running";
+            back.send(failure(423, "TRANSACTION_IN_USE", text));
+        }
+    }
+}
+
+/// What the path asks for.
+fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> {
+    let rest = asked.path[router::TRANSACTIONS.len()..].trim_end_matches('/');
+    if rest.is_empty() {
+        let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
+        let (kind, holder, state) = (Kind::Transaction, streams.own, SessionState::new(None));
+        return Ok((Verb::Begin, Ticket { kind, holder, id, sequence: 0, state }));
+    }
+    let rest = rest.strip_prefix('/').ok_or_else(|| reply::empty(404))?;
+    let (id, verb) = match rest.split_once('/') {
+        None => (rest, Verb::Work),
+        Some((id, "commit")) => (id, Verb::Commit),
+        Some((id, "rollback")) => (id, Verb::Rollback),
+        Some(_) => return Err(reply::empty(404)),
+    };
+    let ticket =
+        Ticket::decode(id, &asked.caller).filter(|ticket| ticket.kind == Kind::Transaction);
+    let unknown = || failure(404, "TRANSACTION_UNKNOWN", "this is no id of a transaction of yours");
+    Ok((verb, ticket.ok_or_else(unknown)?))
+}
+
+impl Exchange {
+    fn steps(&self) -> Result<Vec<Step>, String> {
+        let mut statements = self.asked.statements().map_err(|error| error.to_string())?;
+        statements.retain(|statement| !statement.sql.is_empty());
+        let first = match self.verb {
+            Verb::Commit | Verb::Rollback if !statements.is_empty() => {
+                return Err("commit and rollback take no statements: send them before".to_owned());
+            }
+            Verb::Begin => Some(begin(&self.asked.query)?),
+            Verb::Work => None,
+            Verb::Commit => Some("COMMIT"),
+            Verb::Rollback => Some("ROLLBACK"),
+        };
+        let first = first.map(|sql| Statement { sql: sql.to_owned(), parameters: Vec::new() });
+        // A statement can end the transaction. Those after it must not run on their own.
+        let guarded = statements.into_iter().map(|statement| Step {
+            condition: Some(Condition::Not(Box::new(Condition::IsAutocommit))),
+            statement,
+        });
+        Ok(first.map(Step::new).into_iter().chain(guarded).collect())
+    }
+
+    /// Every commit has a key, so that every commit can be repeated.
+    fn options(&self) -> ReadOptions {
+        let mut options = self.asked.options();
+        let key = || format!("transaction-{:032x}", u128::from_be_bytes(self.ticket.id));
+        options.idempotency_key.get_or_insert_with(|| key().into_bytes().into());
+        options
+    }
+
+    fn forward(self, steps: Vec<Step>, back: Back) {
+        let (streams, holder) = (Arc::clone(&self.streams), self.ticket.holder);
+        let request = relay::Request::of(&self.asked);
+        relay::forward(&streams, holder, request, back, move |error, back| match error {
+            _ if self.verb == Verb::Commit => self.inquire(steps, back),
+            CallError::NotSent(why) => {
+                let text = format!("the node of this transaction cannot be reached: {why}");
+                back.send(failure(503, Code::UNAVAILABLE.name(), &text));
+            }
+            CallError::Unknown(why) => {
+                let text =
+                    format!("the node of this transaction gave no answer: {why} (outcome unknown)");
+                back.send(failure(502, Code::OUTCOME_UNKNOWN.name(), &text));
+            }
+        });
+    }
+
+    /// Without its transaction, a COMMIT asks the log what has become of its key.
+    fn inquire(self, steps: Vec<Step>, back: Back) {
+        let session = self.streams.session(self.ticket.state);
+        self.run(session, None, steps, back);
+    }
+
+    fn run(self, session: Session, lease: Option<Lease>, steps: Vec<Step>, back: Back) {
+        let progress = session.run(steps, self.options());
+        when_done(progress, back, move |session, answer, back| {
+            let Answer::Steps(results) = answer else { unreachable!("steps were run") };
+            back.send(self.finish(session, lease, results));
+        });
+    }
+
+    fn finish(
+        self,
+        session: Session,
+        lease: Option<Lease>,
+        results: Vec<Option<StepResult>>,
+    ) -> Response {
+        let mut results = results.into_iter();
+        if self.verb != Verb::Work
+            && let Some(Some(Err(error))) = results.next()
+        {
+            return failure(status(&error), error.code.name(), &error.message);
+        }
+        let raft_index = session.raft_index().filter(|_| self.asked.params.has(Flag::RaftIndex));
+        let is_open = !session.is_autocommit();
+        if is_open {
+            let stream = Stream { session, texts: Texts::new(&self.streams.texts) };
+            let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
+            if held.is_err() {
+                return failure(503, Code::LIMIT.name(), "this node has too many open streams");
+            }
+        }
+        self.answer(results, raft_index.map_or(0, |index| index.0), is_open)
+    }
+
+    fn answer(
+        &self,
+        results: impl ExactSizeIterator<Item = Option<StepResult>>,
+        raft_index: u64,
+        is_open: bool,
+    ) -> Response {
+        let params = &self.asked.params;
+        let time = params.has(Flag::Timings).then(|| self.started.elapsed().as_secs_f64());
+        let mut encoder = ResultEncoder::new(EncodeOptions {
+            associative: params.has(Flag::Associative),
+            // Only the request as a whole is timed.
+            timings: time.is_some() && results.len() == 1,
+            blob_array: params.has(Flag::BlobArray),
+            exact: params.has(Flag::Exact),
+            pretty: false,
+            bytes_max: self.streams.result_bytes_max,
+        });
+        for result in results {
+            encoder.push(&statement_result(result, time.unwrap_or_default()));
+        }
+        let mut body =
+            encoder.finish(&ResponseTail { time, raft_index, ..ResponseTail::default() });
+        if is_open {
+            body.pop();
+            body.extend_from_slice(b",\"transaction\":");
+            json::write_string(&mut body, self.ticket.encode(&self.asked.caller).as_bytes());
+            body.push(b'}');
+        }
+        reply::json(if params.has(Flag::Pretty) { json::indent(&body) } else { body })
+    }
+}
+
+fn begin(query: &str) -> Result<&'static str, String> {
+    match query.split('&').find_map(|pair| pair.strip_prefix("mode=")) {
+        Some("deferred") => Ok("BEGIN DEFERRED"),
+        None | Some("immediate") => Ok("BEGIN IMMEDIATE"),
+        Some(other) => Err(format!("mode must be deferred or immediate, not {other}")),
+    }
+}
+
+fn statement_result(result: Option<StepResult>, time: f64) -> StatementResult {
+    match result {
+        Some(Ok(rows)) if rows.columns.is_empty() => StatementResult::Write {
+            last_insert_id: rows.last_insert_rowid.unwrap_or(0),
+            rows_affected: rows.rows_affected.unwrap_or(0).cast_signed(),
+            time,
+        },
+        Some(Ok(mut rows)) => {
+            rows.columns.iter_mut().for_each(|column| column.decl_type.make_ascii_lowercase());
+            StatementResult::Rows { columns: rows.columns, rows: rows.rows, time }
+        }
+        Some(Err(error)) => StatementResult::Error { text: error.message, is_read: false },
+        None => {
+            let text = "not run: the transaction has ended".to_owned();
+            StatementResult::Error { text, is_read: false }
+        }
+    }
+}
+
+/// The status if BEGIN, COMMIT or ROLLBACK fails.
+fn status(error: &SqlError) -> u16 {
+    match error.code {
+        Code::UNAUTHORIZED => 401,
+        Code::UNAVAILABLE | Code::OUTCOME_UNKNOWN | Code::LIMIT => 503,
+        _ => 409,
+    }
+}
+
+fn not_open() -> Response {
+    let text = format!(
+        "this transaction is not open: it has ended, was silent for {} s, or its node has restarted",
+        SILENCE_MAX.as_secs()
+    );
+    failure(404, "TRANSACTION_UNKNOWN", &text)
+}
+
+fn failure(status: u16, code: &str, text: &str) -> Response {
+    let mut body = b"{\"results\":[],\"error\":".to_vec();
+    json::write_string(&mut body, text.as_bytes());
+    body.extend_from_slice(format!(",\"code\":\"{code}\"}}").as_bytes());
+    reply::body(status, headers::JSON, body)
+}

@@ -1,0 +1,97 @@
+//! Transactions behind a load balancer, and when nodes die.
+
+use crate::kit::{LIMIT, Socket, Stream, create_table, execute, integer};
+use crate::support::group::Group;
+use crate::support::poll;
+use crate::transactions::{begin, post};
+use serde_json::json;
+
+fn three(name: &str) -> (Group, Vec<u16>) {
+    let group = Group::start(name, 3, &[]);
+    create_table(group.node(0));
+    let ports = (0..3).map(|at| group.node(at).port()).collect();
+    (group, ports)
+}
+
+#[test]
+fn sixteen_clients_increment_one_row_without_retries() {
+    const ROUNDS: i64 = 8;
+    let (group, ports) = three("increments");
+    group.node(0).execute(r#"["INSERT INTO t VALUES(0)"]"#);
+    std::thread::scope(|scope| {
+        for client in 0..16 {
+            let mut ports = ports.clone();
+            ports.rotate_left(client % 3);
+            scope.spawn(move || {
+                let (mut stream, mut socket) = (Stream::over(&ports), Socket::open(ports[0]));
+                let mut run = |sql: &str| match client % 2 {
+                    0 => stream.run(sql),
+                    _ => socket.ask(0, execute(sql)),
+                };
+                for _ in 0..ROUNDS {
+                    run("BEGIN IMMEDIATE");
+                    let seen = integer(&run("SELECT a FROM t"));
+                    run(&format!("UPDATE t SET a = {}", seen + 1));
+                    run("COMMIT");
+                }
+            });
+        }
+    });
+    assert_eq!(group.node(1).number("SELECT a FROM t"), 16 * ROUNDS);
+    group.assert_equal_copies(&["t"]);
+}
+
+#[test]
+fn a_stream_whose_node_dies_goes_on_only_if_it_had_nothing_to_lose() {
+    let (mut group, mut ports) = three("lost-streams");
+    let holder = group.leader();
+    let (mut idle, mut open) = (Stream::of(group.node(holder)), Stream::of(group.node(holder)));
+    idle.run("INSERT INTO t VALUES(1)");
+    open.run("BEGIN");
+    open.run("INSERT INTO t VALUES(2)");
+    group.kill(holder);
+    ports.remove(holder);
+    group.leader();
+    let mut moved = Stream::over(&ports);
+    moved.baton = idle.baton;
+    moved.run("INSERT INTO t VALUES(3)");
+    moved.baton = open.baton;
+    for sql in ["INSERT INTO t VALUES(4)", "COMMIT"] {
+        let reply = moved.attempt(json!([execute(sql)]));
+        assert_eq!((reply.status, &reply.json()["code"]), (400, &json!("STREAM_EXPIRED")));
+    }
+    moved.run("ROLLBACK");
+    assert_eq!(integer(&moved.run("SELECT sum(a) FROM t")), 1 + 3);
+}
+
+#[test]
+fn a_commit_can_be_repeated_on_any_node_after_its_node_has_died() {
+    let (mut group, _) = three("repeated-commits");
+    let holder = group.leader();
+    let (one, other) = ((holder + 1) % 3, (holder + 2) % 3);
+    let commit = |group: &Group, at, path: &str, key: Option<&str>| {
+        let headers: Vec<_> = key.iter().map(|key| ("Idempotency-Key", *key)).collect();
+        poll("an outcome", LIMIT, || {
+            let reply =
+                group.node(at).client().call("POST", &format!("{path}/commit"), &headers, b"");
+            Some(reply.expect("the node answers").status).filter(|status| *status != 503)
+        })
+    };
+    let insert = r#"["INSERT INTO t VALUES(random())"]"#;
+    let committed = [None, Some("order-17")].map(|key| {
+        let path = begin(group.node(holder), "", "");
+        assert_eq!(post(group.node(one), &path, insert).json()["results"][0]["rows_affected"], 1);
+        assert_eq!(commit(&group, other, &path, key), 200);
+        (path, key)
+    });
+    let lost = begin(group.node(holder), "", insert);
+    group.kill(holder);
+    for at in [one, other] {
+        for (path, key) in &committed {
+            assert_eq!(commit(&group, at, path, *key), 200);
+        }
+        assert_eq!(commit(&group, at, &lost, None), 409);
+        assert_eq!(post(group.node(at), &lost, insert).status, 503);
+    }
+    assert_eq!(group.node(one).number("SELECT count(*) FROM t"), 2);
+}

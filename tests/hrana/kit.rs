@@ -1,0 +1,171 @@
+//! Small clients of Hrana.
+
+use crate::support::{Client, Node, Reply, TempDir, poll};
+use serde_json::{Value, json};
+use std::net::TcpStream;
+use std::time::Duration;
+use tungstenite::client::IntoClientRequest;
+use tungstenite::{Message, WebSocket};
+
+pub const LIMIT: Duration = Duration::from_secs(60);
+
+/// A single node with the table `t(a UNIQUE)`.
+pub struct Server {
+    pub node: Node,
+    pub dir: TempDir,
+}
+
+impl Server {
+    pub fn start(flags: &[&str]) -> Server {
+        let dir = TempDir::new("hrana");
+        let node = Node::start(&dir.path().join("data"), flags);
+        create_table(&node);
+        Server { node, dir }
+    }
+
+    pub fn count(&self) -> i64 {
+        self.node.number("SELECT count(*) FROM t")
+    }
+}
+
+/// Also waits for the feature level that has transactions.
+pub fn create_table(node: &Node) {
+    poll("a table is made", LIMIT, || {
+        let results =
+            Stream::of(node).send(json!([execute("CREATE TABLE IF NOT EXISTS t(a UNIQUE)")]));
+        (results[0]["type"] == "ok").then_some(())
+    });
+}
+
+pub fn execute(sql: &str) -> Value {
+    json!({"type": "execute", "stmt": {"sql": sql}})
+}
+
+/// The first value of a response to `execute`.
+pub fn integer(response: &Value) -> i64 {
+    let value = response["result"]["rows"][0][0]["value"].as_str();
+    value.and_then(|digits| digits.parse().ok()).unwrap_or_else(|| panic!("no integer: {response}"))
+}
+
+/// A stream over HTTP. Each request goes to the next of its nodes, as behind a load balancer.
+pub struct Stream {
+    clients: Vec<Client>,
+    pub baton: Value,
+    pub authorization: Option<String>,
+}
+
+impl Stream {
+    pub fn of(node: &Node) -> Stream {
+        Stream::over(&[node.port()])
+    }
+
+    pub fn over(ports: &[u16]) -> Stream {
+        let clients = ports.iter().map(|port| Client::new(*port).with_timeout(LIMIT)).collect();
+        Stream { clients, baton: Value::Null, authorization: None }
+    }
+
+    /// Like the Rust driver, it sends no content type.
+    pub fn post(&mut self, path: &str, body: &Value) -> Reply {
+        let headers: Vec<_> =
+            self.authorization.iter().map(|it| ("Authorization", &**it)).collect();
+        let reply = self.clients[0].call("POST", path, &headers, body.to_string().as_bytes());
+        self.clients.rotate_left(1);
+        reply.expect("the node answers")
+    }
+
+    /// Does not take the next baton.
+    pub fn attempt(&mut self, requests: Value) -> Reply {
+        let body = json!({"baton": self.baton, "requests": requests});
+        self.post("/v3/pipeline", &body)
+    }
+
+    pub fn send(&mut self, requests: Value) -> Value {
+        let reply = self.attempt(requests);
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        let mut answer = reply.json();
+        self.baton = answer["baton"].take();
+        answer["results"].take()
+    }
+
+    /// The response to a statement that succeeds.
+    pub fn run(&mut self, sql: &str) -> Value {
+        let mut results = self.send(json!([execute(sql)]));
+        assert_eq!(results[0]["type"], "ok", "{sql}: {results}");
+        results[0]["response"].take()
+    }
+
+    /// The error of a statement that fails.
+    pub fn error(&mut self, sql: &str) -> Value {
+        let mut results = self.send(json!([execute(sql)]));
+        assert_eq!(results[0]["type"], "error", "{sql}: {results}");
+        results[0]["error"].take()
+    }
+}
+
+pub struct Socket(pub WebSocket<TcpStream>);
+
+impl Socket {
+    /// Returns the subprotocol too.
+    pub fn connect(port: u16, offer: Option<&str>) -> (Socket, Option<String>) {
+        let mut request = format!("ws://127.0.0.1:{port}/").into_client_request().expect("a URL");
+        if let Some(offer) = offer {
+            request.headers_mut().insert("Sec-WebSocket-Protocol", offer.parse().expect("ASCII"));
+        }
+        let stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
+        stream.set_read_timeout(Some(LIMIT)).expect("a socket");
+        stream.set_nodelay(true).expect("a socket");
+        let config = tungstenite::protocol::WebSocketConfig::default().read_buffer_size(4096);
+        let (socket, response) =
+            tungstenite::client::client_with_config(request, stream, Some(config))
+                .expect("an upgrade");
+        let protocol = response.headers().get("sec-websocket-protocol");
+        (Socket(socket), protocol.map(|name| name.to_str().expect("ASCII").to_owned()))
+    }
+
+    /// A connection with the stream 0.
+    pub fn open(port: u16) -> Socket {
+        let (mut socket, _) = Socket::connect(port, Some("hrana3"));
+        socket.send(&json!({"type": "hello", "jwt": null}));
+        assert_eq!(socket.next(), json!({"type": "hello_ok"}));
+        socket.ask(0, json!({"type": "open_stream"}));
+        socket
+    }
+
+    pub fn send(&mut self, message: &Value) {
+        self.0.send(Message::text(message.to_string())).expect("the connection is open");
+    }
+
+    pub fn request(&mut self, id: i32, stream: i32, mut request: Value) {
+        request["stream_id"] = stream.into();
+        self.send(&json!({"type": "request", "request_id": id, "request": request}));
+    }
+
+    pub fn next(&mut self) -> Value {
+        match self.0.read().expect("a message") {
+            Message::Text(text) => serde_json::from_str(&text).expect("JSON"),
+            other => panic!("no text: {other:?}"),
+        }
+    }
+
+    /// The response to a request that succeeds.
+    pub fn ask(&mut self, stream: i32, request: Value) -> Value {
+        self.request(7, stream, request);
+        let mut answer = self.next();
+        assert!(answer["type"] == "response_ok" && answer["request_id"] == 7, "{answer}");
+        answer["response"].take()
+    }
+
+    pub fn close_code(&mut self) -> u16 {
+        match self.0.read().expect("a message") {
+            Message::Close(Some(frame)) => frame.code.into(),
+            other => panic!("no close: {other:?}"),
+        }
+    }
+}
+
+/// The number of open transactions in `/metrics`.
+pub fn open_transactions(node: &Node) -> u64 {
+    let metrics = node.client().get("/metrics").expect("the node answers").text();
+    let value = metrics.lines().find_map(|line| line.strip_prefix("ferrolite_transactions_open "));
+    value.and_then(|value| value.parse().ok()).expect("a gauge")
+}

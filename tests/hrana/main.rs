@@ -1,0 +1,13 @@
+//! Requests that belong together, against real nodes: Hrana over HTTP and WebSocket, and
+//! `/db/transactions`.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod cluster;
+mod kit;
+mod leaks;
+mod pipelines;
+mod sockets;
+mod transactions;
+mod users;

@@ -1,0 +1,198 @@
+//! Hrana over HTTP on one node: the forms of answers, and batons.
+
+use crate::kit::{LIMIT, Server, Stream, execute, integer, open_transactions};
+use crate::support::{Node, poll};
+use serde_json::{Value, json};
+
+#[test]
+fn values_columns_and_counts_have_the_forms_that_drivers_read() {
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    stream.run("CREATE TABLE v(id INTEGER PRIMARY KEY, x VarChar(9))");
+    let inserted =
+        json!({"cols": [], "rows": [], "affected_row_count": 1, "last_insert_rowid": "5"});
+    assert_eq!(stream.run("INSERT INTO v VALUES(5, 'a')")["result"], inserted);
+    let read = json!({
+        "cols": [{"name": "x", "decltype": "VarChar(9)"}, {"name": "y", "decltype": null}],
+        "rows": [[{"type": "text", "value": "a"}, {"type": "null"}]],
+        "affected_row_count": 0, "last_insert_rowid": null,
+    });
+    assert_eq!(stream.run("SELECT x, NULL AS y FROM v;")["result"], read);
+    let values = r#"[{"type":"integer","value":"-9223372036854775808"},{"type":"float","value":3.0},{"type":"float","value":-1e999},{"type":"text","value":"é\u0000\n"},{"type":"blob","base64":"//8"}]"#;
+    let values: Value = serde_json::from_str(values).expect("JSON");
+    let echo = json!({"type": "execute", "stmt": {"sql": "SELECT ?, ?, ?, ?, ?", "args": values}});
+    let named = json!({"type": "execute", "stmt": {"sql": "SELECT :a + @b", "named_args": [
+        {"name": "a", "value": {"type": "integer", "value": "1"}},
+        {"name": "@b", "value": {"type": "integer", "value": "2"}},
+    ]}});
+    let describe = json!({"type": "describe", "sql": "SELECT id FROM v WHERE x IN (?, :n)"});
+    let results = stream.send(json!([echo, named, describe]));
+    assert_eq!(results[0]["response"]["result"]["rows"][0], values);
+    assert_eq!(integer(&results[1]["response"]), 3);
+    let described = json!({
+        "params": [{"name": null}, {"name": ":n"}], "cols": [{"name": "id", "decltype": "INTEGER"}],
+        "is_explain": false, "is_readonly": true,
+    });
+    assert_eq!(results[2]["response"], json!({"type": "describe", "result": described}));
+}
+
+#[test]
+fn errors_have_codes_and_the_requests_after_them_run() {
+    let server = Server::start(&["-db-max-result-size", "100000"]);
+    let mut stream = Stream::of(&server.node);
+    let script = "INSERT INTO t VALUES(1); INSERT INTO t VALUES(1); INSERT INTO t VALUES(2)";
+    let results = stream.send(json!([
+        {"type": "sequence", "sql": script},
+        execute("SELECT 1; SELECT 2"),
+        execute("SELECT ?"),
+        execute("SELECT zeroblob(90000)"),
+        execute("SELECT count(*) FROM t"),
+        {"type": "close"},
+        execute("DELETE FROM t"),
+    ]));
+    let unique = json!({
+        "message": "SQLite error: UNIQUE constraint failed: t.a",
+        "code": "SQLITE_CONSTRAINT", "extended_code": "SQLITE_CONSTRAINT_UNIQUE",
+    });
+    assert_eq!(results[0], json!({"type": "error", "error": unique}));
+    let codes = [1, 2, 3, 6].map(|at| results[at]["error"]["code"].as_str().unwrap_or_default());
+    assert_eq!(
+        codes,
+        ["SQL_MANY_STATEMENTS", "ARGS_INVALID", "RESPONSE_TOO_LARGE", "PROTOCOL_ERROR"]
+    );
+    assert_eq!((integer(&results[4]["response"]), server.count()), (1, 1));
+    assert_eq!(stream.baton, Value::Null);
+    // Nothing runs of a pipeline that breaks the protocol.
+    let unknown = json!({"type": "execute", "stmt": {"sql_id": 9}});
+    for wrong in [unknown, json!({"type": "dance"}), json!({"type": "open_stream"})] {
+        let reply = stream.attempt(json!([execute("DELETE FROM t"), wrong]));
+        assert_eq!((reply.status, reply.header("content-type")), (400, Some("application/json")));
+        assert_eq!(reply.json()["code"], "PROTOCOL_ERROR");
+    }
+    assert_eq!(server.count(), 1);
+}
+
+#[test]
+fn a_batch_follows_its_conditions_and_uses_stored_sql() {
+    let server = Server::start(&[]);
+    let after = |step: u32, stmt| json!({"condition": {"type": "ok", "step": step}, "stmt": stmt});
+    let insert = |a: &str| json!({"sql_id": 3, "args": [{"type": "text", "value": a}]});
+    let failed = json!({"type": "not", "cond": {"type": "ok", "step": 3}});
+    for (second, kept) in [("a", 0), ("b", 2)] {
+        let results = Stream::of(&server.node).send(json!([
+            {"type": "store_sql", "sql_id": 3, "sql": "INSERT INTO t VALUES(?)"},
+            {"type": "batch", "batch": {"steps": [
+                {"stmt": {"sql": "BEGIN IMMEDIATE"}}, after(0, insert("a")), after(1, insert(second)),
+                after(2, json!({"sql": "COMMIT"})), {"condition": failed, "stmt": {"sql": "ROLLBACK"}},
+            ]}},
+            {"type": "get_autocommit"},
+        ]));
+        let present = |list: &str| -> Vec<bool> {
+            let list = results[1]["response"]["result"][list].as_array().expect("a list");
+            list.iter().map(|item| !item.is_null()).collect()
+        };
+        let is_kept = kept > 0;
+        assert_eq!(present("step_results"), [true, true, is_kept, is_kept, !is_kept]);
+        assert_eq!(present("step_errors"), [false, false, !is_kept, false, false]);
+        assert_eq!(results[2]["response"]["is_autocommit"], true);
+        assert_eq!(server.count(), kept);
+    }
+}
+
+#[test]
+fn cursors_version_1_and_the_probes_answer() {
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    let steps = json!([
+        {"stmt": {"sql": "BEGIN"}},
+        {"condition": {"type": "is_autocommit"}, "stmt": {"sql": "SELECT 1"}},
+        {"stmt": {"sql": "INSERT INTO t VALUES(1) RETURNING a"}},
+        {"stmt": {"sql": "SELECT b"}},
+    ]);
+    let text = stream.post("/v3/cursor", &json!({"baton": null, "batch": {"steps": steps}})).text();
+    let lines: Vec<Value> = text.lines().map(|line| line.parse().expect("JSON")).collect();
+    let kinds: Vec<_> =
+        lines[1..].iter().map(|line| line["type"].as_str().expect("a type")).collect();
+    assert_eq!(kinds, ["step_begin", "step_end", "step_begin", "row", "step_end", "step_error"]);
+    assert_eq!((&lines[3]["step"], &lines[5]["last_insert_rowid"]), (&json!(2), &json!("1")));
+    stream.baton = lines[0]["baton"].clone();
+    assert_eq!(server.count(), 0);
+    stream.run("COMMIT");
+    let counted = stream.post("/v1/execute", &json!({"stmt": {"sql": "SELECT count(*) FROM t"}}));
+    assert_eq!(integer(&counted.json()), 1);
+    let failed = stream.post("/v1/execute", &json!({"stmt": {"sql": "INSERT INTO t VALUES(1)"}}));
+    assert_eq!((failed.status, &failed.json()["code"]), (400, &json!("SQLITE_CONSTRAINT")));
+    // Its stream ends with the request, and with it the transaction.
+    let steps = json!([{"stmt": {"sql": "BEGIN"}}, {"stmt": {"sql": "DELETE FROM t"}}]);
+    let batch = stream.post("/v1/batch", &json!({"batch": {"steps": steps}})).json();
+    assert_eq!(batch["result"]["step_results"][1]["affected_row_count"], 1);
+    assert_eq!((server.count(), open_transactions(&server.node)), (1, 0));
+    for (path, status) in [("/v2", 200), ("/v3", 200), ("/v3-protobuf", 404), ("/v1/jobs", 404)] {
+        assert_eq!(server.node.client().get(path).expect("an answer").status, status, "{path}");
+    }
+}
+
+#[test]
+fn a_wrong_or_used_baton_is_refused_and_harms_no_stream() {
+    let server = Server::start(&[]);
+    let (mut stream, mut other) = (Stream::of(&server.node), Stream::of(&server.node));
+    let mut used = Vec::new();
+    for sql in ["SELECT 1", "BEGIN", "INSERT INTO t VALUES(1)"] {
+        stream.run(sql);
+        used.push(stream.baton.clone());
+    }
+    let current = used.pop().expect("three batons");
+    let shortened = current.as_str().expect("a baton")[1..].to_owned();
+    let wrong = [json!(""), json!("x".repeat(78)), json!(shortened)];
+    let invalid = wrong.into_iter().map(|baton| (baton, "Received an invalid baton"));
+    let is_used = "Received a baton that has already been used";
+    for (baton, text) in invalid.chain(used.into_iter().map(|baton| (baton, is_used))) {
+        other.baton = baton;
+        let reply = other.attempt(json!([execute("ROLLBACK"), {"type": "close"}]));
+        assert_eq!((reply.status, reply.header("content-type")), (400, Some("text/plain")));
+        assert_eq!(reply.text(), text);
+    }
+    stream.run("COMMIT");
+    assert_eq!(server.count(), 1);
+    other.baton = current;
+    assert_eq!(other.attempt(json!([execute("COMMIT")])).text(), is_used);
+}
+
+#[test]
+fn only_a_stream_with_nothing_to_lose_outlives_silence_and_a_restart() {
+    let mut server = Server::start(&[]);
+    let (mut idle, mut open) = (Stream::of(&server.node), Stream::of(&server.node));
+    assert_eq!(integer(&idle.run("PRAGMA foreign_keys")), 1);
+    idle.run("PRAGMA foreign_keys = off");
+    for is_restart in [false, true] {
+        open.run("BEGIN IMMEDIATE");
+        open.run("INSERT INTO t VALUES(1)");
+        if is_restart {
+            server.node.kill9();
+            server.node = Node::launch(&server.node).clone().start();
+            for stream in [&mut idle, &mut open] {
+                let baton = stream.baton.take();
+                *stream = Stream::of(&server.node);
+                stream.baton = baton;
+            }
+        }
+        poll("the transaction expires", LIMIT, || {
+            (open_transactions(&server.node) == 0).then_some(())
+        });
+        assert_eq!(integer(&idle.run("PRAGMA foreign_keys")), 0);
+        // The session expires a moment before its stream. Either way, nothing more runs.
+        for sql in ["INSERT INTO t VALUES(2)", "ROLLBACK TO s"] {
+            let reply = open.attempt(json!([execute(sql)]));
+            let answer = reply.json();
+            if reply.status == 200 {
+                assert_eq!(answer["results"][0]["error"]["code"], "TRANSACTION_TIMEOUT");
+                open.baton = answer["baton"].clone();
+            } else {
+                assert_eq!((reply.status, &answer["code"]), (400, &json!("STREAM_EXPIRED")));
+            }
+        }
+        open.run("ROLLBACK;");
+        assert_eq!(integer(&open.run("SELECT count(*) FROM t")), 0);
+    }
+    assert_eq!(open.error("COMMIT")["code"], "SQLITE_ERROR");
+}

@@ -1,0 +1,91 @@
+//! `/db/transactions` on one node.
+
+use crate::kit::{Server, open_transactions};
+use crate::support::{Node, Reply};
+use serde_json::json;
+
+pub fn post(node: &Node, path: &str, body: &str) -> Reply {
+    node.client().post(path, body).expect("the node answers")
+}
+
+/// Returns the path of the transaction.
+pub fn begin(node: &Node, query: &str, body: &str) -> String {
+    let answer = post(node, &format!("/db/transactions{query}"), body).json();
+    let id = answer["transaction"].as_str().unwrap_or_else(|| panic!("no id: {answer}"));
+    format!("/db/transactions/{id}")
+}
+
+#[test]
+fn a_transaction_sees_its_own_writes_and_others_see_them_after_the_commit() {
+    let server = Server::start(&[]);
+    let node = &server.node;
+    for (end, count) in [("rollback", 0), ("commit", 2)] {
+        let path = begin(node, "", r#"[["INSERT INTO t VALUES(?)", 1]]"#);
+        let body = r#"["INSERT INTO t VALUES(1)", "INSERT INTO t VALUES(2)", "SELECT sum(a) AS n FROM t"]"#;
+        let results = json!([
+            {"error": "UNIQUE constraint failed: t.a"},
+            {"last_insert_id": 2, "rows_affected": 1},
+            {"columns": ["n"], "types": ["integer"], "values": [[3]]},
+        ]);
+        assert_eq!(post(node, &path, body).json()["results"], results);
+        assert_eq!(server.count(), 0);
+        assert_eq!(post(node, &format!("{path}/{end}"), "").json(), json!({"results": []}));
+        assert_eq!((server.count(), open_transactions(node)), (count, 0));
+        assert_eq!(post(node, &path, r#"["DELETE FROM t"]"#).status, 404);
+        // Asking again tells the truth, and does nothing.
+        assert_eq!(
+            post(node, &format!("{path}/commit"), "").status,
+            if count > 0 { 200 } else { 409 }
+        );
+        assert_eq!(post(node, &format!("{path}/rollback"), "").status, 404);
+        assert_eq!(server.count(), count);
+    }
+}
+
+#[test]
+fn nothing_runs_after_a_statement_that_ends_the_transaction() {
+    let server = Server::start(&[]);
+    let path = begin(&server.node, "", "");
+    let script =
+        b"INSERT INTO t VALUES(1); INSERT OR ROLLBACK INTO t VALUES(1); INSERT INTO t VALUES(2)";
+    let reply = server.node.client().call("POST", &path, &[("Content-Type", "text/plain")], script);
+    let answer = reply.expect("the node answers").json();
+    assert_eq!(answer["results"][2]["error"], "not run: the transaction has ended");
+    assert_eq!((answer.get("transaction"), server.count()), (None, 0));
+}
+
+#[test]
+fn a_commit_fails_if_what_the_transaction_has_read_has_changed() {
+    let server = Server::start(&[]);
+    let node = &server.node;
+    let path = begin(node, "?mode=deferred", r#"["SELECT count(*) FROM t"]"#);
+    node.execute(r#"["INSERT INTO t VALUES(1)"]"#);
+    post(node, &path, r#"["INSERT INTO t VALUES(2)"]"#);
+    let reply = post(node, &format!("{path}/commit"), "");
+    assert_eq!(
+        (reply.status, &reply.json()["code"]),
+        (409, &json!("SQLITE_BUSY")),
+        "{}",
+        reply.text()
+    );
+    assert_eq!((server.count(), open_transactions(node)), (1, 0));
+}
+
+#[test]
+fn a_bad_request_is_refused_and_leaves_the_transaction_open() {
+    let server = Server::start(&[]);
+    let node = &server.node;
+    let path = begin(node, "", r#"["INSERT INTO t VALUES(1)"]"#);
+    for (path, body, status) in [
+        ("/db/transactions?mode=soon".to_owned(), "", 400),
+        ("/db/transactions/none".to_owned(), "", 404),
+        (format!("{path}x/commit"), "", 404),
+        (format!("{path}/dance"), "", 404),
+        (path.clone(), "[", 400),
+        (format!("{path}/commit"), r#"["DELETE FROM t"]"#, 400),
+        (format!("{path}/commit"), "[]", 200),
+    ] {
+        assert_eq!(post(node, &path, body).status, status, "{path} {body}");
+    }
+    assert_eq!(server.count(), 1);
+}
