@@ -109,7 +109,12 @@ def postgres(folder, options):
         how["user"] = "nobody"
     output(program("initdb"), "--no-sync", "--auth=trust", "--username=bench", data, **how)
     settings = f"-c listen_addresses=127.0.0.1 -c port={port} -c unix_socket_directories="
-    output(program("pg_ctl"), "start", "-D", data, "-l", os.path.join(data, "log"), "-o", settings, **how)
+    log = os.path.join(data, "log")
+    try:
+        output(program("pg_ctl"), "start", "-D", data, "-l", log, "-o", settings, **how)
+    except Failed as failure:
+        with open(log) as file:
+            raise Failed(f"{failure}{file.read()}") from None
     try:
         pgbench = [program("pgbench"), "-h", "127.0.0.1", "-p", port, "-U", "bench", "postgres"]
         output(*pgbench, "-i", "-s", str(options.scale))
@@ -207,7 +212,7 @@ def main():
     parser.add_argument("--scale", type=int, default=16)
     parser.add_argument("--idle", type=int, default=200)
     initdb = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default="")
-    parser.add_argument("--postgres", default=os.path.dirname(initdb))
+    parser.add_argument("--postgres", default=initdb and os.path.dirname(os.path.realpath(initdb)))
     options = parser.parse_args()
     if not options.postgres or not shutil.which("wrk"):
         raise Failed("wrk and PostgreSQL are needed: apt install wrk postgresql")

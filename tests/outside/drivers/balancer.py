@@ -27,7 +27,7 @@ class Balancer(socketserver.ThreadingTCPServer):
 class Relay(socketserver.BaseRequestHandler):
     def handle(self):
         head = b""
-        with contextlib.suppress(ConnectionError):
+        with contextlib.suppress(OSError):
             while b"\r\n\r\n" not in head:
                 if not (data := self.request.recv(65536)):
                     return
@@ -43,11 +43,12 @@ class Relay(socketserver.BaseRequestHandler):
 
 
 def copy(peers):
-    """Copies bytes in both directions until one side closes."""
+    """Copies bytes in both directions until both sides have closed. Closing earlier could reset the connection and lose a response."""
     for side in peers:
         side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    while True:
+    while peers:
         for side in select.select(list(peers), [], [])[0]:
-            if not (data := side.recv(65536)):
-                return
-            peers[side].sendall(data)
+            if data := side.recv(65536):
+                peers[side].sendall(data)
+            else:
+                peers.pop(side).shutdown(socket.SHUT_WR)

@@ -131,7 +131,7 @@ test("DDL, temporary tables, random() and the time are committed as the client s
   const seen = await transaction("deferred", async (tx) => {
     await tx.execute("CREATE TABLE notes (a DEFAULT (hex(randomblob(8))), b DEFAULT CURRENT_TIMESTAMP, c DEFAULT (unixepoch('subsec')), d)");
     await tx.execute("CREATE TEMP TABLE scratch AS SELECT random() % 1000000 AS d");
-    await values("SELECT random()", tx);
+    await values("SELECT random() % 10", tx);
     // An unrelated write moves the commit to another place in the log.
     await db.execute(add("bob"));
     return values("INSERT INTO notes(d) SELECT d FROM scratch RETURNING *", tx);

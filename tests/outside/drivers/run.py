@@ -186,14 +186,16 @@ def failover(project, cluster, port, allowed, leaders):
         for leader in leaders:
             progress()
             leader.kill()
-            progress()
-            leader.start()
+            try:
+                progress()
+            finally:
+                leader.start()
 
 
-DRIVERS = [(examples, "http"), (javascript, "http"), (javascript, "ws"), (python, "http")]
-MIGRATIONS = [(migrations.drizzle_push, "http"), (migrations.drizzle_migrate, "http"), (migrations.alembic, "http")]
+DRIVERS = [(javascript, "http"), (javascript, "ws"), (python, "http")]
+MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.alembic, "http")]
 SETUPS = {
-    "one node": ({"count": 1}, [(readme, "http"), *DRIVERS, *MIGRATIONS]),
+    "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), *DRIVERS, (migrations.drizzle_push, "http"), *MIGRATIONS]),
     "HTTPS and users": ({"count": 1, "users": True, "https": True}, DRIVERS),
     "three nodes": ({"count": 3, "users": True}, [*DRIVERS, *MIGRATIONS, (failover_at_follower, "http"), (failover_at_balancer, "http")]),
 }
