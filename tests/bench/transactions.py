@@ -99,7 +99,7 @@ def postgres(folder, options):
     def program(name):
         return os.path.join(options.postgres, name)
 
-    data, port = os.path.join(folder, "postgres"), str(free_port())
+    data = os.path.join(folder, "postgres")
     os.mkdir(data, 0o700)
     how = {"cwd": data}
     # PostgreSQL refuses to run as root.
@@ -108,6 +108,7 @@ def postgres(folder, options):
         shutil.chown(data, "nobody")
         how["user"] = "nobody"
     output(program("initdb"), "--no-sync", "--auth=trust", "--username=bench", data, **how)
+    port = str(free_port())
     settings = f"-c listen_addresses=127.0.0.1 -c port={port} -c unix_socket_directories="
     log = os.path.join(data, "log")
     try:
