@@ -18,7 +18,8 @@ fn values_columns_and_counts_have_the_forms_that_drivers_read() {
         "affected_row_count": 0, "last_insert_rowid": null,
     });
     assert_eq!(stream.run("SELECT x, NULL AS y FROM v;")["result"], read);
-    let values = r#"[{"type":"integer","value":"-9223372036854775808"},{"type":"float","value":3.0},{"type":"float","value":-1e999},{"type":"text","value":"é\u0000\n"},{"type":"blob","base64":"//8"}]"#;
+    let values = r#"[{"type":"integer","value":"-9223372036854775808"},{"type":"float","value":3.0},
+        {"type":"float","value":-1e999},{"type":"text","value":"é\u0000\n"},{"type":"blob","base64":"//8"}]"#;
     let values: Value = serde_json::from_str(values).expect("JSON");
     let echo = json!({"type": "execute", "stmt": {"sql": "SELECT ?, ?, ?, ?, ?", "args": values}});
     let named = json!({"type": "execute", "stmt": {"sql": "SELECT :a + @b", "named_args": [
@@ -97,6 +98,20 @@ fn a_batch_follows_its_conditions_and_uses_stored_sql() {
         assert_eq!(results[2]["response"]["is_autocommit"], true);
         assert_eq!(server.count(), kept);
     }
+}
+
+#[test]
+fn a_pipeline_with_an_idempotency_key_writes_once() {
+    let server = Server::start(&[]);
+    let insert = execute("INSERT INTO t VALUES(random())");
+    let body = json!({"requests": [insert, insert, {"type": "close"}]}).to_string();
+    let send = || {
+        let headers = [("Idempotency-Key", "order-17")];
+        let reply = server.node.client().call("POST", "/v2/pipeline", &headers, body.as_bytes());
+        reply.expect("the node answers").json()
+    };
+    assert_eq!(send(), send());
+    assert_eq!(server.count(), 2);
 }
 
 #[test]

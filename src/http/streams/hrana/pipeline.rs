@@ -49,6 +49,8 @@ struct Pipeline {
     lease: Option<Lease>,
     texts: Texts,
     actions: std::vec::IntoIter<Action>,
+    /// The number of tasks that have begun.
+    tasks: u32,
     /// The results so far, with commas between them.
     results: Vec<u8>,
     /// The error of a request of version 1.
@@ -84,6 +86,7 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
         lease: None,
         texts: Texts::new(&streams.texts),
         actions: Vec::new().into_iter(),
+        tasks: 0,
         results: Vec::with_capacity(512),
         fault: None,
     };
@@ -190,7 +193,7 @@ impl Pipeline {
             };
             match action {
                 Action::Task(task) => {
-                    match task.start(session, self.options.clone()) {
+                    match task.start(session, self.next_options()) {
                         (shape, Progress::Done(session, answer)) => {
                             self.record_answer(shape, answer);
                             stream = Some(session);
@@ -221,6 +224,17 @@ impl Pipeline {
             stream = Some(session);
         }
         back.send(self.finish(stream));
+    }
+
+    /// Each request of a pipeline needs a key of its own, or the second would be taken for a
+    /// repetition of the first.
+    fn next_options(&mut self) -> ReadOptions {
+        let mut options = self.options.clone();
+        if let Some(key) = options.idempotency_key.as_mut().filter(|_| self.tasks > 0) {
+            *key = [&**key, format!("\n{}", self.tasks).as_bytes()].concat().into();
+        }
+        self.tasks += 1;
+        options
     }
 
     fn record_plain(&mut self, kind: Result<&str, Fault>) {

@@ -422,7 +422,7 @@ impl Runner {
         }
     }
 
-    /// Answers a task and gives the runner back. `None`: the task waits, and a worker goes on later.
+    /// Answers a task and gives the runner back. `None`: it waits, and a worker goes on later.
     fn follow(mut self, receipt: Receipt, shape: Shape, progress: Progress) -> Option<Runner> {
         let (session, answer) = match progress {
             Progress::Done(session, answer) => (session, answer),
