@@ -12,7 +12,7 @@ use crate::db::own_table::record::{self, Record};
 use crate::db::read::unlisted::read_page;
 use crate::db::rules::context;
 use crate::db::sqlite::overlay::{CHANGED_BYTES_MAX, Overlay};
-use crate::db::sqlite::{Access, Connection, Interrupter, SqliteError};
+use crate::db::sqlite::{Access, Connection, Interrupter, SqliteError, sharing_descriptors};
 use crate::db::{limits, own_table};
 use std::path::Path;
 
@@ -60,7 +60,8 @@ impl Layer {
     /// Begins a transaction on a new layer. `foreign_keys` is the setting of this node.
     pub fn open(path: &Path, foreign_keys: bool, start: Start) -> Result<Layer, Fatal> {
         fatal::forget_failures();
-        let snapshot = Connection::open(path, Access::ReadOnly, None).map_err(failed)?;
+        let snapshot = sharing_descriptors(|| Connection::open(path, Access::ReadOnly, None))
+            .map_err(failed)?;
         snapshot.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
         snapshot.execute(&format!("PRAGMA cache_size = -{SNAPSHOT_CACHE_KIB}")).map_err(failed)?;
         let (record, schema_version, pages) = pin(&snapshot)?;

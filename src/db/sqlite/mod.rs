@@ -8,6 +8,7 @@
 mod cache;
 mod connection;
 mod definitions;
+mod descriptors;
 mod error;
 mod extension;
 mod hooks;
@@ -22,6 +23,7 @@ mod writeback;
 pub use cache::{Cached, Script, StatementCache};
 pub use connection::{Access, Connection, Interrupter, Limit};
 pub use definitions::is_complete;
+pub(crate) use descriptors::sharing_descriptors;
 pub use error::SqliteError;
 pub use extension::{Function, Library, replaced_collations};
 pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Volatility};

@@ -1,0 +1,95 @@
+//! Lets many read-only connections to one file use one descriptor. Any thread.
+//!
+//! Closing a descriptor would release all POSIX locks of the process on its file. So SQLite keeps
+//! those of closed connections for as long as the writer is open, and a burst of connections would
+//! hold hundreds of them for ever. Sharing is safe, because SQLite reads with `pread`, and the
+//! locks belong to the process anyway.
+
+use parking_lot::Mutex;
+use rusqlite::ffi;
+use std::cell::Cell;
+use std::ffi::{CStr, c_char, c_int};
+use std::sync::Once;
+use std::{mem, ptr};
+
+type Open = unsafe extern "C" fn(*const c_char, c_int, c_int) -> c_int;
+type Close = unsafe extern "C" fn(c_int) -> c_int;
+/// How SQLite passes every system call.
+type AnyCall = unsafe extern "C" fn();
+
+struct Shared {
+    /// Device and inode.
+    file: (u64, u64),
+    descriptor: c_int,
+    users: usize,
+}
+
+static SHARED: Mutex<Vec<Shared>> = Mutex::new(Vec::new());
+
+thread_local! {
+    static IS_SHARING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The read-only connections that `open` makes share their descriptor with all others made so.
+pub fn sharing_descriptors<T>(open: impl FnOnce() -> T) -> T {
+    IS_SHARING.set(true);
+    let opened = open();
+    IS_SHARING.set(false);
+    opened
+}
+
+/// Replaces two system calls of SQLite. To be called before a connection is opened.
+pub(super) fn install() {
+    static INSTALLED: Once = Once::new();
+    // SAFETY: no connection is open yet. SQLite casts each function back to the type that it has
+    // here.
+    INSTALLED.call_once(|| unsafe {
+        let vfs = ffi::sqlite3_vfs_find(ptr::null());
+        let set = (*vfs).xSetSystemCall.expect("the VFS for Unix lets system calls be replaced");
+        for (name, call) in [
+            (c"close", mem::transmute::<Close, AnyCall>(close)),
+            (c"open", mem::transmute::<Open, AnyCall>(open)),
+        ] {
+            assert_eq!(set(vfs, name.as_ptr(), Some(call)), ffi::SQLITE_OK, "SQLite uses {name:?}");
+        }
+    });
+}
+
+unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: c_int) -> c_int {
+    // SAFETY: these are SQLite's arguments for this very call.
+    let really_open = || unsafe { libc::open(path, flags, mode) };
+    if !IS_SHARING.get() || flags & libc::O_ACCMODE != libc::O_RDONLY {
+        return really_open();
+    }
+    // SAFETY: SQLite passes a C string.
+    let Ok(found) = rustix::fs::stat(unsafe { CStr::from_ptr(path) }) else { return really_open() };
+    let mut all = SHARED.lock();
+    if let Some(shared) = all.iter_mut().find(|it| it.file == (found.st_dev, found.st_ino)) {
+        shared.users += 1;
+        return shared.descriptor;
+    }
+    drop(all);
+    let descriptor = really_open();
+    // SQLite does not keep the three standard descriptors.
+    if descriptor > 2 {
+        // SAFETY: it was opened just now. The path may lead to another file than a moment ago.
+        let opened = rustix::fs::fstat(unsafe { rustix::fd::BorrowedFd::borrow_raw(descriptor) });
+        let shared = opened.map(|it| Shared { file: (it.st_dev, it.st_ino), descriptor, users: 1 });
+        SHARED.lock().extend(shared);
+    }
+    descriptor
+}
+
+unsafe extern "C" fn close(descriptor: c_int) -> c_int {
+    let mut all = SHARED.lock();
+    if let Some(at) = all.iter().position(|shared| shared.descriptor == descriptor) {
+        all[at].users -= 1;
+        if all[at].users > 0 {
+            return 0;
+        }
+        all.swap_remove(at);
+    }
+    drop(all);
+    // SAFETY: SQLite owns the descriptor, and nobody else uses it any more.
+    unsafe { libc::close(descriptor) }
+}
