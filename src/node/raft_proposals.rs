@@ -217,7 +217,12 @@ mod tests {
     fn a_pause_that_ends_before_the_thread_sleeps_does_not_keep_proposals_back() {
         let now = Instant::now();
         let held = Held { payload: Vec::new(), done: Box::new(|_| {}), since: now };
-        let mut proposals = Proposals { held: [held].into(), batch: None, waits_until: Some(now) };
+        let mut proposals = Proposals {
+            behind_turn: VecDeque::new(),
+            held: [held].into(),
+            batch: None,
+            waits_until: Some(now),
+        };
         assert_eq!(proposals.look_again(None, now), Some(now));
         let later = now + GATHER_MAX;
         assert_eq!(proposals.look_again(Some(later), now), Some(later));

@@ -1,1 +1,524 @@
-//! Sessions on layers and in the applier.
+//! Steps mean the same on a layer, in the applier and in SQLite itself, and a transaction commits
+//! only if its results still hold.
+
+use super::layers::{OpenLayer, Start};
+use super::statement::{bind, digest};
+use crate::command::change::Change;
+use crate::command::{
+    Action, Batch, BatchResult, Code, Command, Condition, KeepChanges, Outcome, Parameter,
+    RequestId, SessionState, Statement, StatementResult, Step, StepResult, Told, Value,
+};
+use crate::db::changes::{ChangesFound, Place, find};
+use crate::db::rules::random::Random;
+use crate::db::sqlite::{self, Access, Connection};
+use crate::db::tests::{Node, Scratch};
+use crate::db::{Item, ReaderOptions, Readers, hash};
+use raft::{Index, LogId, Term};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const STEPS_MAX: u64 = 1_000_000_000;
+
+fn statement(sql: &str) -> Statement {
+    Statement { sql: sql.to_owned(), parameters: Vec::new() }
+}
+
+fn state() -> SessionState {
+    SessionState::new(Some(true))
+}
+
+fn batch(script: &[&str]) -> Batch {
+    let steps = script.iter().map(|sql| Step::new(statement(sql))).collect();
+    Batch { steps, state: state(), vm_steps_max: STEPS_MAX, told: None }
+}
+
+fn result_of(outcome: Outcome) -> BatchResult {
+    assert_eq!(Outcome::decode(&outcome.encode()).as_ref(), Ok(&outcome));
+    match <[_; 1]>::try_from(outcome.results) {
+        Ok([StatementResult::Batch(result)]) => *result,
+        other => panic!("{other:?} {:?}", outcome.request_error),
+    }
+}
+
+/// The rows, or the error.
+fn show(result: &StepResult) -> String {
+    let value = |value: &Value| match value {
+        Value::Text(text) => String::from_utf8_lossy(text).into_owned(),
+        Value::Integer(integer) => integer.to_string(),
+        other => format!("{other:?}"),
+    };
+    match result {
+        Ok(result) => result.rows.iter().flatten().map(value).collect::<Vec<_>>().join(" "),
+        Err(error) => format!("{}: {}", error.code.extended_name(), error.message),
+    }
+}
+
+struct Db {
+    readers: Arc<Readers>,
+    node: Node,
+}
+
+/// An open transaction, and the entry that would commit it.
+struct Open {
+    layer: OpenLayer,
+    entry: Batch,
+}
+
+impl Open {
+    fn run(&mut self, sql: &str) -> StepResult {
+        let result = self.layer.run(&statement(sql)).unwrap();
+        self.entry.steps.push(Step::new(statement(sql)));
+        self.entry.told.as_mut().unwrap().digests.push(digest(sql, &result));
+        result
+    }
+
+    fn ask(&mut self, sql: &str) -> String {
+        show(&self.run(sql))
+    }
+}
+
+impl Db {
+    fn new(schema: &[&str]) -> Db {
+        let mut node = Node::new();
+        let readers = Arc::new(Readers::open(node.writer.path(), ReaderOptions::default()));
+        node.writer.attach_readers(Arc::clone(&readers));
+        let mut db = Db { readers, node };
+        assert!(db.apply(batch(schema)).steps.iter().flatten().all(Result::is_ok));
+        db
+    }
+
+    fn apply(&mut self, batch: Batch) -> BatchResult {
+        let command =
+            Command { unix_time_us: 1, seed: 2, action: Action::Batch(batch), request: None };
+        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+        result_of(self.node.one(command.action))
+    }
+
+    fn run(&mut self, script: &[&str]) -> Vec<String> {
+        self.apply(batch(script)).steps.iter().flatten().map(show).collect()
+    }
+
+    fn try_begin(&self, user: &str) -> Result<Open, Code> {
+        let (seed, time_us) = (77, 1_800_000_000_000_000);
+        let start = Start { state: state(), seed, vm_steps_max: STEPS_MAX, time_us, is_new: true };
+        let layer = OpenLayer::begin(&self.readers, user, start).map_err(|error| error.code)?;
+        let told = Some(Told { time_us: layer.time_us, seed, digests: Vec::new() });
+        let mut open = Open { layer, entry: Batch { told, ..batch(&[]) } };
+        open.run("BEGIN").unwrap();
+        Ok(open)
+    }
+
+    fn begin(&self) -> Open {
+        self.try_begin("").unwrap()
+    }
+
+    fn commit(&mut self, mut open: Open) -> Result<(), Code> {
+        open.run("COMMIT").unwrap();
+        drop(open.layer);
+        let result = self.apply(open.entry).steps.remove(0).unwrap();
+        result.map(drop).map_err(|error| error.code)
+    }
+}
+
+const SCHEMA: [&str; 8] = [
+    "CREATE TABLE parent(id INTEGER PRIMARY KEY, name TEXT UNIQUE, n CHECK (n < 50))",
+    "CREATE TABLE child(id INTEGER PRIMARY KEY AUTOINCREMENT, parent REFERENCES parent ON DELETE CASCADE)",
+    "CREATE TABLE late(parent REFERENCES parent DEFERRABLE INITIALLY DEFERRED)",
+    "CREATE TABLE log(what)",
+    "CREATE TRIGGER noted AFTER UPDATE ON parent BEGIN INSERT INTO log VALUES (new.n); END",
+    "CREATE VIRTUAL TABLE words USING fts5(text)",
+    "INSERT INTO parent VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3)",
+    "INSERT INTO child(parent) VALUES (1), (2)",
+];
+
+/// `#` stands for a small number.
+const STATEMENTS: [&str; 36] = [
+    "INSERT INTO parent(name, n) VALUES ('n#', #) RETURNING id",
+    "INSERT OR REPLACE INTO parent VALUES (#, 'r#', 0)",
+    "INSERT OR FAIL INTO parent(name) VALUES ('f#'), ('a')",
+    "INSERT OR ROLLBACK INTO parent(name) VALUES ('n#')",
+    "INSERT INTO child(parent) VALUES (#)",
+    "INSERT INTO late VALUES (#)",
+    "DELETE FROM late",
+    "UPDATE parent SET n = n + 1# WHERE id >= #",
+    "DELETE FROM parent WHERE id = #",
+    "DELETE FROM log",
+    "SELECT * FROM parent",
+    "SELECT count(*), max(id) FROM child",
+    "SELECT * FROM log",
+    "SELECT nothing FROM parent",
+    "SAVEPOINT s#",
+    "SAVEPOINT s1",
+    "RELEASE s1",
+    "ROLLBACK TO s1",
+    "BEGIN",
+    "CREATE TABLE t#(x DEFAULT 5)",
+    "INSERT INTO t# DEFAULT VALUES",
+    "ALTER TABLE t# ADD COLUMN y",
+    "DROP TABLE t#",
+    "CREATE INDEX i# ON log(what)",
+    "CREATE TEMP TABLE scratch AS SELECT id FROM parent",
+    "INSERT INTO log SELECT id FROM scratch",
+    "INSERT INTO words VALUES ('word# common')",
+    "SELECT rowid FROM words WHERE words MATCH 'common'",
+    "SELECT name FROM sqlite_master ORDER BY name",
+    "PRAGMA table_info(t#)",
+    "PRAGMA foreign_key_check(late)",
+    "PRAGMA foreign_keys = OFF",
+    "PRAGMA user_version = #",
+    "PRAGMA user_version",
+    "WITH n(x) AS (VALUES (#)) INSERT INTO log SELECT x FROM n",
+    "INSERT INTO log VALUES (abs(-9223372036854775807 - #))",
+];
+
+/// These answer otherwise in SQLite itself, or in another entry.
+const UNREPEATABLE: [&str; 6] = [
+    "INSERT INTO log VALUES (random()), (hex(randomblob(4))) RETURNING what",
+    "INSERT INTO log VALUES (datetime('now', 'subsec')) RETURNING what, CURRENT_TIMESTAMP",
+    "SELECT random(), last_insert_rowid(), changes(), total_changes()",
+    "SELECT * FROM sqlite_master",
+    "PRAGMA database_list",
+    "ANALYZE",
+];
+
+fn script(random: &mut Random, choices: &[&str]) -> Vec<String> {
+    let mut below = |end: usize| random.next_u64() as usize % end;
+    let length = 1 + below(12);
+    let mut one = || choices[below(choices.len())].replace('#', &(1 + below(4)).to_string());
+    (0..length).map(|_| one()).collect()
+}
+
+/// Runs statements until the transaction ends. Gives those that ran with their results, and whether
+/// it is to be committed.
+fn converse(open: &mut Open, script: &[String]) -> (Vec<(String, StepResult)>, bool) {
+    let mut told = Vec::new();
+    for sql in script.iter().map(String::as_str).chain(["COMMIT", "ROLLBACK"]) {
+        let result = open.run(sql);
+        let commits = sql == "COMMIT" && result.is_ok();
+        told.push((sql.to_owned(), result));
+        if open.layer.is_autocommit {
+            return (told, commits);
+        }
+    }
+    unreachable!("ROLLBACK ends it");
+}
+
+fn ask_sqlite(connection: &Connection, sql: &str) -> String {
+    let ask = || {
+        let mut statement = connection.prepare(sql)?.0.unwrap();
+        let mut rows = Vec::new();
+        while statement.step()? == sqlite::Step::Row {
+            rows.push(
+                (0..statement.column_count()).map(|n| statement.column(n).to_owned()).collect(),
+            );
+        }
+        Ok(crate::command::StepRows { rows, ..Default::default() })
+    };
+    show(&ask().map_err(|error: sqlite::SqliteError| error.into()))
+}
+
+#[test]
+fn a_transaction_alone_commits_and_does_what_one_batch_and_sqlite_do() {
+    let mut commits = 0;
+    for seed in 0..12 {
+        let mut random = Random::for_statement(seed, 0, 0);
+        let (mut interactive, mut whole) = (Db::new(&SCHEMA), Db::new(&SCHEMA));
+        let scratch = Scratch::new();
+        let open_sqlite = || {
+            let connection = Connection::open(&scratch.file(), Access::ReadWrite, None).unwrap();
+            connection.execute("PRAGMA foreign_keys = ON; PRAGMA synchronous = OFF").unwrap();
+            connection
+        };
+        open_sqlite().execute(&SCHEMA.join(";")).unwrap();
+        for _ in 0..20 {
+            let mut open = interactive.begin();
+            let (told, is_committed) = converse(&mut open, &script(&mut random, &STATEMENTS));
+            let ran: Vec<_> =
+                ["BEGIN"].into_iter().chain(told.iter().map(|(sql, _)| &**sql)).collect();
+            if is_committed {
+                assert_eq!(
+                    show(&interactive.apply(open.entry).steps.remove(0).unwrap()),
+                    "",
+                    "{ran:#?}"
+                );
+                commits += 1;
+            }
+            let at_once = whole.apply(batch(&ran)).steps;
+            assert_eq!(at_once.len(), ran.len(), "{ran:#?}");
+            let sqlite = open_sqlite();
+            sqlite.execute("BEGIN").unwrap();
+            for ((sql, told), at_once) in told.iter().zip(&at_once[1..]) {
+                assert_eq!(Some(told), at_once.as_ref(), "{sql} of {ran:#?}");
+                assert_eq!(show(told), ask_sqlite(&sqlite, sql), "{sql} of {ran:#?}");
+            }
+            assert_eq!(interactive.node.dump(), whole.node.dump(), "{ran:#?}");
+            for table in ["parent", "child", "late", "log", "words", "sqlite_sequence"] {
+                let all = format!("SELECT rowid, * FROM {table}");
+                assert_eq!(
+                    ask_sqlite(whole.node.writer.connection(), &all),
+                    ask_sqlite(&sqlite, &all)
+                );
+            }
+        }
+    }
+    assert!(commits > 150, "{commits}");
+}
+
+#[test]
+fn replicas_agree_on_every_commit_however_they_apply_the_log() {
+    let choices = [&STATEMENTS[..], &UNREPEATABLE, &UNREPEATABLE].concat();
+    let (mut conflicts, mut commits) = (0, 0);
+    for seed in 100..108 {
+        let mut random = Random::for_statement(seed, 0, 0);
+        let (mut db, mut replica) = (Db::new(&SCHEMA), Db::new(&SCHEMA).node);
+        for round in 0..10 {
+            // All begin on one snapshot, so only the first cannot conflict.
+            let mut entries = Vec::new();
+            for _ in 0..3 {
+                let mut open = db.begin();
+                if converse(&mut open, &script(&mut random, &choices)).1 {
+                    entries.push(open.entry);
+                }
+            }
+            let loose = script(&mut random, &[&choices[..], &["COMMIT"; 4]].concat());
+            let loose =
+                loose.iter().map(String::as_str).filter(|sql| !sql.contains("database_list"));
+            entries.push(batch(&loose.collect::<Vec<_>>()));
+            let results: Vec<_> = entries.iter().map(|entry| db.apply(entry.clone())).collect();
+            for (number, result) in results[..results.len() - 1].iter().enumerate() {
+                let is_committed = matches!(result.steps[..], [Some(Ok(_))]);
+                assert!(is_committed || number > 0, "{:#?}", entries[0].steps);
+                *(if is_committed { &mut commits } else { &mut conflicts }) += 1;
+            }
+            if round % 3 == 0 {
+                replica = replica.restart();
+            }
+            let outcomes = replica.apply(entries.into_iter().map(Action::Batch).collect());
+            assert_eq!(outcomes.into_iter().map(result_of).collect::<Vec<_>>(), results);
+            let hash_of = |node: &Node| hash::of_connection(node.writer.connection()).unwrap();
+            assert_eq!(hash_of(&replica), hash_of(&db.node));
+        }
+    }
+    assert!(conflicts > 20 && commits > 80, "{conflicts} conflicts, {commits} commits");
+}
+
+#[test]
+fn a_transaction_conflicts_only_if_a_result_has_changed() {
+    let mut db = Db::new(&SCHEMA);
+    let (mut first, mut skewed, mut apart) = (db.begin(), db.begin(), db.begin());
+    for (open, id) in [(&mut first, 1), (&mut skewed, 2)] {
+        assert_eq!(open.ask("SELECT sum(n) FROM parent WHERE id < 3"), "3");
+        open.run(&format!("UPDATE parent SET n = 0 WHERE id = {id}")).unwrap();
+    }
+    apart.run("UPDATE parent SET n = n + 10 WHERE id = 1").unwrap();
+    assert_eq!(db.run(&["SELECT sum(n) FROM parent"]), ["6"]);
+    assert_eq!(db.commit(first), Ok(()));
+    assert_eq!(skewed.ask("SELECT n FROM parent WHERE id = 1"), "1");
+    assert_eq!(db.commit(skewed), Err(Code::BUSY));
+    assert_eq!(db.commit(apart), Ok(()));
+    assert_eq!(db.run(&["SELECT n FROM parent", "SELECT * FROM log"]), ["10 2 3", "0 10"]);
+}
+
+#[test]
+fn a_commit_that_failed_for_the_client_does_not_succeed_in_the_log() {
+    let mut db = Db::new(&SCHEMA);
+    let mut open = db.begin();
+    open.run("INSERT INTO late VALUES (9)").unwrap();
+    assert_eq!(open.run("COMMIT").unwrap_err().code, Code::FOREIGN_KEY);
+    open.run("DELETE FROM late").unwrap();
+    db.run(&["INSERT INTO parent(id) VALUES (9)"]);
+    assert_eq!(db.commit(open), Err(Code::BUSY));
+    assert_eq!(db.run(&["SELECT count(*) FROM late"]), ["0"]);
+}
+
+#[test]
+fn what_the_client_has_seen_of_the_clock_and_of_chance_is_stored() {
+    let mut db = Db::new(&SCHEMA);
+    let mut open = db.begin();
+    let seen = open.ask("INSERT INTO log VALUES (random()), (CURRENT_TIMESTAMP) RETURNING what");
+    assert!(seen.ends_with(" 2027-01-15 08:00:00"), "{seen}");
+    db.run(&["UPDATE child SET parent = 3"]);
+    assert_eq!(db.commit(open), Ok(()));
+    assert_eq!(db.run(&["SELECT * FROM log"]), [seen]);
+}
+
+#[test]
+fn a_batch_follows_its_conditions_and_leaves_no_transaction_open() {
+    let mut db = Db::new(&SCHEMA);
+    let mut entry = batch(&[
+        "INSERT INTO log VALUES ('kept')",
+        "BEGIN",
+        "INSERT INTO log VALUES ('undone')",
+        "INSERT INTO child(parent) VALUES (99)",
+        "COMMIT",
+        "ROLLBACK",
+    ]);
+    entry.steps[4].condition = Some(Condition::Ok(3));
+    let is_open = Condition::Not(Box::new(Condition::IsAutocommit));
+    entry.steps[5].condition = Some(Condition::And(vec![Condition::Error(3), is_open]));
+    let steps = db.apply(entry.clone()).steps;
+    let oks: Vec<_> = steps.iter().map(|step| step.as_ref().map(Result::is_ok)).collect();
+    assert_eq!(oks, [Some(true), Some(true), Some(true), Some(false), None, Some(true)]);
+    entry.steps.pop();
+    let result = db.apply(entry);
+    assert_eq!((result.steps.len(), result.state.last_insert_rowid), (1, 2));
+    assert_eq!(db.run(&["SELECT * FROM log"]), ["kept kept"]);
+}
+
+#[test]
+fn a_statement_that_rolls_back_spares_what_the_batch_has_committed() {
+    let mut db = Db::new(&SCHEMA);
+    let fails = "INSERT OR ROLLBACK INTO parent(id) VALUES (1)";
+    assert_eq!(db.run(&["INSERT INTO log VALUES (1)", fails, "INSERT INTO log VALUES (2)"]), [""]);
+    let error = "SQLITE_CONSTRAINT_PRIMARYKEY: UNIQUE constraint failed: parent.id";
+    assert_eq!(
+        db.run(&[fails, "INSERT INTO log VALUES (2)", "SELECT * FROM log"]),
+        [error, "", "1 2"]
+    );
+}
+
+#[test]
+fn a_table_is_rebuilt_with_foreign_keys_off_and_requests_keep_their_own_setting() {
+    let mut db = Db::new(&SCHEMA[..2]);
+    db.run(&SCHEMA[6..]);
+    let result = db.apply(batch(&[
+        "PRAGMA foreign_keys = OFF",
+        "BEGIN",
+        "PRAGMA foreign_keys = ON",
+        "CREATE TABLE new(id INTEGER PRIMARY KEY, name)",
+        "INSERT INTO new SELECT id, name FROM parent",
+        "DROP TABLE parent",
+        "ALTER TABLE new RENAME TO parent",
+        "COMMIT",
+    ]));
+    assert!(result.steps.iter().flatten().all(Result::is_ok), "{result:?}");
+    assert_eq!(result.state.pragmas, SessionState::new(Some(false)).pragmas);
+    assert_eq!(db.run(&["DELETE FROM parent WHERE id = 1", "SELECT parent FROM child"]), ["", "2"]);
+    db.node.execute(&["DELETE FROM parent"]);
+    assert_eq!(db.run(&["SELECT parent FROM child"]), ["2"]);
+}
+
+#[test]
+fn counters_belong_to_the_session() {
+    let mut db = Db::new(&SCHEMA);
+    let state = db.apply(batch(&["INSERT INTO log VALUES (1), (2), (3)"])).state;
+    db.node.execute(&["INSERT INTO child(id) VALUES (50)"]);
+    let ask = batch(&["SELECT last_insert_rowid(), changes()"]);
+    assert_eq!(show(db.apply(Batch { state, ..ask }).steps[0].as_ref().unwrap()), "3 3");
+    assert_eq!(db.run(&["SELECT last_insert_rowid(), changes()"]), ["0 0"]);
+    assert_eq!(db.node.execute(&["SELECT 1"]), ["50/1"]);
+}
+
+#[test]
+fn temporary_tables_end_with_their_entry_and_stay_out_of_the_change_stream() {
+    let mut db = Db::new(&SCHEMA);
+    db.node.one(Action::KeepChanges(KeepChanges { bytes_max: 1 << 20, age_max: 0 }));
+    let since = Place::behind(db.node.writer.applied().id.index);
+    let mut open = db.begin();
+    for sql in [
+        "CREATE TEMP TABLE child(id INTEGER PRIMARY KEY AUTOINCREMENT, x)",
+        "CREATE TABLE temp.other AS SELECT 1 AS x",
+        "CREATE INDEX temp.by_x ON other(x)",
+        "CREATE TRIGGER temp.copy AFTER INSERT ON main.log BEGIN INSERT INTO other VALUES (2); END",
+        "ALTER TABLE other ADD COLUMN y",
+        "INSERT INTO child(x) VALUES ('from temp')",
+        "INSERT INTO log SELECT x FROM child",
+        "DROP TRIGGER copy",
+        "DROP TABLE other",
+        "PRAGMA temp.table_info(child)",
+    ] {
+        open.run(sql).expect(sql);
+    }
+    assert!(open.run("CREATE VIRTUAL TABLE temp.pages USING dbstat").is_err());
+    assert_eq!(db.commit(open), Ok(()));
+    let after = ["SELECT count(*) FROM sqlite_temp_master", "SELECT name FROM sqlite_sequence"];
+    assert_eq!(db.run(&after), ["0", "child"]);
+    assert_eq!(db.begin().ask(after[0]), "0");
+    let found = find(db.node.writer.connection(), since, usize::MAX).unwrap();
+    let ChangesFound::Next(changes, _) = found else { panic!("{found:?}") };
+    let is_of_log = |change: &Change| matches!(change, Change::Row(row) if row.table.name == "log");
+    assert!(changes.len() == 1 && is_of_log(&changes[0].change), "{changes:#?}");
+}
+
+#[test]
+fn the_outcome_of_a_commit_can_be_asked_for_under_its_key() {
+    let mut db = Db::new(&SCHEMA);
+    let mut open = db.begin();
+    open.run("INSERT INTO log VALUES (1)").unwrap();
+    open.run("COMMIT").unwrap();
+    let mut send = |key: &[u8], batch: Batch| {
+        let action = Action::Batch(batch);
+        let request = RequestId::from_client(key, Index(0), &action).ok();
+        let id = LogId { term: Term(1), index: db.node.writer.applied().id.index.next() };
+        let command = Command { unix_time_us: 1, seed: 0, action, request };
+        db.node.writer.apply_batch(&[(id, Item::Command(command))]).unwrap().remove(0)
+    };
+    assert!(result_of(send(b"late", Batch::question())).steps[0].as_ref().unwrap().is_err());
+    assert!(send(b"late", open.entry.clone()).request_error.is_some());
+    for batch in [open.entry.clone(), open.entry, Batch::question()] {
+        assert!(result_of(send(b"key", batch)).steps[0].as_ref().unwrap().is_ok());
+    }
+    assert_eq!(db.run(&["SELECT count(*) FROM log"]), ["1"]);
+}
+
+#[test]
+fn a_transaction_that_exceeds_a_limit_is_rolled_back() {
+    let db = Db::new(&SCHEMA);
+    let end_of = |open: &mut Open, step: &Statement| {
+        let error = (0..200).find_map(|_| open.layer.run(step).err()).expect("it has ended");
+        assert_eq!(open.layer.run(&statement("COMMIT")), Err(error.clone()));
+        format!("{error}")
+    };
+    let pages = statement("INSERT INTO log VALUES (printf('%.*c', 4000000, 'x'))");
+    assert!(end_of(&mut db.begin(), &pages).ends_with("it has changed more than 64 MiB"));
+    let parameters = vec![Parameter { name: None, value: Value::Blob(vec![0; 1 << 20]) }];
+    let long = Statement { parameters, ..statement("SELECT length(?)") };
+    assert!(end_of(&mut db.begin(), &long).ends_with("or 12 MiB of them"));
+
+    let (mut idle, select) = (db.begin(), statement("SELECT 1"));
+    assert!(db.readers.layers().enforce_limits(Instant::now()));
+    assert_eq!(idle.ask("SELECT 1"), "1");
+    assert!(!db.readers.layers().enforce_limits(Instant::now() + Duration::from_secs(11)));
+    assert!(end_of(&mut idle, &select).starts_with("TRANSACTION_TIMEOUT"));
+    assert_eq!(db.readers.oldest_read(), None);
+
+    let mut replaced = db.begin();
+    db.readers.hold(Duration::ZERO);
+    db.readers.reopen();
+    assert!(end_of(&mut replaced, &select).ends_with("the database is being replaced"));
+}
+
+#[test]
+fn a_node_and_a_user_have_room_for_so_many_transactions() {
+    let db = Db::new(&[]);
+    let of_user: Vec<_> = std::iter::from_fn(|| db.try_begin("a").ok()).collect();
+    let others: Vec<_> = std::iter::from_fn(|| db.try_begin("").ok()).collect();
+    assert_eq!((of_user.len(), others.len()), (192, 64));
+    assert_eq!(db.try_begin("b").err(), Some(Code::LIMIT));
+    drop(others);
+    assert!(db.try_begin("b").is_ok());
+}
+
+#[test]
+fn parameters_are_bound_by_position_or_by_name() {
+    let node = Node::new();
+    let bound = |sql: &str, names: &[Option<&str>]| {
+        let mut statement = node.writer.connection().prepare(sql).unwrap().0.unwrap();
+        let parameter = |(name, value): (&Option<&str>, i64)| Parameter {
+            name: name.map(str::to_owned),
+            value: Value::Integer(value),
+        };
+        let parameters: Vec<_> = names.iter().zip(1..).map(parameter).collect();
+        bind(&mut statement, &parameters).map_err(|error| error.code)?;
+        statement.step().unwrap();
+        Ok((0..statement.column_count())
+            .filter_map(|n| statement.column_integer(n))
+            .collect::<Vec<_>>())
+    };
+    assert_eq!(bound("SELECT ?2, ?1", &[None, None]), Ok(vec![2, 1]));
+    assert_eq!(bound("SELECT :a, @b, :a", &[Some("b"), Some(":a")]), Ok(vec![2, 1, 2]));
+    assert_eq!(bound("SELECT $2, $1", &[Some("1"), Some("2")]), Ok(vec![2, 1]));
+    for names in [&[][..], &[None, None], &[Some("b")]] {
+        assert_eq!(bound("SELECT :a", names), Err(Code::ARGUMENTS));
+    }
+}
