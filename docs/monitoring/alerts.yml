@@ -7,7 +7,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer. The cluster goes on while a majority runs."
+          summary: "{{ $labels.instance }} does not answer. The cluster goes on while a quorum runs."
 
       - alert: FerroliteNoLeader
         # If no node answers, there is nothing to add up.
@@ -15,7 +15,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No node leads, so nothing can be written. A majority of the nodes must run and reach each other."
+          summary: "No node leads, so nothing can be written. A quorum of the nodes must run and reach each other."
 
       - alert: FerroliteNotReady
         expr: ferrolite_ready == 0
@@ -42,7 +42,7 @@ groups:
         expr: ferrolite_disk_is_short == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full. The cluster takes only reads and deletes if a majority is."
+          summary: "The disk of {{ $labels.instance }} is nearly full. The cluster takes only reads and deletes if a quorum is."
 
       - alert: FerroliteDiskFillsUp
         expr: predict_linear(ferrolite_disk_free_bytes[6h], 3 * 86400) < 0

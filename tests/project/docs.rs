@@ -394,6 +394,42 @@ fn every_link_leads_somewhere() {
     assert!(broken.is_empty(), "links that lead nowhere:\n{}", broken.join("\n"));
 }
 
+/// Whether `node::wal_thread` or `db::load::Upload` is in `src/`. Paths of other crates pass.
+fn is_in_the_code(name: &str) -> bool {
+    let mut module = root().join("src");
+    let source = |module: &Path| {
+        fs::read_to_string(module.with_extension("rs"))
+            .or_else(|_| fs::read_to_string(module.join("mod.rs")))
+    };
+    for (depth, part) in name.split("::").enumerate() {
+        if source(&module.join(part)).is_err() {
+            let text = source(&module).unwrap_or_default();
+            let mut words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+            let is_item = part.starts_with(char::is_uppercase) && words.any(|word| word == part);
+            return depth == 0 || is_item;
+        }
+        module.push(part);
+    }
+    true
+}
+
+#[test]
+fn the_modules_and_source_files_that_pages_name_exist() {
+    assert!(is_in_the_code("db::load") && !is_in_the_code("cluster::desk"));
+    let mut missing = Vec::new();
+    for (page, text) in pages() {
+        for name in text.split('`').filter(|name| !name.contains([' ', '\n', '*'])) {
+            let is_file = |dir| root().join(dir).join(name).exists();
+            if name.contains("::") && !is_in_the_code(name)
+                || name.ends_with(".rs") && !is_file("") && !is_file("src")
+            {
+                missing.push(format!("{page}: {name}"));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "not in the code:\n{}", missing.join("\n"));
+}
+
 #[test]
 fn transcripts_are_read_and_compared() {
     let page = "Text\n```sh\n$ echo 'a\nb'\na\n...\nz 12 ms\n\n$ true\n```\n<!-- not run: no \
