@@ -6,8 +6,8 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`cli`] | the commands of the program: `serve`, `shell`, `restore`, `bench` and the others |
 //! | [`server`] | opens the data directory, builds every part, starts and stops every thread |
-//! | [`cli`] | the other commands: `shell`, `bench` |
 //! | [`http`] | the HTTP API: `engine` (sockets), `front`, `router`, `handlers/` (one file for each endpoint) |
 //! | [`cluster`] | membership: how a cluster is formed, how nodes find each other (`disco`), join and leave |
 //! | [`tabular`] | reads CSV, JSON and workbooks into a table, for the shell and the API |

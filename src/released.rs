@@ -1,7 +1,7 @@
 //! The paths that release 0.1.0 offered for what now lives elsewhere. New code does not use them.
 
 pub(crate) mod root {
-    pub use crate::backup::{continuous as archive, rqlite as import, storage};
+    pub use crate::backup::storage;
     pub use crate::changes::cdc;
     pub use crate::cli::{bench, shell};
     pub use crate::cluster::disco;
@@ -10,6 +10,38 @@ pub(crate) mod root {
     pub use crate::server::opening;
     pub use crate::sys::{admission, cancel, durable, machine, random, reload};
     pub use crate::telemetry::{logging, metrics, vars};
+
+    pub mod archive {
+        pub use crate::backup::continuous::*;
+
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Command {
+            Restore,
+            Backups,
+            Verify,
+        }
+
+        impl Command {
+            pub fn run(self, arguments: &[String]) -> i32 {
+                match self {
+                    Command::Restore => crate::cli::restore::run(arguments),
+                    Command::Backups => crate::cli::backups::run(arguments),
+                    Command::Verify => crate::cli::verify::run(arguments),
+                }
+            }
+        }
+    }
+
+    pub mod import {
+        pub use crate::backup::rqlite::first_start;
+        pub use crate::cli::import::{USAGE, run};
+    }
+}
+
+pub(crate) mod auth {
+    pub mod hash_command {
+        pub use crate::cli::hash_password::{USAGE, run};
+    }
 }
 
 pub(crate) mod backup {

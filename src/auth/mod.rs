@@ -12,15 +12,17 @@
 mod attempts;
 mod caller;
 mod file;
-pub mod hash_command;
 mod memory;
 mod operation;
-mod password;
+pub(crate) mod password;
 
 pub use attempts::Origin;
 pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials};
 pub use file::{CredentialFile, FileError};
 pub use operation::Operation;
+
+#[doc(hidden)]
+pub use crate::released::auth::*;
 
 use crate::sys::random;
 use attempts::Attempts;

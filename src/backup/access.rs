@@ -1,6 +1,7 @@
 //! Tests in the background whether this node can write to the destination. A node with data must
 //! serve whatever the destination says, and a follower must not find out only when it leads.
 
+use crate::backup::schedule::backoff;
 use crate::backup::storage::Storage;
 use crate::sys::cancel::Cancel;
 use parking_lot::Mutex;
@@ -44,7 +45,7 @@ impl Access {
     ) -> io::Result<()> {
         let (access, storage, cancel) = (Arc::clone(self), Arc::clone(storage), cancel.clone());
         let watch = move || {
-            let mut pause = PAUSE_MIN;
+            let mut failures = 0;
             while !access.is_proven() {
                 let Err(error) = storage.probe(&name, PROBE_TIME_MAX) else {
                     return access.prove();
@@ -55,10 +56,10 @@ impl Access {
                 {
                     log::error!(target: "uploader", "{problem}. It serves, and keeps trying");
                 }
-                if cancel.sleep(pause) {
+                failures += 1;
+                if cancel.sleep(backoff(failures, PAUSE_MIN, PAUSE_MAX)) {
                     return;
                 }
-                pause = (2 * pause).min(PAUSE_MAX);
             }
         };
         Builder::new().name("probe".into()).spawn(watch).map(drop)

@@ -3,6 +3,7 @@
 //! - [`periodic`]: a whole SQLite file at intervals
 //! - [`continuous`]: base backups and the log, for point-in-time recovery
 //! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
+//! - `schedule`: which node makes the next backup of either kind, and when
 //! - `age`, `access`: retention, and the check that a destination takes writes
 //! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
 //! - [`rqlite`]: takes over the data of a stopped rqlite node
@@ -13,6 +14,7 @@ pub mod continuous;
 pub(crate) mod lineage;
 pub mod periodic;
 pub mod rqlite;
+pub(crate) mod schedule;
 pub mod storage;
 
 #[doc(hidden)]

@@ -1,8 +1,8 @@
-//! What the commands of the program share: how they read a flag, print, and end. A node has its own
-//! table of flags, in `config`.
+//! What the commands of the program share: how they read their flags, print, and end.
 
 use crate::sys::machine::prepare_process;
 use crate::telemetry::logging::complain;
+use std::fmt;
 use std::io::{self, Write};
 
 /// Exit status of a failure.
@@ -19,6 +19,72 @@ pub fn split_flag(word: &str) -> Option<(&str, Option<&str>)> {
         Some((name, value)) => (name, Some(value)),
         None => (flag, None),
     })
+}
+
+/// The arguments of a command, read flag by flag. A lone `-` is not a flag.
+pub(crate) struct Arguments<'a> {
+    words: std::slice::Iter<'a, String>,
+    flags_come_first: bool,
+    /// The words so far that are neither flags nor their values.
+    pub positionals: Vec<String>,
+}
+
+/// A flag as it was typed.
+pub(crate) struct Given<'a> {
+    pub word: &'a str,
+    pub name: &'a str,
+    /// What follows `=`.
+    pub inline: Option<&'a str>,
+}
+
+impl<'a> Arguments<'a> {
+    /// Flags and other words may come in any order.
+    pub fn new(words: &'a [String]) -> Arguments<'a> {
+        Arguments { words: words.iter(), flags_come_first: false, positionals: Vec::new() }
+    }
+
+    /// As in Go, the first word that is not a flag ends the flags.
+    pub fn flags_first(words: &'a [String]) -> Arguments<'a> {
+        Arguments { flags_come_first: true, ..Arguments::new(words) }
+    }
+
+    pub fn next_flag(&mut self) -> Option<Given<'a>> {
+        while let Some(word) = self.words.next() {
+            if let Some((name, inline)) = split_flag(word).filter(|_| word != "-") {
+                return Some(Given { word, name, inline });
+            }
+            self.positionals.push(word.clone());
+            if self.flags_come_first {
+                self.end_flags();
+            }
+        }
+        None
+    }
+
+    /// The value of the flag that was read last: what follows `=`, or else the next word.
+    pub fn value(&mut self, flag: &Given<'a>) -> Option<&'a str> {
+        flag.inline.or_else(|| self.words.next().map(String::as_str))
+    }
+
+    /// Takes all remaining words as positionals.
+    pub fn end_flags(&mut self) {
+        self.positionals.extend(self.words.by_ref().cloned());
+    }
+}
+
+impl Given<'_> {
+    pub fn is_help(&self) -> bool {
+        matches!(self.name, "h" | "help")
+    }
+
+    pub fn not_defined(&self) -> String {
+        super::ParseError::NotDefined(self.name.to_owned()).to_string()
+    }
+}
+
+/// Prints a line of a report. Whether anybody reads it does not matter to the work.
+pub(crate) fn say(text: impl fmt::Display) {
+    print(&format!("{text}\n"));
 }
 
 /// Writes to stdout and gives the exit status. Only for commands whose purpose is to print: for

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use super::command_line::Arguments;
 use super::flags::{self, FLAGS, FlagKind};
 use crate::text::{duration, quote};
 
@@ -86,33 +87,23 @@ const OUT_OF_RANGE: &str = "value out of range";
 /// See [`ParseError`].
 pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
     let mut raw = RawFlags::default();
-    let mut rest = words.iter();
-    while let Some(word) = rest.as_slice().first() {
-        if word == "--" {
-            rest.next();
+    let mut arguments = Arguments::flags_first(words);
+    while let Some(given) = arguments.next_flag() {
+        if given.word == "--" {
+            arguments.end_flags();
             break;
         }
-        let Some(body) = word.strip_prefix('-').filter(|body| !body.is_empty()) else { break };
-        rest.next();
-        let body = body.strip_prefix('-').unwrap_or(body);
-        if body.is_empty() || body.starts_with(['-', '=']) {
-            return Err(ParseError::BadSyntax(word.clone()));
+        if given.name.is_empty() || given.name.starts_with('-') {
+            return Err(ParseError::BadSyntax(given.word.to_owned()));
         }
-        let (name, inline) = match body.split_once('=') {
-            Some((name, value)) => (name, Some(value)),
-            None => (body, None),
-        };
-        let Some(place) = flags::find(name) else {
-            return Err(match name {
-                "h" | "help" => ParseError::HelpWanted,
-                _ => ParseError::NotDefined(name.to_string()),
-            });
-        };
+        let place = flags::find(given.name).ok_or_else(|| match given.is_help() {
+            true => ParseError::HelpWanted,
+            false => ParseError::NotDefined(given.name.to_owned()),
+        })?;
         let flag = &FLAGS[place];
-        let value = match (inline, flag.kind) {
-            (Some(value), _) => value,
-            (None, FlagKind::Bool(_)) => "true",
-            (None, _) => rest.next().ok_or(ParseError::NeedsArgument(flag.name))?,
+        let value = match flag.kind {
+            FlagKind::Bool(_) => given.inline.unwrap_or("true"),
+            _ => arguments.value(&given).ok_or(ParseError::NeedsArgument(flag.name))?,
         };
         let read = read_value(flag.kind, value).map_err(|reason| ParseError::InvalidValue {
             flag: flag.name,
@@ -123,7 +114,7 @@ pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
         raw.values[place] = read;
         raw.given[place] = true;
     }
-    raw.positionals = rest.cloned().collect();
+    raw.positionals = arguments.positionals;
     Ok(raw)
 }
 

@@ -75,8 +75,8 @@ const LAYERS: &[&str] = &[
     "tabular",
     "cluster",
     "http",
-    "cli",
     "server",
+    "cli",
 ];
 
 /// The same order between the parts of a group. `*` stands for the rest of the group.
@@ -90,6 +90,9 @@ const PARTS: &[(&str, &[&str])] = &[
     ("cli", &["shell", "bench", "*"]),
     ("server", &["opening", "*"]),
 ];
+
+/// How a module offers again what a release had there. Nothing else may name `released`.
+const OLD_PATHS: &str = "#[doc(hidden)]\npub use crate::released::";
 
 struct Source {
     /// Path from the root of the project, with slashes.
@@ -318,7 +321,7 @@ fn no_module_uses_a_module_of_a_higher_layer() {
             continue;
         };
         for (number, named) in modules_named(&source.code()) {
-            let is_old_path = named == "released" && source.path == format!("src/{module}/mod.rs");
+            let is_old_path = named == "released" && source.text.contains(OLD_PATHS);
             if !is_old_path && rank(named).is_none_or(|other| other > own) {
                 breaches.push(format!(
                     "{}:{number}: `{module}` names `{named}`, which is above it. Move what both need to `{module}` or below; \

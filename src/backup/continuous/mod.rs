@@ -4,7 +4,7 @@
 //! log after it give exactly the database that every node had at any later moment.
 //!
 //! - [`Archive`] starts the thread that sends both to a place (`storage`).
-//! - [`Command`] are the commands that look there, and make a data directory of a moment.
+//! - `list`, `verify` and `restore` do the work of the commands that read from there.
 //!
 //! Reading order: `name` (what lies at the place), `segment` and `base` (the objects), `archivist`
 //! (how they get there), `audit` (whether they stay), `source` and `timeline` (which backup a
@@ -18,7 +18,7 @@ mod base;
 mod calls;
 pub mod catalog;
 mod checks;
-mod command;
+mod list;
 mod name;
 mod old;
 mod output;
@@ -27,6 +27,7 @@ mod place;
 mod recovery;
 pub mod replay;
 mod report;
+mod restore;
 mod restored;
 mod rules;
 mod segment;
@@ -47,10 +48,14 @@ use crate::node::applier_thread::now_us;
 
 pub use archivist::{Archive, Archiving};
 pub(crate) use auto_restore::auto_restore;
-pub use command::Command;
+pub(crate) use list::list;
+pub(crate) use name::parse_cluster;
 pub use place::{Place, Trouble};
+pub(crate) use restore::{Wish, restore};
 pub use restored::refusal;
 pub use rules::{History, Rules};
+pub(crate) use source::Wanted;
+pub(crate) use verify::verify;
 
 /// Clocks differ by less.
 const CLOCK_ERROR_MAX_US: i64 = 600 * 1_000_000;

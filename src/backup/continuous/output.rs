@@ -1,17 +1,10 @@
 //! What the commands show while they work.
 
 use crate::text::size::friendly;
-use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Whether anybody reads the report does not matter to the work.
-pub fn say(text: impl fmt::Display) {
-    let mut out = io::stdout().lock();
-    let _ = writeln!(out, "{text}").and_then(|()| out.flush());
-}
 
 /// A line that changes, where a person watches. Nothing elsewhere.
 pub struct Meter {

@@ -12,7 +12,7 @@ use super::base::PART_BYTES;
 use super::name::{EntryHash, SegmentName, kind_byte};
 use super::place::{Place, Trouble};
 use super::rules::Rules;
-use crate::backup::periodic::schedule::CLOCK_SET_US;
+use crate::backup::schedule::CLOCK_SET_US;
 use crate::command::codec;
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};

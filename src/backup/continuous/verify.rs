@@ -1,18 +1,40 @@
 //! Reads every object of the backups, for `ferrolite verify`.
 
-use super::catalog::{Backups, Catalog, Segment};
+use super::catalog::{Backups, Catalog, Moment, Segment};
 use super::name::SegmentName;
-use super::output::{Meter, say};
+use super::output::Meter;
 use super::place::{Place, Trouble};
+use super::recovery;
+use super::restore::{Wish, find, load_extensions};
 use super::segment;
 use super::single::{Singles, Verdict};
 use super::source::Source;
 use super::table::{self, Damage};
-use super::trial::{self, User};
+use super::trial::{self, User, WorkDir};
+use crate::config::command_line::say;
 use crate::text::size::friendly;
 
+/// Checks every object, and then restores the newest state into a temporary directory.
+pub fn verify(wish: &Wish) -> Result<(), String> {
+    let temporary = std::env::temp_dir();
+    // A file of somebody else may be in the way of this, but not of the check.
+    let _ = trial::clear(&temporary);
+    let work = WorkDir::create(&temporary).map_err(|error| {
+        format!("{}: {error}: name a writable directory in TMPDIR", temporary.display())
+    })?;
+    load_extensions(wish, &work.path)?;
+    let source = find(&wish.source)?;
+    let summary = verify_objects(&source)?;
+    let choice = source.choose(&wish.wanted)?;
+    let recovered =
+        recovery::of_choice(&source, &choice, Moment::Newest, &work.path, &|line| say(line))?;
+    recovered.difference.map_or(Ok(()), Err)?;
+    summary.iter().for_each(say);
+    Ok(())
+}
+
 /// Prints what it finds. If all is good, gives the lines that say so.
-pub fn verify_objects(source: &Source) -> Result<Vec<String>, String> {
+fn verify_objects(source: &Source) -> Result<Vec<String>, String> {
     let Source { place, catalog, singles, .. } = source;
     let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(place, catalog));
     continuous.into_iter().chain(singles.as_ref().map(verify_singles)).collect()

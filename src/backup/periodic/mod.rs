@@ -1,7 +1,7 @@
 //! Periodic backups (`-auto-backup`) and the automatic restore (`-auto-restore`).
 //!
 //! - `settings`: reads the configuration files
-//! - `service`: the thread that uploads backups while this node leads; `schedule` says when
+//! - `service`: the thread that uploads backups while this node leads
 //! - `pipe`: carries a backup from the thread that makes it to the one that uploads it
 //! - `objects`: the names and metadata of backups, and which are too old
 //! - `survey`: the backups at a destination, in their order
@@ -13,7 +13,6 @@
 pub mod objects;
 mod pipe;
 mod restore;
-pub(crate) mod schedule;
 mod service;
 pub mod settings;
 pub(crate) mod survey;

@@ -3,7 +3,7 @@
 use super::load::LoadSettings;
 use super::target::Access;
 use super::workload::{SqlWork, Work};
-use crate::config::command_line::split_flag;
+use crate::config::command_line::Arguments;
 use crate::text::duration;
 use crate::tls::CertificateFiles;
 use std::path::PathBuf;
@@ -78,27 +78,22 @@ impl Options {
     /// # Errors
     /// What is wrong, for people.
     pub fn parse(arguments: &[String]) -> Result<Option<Options>, String> {
-        let mut urls = Vec::new();
         let (mut access, mut sql, mut other) = (Access::default(), SqlWork::default(), None);
         let mut load = LoadSettings::default();
         let (mut certificate, mut key, mut get): (Option<PathBuf>, Option<PathBuf>, _) =
             (None, None, None);
         let (mut rounds, mut is_json, mut svg) = (None, false, None);
         let mut given = Vec::new();
-        let mut words = arguments.iter();
-        while let Some(word) = words.next() {
-            let Some((name, value)) = split_flag(word).filter(|_| word != "-") else {
-                urls.push(word.clone());
-                continue;
-            };
-            if matches!(name, "h" | "help") {
+        let mut arguments = Arguments::new(arguments);
+        while let Some(flag) = arguments.next_flag() {
+            if flag.is_help() {
                 return Ok(None);
             }
-            let value = match (SWITCHES.contains(&name), value) {
+            let name = flag.name;
+            let value = match (SWITCHES.contains(&name), flag.inline) {
                 (true, None) => "",
                 (true, Some(_)) => return Err(format!("-{name} takes no value")),
-                (false, Some(value)) => value,
-                (false, None) => words.next().map_or("", String::as_str),
+                (false, _) => arguments.value(&flag).unwrap_or_default(),
             };
             match name {
                 "reads" => sql.reads_percent = number(name, value.trim_end_matches('%'), 0, 100)?,
@@ -130,7 +125,7 @@ impl Options {
                 "rounds" => rounds = Some(number(name, value, 1, 1_000)?),
                 "json" => is_json = true,
                 "svg" => svg = Some(text(name, value)?.into()),
-                _ => return Err(format!("flag provided but not defined: -{name}")),
+                _ => return Err(flag.not_defined()),
             }
             given.push(name);
         }
@@ -139,6 +134,7 @@ impl Options {
             (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
             _ => return Err("-cert and -key belong together".to_owned()),
         };
+        let mut urls = arguments.positionals;
         match urls.len() {
             0 => urls.push("http://localhost:4001".to_owned()),
             1 => {}

@@ -2,6 +2,7 @@
 
 use super::editor::KEYWORDS;
 use super::format::Mode;
+use crate::config::command_line::Arguments;
 use crate::text::duration;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -93,26 +94,22 @@ pub fn parse(
     let mut values: [Option<String>; WITH_VALUE.len()] = Default::default();
     let (mut accepts_any, mut stops_at_error, mut mode) = (false, false, None);
     let mut with_header = true;
-    let mut rest = Vec::new();
-    let mut words = arguments.iter();
-    while let Some(word) = words.next() {
-        let dashes = word.len() - word.trim_start_matches('-').len();
-        if dashes == 0 || word.len() == dashes {
-            rest.push(word.clone());
+    let mut arguments = Arguments::new(arguments);
+    while let Some(flag) = arguments.next_flag() {
+        let (word, name) = (flag.word, flag.name.trim_start_matches('-'));
+        if name.is_empty() && flag.inline.is_none() {
+            // Only dashes: a comment of SQL.
+            arguments.positionals.push(word.to_owned());
             continue;
         }
-        let (name, value) = match word[dashes..].split_once('=') {
-            Some((name, value)) => (name, Some(value)),
-            None => (&word[dashes..], None),
-        };
         if let Some(at) =
             WITH_VALUE.iter().position(|(long, short)| [*long, *short].contains(&name))
         {
-            let value = value.or_else(|| words.next().map(String::as_str));
+            let value = arguments.value(&flag);
             values[at] = Some(value.ok_or_else(|| format!("{word} needs a value"))?.to_owned());
             continue;
         }
-        let is_on = !matches!(value, Some("false" | "0"));
+        let is_on = !matches!(flag.inline, Some("false" | "0"));
         match name {
             "h" | "help" => return Ok(Wish::Help),
             "v" | "version" => return Ok(Wish::Version),
@@ -125,6 +122,7 @@ pub fn parse(
         }
     }
     let [alternatives, scheme, host, port, prefix, ca, certificate, key, user, timeout] = values;
+    let mut rest = arguments.positionals;
 
     if let Some(word) = rest.first().filter(|word| is_file(word)) {
         return Err(format!(

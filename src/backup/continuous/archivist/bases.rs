@@ -11,7 +11,7 @@ use crate::backup::continuous::report::Trial;
 use crate::backup::continuous::timeline;
 use crate::backup::continuous::trial::{self, User};
 use crate::backup::lineage::Origin;
-use crate::backup::periodic::schedule::Wait;
+use crate::backup::schedule::{Wait, backoff};
 use crate::node::applier_thread::now_us;
 use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::vars::archive as counters;
@@ -243,6 +243,6 @@ impl Known {
     /// The pause after one more failure.
     pub(super) fn base_retry(&mut self) -> Duration {
         self.base_failures += 1;
-        (BASE_RETRY_MIN * 2_u32.pow(self.base_failures.min(10) - 1)).min(BASE_RETRY_MAX)
+        backoff(self.base_failures, BASE_RETRY_MIN, BASE_RETRY_MAX)
     }
 }

@@ -29,7 +29,7 @@ use crate::backup::continuous::report::{Report, State, Trial};
 use crate::backup::continuous::rules::{History, Rules};
 use crate::backup::continuous::settings::Settings;
 use crate::backup::continuous::trial;
-use crate::backup::periodic::schedule::Wait;
+use crate::backup::schedule::{Wait, backoff, leading_term};
 use crate::backup::storage::{self, Deferred, Error, Storage};
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
@@ -39,7 +39,7 @@ use crate::telemetry::vars::archive as counters;
 use crate::text::time::utc_us;
 use bases::BaseWork;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
-use raft::{Index, LogId, Term};
+use raft::{Index, LogId};
 use segments::Small;
 use std::collections::VecDeque;
 use std::fmt;
@@ -326,10 +326,7 @@ impl Archivist {
     }
 
     fn leads(&self) -> bool {
-        let node = &self.node;
-        // Before the first entry of its own term, a leader does not know all that is committed.
-        let applied_term = Term(node.state().applier.applied_term.load(Ordering::Acquire));
-        node.is_leader() && !node.is_quarantined() && applied_term == node.term()
+        leading_term(&self.node).is_some() && !self.node.is_quarantined()
     }
 
     /// Does what is due, and returns the time until something may be due again.
@@ -472,7 +469,7 @@ impl Known {
 }
 
 fn retry_pause(failures: u32) -> Duration {
-    (RETRY_MIN * 2_u32.pow(failures.min(10) - 1)).min(RETRY_MAX)
+    backoff(failures, RETRY_MIN, RETRY_MAX)
 }
 
 fn tell_break(why: &str) {

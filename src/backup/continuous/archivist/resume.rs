@@ -9,7 +9,7 @@ use crate::backup::continuous::catalog::{self, Segment};
 use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
 use crate::backup::continuous::old::Old;
 use crate::backup::continuous::timeline;
-use crate::backup::periodic::schedule::{Wait, rest_of};
+use crate::backup::schedule::{Wait, rest_of};
 use crate::backup::storage::Entry;
 use crate::node::applier_thread::now_us;
 use crate::node::log_read::LogReadError;

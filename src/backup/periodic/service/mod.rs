@@ -13,12 +13,12 @@ mod report;
 mod upload;
 
 use super::objects;
-use super::schedule::{Wait, rest_after};
 use super::settings::BackupSettings;
-use super::survey::Survey;
+use super::survey::{Single, Survey};
 use crate::backup::access::{Access, PROBE_TIME_MAX};
 use crate::backup::age::{self, unix_us};
 use crate::backup::lineage::{Origin, Replaced};
+use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
 use crate::backup::storage::{self, Deferred, Kind, Storage};
 use crate::coordinator::Coordinator;
 use crate::db::LogicalHash;
@@ -198,8 +198,7 @@ impl Uploader {
             target: "uploader", "starting upload to {destination} every {}", duration::format(interval)
         );
         loop {
-            let term = self.node.term();
-            if self.leads(term) {
+            if let Some(term) = leading_term(&self.node) {
                 self.lead(term);
                 self.known = Known::default();
                 *self.report.state.lock() = State::default();
@@ -211,17 +210,11 @@ impl Uploader {
         log::info!(target: "uploader", "upload service shutting down");
     }
 
-    fn leads(&self, term: Term) -> bool {
-        // Before the first entry of its own term, a leader does not know all that is committed.
-        let applied_term = Term(self.node.state().applier.applied_term.load(Ordering::Acquire));
-        self.node.is_leader() && self.node.term() == term && applied_term == term
-    }
-
     fn lead(&mut self, term: Term) {
         let (interval, mut failures) = (self.plan.settings.interval, 0);
         let (mut backup, mut check) = (self.take_over(), Wait::new(Duration::ZERO));
         while !self.plan.cancel.sleep(backup.left().min(check.left()).min(LOOK_INTERVAL))
-            && self.leads(term)
+            && leading_term(&self.node) == Some(term)
         {
             let is_due = backup.left().is_zero();
             if !is_due && !check.left().is_zero() {
@@ -238,7 +231,10 @@ impl Uploader {
             self.delete_old();
             let state = self.report.state.lock();
             failures = if state.needs_retry() { failures + 1 } else { 0 };
-            let retry = if failures > 0 { retry_pause(failures) } else { Duration::MAX };
+            let retry = match failures {
+                0 => Duration::MAX,
+                _ => backoff(failures, RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
+            };
             check = began.with_length(CHECK_INTERVAL.min(retry));
             let is_missing =
                 state.problem.is_some() || state.trial.is_some() && self.known.current.is_none();
@@ -316,6 +312,8 @@ impl Uploader {
     }
 }
 
-fn retry_pause(failures: u32) -> Duration {
-    RETRY_PAUSE_MIN.saturating_mul(1 << (failures - 1).min(10)).min(RETRY_PAUSE_MAX)
+/// What is left of the interval after this backup, by the less patient of its times.
+fn rest_after(backup: &Single, interval: Duration, now_us: i64) -> Duration {
+    let rest = |since_us| rest_of(interval, since_us, now_us);
+    rest(backup.stored_us()).min(backup.stamp_us.map_or(interval, rest))
 }

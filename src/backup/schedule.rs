@@ -1,7 +1,9 @@
-//! When the next periodic backup is due. Restarts, new leaders and wrong clocks may bring it
-//! forward, but never put it off.
+//! Who makes the next backup of either kind, and when. Restarts, new leaders and wrong clocks may
+//! bring it forward, but never put it off.
 
-use super::survey::Single;
+use crate::node::NodeHandle;
+use raft::Term;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 /// A clock that shows a time before 2025 is not set.
@@ -40,10 +42,16 @@ pub fn rest_of(interval: Duration, since_us: i64, now_us: i64) -> Duration {
     interval.saturating_sub(Duration::from_micros((now_us - since_us).max(0).unsigned_abs()))
 }
 
-/// What is left of the interval after this backup, by the less patient of its times.
-pub fn rest_after(backup: &Single, interval: Duration, now_us: i64) -> Duration {
-    let rest = |since_us| rest_of(interval, since_us, now_us);
-    rest(backup.stored_us()).min(backup.stamp_us.map_or(interval, rest))
+/// The pause after so many failures in a row: `min` after the first, and then twice as long.
+pub fn backoff(failures: u32, min: Duration, max: Duration) -> Duration {
+    min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(max)
+}
+
+/// The term in which this node leads, once it has applied the first entry of that term. Before
+/// that, a leader does not know all that is committed.
+pub fn leading_term(node: &NodeHandle) -> Option<Term> {
+    let applied_term = Term(node.state().applier.applied_term.load(Ordering::Acquire));
+    (node.is_leader() && node.term() == applied_term).then_some(applied_term)
 }
 
 #[cfg(test)]

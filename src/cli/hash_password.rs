@@ -1,8 +1,8 @@
 //! `ferrolite hash-password`: prints the hash of a password for the credentials file. Runs on the
 //! main thread.
 
-use super::password::{Password, hash};
-use super::{CREDENTIAL_BYTES_MAX, Credentials};
+use crate::auth::password::{Password, hash};
+use crate::auth::{CREDENTIAL_BYTES_MAX, Credentials};
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::telemetry::logging::complain;
 use rustix::termios::{LocalModes, OptionalActions, Termios, isatty, tcgetattr, tcsetattr};

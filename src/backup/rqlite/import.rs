@@ -1,9 +1,10 @@
-//! The command `ferrolite import`. Runs on the main thread; no node runs in this process.
+//! Chooses a state of rqlite, makes a new data directory of it, and says what it took. Runs on the
+//! main thread; no node runs in this process.
 
 use super::first_start::{DATABASE_FILE, WORK_DIR};
 use super::source::{Live, Snapshot, Source, show};
 use crate::config::ExtensionsConfig;
-use crate::config::command_line::{self, split_flag};
+use crate::config::command_line::say;
 use crate::db::extensions;
 use crate::db::load::{Source as LoadSource, Upload};
 use crate::db::sqlite::overlay::JOURNAL_BYTES;
@@ -13,31 +14,8 @@ use crate::sys::machine::disk;
 use crate::text::size::friendly;
 use std::fmt;
 use std::fs::File;
-use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-
-/// What `ferrolite import -h` prints.
-pub const USAGE: &str = "\
-Takes the data of a stopped rqlite node (version 7 to 10) over into a new data directory.
-
-Usage: ferrolite import [flags] <directory of rqlite> <new directory>
-
-  -from newest|database|snapshot
-        What to take: the newest state (the default), the live database
-        (db.sqlite), or the newest snapshot.
-  -extensions-path FILES
-  -extensions-trust NAMES
-        As for ferrolite serve. Only needed if the database uses extensions of
-        SQLite. Start the new node with the same flags.
-
-The directory of rqlite is not changed. The new directory must be empty or not
-exist. Afterwards start one node on it, alone: ferrolite serve <new directory>.
-It loads the data and then answers /readyz with 200. Other nodes join it with
--join.
-
-The log of rqlite (raft.db) is not read. The command says what may be missing.
-";
 
 /// What must stay free on the disk.
 const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
@@ -56,67 +34,21 @@ rqlite once more, wait until its /readyz answers 200, stop it, and import again.
 const REBUILT: &str = "If it is damaged: rqlite makes it anew from its log when it is started.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Choice {
+pub enum Choice {
     Newest,
     Database,
     Snapshot,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Wish {
-    from: Choice,
-    extensions: ExtensionsConfig,
-    source: PathBuf,
-    target: PathBuf,
+pub struct Wish {
+    pub from: Choice,
+    pub extensions: ExtensionsConfig,
+    pub source: PathBuf,
+    pub target: PathBuf,
 }
 
-/// What the command line asks for; `None`: the help.
-fn parse(arguments: &[String]) -> Result<Option<Wish>, String> {
-    let (mut from, mut dirs) = (Choice::Newest, Vec::new());
-    let mut extensions = ExtensionsConfig::default();
-    let mut words = arguments.iter();
-    while let Some(word) = words.next() {
-        let Some((name, value)) = split_flag(word).filter(|_| dirs.is_empty()) else {
-            dirs.push(PathBuf::from(word));
-            continue;
-        };
-        match name {
-            "h" | "help" => return Ok(None),
-            "from" | "extensions-path" | "extensions-trust" => {}
-            _ => return Err(format!("flag provided but not defined: -{name}")),
-        }
-        let value = value.or_else(|| words.next().map(String::as_str));
-        if extensions.take_flag(name, value.unwrap_or_default()) {
-            continue;
-        }
-        from = match value {
-            Some("newest") => Choice::Newest,
-            Some("database") => Choice::Database,
-            Some("snapshot") => Choice::Snapshot,
-            _ => return Err("-from needs newest, database or snapshot".to_owned()),
-        };
-    }
-    match <[PathBuf; 2]>::try_from(dirs) {
-        Ok([source, target]) => Ok(Some(Wish { from, extensions, source, target })),
-        Err(_) => Err("import needs the directory of rqlite and a new directory".to_owned()),
-    }
-}
-
-/// Runs the command with what follows `import` on the command line. Gives the exit status.
-pub fn run(arguments: &[String]) -> i32 {
-    command_line::run("import", USAGE, parse(arguments), |wish| match import(&wish) {
-        Ok(()) => Ok(0),
-        Err(text) => Err(format!("{text}\nNothing was taken over.")),
-    })
-}
-
-/// Whether anybody reads the report does not matter to the work.
-fn say(text: impl fmt::Display) {
-    let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{text}").and_then(|()| out.flush());
-}
-
-fn import(wish: &Wish) -> Result<(), String> {
+pub fn import(wish: &Wish) -> Result<(), String> {
     let source = Source::find(&wish.source)?;
     say(format_args!("Found in {}:", wish.source.display()));
     report(&source);

@@ -1,0 +1,55 @@
+//! `ferrolite import`: its help and its flags. `backup::rqlite` does the work.
+
+use crate::backup::rqlite::import::{Choice, Wish, import};
+use crate::config::ExtensionsConfig;
+use crate::config::command_line::{self, Arguments};
+
+/// What `ferrolite import -h` prints.
+pub const USAGE: &str = "\
+Takes the data of a stopped rqlite node (version 7 to 10) over into a new data directory.
+
+Usage: ferrolite import [flags] <directory of rqlite> <new directory>
+
+  -from newest|database|snapshot
+        What to take: the newest state (the default), the live database
+        (db.sqlite), or the newest snapshot.
+  -extensions-path FILES
+  -extensions-trust NAMES
+        As for ferrolite serve. Only needed if the database uses extensions of
+        SQLite. Start the new node with the same flags.
+
+The directory of rqlite is not changed. The new directory must be empty or not
+exist. Afterwards start one node on it, alone: ferrolite serve <new directory>.
+It loads the data and then answers /readyz with 200. Other nodes join it with
+-join.
+
+The log of rqlite (raft.db) is not read. The command says what may be missing.
+";
+
+/// Runs the command with what follows `import` on the command line. Gives the exit status.
+pub fn run(arguments: &[String]) -> i32 {
+    command_line::run("import", USAGE, parse(arguments), |wish| {
+        import(&wish).map(|()| 0).map_err(|text| text + "\nNothing was taken over.")
+    })
+}
+
+/// `None`: the help is wanted.
+fn parse(arguments: &[String]) -> Result<Option<Wish>, String> {
+    let (mut from, mut extensions) = (Choice::Newest, ExtensionsConfig::default());
+    let mut arguments = Arguments::flags_first(arguments);
+    while let Some(flag) = arguments.next_flag() {
+        match (flag.name, arguments.value(&flag).unwrap_or_default()) {
+            _ if flag.is_help() => return Ok(None),
+            ("from", "newest") => from = Choice::Newest,
+            ("from", "database") => from = Choice::Database,
+            ("from", "snapshot") => from = Choice::Snapshot,
+            ("from", _) => return Err("-from needs newest, database or snapshot".to_owned()),
+            (name, value) if extensions.take_flag(name, value) => {}
+            _ => return Err(flag.not_defined()),
+        }
+    }
+    let [source, target] = &arguments.positionals[..] else {
+        return Err("import needs the directory of rqlite and a new directory".to_owned());
+    };
+    Ok(Some(Wish { from, extensions, source: source.into(), target: target.into() }))
+}

@@ -1,0 +1,85 @@
+//! `ferrolite restore`: its help, and its flags, of which `backups` and `verify` take a part.
+
+use crate::backup::continuous::catalog::Moment;
+use crate::backup::continuous::{Wanted, Wish, parse_cluster, restore};
+use crate::config::ExtensionsConfig;
+use crate::config::command_line::{self, Arguments};
+use crate::text::time;
+use raft::Index;
+use std::path::Path;
+
+const USAGE: &str = "\
+Makes a data directory of a backup.
+
+Usage: ferrolite restore [flags] <source> <new directory>
+
+  -to-time TIME   The state after the last write that was not later, such as
+                  2026-12-18T17:05:00Z. Without a time zone, the time is that
+                  of this machine. The clock of the leader counts.
+  -to-index N     The state after entry N of the log.
+  -cluster ID     Which cluster, if the source has backups of several.
+  -backup NAME    Which of the periodic backups.
+  -extensions-path FILES
+                  The extensions of SQLite that the cluster has used, separated
+                  by commas. Only needed if it has used some. If one was
+                  replaced after the copy, name the old file and the new one.
+  -extensions-trust NAMES
+                  As for ferrolite serve. Only needed for a single backup.
+
+Without -to-time and -to-index you get the newest state. The source is a path,
+an address such as s3://bucket/path, or the configuration file of -auto-backup.
+It may also be a single backup, compressed with gzip or not. If it is not clear
+which backup is the newest, the choices are listed and nothing is restored.
+
+Then start one node on the directory: ferrolite serve <new directory>. It is the
+first node of a new cluster. Other nodes join it with -join.
+";
+
+const FLAGS: &[&str] =
+    &["to-time", "to-index", "cluster", "backup", "extensions-path", "extensions-trust"];
+
+pub fn run(arguments: &[String]) -> i32 {
+    let wish = parse(arguments, FLAGS, "restore needs a source and a new directory");
+    command_line::run("restore", USAGE, wish, |(wish, [target])| {
+        restore(&wish, Path::new(&target)).map(|()| 0)
+    })
+}
+
+/// Reads the flags that are `known`, the source, and `N` more words. `needs` is the error for
+/// another number of words. `None`: the help is wanted.
+pub(super) fn parse<const N: usize>(
+    arguments: &[String],
+    known: &[&str],
+    needs: &str,
+) -> Result<Option<(Wish, [String; N])>, String> {
+    let (mut wanted, mut extensions) = (Wanted::NEWEST, ExtensionsConfig::default());
+    let mut arguments = Arguments::new(arguments);
+    while let Some(flag) = arguments.next_flag() {
+        let (name, value) = (flag.name, arguments.value(&flag).unwrap_or_default());
+        let wrong = |what: &str| format!("-{name} needs {what}, and not {value:?}");
+        match name {
+            _ if flag.is_help() => return Ok(None),
+            _ if !known.contains(&name) => return Err(flag.not_defined()),
+            _ if extensions.take_flag(name, value) => {}
+            "backup" => wanted.backup = Some(value.to_owned()),
+            "cluster" => {
+                wanted.cluster = Some(parse_cluster(value).ok_or_else(|| wrong("a cluster's id"))?);
+            }
+            _ if wanted.moment != Moment::Newest => {
+                return Err("name one moment: -to-time or -to-index".to_owned());
+            }
+            "to-time" => {
+                let moment = time::parse_us(value).map(Moment::Time);
+                wanted.moment =
+                    moment.ok_or_else(|| wrong("a time such as 2026-12-18T17:05:00Z"))?;
+            }
+            _ => {
+                let index = value.parse().map_err(|_| wrong("the index of an entry"))?;
+                wanted.moment = Moment::Index(Index(index));
+            }
+        }
+    }
+    let (source, more) = arguments.positionals.split_first().ok_or(needs)?;
+    let more = more.to_vec().try_into().map_err(|_| needs)?;
+    Ok(Some((Wish { source: source.clone(), wanted, extensions }, more)))
+}

@@ -1,0 +1,32 @@
+//! `ferrolite verify`: its help and its flags.
+
+use super::restore::parse;
+use crate::backup::continuous::verify;
+use crate::config::command_line;
+
+const USAGE: &str = "\
+Reads backups completely, and reports every object that is damaged or missing.
+Each copy of the database is restored into a temporary file, and must have the
+content that the leader's database had. Then the newest state is restored as by
+ferrolite restore. The exit status is 1 if something is wrong.
+
+Usage: ferrolite verify [flags] <source>
+
+  -cluster ID, -backup NAME
+                  As for ferrolite restore.
+  -extensions-path FILES
+                  The extensions of SQLite that the cluster has used, separated
+                  by commas. Only needed if it has used some.
+  -extensions-trust NAMES
+                  As for ferrolite serve. Only needed for a single backup.
+
+The temporary file needs room for the database. The variable TMPDIR names the
+directory for it, instead of /tmp.
+";
+
+const FLAGS: &[&str] = &["cluster", "backup", "extensions-path", "extensions-trust"];
+
+pub fn run(arguments: &[String]) -> i32 {
+    let wish = parse(arguments, FLAGS, "verify needs a source");
+    command_line::run("verify", USAGE, wish, |(wish, [])| verify(&wish).map(|()| 0))
+}
