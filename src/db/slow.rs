@@ -7,6 +7,7 @@ use super::read::pool::{ReadError, Readers};
 use super::split;
 use super::sqlite::{SqliteError, Step};
 use super::table_info;
+use super::tokens::{Token, pieces};
 use crate::command::ValueRef;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
@@ -119,48 +120,22 @@ impl Readers {
 pub fn without_values(sql: &str, names: &HashSet<String>) -> String {
     let mut out = String::with_capacity(sql.len());
     let mut rest = sql;
-    while let Some(first) = rest.chars().next() {
-        let after_word = out.ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == '$');
-        let second = rest[first.len_utf8()..].chars().next();
-        let digit_follows = second.is_some_and(|c| c.is_ascii_digit());
-        let taken = match (first, second) {
-            ('-', Some('-')) => rest.find('\n').unwrap_or(rest.len()),
-            ('/', Some('*')) => rest[2..].find("*/").map_or(rest.len(), |at| at + 4),
-            ('\'', _) => {
-                out.push('?');
-                quoted_bytes(rest, '\'')
+    while let Some((token, mut text)) = pieces(rest).next() {
+        out.push_str(match token {
+            None if out.is_empty() => "",
+            None => " ",
+            Some(Token::Word("x" | "X")) if rest[1..].starts_with('\'') => "",
+            Some(Token::Quoted(_)) if text.starts_with('\'') => "?",
+            Some(Token::Quoted(name)) if text.starts_with('"') => {
+                if names.contains(&name.to_lowercase()) { text } else { "?" }
             }
-            ('x' | 'X', Some('\'')) if !after_word => {
-                out.push('?');
-                1 + quoted_bytes(&rest[1..], '\'')
+            _ if matches!(rest.as_bytes(), [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..]) => {
+                text = &rest[..number_bytes(rest)];
+                "?"
             }
-            ('"', _) => {
-                let bytes = quoted_bytes(rest, '"');
-                let is_name = names.contains(&rest[1..bytes].trim_end_matches('"').to_lowercase());
-                out.push_str(if is_name { &rest[..bytes] } else { "?" });
-                bytes
-            }
-            ('[', _) => {
-                let bytes = rest.find(']').map_or(rest.len(), |at| at + 1);
-                out.push_str(&rest[..bytes]);
-                bytes
-            }
-            ('0'..='9', _) | ('.', _) if !after_word && (first != '.' || digit_follows) => {
-                out.push('?');
-                number_bytes(rest)
-            }
-            (c, _) if c.is_whitespace() => {
-                if !out.ends_with(' ') && !out.is_empty() {
-                    out.push(' ');
-                }
-                c.len_utf8()
-            }
-            (c, _) => {
-                out.push(c);
-                c.len_utf8()
-            }
-        };
-        rest = &rest[taken..];
+            _ => text,
+        });
+        rest = &rest[text.len()..];
     }
     out.truncate(out.trim_end().len());
     out
@@ -170,19 +145,6 @@ pub fn without_values(sql: &str, names: &HashSet<String>) -> String {
 pub fn beginning(text: &str, bytes_max: usize) -> &str {
     let fits = |end: &usize| text.is_char_boundary(*end);
     &text[..(0..=bytes_max.min(text.len())).rev().find(fits).unwrap_or(0)]
-}
-
-/// The length of a quoted text with its quotes. A doubled quote does not end it.
-fn quoted_bytes(text: &str, quote: char) -> usize {
-    let mut at = 1;
-    while let Some(found) = text[at..].find(quote) {
-        at += found + 1;
-        if !text[at..].starts_with(quote) {
-            return at;
-        }
-        at += 1;
-    }
-    text.len()
 }
 
 /// The length of a number: `12`, `.5`, `1.5e-3`, `0xff`.

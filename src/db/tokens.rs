@@ -1,5 +1,5 @@
-//! As much of SQL's lexical grammar as is needed to see how statements begin. SQLite itself decides
-//! everything else.
+//! The one lexer of SQL: as much of its lexical grammar as is needed to see how statements begin
+//! and where their values stand. SQLite itself decides everything else.
 //!
 //! Pure; any thread. Linear in the length of the text.
 
@@ -93,6 +93,18 @@ impl<'a> Iterator for Tokens<'a> {
         self.rest = &self.rest[first.len_utf8()..];
         Some(Token::Symbol(first))
     }
+}
+
+/// Cuts the whole text into pieces: each token as it is written, and with `None` the blanks and
+/// comments between them.
+pub(crate) fn pieces(sql: &str) -> impl Iterator<Item = (Option<Token<'_>>, &str)> {
+    let mut tokens = Tokens::new(sql);
+    std::iter::from_fn(move || {
+        let before = tokens.rest;
+        tokens.skip_blanks();
+        let token = if tokens.rest.len() < before.len() { None } else { Some(tokens.next()?) };
+        Some((token, &before[..before.len() - tokens.rest.len()]))
+    })
 }
 
 /// Splits the text after the closing quote. A doubled quote does not close it (but `]` cannot be

@@ -6,7 +6,7 @@
 //! statement. The text is split into tokens by SQLite's rules, so that strings, names and comments
 //! do not change. Pure functions.
 
-use std::fmt::Write;
+use crate::db::tokens::{Token as Kind, pieces};
 
 /// Most bytes of a `randomblob` that is replaced.
 const BLOB_BYTES_MAX: usize = 4096;
@@ -30,46 +30,22 @@ pub struct Replacements<'a> {
     pub julian_day: Option<f64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TokenKind {
-    /// White space or a comment.
-    Blank,
-    /// A keyword or a bare name.
-    Word,
-    Number,
-    /// In single quotes.
-    Text,
-    /// In any other quotes.
-    Name,
-    /// One character.
-    Mark,
-}
-
 #[derive(Clone, Copy, Debug)]
 struct Token<'a> {
-    kind: TokenKind,
+    /// `None`: white space or a comment.
+    kind: Option<Kind<'a>>,
     text: &'a str,
 }
 
 impl Token<'_> {
-    fn is_word(&self, word: &str) -> bool {
-        self.kind == TokenKind::Word && self.text.eq_ignore_ascii_case(word)
-    }
-
-    fn is_mark(&self, mark: &str) -> bool {
-        self.kind == TokenKind::Mark && self.text == mark
+    // The text of a quoted token includes its quotes, so it equals no word and no mark.
+    fn is(&self, word_or_mark: &str) -> bool {
+        self.text.eq_ignore_ascii_case(word_or_mark)
     }
 
     /// `'now'`, `"now"` or `now`.
     fn is_now(&self) -> bool {
-        match self.kind {
-            TokenKind::Word => self.text.eq_ignore_ascii_case("now"),
-            TokenKind::Text | TokenKind::Name => self
-                .text
-                .get(1..self.text.len() - 1)
-                .is_some_and(|text| text.eq_ignore_ascii_case("now")),
-            _ => false,
-        }
+        matches!(self.kind, Some(Kind::Word(it) | Kind::Quoted(it)) if it.eq_ignore_ascii_case("now"))
     }
 }
 
@@ -90,8 +66,7 @@ struct Level {
 /// `ORDER BY` keep their calls of random, because a number there would mean a column.
 pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
     let all = tokens(sql);
-    let significant: Vec<usize> =
-        (0..all.len()).filter(|&at| all[at].kind != TokenKind::Blank).collect();
+    let significant: Vec<usize> = (0..all.len()).filter(|&at| all[at].kind.is_some()).collect();
     let token = |n: usize| significant.get(n).map(|&at| all[at]);
     // The replacement of each significant token, if it has one. If a call is replaced, its further
     // tokens become empty.
@@ -101,31 +76,32 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
     let mut n = 0;
     while let Some(current) = token(n) {
         let next = |distance: usize| token(n + distance);
-        if is_first && current.is_word("create") {
+        if is_first && current.is("create") {
             break;
         }
-        is_first = current.is_mark(";");
+        is_first = current.is(";");
         let level = levels.last_mut().expect("the outermost level stays");
         let starts_argument = std::mem::take(&mut level.starts_argument);
         if is_first {
             levels = vec![Level::default()];
-        } else if current.is_mark("(") {
+        } else if current.is("(") {
             let is_order_by = level.is_order_by;
             let now_arguments = n.checked_sub(1).and_then(token).map_or(&[][..], now_arguments);
             levels.push(Level { is_order_by, now_arguments, argument: 0, starts_argument: true });
-        } else if current.is_mark(")") {
+        } else if current.is(")") {
             // A parenthesis too many must not remove the outermost level.
             if levels.len() > 1 {
                 levels.pop();
             }
-        } else if current.is_mark(",") {
+        } else if current.is(",") {
             level.argument += 1;
             level.starts_argument = true;
-        } else if current.is_word("order") && next(1).is_some_and(|token| token.is_word("by")) {
+        } else if current.is("order") && next(1).is_some_and(|token| token.is("by")) {
             level.is_order_by = true;
-        } else if current.is_word("limit") {
+        } else if current.is("limit") {
             level.is_order_by = false;
-        } else if current.kind == TokenKind::Word && next(1).is_some_and(|token| token.is_mark("("))
+        } else if matches!(current.kind, Some(Kind::Word(_)))
+            && next(1).is_some_and(|token| token.is("("))
         {
             if let Some(random) = values.random.as_mut().filter(|_| !level.is_order_by)
                 && let Some((literal, length)) = random_literal(current.text, &next, random)
@@ -139,7 +115,7 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
             && starts_argument
             && level.now_arguments.contains(&level.argument)
             && current.is_now()
-            && next(1).is_some_and(|token| token.is_mark(",") || token.is_mark(")"))
+            && next(1).is_some_and(|token| token.is(",") || token.is(")"))
         {
             replaced[n] = Some(format!("{julian_day:.6}"));
         }
@@ -167,21 +143,14 @@ fn random_literal<'a>(
     next: &dyn Fn(usize) -> Option<Token<'a>>,
     random: &mut dyn FnMut() -> u64,
 ) -> Option<(String, usize)> {
-    if name.eq_ignore_ascii_case("random") && next(2)?.is_mark(")") {
+    if name.eq_ignore_ascii_case("random") && next(2)?.is(")") {
         return Some(((random() >> 1).to_string(), 3));
     }
-    if name.eq_ignore_ascii_case("randomblob")
-        && next(2)?.kind == TokenKind::Number
-        && next(3)?.is_mark(")")
-    {
+    if name.eq_ignore_ascii_case("randomblob") && next(3)?.is(")") {
         let length: usize =
             next(2)?.text.parse().ok().filter(|length| *length <= BLOB_BYTES_MAX)?;
-        let mut literal = String::from("x'");
-        for _ in 0..length.max(1) {
-            write!(literal, "{:02X}", random() & 0xff).expect("a String takes all that is written");
-        }
-        literal.push('\'');
-        return Some((literal, 4));
+        let bytes: Vec<u8> = (0..length.max(1)).map(|_| random() as u8).collect();
+        return Some((format!("x'{}'", hex::encode_upper(bytes)), 4));
     }
     None
 }
@@ -190,69 +159,13 @@ fn random_literal<'a>(
 fn now_arguments(name: Token<'_>) -> &'static [usize] {
     TIME_FUNCTIONS
         .iter()
-        .find(|(function, _)| name.is_word(function))
+        .find(|(function, _)| name.is(function))
         .map_or(&[], |(_, arguments)| *arguments)
 }
 
 /// Splits SQL into tokens. Together they are the whole text.
 fn tokens(sql: &str) -> Vec<Token<'_>> {
-    let mut tokens = Vec::new();
-    let mut rest = sql;
-    while !rest.is_empty() {
-        let (kind, length) = first_token(rest.as_bytes());
-        let (text, after) = rest.split_at(length);
-        tokens.push(Token { kind, text });
-        rest = after;
-    }
-    tokens
-}
-
-/// Kind and length of the first token. All bytes of a character outside of ASCII count as parts of
-/// a name, so that no token ends within a character.
-fn first_token(bytes: &[u8]) -> (TokenKind, usize) {
-    let run = |from: usize, accept: fn(&u8) -> bool| {
-        from + bytes[from..].iter().take_while(|byte| accept(byte)).count()
-    };
-    match (bytes[0], bytes.get(1)) {
-        (byte, _) if byte.is_ascii_whitespace() => {
-            (TokenKind::Blank, run(0, u8::is_ascii_whitespace))
-        }
-        (b'-', Some(b'-')) => (TokenKind::Blank, run(0, |byte| *byte != b'\n')),
-        (b'/', Some(b'*')) => {
-            let end = bytes[2..].windows(2).position(|pair| pair == b"*/");
-            (TokenKind::Blank, end.map_or(bytes.len(), |at| 2 + at + 2))
-        }
-        (b'\'', _) => (TokenKind::Text, quoted(bytes, b'\'')),
-        (b'"', _) => (TokenKind::Name, quoted(bytes, b'"')),
-        (b'`', _) => (TokenKind::Name, quoted(bytes, b'`')),
-        (b'[', _) => (
-            TokenKind::Name,
-            bytes.iter().position(|byte| *byte == b']').map_or(bytes.len(), |at| at + 1),
-        ),
-        (b'x' | b'X', Some(b'\'')) => (TokenKind::Number, 1 + quoted(&bytes[1..], b'\'')),
-        (b'0'..=b'9', _) => (TokenKind::Number, run(0, |byte| is_name(byte) || *byte == b'.')),
-        (byte, _) if is_name(&byte) => (TokenKind::Word, run(0, is_name)),
-        _ => (TokenKind::Mark, 1),
-    }
-}
-
-fn is_name(byte: &u8) -> bool {
-    byte.is_ascii_alphanumeric() || *byte >= 0x80 || matches!(byte, b'_' | b'$')
-}
-
-/// Length of the quoted text at the start of `bytes`. Two quotes in a row are one character of it.
-fn quoted(bytes: &[u8], quote: u8) -> usize {
-    let mut at = 1;
-    while let Some(byte) = bytes.get(at) {
-        at += 1;
-        if *byte == quote {
-            if bytes.get(at) != Some(&quote) {
-                return at;
-            }
-            at += 1;
-        }
-    }
-    bytes.len()
+    pieces(sql).map(|(kind, text)| Token { kind, text }).collect()
 }
 
 #[cfg(test)]
