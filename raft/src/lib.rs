@@ -17,6 +17,7 @@
 mod mutant;
 
 mod apply_progress;
+pub mod bytes;
 mod change;
 mod clock;
 pub mod config;

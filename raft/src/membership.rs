@@ -4,6 +4,7 @@
 //! A configuration is in force as soon as it is appended, committed or not (thesis, section 4.1).
 //! If another leader overwrites its entry, the configuration before it is in force again.
 
+use crate::bytes::{Malformed, Reader};
 use crate::config::{ADDRESS_BYTES_MAX, Incarnation, MEMBERS_MAX, NODE_ID_BYTES_MAX};
 use crate::{Index, NodeId};
 use std::fmt;
@@ -144,53 +145,36 @@ impl Membership {
     /// # Errors
     /// The bytes are not what `encode` writes.
     pub fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
-        let mut rest = bytes;
-        if take(&mut rest, 1)?[0] != FORMAT_VERSION {
+        let mut rest = Reader::<MembershipError>::new(bytes);
+        if rest.u8()? != FORMAT_VERSION {
             return Err(MembershipError("unknown version of the membership format"));
         }
-        let count = take_u16(&mut rest)?;
+        let count = usize::from(rest.u16()?);
         if count > MEMBERS_MAX {
             return Err(MembershipError("too many members"));
         }
         let mut members = Vec::with_capacity(count);
         for _ in 0..count {
-            let suffrage = match take(&mut rest, 1)?[0] {
+            let suffrage = match rest.u8()? {
                 1 => Suffrage::Voter,
                 2 => Suffrage::Learner,
                 3 => Suffrage::NonVoter,
                 _ => return Err(MembershipError("unknown suffrage")),
             };
-            let raw = take(&mut rest, 8)?;
-            let incarnation =
-                Incarnation(u64::from_le_bytes(raw.try_into().expect("eight bytes were taken")));
-            let id = NodeId(take_text(&mut rest)?);
-            let address = take_text(&mut rest)?;
+            let incarnation = Incarnation(rest.u64()?);
+            let id = NodeId(rest.short_text()?.into());
+            let address = rest.short_text()?.into();
             members.push(Member { id, incarnation, suffrage, address });
         }
-        if !rest.is_empty() {
-            return Err(MembershipError("bytes after the last member"));
-        }
+        rest.end()?;
         Membership::new(members)
     }
 }
 
-fn take<'a>(rest: &mut &'a [u8], count: usize) -> Result<&'a [u8], MembershipError> {
-    let (head, tail) =
-        rest.split_at_checked(count).ok_or(MembershipError("the membership is cut short"))?;
-    *rest = tail;
-    Ok(head)
-}
-
-fn take_u16(rest: &mut &[u8]) -> Result<usize, MembershipError> {
-    let raw = take(rest, 2)?;
-    Ok(usize::from(u16::from_le_bytes([raw[0], raw[1]])))
-}
-
-fn take_text(rest: &mut &[u8]) -> Result<Arc<str>, MembershipError> {
-    let length = take_u16(rest)?;
-    let raw = take(rest, length)?;
-    let text = std::str::from_utf8(raw).map_err(|_| MembershipError("a text is not UTF-8"))?;
-    Ok(text.into())
+impl Malformed for MembershipError {
+    const TRUNCATED: Self = MembershipError("the membership is cut short");
+    const TRAILING: Self = MembershipError("bytes after the last member");
+    const NOT_UTF8: Self = MembershipError("a text is not UTF-8");
 }
 
 /// The configurations that may still be in force some time: the newest one that is known to be

@@ -22,6 +22,7 @@
 //! entry    = term u64, kind u8 (1 no-op, 2 command, 3 membership), length u32, payload; its index follows from prev
 //! ```
 
+use crate::bytes::{Malformed, Reader};
 use crate::config::{ADDRESS_BYTES_MAX, INDEX_MAX, Incarnation, NODE_ID_BYTES_MAX};
 use crate::message::{Envelope, Message};
 use crate::{Entry, EntryKind, Index, LogId, NodeId, Term};
@@ -152,7 +153,7 @@ fn put_entries(out: &mut Vec<u8>, prev: LogId, entries: &[Entry]) {
 /// # Errors
 /// The bytes are not exactly one message of this version.
 pub fn decode(bytes: &[u8]) -> Result<Envelope, WireError> {
-    let mut rest = Decoder(bytes);
+    let mut rest = Reader::<WireError>::new(bytes);
     if rest.u8()? != VERSION {
         return Err(WireError("unknown version"));
     }
@@ -163,39 +164,17 @@ pub fn decode(bytes: &[u8]) -> Result<Envelope, WireError> {
     let to_incarnation = Incarnation(rest.u64()?);
     let term = Term(rest.u64()?);
     let message = rest.message(kind, term)?;
-    if !rest.0.is_empty() {
-        return Err(WireError("bytes after the message"));
-    }
+    rest.end()?;
     Ok(Envelope { from, from_incarnation, to, to_incarnation, message })
 }
 
-struct Decoder<'a>(&'a [u8]);
+impl Malformed for WireError {
+    const TRUNCATED: Self = WireError("the message is cut short");
+    const TRAILING: Self = WireError("bytes after the message");
+    const NOT_UTF8: Self = WireError("a text is not UTF-8");
+}
 
-impl<'a> Decoder<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
-        let (head, tail) =
-            self.0.split_at_checked(count).ok_or(WireError("the message is cut short"))?;
-        self.0 = tail;
-        Ok(head)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
-        Ok(self.take(N)?.try_into().expect("as many bytes as asked for were taken"))
-    }
-
-    fn u8(&mut self) -> Result<u8, WireError> {
-        Ok(self.take(1)?[0])
-    }
-
-    fn u32(&mut self) -> Result<usize, WireError> {
-        usize::try_from(u32::from_le_bytes(self.array()?))
-            .map_err(|_| WireError("a length beyond this machine"))
-    }
-
-    fn u64(&mut self) -> Result<u64, WireError> {
-        Ok(u64::from_le_bytes(self.array()?))
-    }
-
+impl Reader<'_, WireError> {
     fn flag(&mut self) -> Result<bool, WireError> {
         match self.u8()? {
             0 => Ok(false),
@@ -213,16 +192,14 @@ impl<'a> Decoder<'a> {
     }
 
     fn node_id(&mut self) -> Result<NodeId, WireError> {
-        self.text(NODE_ID_BYTES_MAX).map(NodeId)
+        self.name(NODE_ID_BYTES_MAX).map(NodeId)
     }
 
-    fn text(&mut self, bytes_max: usize) -> Result<Arc<str>, WireError> {
-        let length = usize::from(u16::from_le_bytes(self.array()?));
-        if length == 0 || length > bytes_max {
+    fn name(&mut self, bytes_max: usize) -> Result<Arc<str>, WireError> {
+        let text = self.short_text()?;
+        if text.is_empty() || text.len() > bytes_max {
             return Err(WireError("a text is empty or too long"));
         }
-        let text = std::str::from_utf8(self.take(length)?)
-            .map_err(|_| WireError("a text is not UTF-8"))?;
         Ok(text.into())
     }
 
@@ -258,7 +235,7 @@ impl<'a> Decoder<'a> {
                     id,
                     incarnation,
                     last,
-                    address: self.text(ADDRESS_BYTES_MAX)?,
+                    address: self.name(ADDRESS_BYTES_MAX)?,
                 }
             }
             _ => return Err(WireError("unknown kind of message")),
@@ -266,11 +243,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn entries(&mut self, prev: LogId) -> Result<Vec<Entry>, WireError> {
-        let count = self.u32()?;
-        // Before anything is allocated: so many entries need at least so many bytes.
-        if count > self.0.len() / ENTRY_HEAD_BYTES || prev.index.0 > INDEX_MAX {
-            return Err(WireError("more entries than bytes, or beyond all indexes"));
-        }
+        let count = self.count(ENTRY_HEAD_BYTES).ok().filter(|_| prev.index.0 <= INDEX_MAX);
+        let count = count.ok_or(WireError("more entries than bytes, or beyond all indexes"))?;
         let mut entries = Vec::with_capacity(count);
         for index in (prev.index.0 + 1..).take(count) {
             let term = Term(self.u64()?);
@@ -280,8 +254,7 @@ impl<'a> Decoder<'a> {
                 3 => EntryKind::Membership,
                 _ => return Err(WireError("unknown kind of entry")),
             };
-            let length = self.u32()?;
-            let payload: Arc<[u8]> = self.take(length)?.into();
+            let payload = self.bytes()?.into();
             entries.push(Entry { id: LogId { term, index: Index(index) }, kind, payload });
         }
         Ok(entries)

@@ -1,7 +1,4 @@
-//! What the encodings in this folder share: reading with checks, lengths, and values.
-//!
-//! Reading never panics, and it never reserves memory for more items than the remaining bytes can
-//! hold. Pure functions.
+//! What the encodings in this folder share: their reader, lengths, and values. Pure functions.
 
 use super::{DecodeError, Value, ValueRef};
 
@@ -55,69 +52,11 @@ pub(super) fn decode_value(input: &mut Input<'_>, kind: u8) -> Result<Value, Dec
     })
 }
 
-/// The bytes that are not decoded yet. Each method takes bytes from the front; if there are too
-/// few, it returns [`DecodeError::Truncated`].
-pub(super) struct Input<'a> {
-    bytes: &'a [u8],
-}
+/// The bytes that are not decoded yet.
+pub(super) type Input<'a> = raft::bytes::Reader<'a, DecodeError>;
 
-impl<'a> Input<'a> {
-    pub fn new(bytes: &'a [u8]) -> Input<'a> {
-        Input { bytes }
-    }
-
-    pub fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
-        let (taken, rest) = self.bytes.split_at_checked(length).ok_or(DecodeError::Truncated)?;
-        self.bytes = rest;
-        Ok(taken)
-    }
-
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        Ok(self.take(N)?.try_into().expect("take gives the asked length"))
-    }
-
-    pub fn u8(&mut self) -> Result<u8, DecodeError> {
-        Ok(self.array::<1>()?[0])
-    }
-
-    pub fn u16(&mut self) -> Result<u16, DecodeError> {
-        Ok(u16::from_le_bytes(self.array()?))
-    }
-
-    pub fn u32(&mut self) -> Result<u32, DecodeError> {
-        Ok(u32::from_le_bytes(self.array()?))
-    }
-
-    pub fn u64(&mut self) -> Result<u64, DecodeError> {
-        Ok(u64::from_le_bytes(self.array()?))
-    }
-
-    pub fn i64(&mut self) -> Result<i64, DecodeError> {
-        Ok(i64::from_le_bytes(self.array()?))
-    }
-
-    /// The number of items that follow, each of at least `bytes_min` bytes.
-    pub fn count(&mut self, bytes_min: usize) -> Result<usize, DecodeError> {
-        let count = self.u32()? as usize;
-        if count > self.bytes.len() / bytes_min { Err(DecodeError::Truncated) } else { Ok(count) }
-    }
-
-    pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
-        let length = self.u32()? as usize;
-        self.take(length)
-    }
-
-    pub fn text(&mut self) -> Result<String, DecodeError> {
-        std::str::from_utf8(self.bytes()?).map(str::to_owned).map_err(|_| DecodeError::Text)
-    }
-
-    /// Takes all remaining bytes.
-    pub fn rest(&mut self) -> &'a [u8] {
-        std::mem::take(&mut self.bytes)
-    }
-
-    /// Checks that no bytes remain.
-    pub fn end(&self) -> Result<(), DecodeError> {
-        if self.bytes.is_empty() { Ok(()) } else { Err(DecodeError::Trailing) }
-    }
+impl raft::bytes::Malformed for DecodeError {
+    const TRUNCATED: Self = DecodeError::Truncated;
+    const TRAILING: Self = DecodeError::Trailing;
+    const NOT_UTF8: Self = DecodeError::Text;
 }

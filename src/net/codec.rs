@@ -48,9 +48,11 @@ use super::call::{
 };
 use crate::auth::{Callers, Credentials};
 use crate::command::Extensions;
+use raft::bytes::{self, Malformed};
 use raft::config::NODE_ID_BYTES_MAX;
 use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};
 use std::fmt;
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 const VERSION: u8 = 3;
@@ -311,9 +313,8 @@ pub fn encode_fetch(callers: &Callers, wanted: &[u8]) -> Result<Vec<u8>, CodecEr
 /// # Errors
 /// The bytes are not a valid request.
 pub fn decode_fetch(bytes: &[u8]) -> Result<(Callers, &[u8]), CodecError> {
-    let mut rest = Reader(bytes);
-    rest.version()?;
-    Ok((rest.callers()?, rest.0))
+    let mut rest = Reader::after_version(bytes)?;
+    Ok((rest.callers()?, rest.rest()))
 }
 
 /// The start of `text`: at most `bytes_max` bytes, without cutting a character.
@@ -381,8 +382,7 @@ fn put_option<T>(
 /// # Errors
 /// The bytes are not exactly one call of this version.
 pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
-    let mut rest = Reader(bytes);
-    rest.version()?;
+    let mut rest = Reader::after_version(bytes)?;
     let callers = rest.callers()?;
     let call = match rest.u8()? {
         1 => Call::Meta,
@@ -445,8 +445,7 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
 /// # Errors
 /// The bytes are not exactly one answer of this version.
 pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
-    let mut rest = Reader(bytes);
-    rest.version()?;
+    let mut rest = Reader::after_version(bytes)?;
     let answer = match rest.u8()? {
         1 => CallAnswer::Done,
         2 => CallAnswer::Meta(NodeInfo {
@@ -467,7 +466,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
             index: Index(rest.u64()?),
             logged: rest.option(|rest| rest.u64().map(Index))?,
         },
-        6 => CallAnswer::Hash(rest.option(Reader::array)?),
+        6 => CallAnswer::Hash(rest.option(|rest| rest.array())?),
         10 => CallAnswer::Fate(match rest.u8()? {
             1 => Fate::Open,
             2 => Fate::Past,
@@ -479,8 +478,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
             Extensions::decode(rest.bytes()?).map_err(|_| CodecError("unknown extensions"))?,
         ),
         9 => CallAnswer::Verified {
-            report: String::from_utf8(rest.bytes()?.to_vec())
-                .map_err(|_| CodecError("a text is not UTF-8"))?,
+            report: String::from_utf8(rest.bytes()?.to_vec()).map_err(|_| CodecError::NOT_UTF8)?,
         },
         7 => CallAnswer::NotLeader {
             leader: rest
@@ -503,30 +501,33 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
     Ok(answer)
 }
 
-struct Reader<'a>(&'a [u8]);
+impl Malformed for CodecError {
+    const TRUNCATED: Self = CodecError("the bytes are cut short");
+    const TRAILING: Self = CodecError("bytes are left over");
+    const NOT_UTF8: Self = CodecError("a text is not UTF-8");
+}
+
+/// Adds the values of calls and answers to the common reader.
+struct Reader<'a>(bytes::Reader<'a, CodecError>);
+
+impl<'a> Deref for Reader<'a> {
+    type Target = bytes::Reader<'a, CodecError>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Reader<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], CodecError> {
-        let (head, tail) =
-            self.0.split_at_checked(count).ok_or(CodecError("the bytes are cut short"))?;
-        self.0 = tail;
-        Ok(head)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        Ok(self.take(N)?.try_into().expect("as many bytes as asked for were taken"))
-    }
-
-    fn version(&mut self) -> Result<(), CodecError> {
-        if self.u8()? == VERSION { Ok(()) } else { Err(CodecError("unknown version")) }
-    }
-
-    fn u8(&mut self) -> Result<u8, CodecError> {
-        Ok(self.take(1)?[0])
-    }
-
-    fn u64(&mut self) -> Result<u64, CodecError> {
-        Ok(u64::from_le_bytes(self.array()?))
+    fn after_version(bytes: &'a [u8]) -> Result<Reader<'a>, CodecError> {
+        let mut rest = Reader(bytes::Reader::new(bytes));
+        if rest.u8()? == VERSION { Ok(rest) } else { Err(CodecError("unknown version")) }
     }
 
     fn log_id(&mut self) -> Result<LogId, CodecError> {
@@ -550,10 +551,8 @@ impl<'a> Reader<'a> {
 
     /// Reads a list. Its length is checked against the remaining bytes first.
     fn clusters(&mut self) -> Result<Vec<ClusterId>, CodecError> {
-        let count = u32::from_le_bytes(self.array()?) as usize;
-        if count > self.0.len() / size_of::<u128>() {
-            return Err(CodecError("the clusters are cut short"));
-        }
+        let count =
+            self.count(size_of::<u128>()).or(Err(CodecError("the clusters are cut short")))?;
         (0..count).map(|_| self.cluster()).collect()
     }
 
@@ -569,17 +568,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
-        let length = u32::from_le_bytes(self.array()?);
-        self.take(usize::try_from(length).map_err(|_| CodecError("a length beyond this machine"))?)
-    }
-
     fn str(&mut self) -> Result<&'a str, CodecError> {
         let bytes = self.bytes()?;
         if bytes.len() > TEXT_BYTES_MAX {
             return Err(CodecError("a text is too long"));
         }
-        std::str::from_utf8(bytes).map_err(|_| CodecError("a text is not UTF-8"))
+        std::str::from_utf8(bytes).map_err(|_| CodecError::NOT_UTF8)
     }
 
     fn string(&mut self) -> Result<String, CodecError> {
@@ -610,10 +604,6 @@ impl<'a> Reader<'a> {
         read: impl FnOnce(&mut Self) -> Result<T, CodecError>,
     ) -> Result<Option<T>, CodecError> {
         if self.flag()? { Ok(Some(read(self)?)) } else { Ok(None) }
-    }
-
-    fn end(&self) -> Result<(), CodecError> {
-        if self.0.is_empty() { Ok(()) } else { Err(CodecError("bytes are left over")) }
     }
 }
 

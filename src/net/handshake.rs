@@ -12,6 +12,7 @@
 //! comes first and a refusal is a text.
 
 use super::limits::HELLO_BYTES_MAX;
+use raft::bytes::{Malformed, Reader};
 use raft::config::{ADDRESS_BYTES_MAX, NODE_ID_BYTES_MAX};
 use raft::{ClusterId, Incarnation, NodeId};
 
@@ -153,9 +154,8 @@ impl Hello {
     /// # Errors
     /// The bytes are not exactly one hello of this version.
     pub fn decode(bytes: &[u8]) -> Result<Hello, HelloError> {
-        let mut rest = Reader(bytes);
-        rest.protocol()?;
-        let lane = match rest.take(1)?[0] {
+        let mut rest = after_protocol(bytes)?;
+        let lane = match rest.u8()? {
             1 => Lane::Control,
             2 => Lane::Bulk,
             3 => Lane::Calls,
@@ -164,14 +164,14 @@ impl Hello {
             6 => Lane::Fetch,
             _ => return Err(HelloError::Malformed("the connection is for an unknown purpose")),
         };
-        let features = u32::from_le_bytes(rest.array()?);
-        let incarnation = Incarnation(u64::from_le_bytes(rest.array()?));
-        let run = u64::from_le_bytes(rest.array()?);
-        let node_id = rest.node_id()?;
-        let address = rest.text(ADDRESS_BYTES_MAX)?.to_owned();
-        let expected = rest.text(NODE_ID_BYTES_MAX)?;
+        let features = rest.u32()?;
+        let incarnation = Incarnation(rest.u64()?);
+        let run = rest.u64()?;
+        let node_id = take_node_id(&mut rest)?;
+        let address = take_text(&mut rest, ADDRESS_BYTES_MAX)?.to_owned();
+        let expected = take_text(&mut rest, NODE_ID_BYTES_MAX)?;
         let expected = (!expected.is_empty()).then(|| NodeId(expected.into()));
-        let fingerprint = rest.text(FINGERPRINT_BYTES_MAX)?.to_owned();
+        let fingerprint = take_text(&mut rest, FINGERPRINT_BYTES_MAX)?.to_owned();
         rest.end()?;
         Ok(Hello { lane, features, incarnation, run, node_id, address, expected, fingerprint })
     }
@@ -253,13 +253,12 @@ impl Welcome {
     /// # Errors
     /// The bytes are not exactly one welcome of this version.
     pub fn decode(bytes: &[u8]) -> Result<Welcome, HelloError> {
-        let mut rest = Reader(bytes);
-        rest.protocol()?;
-        let features = u32::from_le_bytes(rest.array()?);
-        let incarnation = Incarnation(u64::from_le_bytes(rest.array()?));
-        let run = u64::from_le_bytes(rest.array()?);
-        let node_id = rest.node_id()?;
-        let fingerprint = rest.text(FINGERPRINT_BYTES_MAX)?.to_owned();
+        let mut rest = after_protocol(bytes)?;
+        let features = rest.u32()?;
+        let incarnation = Incarnation(rest.u64()?);
+        let run = rest.u64()?;
+        let node_id = take_node_id(&mut rest)?;
+        let fingerprint = take_text(&mut rest, FINGERPRINT_BYTES_MAX)?.to_owned();
         rest.end()?;
         Ok(Welcome { features, incarnation, run, node_id, fingerprint })
     }
@@ -298,49 +297,30 @@ impl Own {
     }
 }
 
-struct Reader<'a>(&'a [u8]);
+impl Malformed for HelloError {
+    const TRUNCATED: Self = HelloError::Malformed("the handshake is cut short");
+    const TRAILING: Self = HelloError::Malformed("bytes after the handshake");
+    const NOT_UTF8: Self = HelloError::Malformed("a text is not UTF-8");
+}
 
-impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], HelloError> {
-        let cut = HelloError::Malformed("the handshake is cut short");
-        let (head, tail) = self.0.split_at_checked(count).ok_or(cut)?;
-        self.0 = tail;
-        Ok(head)
+/// The bytes that follow the number of the protocol.
+fn after_protocol(bytes: &[u8]) -> Result<Reader<'_, HelloError>, HelloError> {
+    let mut rest = Reader::<HelloError>::new(bytes);
+    match rest.u16()? {
+        PROTOCOL => Ok(rest),
+        other => Err(HelloError::Protocol(other)),
     }
+}
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], HelloError> {
-        Ok(self.take(N)?.try_into().expect("as many bytes as asked for were taken"))
-    }
+fn take_text<'a>(rest: &mut Reader<'a, HelloError>, max: usize) -> Result<&'a str, HelloError> {
+    let text = Some(rest.short_text()?).filter(|text| text.len() <= max);
+    text.ok_or(HelloError::Malformed("a text of the handshake is too long"))
+}
 
-    fn protocol(&mut self) -> Result<(), HelloError> {
-        match u16::from_le_bytes(self.array()?) {
-            PROTOCOL => Ok(()),
-            other => Err(HelloError::Protocol(other)),
-        }
-    }
-
-    fn text(&mut self, bytes_max: usize) -> Result<&'a str, HelloError> {
-        let length = usize::from(u16::from_le_bytes(self.array()?));
-        if length > bytes_max {
-            return Err(HelloError::Malformed("a text of the handshake is too long"));
-        }
-        std::str::from_utf8(self.take(length)?)
-            .map_err(|_| HelloError::Malformed("a text is not UTF-8"))
-    }
-
-    fn node_id(&mut self) -> Result<NodeId, HelloError> {
-        match self.text(NODE_ID_BYTES_MAX)? {
-            "" => Err(HelloError::Malformed("the node id is empty")),
-            id => Ok(NodeId(id.into())),
-        }
-    }
-
-    fn end(&self) -> Result<(), HelloError> {
-        if self.0.is_empty() {
-            Ok(())
-        } else {
-            Err(HelloError::Malformed("bytes after the handshake"))
-        }
+fn take_node_id(rest: &mut Reader<'_, HelloError>) -> Result<NodeId, HelloError> {
+    match take_text(rest, NODE_ID_BYTES_MAX)? {
+        "" => Err(HelloError::Malformed("the node id is empty")),
+        id => Ok(NodeId(id.into())),
     }
 }
 

@@ -21,6 +21,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use raft::bytes::Reader;
 
 const RESULTS_LOST: u8 = 0;
 const RESULTS_KEPT: u8 = 1;
@@ -277,14 +278,14 @@ pub fn resume(connection: &Connection) -> Result<Resumed, Fatal> {
 }
 
 fn add_row(resumed: &mut Resumed, row: &[u8]) -> Option<()> {
-    let mut input = row;
-    let strings = u32::from_le_bytes(take(&mut input)?) as usize;
-    let lost = match take::<1>(&mut input)? {
-        [RESULTS_KEPT] => {
+    let mut input = Reader::<()>::new(row);
+    let strings = input.u32().ok()? as usize;
+    let lost = match input.u8().ok()? {
+        RESULTS_KEPT => {
             resumed.results.extend(take_outcome(&mut input)?.results);
             Lost::Nothing
         }
-        [RESULTS_LOST_ERRORS] => Lost::Errors,
+        RESULTS_LOST_ERRORS => Lost::Errors,
         _ => Lost::Results,
     };
     resumed.lost = resumed.lost.max(lost);
@@ -296,7 +297,7 @@ fn add_row(resumed: &mut Resumed, row: &[u8]) -> Option<()> {
         _ => PendingRows::None,
     };
     resumed.strings += strings;
-    let [ended] = take::<1>(&mut input)?;
+    let ended = input.u8().ok()?;
     let (rows, failed) = match ended {
         ENDED_NO_ROWS => (before.then(None), None),
         ENDED_ROWS_NOT_KEPT => (PendingRows::NotKept, None),
@@ -307,7 +308,7 @@ fn add_row(resumed: &mut Resumed, row: &[u8]) -> Option<()> {
             _ => return None,
         },
         ENDED_ERROR | ENDED_ERROR_OF_READ => {
-            let text = std::str::from_utf8(input).ok()?.to_owned();
+            let text = std::str::from_utf8(input.rest()).ok()?.to_owned();
             (PendingRows::None, Some((text, ended == ENDED_ERROR_OF_READ)))
         }
         _ => return None,
@@ -316,19 +317,10 @@ fn add_row(resumed: &mut Resumed, row: &[u8]) -> Option<()> {
     Some(())
 }
 
-fn take<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
-    let (taken, rest) = input.split_first_chunk()?;
-    *input = rest;
-    Some(*taken)
+fn take_number(input: &mut Reader<'_, ()>) -> Option<usize> {
+    usize::try_from(input.u64().ok()?).ok()
 }
 
-fn take_number(input: &mut &[u8]) -> Option<usize> {
-    usize::try_from(u64::from_le_bytes(take(input)?)).ok()
-}
-
-fn take_outcome(input: &mut &[u8]) -> Option<Outcome> {
-    let length = u32::from_le_bytes(take(input)?) as usize;
-    let (bytes, rest) = input.split_at_checked(length)?;
-    *input = rest;
-    Outcome::decode(bytes).ok()
+fn take_outcome(input: &mut Reader<'_, ()>) -> Option<Outcome> {
+    Outcome::decode(input.bytes().ok()?).ok()
 }

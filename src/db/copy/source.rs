@@ -11,6 +11,7 @@ use crate::db::own_table::{self, record};
 use crate::db::snapshot;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::sys::random;
+use raft::bytes::Reader;
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 
@@ -64,19 +65,12 @@ impl CopyMeta {
 
     /// `None`: these bytes do not describe a copy.
     pub fn decode(bytes: &[u8]) -> Option<CopyMeta> {
-        fn take<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
-            let (taken, rest) = input.split_first_chunk()?;
-            *input = rest;
-            Some(*taken)
-        }
-        let mut input = bytes;
-        let copy_id = u128::from_le_bytes(take(&mut input)?);
-        let cluster = ClusterId(u128::from_le_bytes(take(&mut input)?));
-        let index = Index(u64::from_le_bytes(take(&mut input)?));
-        let applied = LogId { index, term: Term(u64::from_le_bytes(take(&mut input)?)) };
-        let membership_index = Index(u64::from_le_bytes(take(&mut input)?));
-        let page_bytes = u32::from_le_bytes(take(&mut input)?);
-        let pages = u64::from_le_bytes(take(&mut input)?);
+        let mut input = Reader::<()>::new(bytes);
+        let copy_id = u128::from_le_bytes(input.array().ok()?);
+        let cluster = ClusterId(u128::from_le_bytes(input.array().ok()?));
+        let applied = LogId { index: Index(input.u64().ok()?), term: Term(input.u64().ok()?) };
+        let membership_index = Index(input.u64().ok()?);
+        let (page_bytes, pages, input) = (input.u32().ok()?, input.u64().ok()?, input.rest());
         let is_sane = page_bytes.is_power_of_two()
             && (PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes)
             && (1..=u64::from(u32::MAX)).contains(&pages)
