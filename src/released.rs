@@ -49,6 +49,12 @@ pub(crate) mod backup {
     pub use crate::backup::periodic::{RestoreSettings, objects, settings, trial};
 }
 
+pub(crate) mod digest {
+    pub fn hex(bytes: &[u8]) -> String {
+        hex::encode(bytes)
+    }
+}
+
 pub(crate) mod http {
     pub use crate::json;
 }

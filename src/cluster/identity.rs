@@ -296,17 +296,12 @@ fn render(identity: &Identity) -> String {
 
 /// The id of the cluster and the bytes of its membership.
 fn plan_line(plan: &ClusterPlan) -> String {
-    let bytes: String = plan.membership.encode().iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{} {bytes}", plan.cluster)
+    format!("{} {}", plan.cluster, hex::encode(plan.membership.encode()))
 }
 
 fn parse_plan(value: &str) -> Result<ClusterPlan, &'static str> {
     let (cluster, digits) = value.split_once(' ').ok_or("a cluster has no membership")?;
-    let hex = digits.as_bytes().chunks(2).map(|pair| {
-        let pair = std::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;
-        u8::from_str_radix(pair, 16).ok()
-    });
-    let bytes: Vec<u8> = hex.collect::<Option<_>>().ok_or("a membership is no row of bytes")?;
+    let bytes = hex::decode(digits).map_err(|_| "a membership is no row of bytes")?;
     let membership = Membership::decode(&bytes).map_err(|error| error.0)?;
     Ok(ClusterPlan { cluster: parse_cluster(cluster)?, membership })
 }

@@ -82,9 +82,7 @@ impl Extensions {
 /// Such as `vec0.so (a1b2c3d4e5f6)`.
 impl fmt::Display for Extension {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (", self.name)?;
-        self.hash[..SHOWN_BYTES].iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        f.write_str(")")
+        write!(f, "{} ({})", self.name, hex::encode(&self.hash[..SHOWN_BYTES]))
     }
 }
 

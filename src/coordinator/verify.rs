@@ -85,7 +85,7 @@ fn to_json(report: &Report) -> String {
         .hashes
         .iter()
         .map(|(id, hash)| match hash {
-            Some(hash) => format!("{}:\"{}\"", text(id), hex(hash)),
+            Some(hash) => format!("{}:\"{}\"", text(id), hex::encode(hash)),
             None => format!("{}:null", text(id)),
         })
         .collect();
@@ -96,13 +96,6 @@ fn to_json(report: &Report) -> String {
         nodes.join(",")
     );
     out
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut out, byte| {
-        let _ = write!(out, "{byte:02x}");
-        out
-    })
 }
 
 #[cfg(test)]

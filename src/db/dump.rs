@@ -93,7 +93,7 @@ fn write_bytes(line: &mut String, kind: char, bytes: &[u8]) {
     write!(line, "{kind}{}:", bytes.len()).expect("a String takes all");
     match std::str::from_utf8(bytes) {
         Ok(text) if kind == 't' && !text.contains(['\n', '\0']) => line.push_str(text),
-        _ => bytes.iter().for_each(|b| write!(line, "{b:02x}").expect("a String takes all")),
+        _ => line.push_str(&hex::encode(bytes)),
     }
     line.push('|');
 }

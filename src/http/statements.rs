@@ -8,6 +8,7 @@
 use super::scan::{Malformed, Scanner};
 use crate::command::{Parameter, Statement, Value};
 use crate::text;
+use crate::text::blob_literal;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -251,20 +252,10 @@ fn number(spelling: &str) -> Result<Value, BodyError> {
 /// A string such as `x'0102'` is a BLOB. `X` and white space around it are allowed. Other strings
 /// are TEXT.
 fn text_or_blob(text: Cow<'_, str>) -> Value {
-    match hex_literal(&text) {
+    match blob_literal(&text) {
         Some(bytes) => Value::Blob(bytes),
         None => Value::Text(text.into_owned().into_bytes()),
     }
-}
-
-fn hex_literal(text: &str) -> Option<Vec<u8>> {
-    let digits =
-        text.trim().strip_prefix(['x', 'X'])?.strip_prefix('\'')?.strip_suffix('\'')?.as_bytes();
-    if digits.len() % 2 != 0 || !digits.iter().all(u8::is_ascii_hexdigit) {
-        return None;
-    }
-    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
-    Some(digits.chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect())
 }
 
 /// The beginning of a text, for an error text.

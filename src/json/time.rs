@@ -5,6 +5,7 @@
 //! return `false`; the caller then writes the value unchanged.
 
 use crate::text::time::civil_date;
+use jiff::civil::Date;
 
 /// Integers with a larger absolute value are milliseconds.
 const SECONDS_MAX: u64 = 1_000_000_000_000;
@@ -93,9 +94,7 @@ fn parse(text: &[u8]) -> Option<Parsed<'_>> {
     let [y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2, rest @ ..] = text else { return None };
     let year = u16::from(two_digits(*y1, *y2)?) * 100 + u16::from(two_digits(*y3, *y4)?);
     let (month, day) = (two_digits(*m1, *m2)?, two_digits(*d1, *d2)?);
-    if !(1..=12).contains(&month) || !(1..=days_in_month(year, month)).contains(&day) {
-        return None;
-    }
+    Date::new(year as i16, month as i8, day as i8).ok()?;
     let mut parsed =
         Parsed { year, month, day, hour: 0, minute: 0, second: 0, fraction: &[], offset: None };
     let (hour, rest) = match rest {
@@ -140,16 +139,6 @@ fn parse_offset(text: &[u8]) -> Option<Option<&[u8]>> {
 
 fn two_digits(tens: u8, ones: u8) -> Option<u8> {
     (tens.is_ascii_digit() && ones.is_ascii_digit()).then(|| (tens - b'0') * 10 + (ones - b'0'))
-}
-
-fn days_in_month(year: u16, month: u8) -> u8 {
-    let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    match month {
-        2 if is_leap => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
 }
 
 #[cfg(test)]

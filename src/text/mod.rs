@@ -39,6 +39,13 @@ pub fn quote(text: &str) -> String {
     out
 }
 
+/// The bytes of a BLOB literal of SQL, such as `x'00ff'`.
+pub(crate) fn blob_literal(text: &str) -> Option<Vec<u8>> {
+    let [b'x' | b'X', b'\'', digits @ .., b'\''] = text.trim().as_bytes() else { return None };
+    let mut bytes = vec![0; digits.len() / 2];
+    hex::decode_to_slice(digits, &mut bytes).ok().map(|()| bytes)
+}
+
 /// Writes control characters as `\x1b`, except those that are `kept`, so that a text cannot command
 /// a terminal.
 pub(crate) fn escape_controls<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {

@@ -1,6 +1,19 @@
 //! Percent-encoding in URLs.
 
+use hex::FromHex;
 use std::borrow::Cow;
+
+/// Encodes every byte except letters, digits, `-._~` and those in `kept`.
+pub(crate) fn encode(text: &str, kept: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        match char::from(byte) {
+            c if c.is_ascii_alphanumeric() || "-._~".contains(c) || kept.contains(c) => out.push(c),
+            _ => out.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    out
+}
 
 /// Decodes `%` with two hexadecimal digits into a byte, and with `plus_is_space` also `+` into a
 /// space.
@@ -17,20 +30,14 @@ pub fn decode(text: &str, plus_is_space: bool) -> Result<Cow<'_, [u8]>, &[u8]> {
     while let Some(&byte) = bytes.get(at) {
         match byte {
             b'+' if plus_is_space => out.push(b' '),
-            b'%' => match (digit(bytes.get(at + 1)), digit(bytes.get(at + 2))) {
-                (Some(high), Some(low)) => {
-                    out.push(high << 4 | low);
-                    at += 2;
-                }
-                _ => return Err(&bytes[at..bytes.len().min(at + 3)]),
-            },
+            b'%' => {
+                let escape = &bytes[at..bytes.len().min(at + 3)];
+                out.extend(<[u8; 1]>::from_hex(&escape[1..]).map_err(|_| escape)?);
+                at += 2;
+            }
             byte => out.push(byte),
         }
         at += 1;
     }
     Ok(Cow::Owned(out))
-}
-
-fn digit(byte: Option<&u8>) -> Option<u8> {
-    char::from(*byte?).to_digit(16).map(|value| value as u8)
 }

@@ -1,9 +1,12 @@
 //! Times as text: RFC 3339 with up to nine digits, and the form of log lines; and the calendar that
 //! other modules share. These functions read the time zone of the machine, but never the clock.
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const DAY_S: i64 = 86_400;
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// What Go prints for a time that was never set.
 pub const ZERO: &str = "0001-01-01T00:00:00Z";
@@ -17,20 +20,6 @@ pub enum Digits {
     Nanos,
 }
 
-/// A date and a time of day in some time zone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct DateTime {
-    year: i64,
-    month: u32,
-    day: u32,
-    hour: u32,
-    minute: u32,
-    second: u32,
-    nanos: u32,
-    /// Seconds east of Greenwich.
-    offset_s: i64,
-}
-
 /// Writes `time` in the time zone of the machine, such as `2026-07-24T11:30:00.25+02:00`.
 pub fn rfc3339_local(time: SystemTime, digits: Digits) -> String {
     let (seconds, nanos) = unix(time);
@@ -40,16 +29,12 @@ pub fn rfc3339_local(time: SystemTime, digits: Digits) -> String {
 /// Writes `time` in the time zone of the machine, in the form of log lines: `2026/07/24 11:30:00`.
 pub fn log_local(time: SystemTime) -> String {
     let (seconds, nanos) = unix(time);
-    let c = date_time(seconds, nanos, zone::offset_s(seconds));
-    format!(
-        "{:04}/{:02}/{:02} {:02}:{:02}:{:02}",
-        c.year, c.month, c.day, c.hour, c.minute, c.second
-    )
+    date_time(seconds, nanos, zone::offset_s(seconds)).0.strftime("%Y/%m/%d %H:%M:%S").to_string()
 }
 
 /// Writes a time in microseconds since 1970 as UTC, such as `2026-07-24T09:30:00.25Z`.
 pub fn utc_us(unix_us: i64) -> String {
-    let nanos = unix_us.rem_euclid(1_000_000) as u32 * 1000;
+    let nanos = unix_us.rem_euclid(1_000_000) as i32 * 1000;
     rfc3339(date_time(unix_us.div_euclid(1_000_000), nanos, 0), Digits::Nanos)
 }
 
@@ -65,12 +50,10 @@ pub fn parse_us(text: &str) -> Option<i64> {
     let rest = rest.strip_prefix(['T', 't', ' '])?;
     let (year, month, day) = (number(date.get(..4)?, 4, 9999)?, date.get(5..7)?, date.get(8..)?);
     let (month, day) = (number(month, 2, 12)?, number(day, 2, 31)?);
-    let is_dashed = date.as_bytes()[4] == b'-' && date.as_bytes()[7] == b'-';
-    let days = days(year, month, day);
-    // A day that the month does not have comes back as another one.
-    if !is_dashed || civil_date(days) != (year, month as u32, day as u32) {
+    if date.as_bytes()[4] != b'-' || date.as_bytes()[7] != b'-' {
         return None;
     }
+    let midnight = DateTime::new(year as i16, month as i8, day as i8, 0, 0, 0, 0).ok()?;
     let zone_at = rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len());
     let (clock, zone) = rest.split_at(zone_at);
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
@@ -84,7 +67,7 @@ pub fn parse_us(text: &str) -> Option<i64> {
         return None;
     }
     let micros = number(&format!("{fraction:0<6}")[..6], 6, 999_999)?;
-    let local_s = days * DAY_S + hour * 3600 + minute * 60 + second;
+    let local_s = seconds_of(midnight) + hour * 3600 + minute * 60 + second;
     let offset_s = match zone.as_bytes() {
         [] => {
             // The offset belongs to the real time, which is not known before it. Around a change of
@@ -102,19 +85,13 @@ pub fn parse_us(text: &str) -> Option<i64> {
     Some((local_s - offset_s) * 1_000_000 + micros)
 }
 
-fn rfc3339(c: DateTime, digits: Digits) -> String {
-    let mut out = format!(
-        "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}",
-        c.year, c.month, c.day, c.hour, c.minute, c.second
-    );
-    if digits == Digits::Nanos && c.nanos != 0 {
-        let fraction = format!(".{:09}", c.nanos);
-        out.push_str(fraction.trim_end_matches('0'));
-    }
+fn rfc3339((time, offset_s): (DateTime, i64), digits: Digits) -> String {
+    let form = if digits == Digits::Nanos { "%Y-%m-%dT%H:%M:%S%.f" } else { "%Y-%m-%dT%H:%M:%S" };
+    let mut out = time.strftime(form).to_string();
     // RFC 3339 has no seconds in the offset. Time zones before 1900 may have them; they are left
     // out, like in Go.
-    let offset_min = c.offset_s / 60;
-    if c.offset_s == 0 {
+    let offset_min = offset_s / 60;
+    if offset_s == 0 {
         out.push('Z');
     } else {
         let sign = if offset_min < 0 { '-' } else { '+' };
@@ -123,90 +100,48 @@ fn rfc3339(c: DateTime, digits: Digits) -> String {
     out
 }
 
-/// Seconds since 1970, and nanoseconds. The seconds are rounded down also for times before 1970, so
-/// that the nanoseconds are never negative.
-fn unix(time: SystemTime) -> (i64, u32) {
-    match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => (i64::try_from(after.as_secs()).unwrap_or(i64::MAX), after.subsec_nanos()),
-        Err(before) => {
-            let before = before.duration();
-            let seconds = -i64::try_from(before.as_secs()).unwrap_or(i64::MAX);
-            match before.subsec_nanos() {
-                0 => (seconds, 0),
-                nanos => (seconds.saturating_sub(1), 1_000_000_000 - nanos),
-            }
-        }
-    }
+/// Seconds since 1970, and nanoseconds.
+fn unix(time: SystemTime) -> (i64, i32) {
+    let since = SignedDuration::system_until(UNIX_EPOCH, time).unwrap_or(SignedDuration::MAX);
+    (since.as_secs(), since.subsec_nanos())
 }
 
-fn date_time(unix_s: i64, nanos: u32, offset_s: i64) -> DateTime {
-    let local_s = unix_s.saturating_add(offset_s);
-    let (year, month, day) = civil_date(local_s.div_euclid(DAY_S));
-    let of_day = local_s.rem_euclid(DAY_S) as u32;
-    let (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
-    DateTime { year, month, day, hour, minute, second, nanos, offset_s }
+/// What a clock shows that is `offset_s` east of Greenwich, and this offset. The calendar ends with
+/// the years -9999 and 9999.
+fn date_time(unix_s: i64, nanos: i32, offset_s: i64) -> (DateTime, i64) {
+    (EPOCH.saturating_add(SignedDuration::new(unix_s.saturating_add(offset_s), nanos)), offset_s)
+}
+
+fn seconds_of(utc: DateTime) -> i64 {
+    utc.duration_since(EPOCH).as_secs()
 }
 
 /// Year, month and day in the Gregorian calendar. `day` counts from 1970-01-01 and may be negative.
-///
-/// The computation lets years begin in March, so that the leap day is the last day of its year. It
-/// counts in eras of 400 years, because every era has the same number of days.
 pub fn civil_date(day: i64) -> (i64, u32, u32) {
-    const ERA_DAYS: i64 = 146_097;
-    /// Days from 0000-03-01 to 1970-01-01.
-    const EPOCH_DAYS: i64 = 719_468;
-    let day = day + EPOCH_DAYS;
-    let era = day.div_euclid(ERA_DAYS);
-    let of_era = day.rem_euclid(ERA_DAYS);
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / (ERA_DAYS - 1)) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    // Starting in March, every five months have 153 days (31, 30, 31, 30, 31).
-    let month_from_march = (5 * of_year + 2) / 153;
-    let day_of_month = of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = era * 400 + year_of_era + i64::from(month <= 2);
-    (year, month as u32, day_of_month as u32)
-}
-
-/// The first day of a month, counted from 1970-01-01, with the days before `day` added.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    // Years begin in March here, so that the leap day is the last one.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1;
-    days - 719_468
+    let date = EPOCH.date().saturating_add(SignedDuration::from_secs(day.saturating_mul(DAY_S)));
+    (date.year().into(), date.month() as u32, date.day() as u32)
 }
 
 /// Writes seconds since 1970 as `20240102T030405Z`.
 pub fn compact_utc(unix_s: i64) -> String {
-    let c = date_time(unix_s, 0, 0);
-    format!("{:04}{:02}{:02}T{:02}{:02}{:02}Z", c.year, c.month, c.day, c.hour, c.minute, c.second)
+    date_time(unix_s, 0, 0).0.strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
 /// Reads `2024-01-02T03:04:05.678Z` as seconds since 1970. Other time zones are not known.
 pub fn parse_utc(text: &str) -> Option<i64> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let numbers = |text: &str, separator| {
-        let parts = text.split(separator).map(|part| part.parse::<u16>().ok().map(i64::from));
-        parts.collect::<Option<Vec<i64>>>()
-    };
-    let time = time.split('.').next().unwrap_or_default();
-    let (date, time) = (numbers(date, '-')?, numbers(time, ':')?);
-    let (&[year, month, day], &[hour, minute, second]) = (&date[..], &time[..]) else {
-        return None;
-    };
-    Some(days(year, month, day) * DAY_S + hour * 3600 + minute * 60 + second)
+    let whole = text.strip_suffix('Z')?.split('.').next()?;
+    DateTime::strptime("%Y-%m-%dT%H:%M:%S", whole).ok().map(seconds_of)
+}
+
+/// Writes seconds since 1970 in the form of HTTP (RFC 9110 section 5.6.7).
+pub(crate) fn imf_fixdate(unix_s: u64) -> String {
+    date_time(unix_s as i64, 0, 0).0.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
 }
 
 /// Reads the form of HTTP, `Sun, 06 Nov 1994 08:49:37 GMT`, as seconds since 1970.
 pub fn parse_http(text: &str) -> Option<i64> {
-    const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
-    let parts: Vec<&str> = text.split([',', ' ', ':']).filter(|part| !part.is_empty()).collect();
-    let [_, day, month, year, hour, minute, second, "GMT"] = parts[..] else { return None };
-    let month = MONTHS.find(month)? as i64 / 3 + 1;
-    let number = |text: &str| text.parse::<u16>().ok().map(i64::from);
-    let (day, year) = (number(day)?, number(year)?);
-    let (hour, minute, second) = (number(hour)?, number(minute)?, number(second)?);
-    Some(days(year, month, day) * DAY_S + hour * 3600 + minute * 60 + second)
+    let (_weekday, rest) = text.split_once(',')?;
+    DateTime::strptime("%d %b %Y %H:%M:%S GMT", rest.trim()).ok().map(seconds_of)
 }
 
 /// The time zone of the machine. The C library finds it from `TZ` and the zone files.

@@ -4,7 +4,9 @@ use openssl::error::ErrorStack;
 use openssl::hash::{MessageDigest, hash};
 use openssl::pkey::{PKey, PKeyRef, Private};
 use openssl::sign::Signer;
-use std::fmt::Write;
+
+#[doc(hidden)]
+pub use crate::released::digest::*;
 
 /// MD5, which finds damage but no attack. `None`: this machine permits no MD5.
 pub fn md5(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -35,13 +37,4 @@ pub fn sign_rs256(key_pem: &str, bytes: &[u8]) -> Result<Vec<u8>, String> {
 
 fn sign(key: &PKeyRef<Private>, bytes: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     Signer::new(MessageDigest::sha256(), key)?.sign_oneshot_to_vec(bytes)
-}
-
-/// The bytes as hexadecimal digits in small letters.
-pub fn hex(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        write!(out, "{byte:02x}").expect("a String takes all that is written");
-    }
-    out
 }

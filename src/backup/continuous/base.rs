@@ -49,15 +49,15 @@ pub struct Description {
 
 impl Description {
     pub fn encode(&self) -> Vec<u8> {
-        let part = |(bytes, hash): &(u64, [u8; 32])| json!([bytes, hex(hash)]);
+        let part = |(bytes, hash): &(u64, [u8; 32])| json!([bytes, hex::encode(hash)]);
         let content = json!({
             "format": FORMAT,
             "rules": self.rules.to_json(),
             "cluster": self.meta.cluster.to_string(),
             "index": self.meta.applied.index.0,
-            "copy": hex(&self.meta.encode()),
-            "checksum": hex(&self.checksum),
-            "content": hex(&self.content),
+            "copy": hex::encode(self.meta.encode()),
+            "checksum": hex::encode(self.checksum),
+            "content": hex::encode(self.content),
             "content_format": hash::FORMAT,
             "parts": self.parts.iter().map(part).collect::<Vec<_>>(),
         });
@@ -94,9 +94,9 @@ impl Description {
 }
 
 fn parse(content: &Value) -> Option<Description> {
-    let bytes_of = |key: &str| unhex(content.get(key)?.as_str()?);
+    let bytes_of = |key: &str| hex::decode(content.get(key)?.as_str()?).ok();
     let part = |part: &Value| {
-        let hash = unhex(part.get(1)?.as_str()?)?;
+        let hash = hex::decode(part.get(1)?.as_str()?).ok()?;
         Some((part.get(0)?.as_u64()?, hash.try_into().ok()?))
     };
     Some(Description {
@@ -115,16 +115,6 @@ pub fn hash_of(part: &[u8]) -> [u8; 32] {
         hasher.update(step);
     }
     *hasher.finalize().as_bytes()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes();
-    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    digits.len().is_multiple_of(2).then(|| digits.chunks(2).map(pair).collect())?
 }
 
 /// The snapshot of which a base is made.

@@ -377,7 +377,7 @@ impl Storage for Gcs {
 
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
         let until = end_of(timeout);
-        let prefix = encode(&format!("{}{prefix}", self.prefix)).to_string();
+        let prefix = encode(&format!("{}{prefix}", self.prefix));
         let (mut entries, mut page) = (Vec::new(), String::new());
         loop {
             let url = format!("{}?prefix={prefix}{page}", self.objects());

@@ -4,8 +4,8 @@ use super::{Error, ErrorKind};
 use crate::client::{self, Answer, Client, ClientSettings, Proxies, TlsSettings};
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
+use crate::text::percent;
 use crate::text::time::parse_http;
-use std::fmt;
 use std::io::{self, Read};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -183,15 +183,6 @@ pub fn check_size(announced: Option<u64>, found: u64) -> Result<(), Error> {
 }
 
 /// Percent-encodes everything except letters, digits and `-._~`, also slashes.
-pub fn encode(text: &str) -> impl fmt::Display {
-    let mut out = String::with_capacity(text.len());
-    for &byte in text.as_bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                out.push(char::from(byte));
-            }
-            byte => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
+pub fn encode(text: &str) -> String {
+    percent::encode(text, "")
 }

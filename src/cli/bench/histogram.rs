@@ -1,70 +1,47 @@
 //! Counts times in classes that are less than 1 % wide, so that percentiles of millions of times
 //! need little memory. Pure.
 
-/// Each doubling of the time has two to the power of this many classes.
-const CLASS_BITS: u32 = 7;
 /// Longer times count as this one: 73 minutes.
 const TIME_NS_MAX: u64 = (1 << 42) - 1;
-const CLASSES: usize = class_of(TIME_NS_MAX) + 1;
 
 /// How often each time has occurred. Times are in nanoseconds.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Histogram {
-    counts: Box<[u64]>,
-    count: u64,
+    counts: hdrhistogram::Histogram<u64>,
+    /// Exact, unlike that of `counts`.
     max_ns: u64,
 }
 
 impl Default for Histogram {
     fn default() -> Histogram {
-        Histogram { counts: vec![0; CLASSES].into_boxed_slice(), count: 0, max_ns: 0 }
+        let counts = hdrhistogram::Histogram::new_with_max(TIME_NS_MAX, 2);
+        Histogram { counts: counts.expect("the bounds are valid"), max_ns: 0 }
     }
-}
-
-/// Times below 256 ns have a class each. From there on, a class is twice as wide after each
-/// doubling.
-const fn class_of(time_ns: u64) -> usize {
-    let bits = u64::BITS - time_ns.leading_zeros();
-    let shift = bits.saturating_sub(CLASS_BITS + 1);
-    ((shift as usize) << CLASS_BITS) + (time_ns >> shift) as usize
-}
-
-/// The longest time of a class.
-fn longest_of(class: usize) -> u64 {
-    let shift = (class >> CLASS_BITS).saturating_sub(1);
-    let first = class - (shift << CLASS_BITS);
-    ((first as u64 + 1) << shift) - 1
 }
 
 impl Histogram {
     pub fn add(&mut self, time_ns: u64) {
         let time_ns = time_ns.min(TIME_NS_MAX);
-        self.counts[class_of(time_ns)] += 1;
-        self.count += 1;
+        self.counts.saturating_record(time_ns);
         self.max_ns = self.max_ns.max(time_ns);
     }
 
     /// Adds everything that `other` has counted.
     pub fn merge(&mut self, other: &Histogram) {
-        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
-            *count += more;
-        }
-        self.count += other.count;
+        self.counts.add(&other.counts).expect("all histograms have the same bounds");
         self.max_ns = self.max_ns.max(other.max_ns);
     }
 
     /// What was counted after `earlier`, an older state of this histogram. Its longest time is only
     /// as exact as its class.
     pub fn since(&self, earlier: &Histogram) -> Histogram {
-        let counts: Box<[u64]> =
-            self.counts.iter().zip(&earlier.counts).map(|(now, then)| now - then).collect();
-        let last = counts.iter().rposition(|count| *count > 0);
-        let max_ns = last.map_or(0, longest_of).min(self.max_ns);
-        Histogram { counts, count: self.count - earlier.count, max_ns }
+        let mut counts = self.counts.clone();
+        counts.subtract(&earlier.counts).expect("counts only grow");
+        Histogram { max_ns: counts.max().min(self.max_ns), counts }
     }
 
     pub fn count(&self) -> u64 {
-        self.count
+        self.counts.len()
     }
 
     pub fn max_ns(&self) -> u64 {
@@ -74,13 +51,7 @@ impl Histogram {
     /// The time that this share of all times does not exceed; 0 if there are none. `percent` is
     /// from 0 to 100.
     pub fn percentile_ns(&self, percent: f64) -> u64 {
-        let rank = (percent / 100.0 * self.count as f64).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        let class = self.counts.iter().position(|count| {
-            seen += count;
-            seen >= rank
-        });
-        class.map_or(self.max_ns, longest_of).min(self.max_ns)
+        self.counts.highest_equivalent(self.counts.value_at_percentile(percent)).min(self.max_ns)
     }
 }
 
@@ -90,9 +61,11 @@ mod tests {
 
     #[test]
     fn every_time_lies_in_its_class_and_classes_are_narrow() {
+        let counts = Histogram::default().counts;
+        let longest_of = |class| counts.highest_equivalent(class);
         let edges = (0..42).flat_map(|bit| [(1_u64 << bit) - 1, 1 << bit, (1 << bit) + 1]);
         for time_ns in (0..2_000).chain(edges) {
-            let class = class_of(time_ns);
+            let class = counts.lowest_equivalent(time_ns);
             let shortest = class.checked_sub(1).map_or(0, |before| longest_of(before) + 1);
             assert!((shortest..=longest_of(class)).contains(&time_ns), "{time_ns}");
             assert!((longest_of(class) - shortest) * 100 <= shortest, "{time_ns}");

@@ -30,10 +30,7 @@ impl Value {
                 Value::Text(if is_plain { literal } else { literal.replace("''", "'") })
             }
             [b'X', b'\'', digits @ .., b'\''] => {
-                let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
-                Value::Blob(
-                    digits.chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect(),
-                )
+                hex::decode(digits).map_or(Value::Number(literal), Value::Blob)
             }
             _ => Value::Number(literal),
         }

@@ -5,6 +5,7 @@ use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, Tls};
 use crate::client::{Client, ClientSettings, Request};
 use crate::text::file::read_text;
+use crate::text::percent::encode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
@@ -181,21 +182,6 @@ impl Key for Consul {
             _ => Err("the answer is not one of Consul".to_owned()),
         }
     }
-}
-
-/// Writes every byte that has a meaning in a URL with `%` and two digits, except for those in
-/// `kept`.
-fn encode(text: &str, kept: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        let c = char::from(byte);
-        if c.is_ascii_alphanumeric() || "-_.~".contains(c) || kept.contains(c) {
-            out.push(c);
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
 }
 
 #[cfg(test)]

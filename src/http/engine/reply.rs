@@ -2,7 +2,7 @@
 
 use super::config::{HEAD_BYTES_MAX, HEADERS_MAX, SCRATCH_BYTES_MAX, TRAILER_BYTES_MAX};
 use super::{Response, ResponseBody};
-use crate::text::time::civil_date;
+use crate::text::time::imf_fixdate;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How the request and the connection change the head of an answer.
@@ -195,23 +195,6 @@ impl DateCache {
         }
         &self.text
     }
-}
-
-/// The form of RFC 9110 section 5.6.7. `second` counts from 1970.
-fn imf_fixdate(second: u64) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let (days, of_day) = (second / 86_400, second % 86_400);
-    let (year, month, day) = civil_date(days as i64);
-    format!(
-        "{}, {day:02} {} {year:04} {:02}:{:02}:{:02} GMT",
-        DAYS[(days % 7) as usize],
-        MONTHS[month as usize - 1],
-        of_day / 3600,
-        of_day / 60 % 60,
-        of_day % 60
-    )
 }
 
 #[cfg(test)]

@@ -240,7 +240,7 @@ impl S3 {
     ) -> Result<Answer, Error> {
         let keys = self.credentials.keys(&self.clients, &learned.region, until)?;
         let BucketUrl { scheme_and_host, path } = self.bucket(&learned.region);
-        let parts: Vec<_> = call.key.split('/').map(|part| encode(part).to_string()).collect();
+        let parts: Vec<_> = call.key.split('/').map(encode).collect();
         let path = format!("{path}/{}", parts.join("/"));
         let pairs = call.query.iter().map(|(name, value)| format!("{name}={}", encode(value)));
         let query = pairs.collect::<Vec<_>>().join("&");

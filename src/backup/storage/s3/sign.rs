@@ -2,7 +2,7 @@
 
 use super::keys::Keys;
 use crate::text::time::compact_utc;
-use crate::tls::digest::{hex, hmac_sha256, sha256};
+use crate::tls::digest::{hmac_sha256, sha256};
 
 /// A request. The path is percent-encoded; so are names and values in the query.
 pub struct Unsigned<'a> {
@@ -37,7 +37,7 @@ pub fn sign(
 ) -> Result<(), String> {
     let Unsigned { service, method, host, path, query, body } = request;
     let time = compact_utc(unix_s);
-    let body_hash = hex(&sha256(body));
+    let body_hash = hex::encode(sha256(body));
     headers.push(("x-amz-date".to_owned(), time.clone()));
     headers.push(("x-amz-content-sha256".to_owned(), body_hash.clone()));
     if let Some(token) = &keys.token {
@@ -53,12 +53,13 @@ pub fn sign(
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{body_hash}");
     let day = &time[..8];
     let scope = format!("{day}/{region}/{service}/aws4_request");
-    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&sha256(canonical.as_bytes())));
+    let text =
+        format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex::encode(sha256(canonical.as_bytes())));
     let mut key = format!("AWS4{}", keys.secret).into_bytes();
     for part in [day, region, *service, "aws4_request"] {
         key = hmac_sha256(&key, part.as_bytes())?;
     }
-    let signature = hex(&hmac_sha256(&key, text.as_bytes())?);
+    let signature = hex::encode(hmac_sha256(&key, text.as_bytes())?);
     let id = &keys.id;
     let value = format!(
         "AWS4-HMAC-SHA256 Credential={id}/{scope},SignedHeaders={names},Signature={signature}"

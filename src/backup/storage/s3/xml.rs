@@ -1,5 +1,6 @@
 //! Reads the simple XML of these services: elements without attributes, whose names are not nested
-//! in themselves.
+//! in themselves. A search is shorter than a parser's events, and it also finds the error code in a
+//! body that was cut off.
 
 use crate::text::percent;
 
@@ -20,18 +21,9 @@ pub fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
     })
 }
 
+/// A text with an unknown escape stays as it is.
 pub fn unescape(text: &str) -> String {
-    let pairs = [
-        ("&lt;", "<"),
-        ("&gt;", ">"),
-        ("&quot;", "\""),
-        ("&#34;", "\""),
-        ("&apos;", "'"),
-        ("&#39;", "'"),
-        // The last one: what it gives is not an escape any more.
-        ("&amp;", "&"),
-    ];
-    pairs.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
+    quick_xml::escape::unescape(text).map_or_else(|_| text.to_owned(), String::from)
 }
 
 /// The key of an object in a list. `None`: it is no text.

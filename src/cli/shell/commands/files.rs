@@ -88,13 +88,7 @@ fn find_table(session: &mut Session, name: &str) -> Result<Option<String>, Strin
 
 /// Percent-encodes everything that could have a meaning in a URL.
 pub fn encode(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' | b',' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
+    crate::text::percent::encode(text, ",")
 }
 
 /// Writes an answer into a file. An older file stays until the new one is whole.

@@ -134,13 +134,7 @@ fn list(bytes: &[u8]) -> String {
 
 /// `x'00ff'`, as SQL and the HTTP API read it.
 pub fn hexadecimal(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len() + 3);
-    text.push_str("x'");
-    for byte in bytes {
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text.push('\'');
-    text
+    format!("x'{}'", hex::encode(bytes))
 }
 
 /// Control characters of the data must not command the terminal.
