@@ -50,6 +50,8 @@ need_python() {
     if [ ! -x "$work/python/bin/pip" ]; then
         python3 -c 'import ensurepip' 2>/dev/null || need_debian python3-venv
         python3 -m venv "$work/python"
+        # The shell remembers where it found python3.
+        hash -r
     fi
     "$work/python/bin/pip" install -q --disable-pip-version-check --no-compile "$@" >&2
 }
