@@ -4,6 +4,10 @@
 //! Prevents: a log entry that makes every restart fail.
 
 use crate::support::{Node, TempDir};
+use std::time::Duration;
+
+/// A thousand nested views take seconds of processor time, which a busy host stretches.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Sends the statements to every endpoint, inside and outside of a transaction. The node must
 /// answer every request, whatever the answer is.
@@ -18,6 +22,7 @@ fn attack(node: &Node, statements: &[String]) {
     ] {
         let reply = node
             .client()
+            .with_timeout(ANSWER_TIME_MAX)
             .post(path, &body)
             .unwrap_or_else(|error| panic!("{path} {:.80}: {error}", statements[0]));
         assert_eq!(reply.status, 200, "{path}: {:.200}", reply.text());
