@@ -12,7 +12,7 @@
 //! | [`cluster`] | membership: how a cluster is formed, how nodes find each other (`disco`), join and leave |
 //! | [`tabular`] | reads CSV, JSON and workbooks into a table, for the shell and the API |
 //! | [`changes`] | the change stream, for clients and for a webhook (`cdc`) |
-//! | [`backup`] | periodic and continuous backups, their destinations, restores, point-in-time recovery |
+//! | [`backup`] | periodic and continuous backups, their destinations, restores, point-in-time recovery; `lineage` chooses a backup |
 //! | [`coordinator`] | the service layer: decides which node serves a request, and answers other nodes |
 //! | [`node`] | one replica as threads: `raft`, `wal`, `applier`. `node::handle` is the way in |
 //! | [`json`] | results and changes as JSON |
@@ -23,7 +23,7 @@
 //! | [`auth`] | the credentials file, and who may do what |
 //! | [`command`] | log entries and their results, as plain data and as bytes |
 //! | [`config`] | flags, and what the commands of the program share |
-//! | [`tls`] | encryption: certificates, and the key of a cluster |
+//! | [`tls`] | TLS and mTLS: certificates, and the key of a cluster |
 //! | [`telemetry`] | log lines, metrics, counters |
 //! | [`text`] | times, durations and sizes as text; files in any encoding |
 //! | [`sys`] | memory, disk, threads, random numbers, small durable files |

@@ -6,7 +6,7 @@ use crate::config::command_line::{self, Arguments};
 
 /// What `ferrolite import -h` prints.
 pub const USAGE: &str = "\
-Takes the data of a stopped rqlite node (version 7 to 10) over into a new data directory.
+Migrates the data of a stopped rqlite node (version 7 to 10) into a new data directory.
 
 Usage: ferrolite import [flags] <directory of rqlite> <new directory>
 

@@ -26,12 +26,12 @@ Usage: ferrolite <command> [arguments]
 Commands:
   serve          run a node: ferrolite serve [flags] <data directory>
   shell          type SQL, or run it: ferrolite shell 'SELECT 1'; -h explains it
-  restore        make a data directory of a backup, at any moment; -h explains it
+  restore        restore a backup, with point-in-time recovery; -h explains it
   backups        list what can be restored
-  verify         read backups completely and report damage
-  key            make a key that protects the traffic between nodes: ferrolite key > cluster.key
-  import         take over the data of a stopped rqlite node; -h explains it
-  bench          measure how fast a server answers; -h explains it
+  verify         run a restore test on each backup
+  key            make a key that encrypts the traffic between nodes: ferrolite key > cluster.key
+  import         migrate the data of a stopped rqlite node; -h explains it
+  bench          measure throughput and latency; -h explains it
   hash-password  print the hash of a password for the -auth file
   flags          list the flags of serve; with -markdown as Markdown tables
   version        print the version

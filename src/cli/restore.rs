@@ -9,20 +9,20 @@ use raft::Index;
 use std::path::Path;
 
 const USAGE: &str = "\
-Makes a data directory of a backup.
+Restores a backup into a new data directory, with point-in-time recovery.
 
 Usage: ferrolite restore [flags] <source> <new directory>
 
   -to-time TIME   The state after the last write that was not later, such as
                   2026-12-18T17:05:00Z. Without a time zone, the time is that
                   of this machine. The clock of the leader counts.
-  -to-index N     The state after entry N of the log.
+  -to-index N     The state at log index N.
   -cluster ID     Which cluster, if the source has backups of several.
   -backup NAME    Which of the periodic backups.
   -extensions-path FILES
                   The extensions of SQLite that the cluster has used, separated
                   by commas. Only needed if it has used some. If one was
-                  replaced after the copy, name the old file and the new one.
+                  replaced since the base backup, name the old and the new.
   -extensions-trust NAMES
                   As for ferrolite serve. Only needed for a single backup.
 

@@ -6,9 +6,9 @@ use crate::config::command_line;
 
 const USAGE: &str = "\
 Reads backups completely, and reports every object that is damaged or missing.
-Each copy of the database is restored into a temporary file, and must have the
-content that the leader's database had. Then the newest state is restored as by
-ferrolite restore. The exit status is 1 if something is wrong.
+Each backup gets a restore test: it is restored into a temporary file, and must
+have the content that the leader's database had. Then the newest state is
+restored as by ferrolite restore. The exit status is 1 if something is wrong.
 
 Usage: ferrolite verify [flags] <source>
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// What `ferrolite bench -h` prints.
 pub const USAGE: &str = "\
-Measures how many requests a server answers in a second, and how long they take.
+Measures the throughput and latency of a server.
 
 Usage: ferrolite bench [flags] [URL]
 
@@ -34,7 +34,7 @@ What is sent:
 How it is sent:
   -duration TIME     How long (default 10s).
   -connections N     How many connections (default 16).
-  -rate N            Requests per second. Times then count from the moment when
+  -rate N            Requests per second. Latency counts from the moment when
                      a request was due, also if no connection was free. Without
                      it, a connection sends the next request after each answer.
   -new-connections   A new connection for each request.
@@ -43,17 +43,17 @@ How it is sent:
 
 Who sends it:
   -user NAME:PASSWORD
-  -ca-cert FILE      Trust only servers with a certificate of this authority.
+  -ca-cert FILE      Trust only servers with a certificate of this CA.
   -cert FILE, -key FILE
-                     The certificate that the server demands of its clients.
+                     The client certificate and its key, for mTLS.
   -insecure          Accept any certificate.
 
 What you get:
   -compare URL       Measures a second server too, both in turns, and prints the
-                     ratio: of requests per second, or with -rate, of times.
+                     ratio: of throughput, or with -rate, of latency.
   -rounds N          Turns of each server (default 3).
   -json              Prints JSON instead of a table.
-  -svg FILE          Also draws how the times are distributed.
+  -svg FILE          Also draws the latency distribution.
 ";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

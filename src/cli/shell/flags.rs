@@ -23,13 +23,13 @@ Usage: ferrolite shell [flags] [address] [SQL ...]
   -p, --port PORT             its port (default 4001)
   -s, --scheme SCHEME         http or https (default http)
   -P, --prefix PATH           the path before every request (default /)
-  -a, --alternatives LIST     other nodes, as host:port,host:port. They are asked if the first is away
+  -a, --alternatives LIST     other nodes, as host:port,host:port. Used for failover
   -u, --user NAME:PASSWORD    or set RQLITE_USER, which other users of the machine cannot see
-  -c, --ca-cert FILE          trust these authorities instead of those of the system
-  -d, --client-cert FILE      a certificate for the node, with -k
+  -c, --ca-cert FILE          trust this CA bundle instead of the system's
+  -d, --client-cert FILE      a client certificate for mTLS, with -k
   -k, --client-key FILE       its key
   -i, --insecure              accept any certificate of the node
-  -t, --http-timeout TIME     the most time for an answer to begin (default 30s)
+  -t, --http-timeout TIME     timeout for a response to begin (default 30s)
   -table, -csv, -tsv, -spreadsheet, -json, -line, -list, -markdown, -insert, -column
                               how results are printed
   -noheader                   without the names of the columns

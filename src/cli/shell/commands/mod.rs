@@ -28,7 +28,7 @@ const fn command(
 
 /// In the order of the alphabet.
 const COMMANDS: &[Command] = &[
-    command(".backup", "FILE", "Write a copy of the database into FILE", files::backup),
+    command(".backup", "FILE", "Write a backup of the database into FILE", files::backup),
     command(".bail", "[on|off]", "End a script at its first error", settings::bail),
     command(".blobarray", "[on|off]", "Show BLOBs as lists of bytes", settings::blob_array),
     command(".boot", "FILE", "Give a single node the database in FILE", files::boot),
@@ -41,7 +41,7 @@ const COMMANDS: &[Command] = &[
     command(
         ".consistency",
         "[none|weak|linearizable|strong]",
-        "Show or set how fresh reads are",
+        "Show or set the read consistency",
         settings::consistency,
     ),
     command(".dump", "[FILE] [TABLE ...]", "Write the database, or tables, as SQL", files::dump),
@@ -85,7 +85,7 @@ const COMMANDS: &[Command] = &[
     command(".show", "", "Show the settings", settings::show),
     command(".snapshot", "[N]", "Compact the log, and keep N entries", cluster::snapshot),
     command(".status", "[KEY]", "Show the state of this node", cluster::status),
-    command(".stepdown", "[NODEID]", "Let another node lead", cluster::step_down),
+    command(".stepdown", "[NODEID]", "Transfer leadership", cluster::step_down),
     command(".sysdump", "FILE", "Write the state of all nodes into FILE", cluster::sysdump),
     command(".tables", "[PATTERN]", "List the tables", schema::tables),
     command(".timer", "[on|off]", "Show how long each statement takes", settings::timer),
