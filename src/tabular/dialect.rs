@@ -23,8 +23,15 @@ pub fn detect(source: &mut Source, options: &Options, has_columns: bool) {
         scores.max_by_key(|(_, score)| *score).map(|(separator, _)| separator)
     });
     let sample = try_separator(source, options, found);
-    source.dialect.trims = options.trim.unwrap_or_else(|| is_padded(&sample));
-    if separator.is_none() && found.is_none() {
+    source.dialect.trims = options.trim.unwrap_or_else(|| match found {
+        Some(b' ') => is_aligned(&sample),
+        _ => is_padded(&sample),
+    });
+    let cells = || sample.from(sample.top().unwrap_or(0)).flat_map(Record::cells);
+    source.dialect.quotes_all = options.has_default_nulls()
+        && cells().all(|cell| cell.kind == Kind::Quoted)
+        && cells().any(|cell| is_number(cell.text));
+    if separator.is_none() && sample.from(0).all(|record| record.filled().count() == 1) {
         source.notes.extend(unused_separator(&sample));
     }
 }
@@ -106,26 +113,42 @@ fn is_padded(sample: &Sample) -> bool {
                 > sample.from(top).count()
 }
 
+/// Whether several spaces stand between two fields of the first line.
+fn is_aligned(sample: &Sample) -> bool {
+    sample.from(0).next().is_some_and(|record| {
+        let positions: Vec<usize> = record.filled().map(|(at, _)| at).collect();
+        positions.windows(2).any(|pair| pair[1] - pair[0] > 1)
+    })
+}
+
 /// A note for a file of one column in which most lines have something like a separator.
 fn unused_separator(sample: &Sample) -> Option<Message> {
-    SEPARATORS.into_iter().rev().chain(*b" ").find_map(|separator| {
+    SEPARATORS.into_iter().rev().chain(*b" :").find_map(|separator| {
+        let contains = |record: &Record| record.label().contains(char::from(separator));
+        let is_usual = SEPARATORS.contains(&separator);
+        // A spreadsheet has opened the file with the wrong separator, and saved it again.
+        if let Some(first) = sample.from(0).next().filter(|first| first.get(0).kind == Kind::Quoted)
+            && is_usual
+            && sample.from(0).count() > 1
+            && sample.from(0).all(contains)
+        {
+            let text = format!(
+                "the file is read as one column, since whole lines such as {} are in quotes",
+                shown(first.label())
+            );
+            return Some(Message::at(first.line, text));
+        }
         let has = |record: &&Record| {
-            let text = record.label();
-            record.get(0).kind == Kind::Bare
-                && text.contains(char::from(separator))
-                && !is_number(text)
+            record.get(0).kind == Kind::Bare && contains(record) && !is_number(record.label())
         };
         let (count, all) = (sample.from(0).filter(has).count(), sample.from(0).count());
-        let is_frequent = if separator == b' ' { count == all } else { 2 * count >= all };
+        let is_frequent = if is_usual { 2 * count >= all } else { count == all };
         let record = sample.from(0).find(has).filter(|_| is_frequent)?;
         let text = format!(
             "the file is read as one column, with values such as {}",
             shown(record.label())
         );
-        Some(Message::at(record.line, text).hint(
-            "separator",
-            Some(separator).name(),
-            "divides them",
-        ))
+        let name = if separator == b':' { ":" } else { Some(separator).name() };
+        Some(Message::at(record.line, text).hint("separator", name, "divides them"))
     })
 }

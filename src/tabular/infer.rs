@@ -234,7 +234,8 @@ impl<'a> Inference<'a> {
             return;
         }
         // A program that writes 1.200 for 1.2 would write 15.000 for 15.
-        let is_odd = seen.small_integers > 0 && reading.last_zero.any();
+        let is_odd = seen.small_integers > 0 && reading.last_zero.any()
+            || self.mark.is_none() && (seen.small_integers > 0 || self.separator != Some(b','));
         if has_comma != (mark == Mark::Comma) || is_odd {
             let other = if mark == Mark::Point { Mark::Comma } else { Mark::Point };
             self.notes.push(read_as(value).hint("decimal", other.name(), "reads it the other way"));
@@ -263,6 +264,15 @@ impl<'a> Inference<'a> {
     /// `None`: the column has no dates that are to be converted.
     fn date_order(&mut self, name: &str, seen: &Evidence) -> Option<Order> {
         let (dates, all) = (&seen.dates, seen.dates.count + seen.iso_dates);
+        if all == seen.values
+            && all > 0
+            && !dates.any()
+            && seen.missing.any()
+            && !seen.strings.any()
+        {
+            // There is nothing to convert, but `NA` is as little a date as among other spellings.
+            return self.options.dates.unwrap_or(Some(Order::Ymd));
+        }
         if !dates.any() || 2 * all < seen.values {
             return None;
         }

@@ -3,8 +3,8 @@
 use super::message::{Message, counted, shown};
 use super::options::{Format, Options};
 use super::read::Source;
-use super::record::Record;
-use super::sample::{Sample, is_name, is_typed};
+use super::record::{Cell, Kind, Record};
+use super::sample::{Sample, is_comment, is_name, is_typed};
 
 /// A column of a table that exists.
 #[derive(Clone, Debug)]
@@ -133,6 +133,19 @@ impl Layout {
                 let text = format!("a line of units such as {} is left out", shown(units.label()));
                 notes.push(Message::at(units.line, text).hint("header", 1, "makes it a row"));
                 layout.header = 2;
+            } else if options.header.is_none()
+                && !likeness.is_likely
+                && let Some(next) =
+                    (top + 1..sample.records.len()).find(|at| !sample.records[*at].is_blank())
+                && sample.has_names(next)
+            {
+                let second = &sample.records[next];
+                let text =
+                    format!("{} becomes a row, but looks like a header", shown(second.label()));
+                let note = Message::at(second.line, text)
+                    .hint("skip", skip + next, "takes the names from it")
+                    .hint("header", next - top + 1, "leaves it out");
+                notes.push(note);
             }
         } else if let (Some(skipped), None) = (&sample.skipped, options.header) {
             let likeness = Likeness::of(skipped, table);
@@ -159,9 +172,27 @@ impl Layout {
             _ => None,
         };
         layout.has_one_column = layout.width.or(widest) == Some(1);
-        let name = |text: &str| text.trim_start_matches('\u{feff}').trim().to_owned();
-        layout.names = names.map(|record| record.cells().map(|cell| name(cell.text)).collect());
+        layout.names = names.map(|record| record.cells().map(|cell| name(cell).into()).collect());
         Ok(layout)
+    }
+
+    /// Whether a record between the rows is a ruler, a comment, or the header of an appended file.
+    pub fn is_filler(&self, record: &Record) -> bool {
+        let Some(names) = self.names.as_ref().filter(|names| names.len() > 1) else { return false };
+        record.is_ruler()
+            || record.len() == 1 && record.get(0).kind == Kind::Bare && is_comment(record)
+            || names.iter().enumerate().all(|(at, known)| name(record.get(at)) == known)
+                && record.filled().count() > 1
+    }
+}
+
+/// The name in a cell, without the invisible characters that nobody could type in a query.
+fn name(cell: Cell<'_>) -> &str {
+    let is_invisible =
+        |c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{feff}');
+    match cell.kind {
+        Kind::Timestamp => cell.text.trim_end_matches(" 00:00:00"),
+        _ => cell.text.trim_matches(is_invisible),
     }
 }
 

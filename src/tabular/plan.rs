@@ -201,7 +201,7 @@ fn decisions(
     all.extend(source.choices.iter().map(|choice| (choice.option, choice.name().to_owned())));
     all.extend(source.encoding().map(|encoding| ("encoding", encoding.name().to_owned())));
     if source.format() == Format::Csv {
-        let Dialect { separator, quote, trims } = source.dialect;
+        let Dialect { separator, quote, trims, .. } = source.dialect;
         let unnamed = separator.filter(|_| separator.name().is_empty());
         all.push((
             "separator",

@@ -18,7 +18,7 @@ pub enum Kind {
     Quoted,
     /// A string of JSON. It may be a BLOB.
     String,
-    /// A string of JSON with an escape, or nested JSON.
+    /// A string of JSON with an escape, nested JSON, or `="007"` in CSV.
     Text,
     /// Spelled as in JSON.
     Number,
@@ -110,6 +110,13 @@ impl Record {
 
     pub fn is_blank(&self) -> bool {
         self.text.trim_start().is_empty()
+    }
+
+    /// A line that Markdown and SQL shells draw, such as `---+---`.
+    pub fn is_ruler(&self) -> bool {
+        self.text.bytes().all(|byte| b"-=+:| ".contains(&byte))
+            && self.cells().any(|cell| cell.text.contains("---") || cell.text.contains("==="))
+            && (self.len() == 1 || self.filled().count() > 1)
     }
 }
 

@@ -53,9 +53,9 @@ impl Sample {
         Sample { error: read.err(), ..sample }
     }
 
-    /// The records from a position on that are not blank.
+    /// The records from a position on that are neither blank nor rulers.
     pub fn from(&self, at: usize) -> impl Iterator<Item = &Record> {
-        self.records.iter().skip(at).filter(|record| !record.is_blank())
+        self.records.iter().skip(at).filter(|record| !record.is_blank() && !record.is_ruler())
     }
 
     pub fn first(&self) -> Option<usize> {
@@ -82,7 +82,10 @@ impl Sample {
         let is_remark = |record: &Record| {
             is_comment(record) || record.label().ends_with(':') || is_prose(record)
         };
-        if width == 0 || above().any(|(record, count)| *count >= width && !is_remark(record)) {
+        if width == 0
+            || header.is_ruler()
+            || above().any(|(record, count)| *count >= width && !is_remark(record))
+        {
             return false;
         }
         let below = || self.from(at + 1);
@@ -98,6 +101,7 @@ impl Sample {
                 let is_alone = count == 1 && width > 1 && !record.get(0).is_blank();
                 is_over_values
                     || is_set_off
+                    || record.is_ruler()
                     || record.label().starts_with("```")
                     || is_comment(record) && count != width
                     || names == width && (is_alone || 2 * count < width)
@@ -110,6 +114,18 @@ impl Sample {
         let texts = self.from(at + 1).take(TYPED_ROWS).map(|row| row.get(column).text.trim());
         let mut texts = texts.filter(|text| !text.is_empty() && !is_missing(text)).peekable();
         texts.peek().is_some() && texts.all(is_typed)
+    }
+
+    /// Whether a record has only names, also above each column of numbers or dates.
+    pub fn has_names(&self, at: usize) -> bool {
+        let Some(record) = self.records.get(at).filter(|record| !record.is_ruler()) else {
+            return false;
+        };
+        let typed = (0..record.len()).filter(|column| self.is_typed_below(at, *column));
+        let mut typed = typed.map(|column| record.get(column).text.trim()).peekable();
+        record.filled().all(|(_, text)| !is_typed(text))
+            && typed.peek().is_some()
+            && typed.all(|text| text.starts_with(char::is_alphabetic) && !is_missing(text))
     }
 
     /// Whether a record has nothing but the units of the numbers below it.

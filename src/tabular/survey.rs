@@ -31,6 +31,10 @@ const TOTALS: [&str; 12] = [
     "合计",
 ];
 
+/// The first words of remarks below a table.
+const REMARKS: [&str; 7] =
+    ["source:", "note:", "exported ", "generated ", "printed ", "created on", "created by"];
+
 /// Is told how much of how much is done. An error ends the work.
 pub type Progress<'a> = dyn FnMut(u64, u64) -> Result<(), Message> + 'a;
 
@@ -40,6 +44,8 @@ pub enum Role {
     Above,
     StoredHeader,
     Empty,
+    /// See [`Layout::is_filler`].
+    Filler,
     Row,
 }
 
@@ -58,8 +64,22 @@ pub fn roles(layout: &Layout, options: &Options, format: Format) -> impl FnMut(&
             || layout.has_one_column
             || options.keeps_empty_rows && (record.len() > 1 || format == Format::Xlsx)
             || has_quotes(record) && record.cells().any(|cell| cell.kind == Kind::Null);
-        if is_row { Role::Row } else { Role::Empty }
+        match is_row {
+            false => Role::Empty,
+            true if drops_filler(options, format) && layout.is_filler(record) => Role::Filler,
+            true => Role::Row,
+        }
     }
+}
+
+fn drops_filler(options: &Options, format: Format) -> bool {
+    format != Format::Json && !options.keeps_empty_rows
+}
+
+fn starts_with(text: &str, start: &str) -> bool {
+    text.as_bytes()
+        .get(..start.len())
+        .is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
 }
 
 fn has_quotes(record: &Record) -> bool {
@@ -67,8 +87,11 @@ fn has_quotes(record: &Record) -> bool {
 }
 
 fn is_total(record: &Record) -> bool {
-    let label = record.label().trim_end_matches(':');
-    TOTALS.iter().any(|total| total.eq_ignore_ascii_case(label))
+    let label = record.label();
+    TOTALS.iter().any(|total| {
+        starts_with(label, total)
+            && matches!(label.as_bytes().get(total.len()), None | Some(b':' | b' '))
+    })
 }
 
 pub struct Survey<'a> {
@@ -85,6 +108,9 @@ pub struct Survey<'a> {
     pub too_wide: Sighting,
     ragged: u64,
     stray_quotes: Sighting,
+    subtotals: Sighting,
+    /// The latest row, if it has no value in the first column.
+    unlabelled: Option<Record>,
     pub notes: Vec<Message>,
 }
 
@@ -109,10 +135,13 @@ impl<'a> Survey<'a> {
             too_wide: Sighting::default(),
             ragged: 0,
             stray_quotes: Sighting::default(),
+            subtotals: Sighting::default(),
+            unlabelled: None,
             notes: Vec::new(),
         };
         let mut role_of = roles(layout, options, format);
         let (mut count, mut empty, mut is_set_off) = (0_u64, Sighting::default(), false);
+        let mut filler = Sighting::default();
         survey.keys = source.read(&mut |record| {
             count += 1;
             if count.is_multiple_of(PROGRESS_RECORDS) {
@@ -122,6 +151,17 @@ impl<'a> Survey<'a> {
             let role = role_of(record);
             match role {
                 Role::Row => survey.offer(record, is_set_off)?,
+                Role::Filler => {
+                    filler.add(record.line, record.label());
+                    // Who counts the lines of a footer counts these too.
+                    match options.footer {
+                        Some(lines @ 1..) => survey.hold(record, lines)?,
+                        None if !survey.footer.is_empty() => {
+                            survey.hold(record, FOOTER_ROWS_MAX)?
+                        }
+                        _ => {}
+                    }
+                }
                 Role::StoredHeader => survey.rows += 1,
                 Role::Empty if record.len() > 1 => empty.add(record.line, ""),
                 Role::Empty | Role::Above => {}
@@ -131,8 +171,9 @@ impl<'a> Survey<'a> {
         })?;
         if options.footer.is_none() {
             survey.check_footer();
+            survey.check_unlabelled();
         }
-        survey.sum_up(&empty);
+        survey.sum_up(&empty, &filler);
         Ok(survey)
     }
 
@@ -143,6 +184,11 @@ impl<'a> Survey<'a> {
                 true => FOOTER_ROWS_MAX,
                 false => 0,
             });
+        self.hold(record, held)
+    }
+
+    /// Keeps the last `held` records back, this one among them.
+    fn hold(&mut self, record: &Record, held: usize) -> Result<(), Message> {
         self.release(held.saturating_sub(1));
         if held == 0 {
             self.take(record);
@@ -159,7 +205,9 @@ impl<'a> Survey<'a> {
         while self.footer.len() > kept
             && let Some(record) = self.footer.pop_front()
         {
-            self.take(&record);
+            if !(drops_filler(self.options, self.format) && self.layout.is_filler(&record)) {
+                self.take(&record);
+            }
         }
     }
 
@@ -175,7 +223,9 @@ impl<'a> Survey<'a> {
         let is_apart = is_set_off || !self.footer.is_empty();
         let is_remark = record.len() == 1
             && self.format == Format::Csv
-            && (is_comment(record) || label.ends_with(" rows)"))
+            && (is_comment(record) || label.starts_with('(') && label.contains(" row"))
+            || REMARKS.iter().any(|start| starts_with(label, start))
+                && record.filled().count() == 1
             || is_apart
                 && record.filled().count() == 1
                 && !is_typed(label)
@@ -183,21 +233,35 @@ impl<'a> Survey<'a> {
         self.layout.names.is_some() && (is_remark || is_total(record))
     }
 
+    /// Whether the values of a column so far add up to so many `times` this number.
+    fn is_sum(&self, at: usize, text: &str, times: f64) -> bool {
+        let amount = number::split_unit(text).map_or(text.to_owned(), |(amount, _)| amount);
+        [Mark::Point, Mark::Comma].into_iter().any(|mark| {
+            let found = number::parse(&amount, mark).zip(self.columns.get(at));
+            found.is_some_and(|(number, column)| {
+                let sum = number.real * times;
+                sum != 0.0 && (sum - column.sum(mark)).abs() <= sum.abs() * 1e-9
+            })
+        })
+    }
+
+    /// A sum without a label may be a coincidence, so it stays.
+    fn check_unlabelled(&mut self) {
+        let Some(last) = self.unlabelled.take().filter(|_| self.rows > 2) else { return };
+        if let Some((_, sum)) = last.filled().find(|(at, text)| self.is_sum(*at, text, 2.0)) {
+            let text =
+                format!("the last row is imported, though {} is the sum of the others", shown(sum));
+            let lines = self.footer.len() + 1;
+            self.notes.push(Message::at(last.line, text).hint("footer", lines, "leaves it out"));
+        }
+    }
+
     /// A row called "Total" is left out only if it has the sum of a column.
     fn check_footer(&mut self) {
         if let Some(at) = self.footer.iter().rposition(is_total) {
             self.release(self.footer.len() - at);
             let total = &self.footer[0];
-            let is_sum = |(at, text): (usize, &str)| {
-                [Mark::Point, Mark::Comma].into_iter().any(|mark| {
-                    let found = number::parse(text, mark).zip(self.columns.get(at));
-                    found.is_some_and(|(number, column)| {
-                        number.real != 0.0
-                            && (number.real - column.sum(mark)).abs() <= number.real.abs() * 1e-9
-                    })
-                })
-            };
-            if !total.filled().skip(1).any(is_sum) {
+            if !total.filled().skip(1).any(|(at, text)| self.is_sum(at, text, 1.0)) {
                 let text = format!(
                     "the row {} is imported: it is not the sum of the others",
                     shown(total.label())
@@ -232,6 +296,12 @@ impl<'a> Survey<'a> {
         for (column, cell) in self.columns.iter_mut().zip(record.cells()) {
             column.take(cell, line, self.options, self.is_thorough);
         }
+        if self.format != Format::Json {
+            self.unlabelled = record.get(0).text.is_empty().then(|| record.clone());
+            if starts_with(record.label(), "subtotal") {
+                self.subtotals.add(line, record.label());
+            }
+        }
         if record.has_stray_quote {
             let stray = record.filled().find(|(_, text)| text.starts_with(['"', '\'']));
             self.stray_quotes.add(line, stray.map_or("", |(_, text)| text));
@@ -251,7 +321,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn sum_up(&mut self, empty: &Sighting) {
+    fn sum_up(&mut self, empty: &Sighting, filler: &Sighting) {
         if self.ragged > NAMED_LINES_MAX as u64 {
             let (many, few) = (self.too_wide.count, self.ragged - self.too_wide.count);
             self.notes.push(Message::new(format!(
@@ -265,6 +335,22 @@ impl<'a> Survey<'a> {
                 "yes",
                 "imports such rows",
             ));
+        }
+        if filler.any() {
+            let (sample, lines) = (shown(&filler.sample), counted(filler.count, "line"));
+            let text =
+                format!("{sample} is left out as a ruler, comment or repeated header ({lines})");
+            self.notes.push(Message::at(filler.line, text).hint(
+                "empty_rows",
+                "yes",
+                "imports such lines",
+            ));
+        }
+        if self.subtotals.any() {
+            let Sighting { count, line, sample } = &self.subtotals;
+            let (sample, rows) = (shown(sample), counted(*count, "row"));
+            let text = format!("{sample} is imported, so a sum may count values twice ({rows})");
+            self.notes.push(Message::at(*line, text));
         }
         let Sighting { count, line, sample } = &self.stray_quotes;
         if *count > 0 {

@@ -174,6 +174,109 @@ fn what_surrounds_a_table_is_left_out_with_a_note() {
 }
 
 #[test]
+fn lines_between_the_rows_are_left_out_with_a_note() {
+    let rows = "a,b('x',1)('y',2)";
+    check(&[
+        ("a,b\nx,1\n\u{feff}a,b\ny,2\n", "", rows, "3: \"\\u{feff}a\" is left out"),
+        ("a,b\nx,y\na,b\n", "empty_rows=yes", "a,b('x','y')('a','b')", ""),
+        ("a,b\nx,1\n# later\ny,2\n", "", rows, "empty_rows=yes"),
+        ("| a | b |\n|---|--:|\n| x | 1 |\n| y | 2 |\n", "header=1", rows, "ruler"),
+        (" a | b\n---+---\n x | 1\n y | 2\n(2 rows)\n", "", rows, "ruler"),
+        ("+---+---+\n| a | b |\n+---+---+\n| x | 1 |\n| y | 2 |\n+---+---+\n", "", rows, "ruler"),
+        ("a,b\n----,-\nx,1\ny,2\n\n(2 rows affected)\n", "", rows, "6: the footer"),
+        ("a,b\nx,1\ny,2\n---,---\nall,3\n", "footer=2", rows, "ruler"),
+        ("a,b\nx,1\n---,\n-,-\n", "", "a,b('x',1)('---',NULL)('-',NULL)", "no value"),
+        ("a,b\nx,1\ny,2\nExported by z,\n", "", rows, "4: the footer"),
+        ("a,b\nx,1\ny,2\nTotal sales,3\n", "", rows, "4: the footer"),
+        ("a,b\nx,$1\ny,$2\nTotal,$3\n", "type=b:integer", rows, "4: the footer"),
+    ]);
+}
+
+#[test]
+fn what_may_not_be_a_row_is_named() {
+    check(&[
+        ("a,b\nx,1\ny,2\n,3\n", "", "a,b('x',1)('y',2)(NULL,3)", "footer=1"),
+        ("a,b\nx,1\nSubtotal,1\ny,2\n", "", "a,b('x',1)('Subtotal',1)('y',2)", "twice"),
+        ("c,d\na,b\nx,1\n", "", "c,d('a','b')('x','1')", "skip=1 takes the names"),
+        ("Sales\n\na\n1\n", "", "Sales(NULL)('a')('1')", "skip=2 takes the names"),
+        ("Sales\n\na\n1\n", "skip=2", "a(1)", ""),
+        ("a,b;;\nx,y;;\n", "", "a,b('x,y')", "separator=comma"),
+        ("\"a,b\"\n\"x,y\"\n", "", "a,b('x,y')", "whole lines"),
+        ("a:b\nx:y\n", "", "a:b('x:y')", "separator=:"),
+        ("\n<table><tr>", "", "", "a web page"),
+        ("CREATE TABLE t(a);\n", "", "", "/db/load"),
+        ("Create table now\n1\n", "format=csv", "Create table now(1)", ""),
+        (r#"{"data":[[1],[2]]}"#, "", "data('[[1],[2]]')", "key=data"),
+        (r#"{"a":{"0":1,"1":2}}"#, "", r#"a('{"0":1,"1":2}')"#, "one row"),
+    ]);
+}
+
+#[test]
+fn habits_of_exporters_do_not_change_the_table() {
+    check(&[
+        ("a\r\r\n1\r\r\n2\r\r\n", "", "a(1)(2)", ""),
+        ("a,b\n=\"007\",=1+1\n", "", "a,b('007','=1+1')", ""),
+        ("a\u{200b},b\nx,1\n", "", "a,b('x',1)", ""),
+        ("\"a\",\"b\"\n\"\",\"1\"\n", "", "a,b(NULL,1)", ""),
+        ("\"a\",\"b\"\n\"\",\"1\"\n", "null=", "a,b('',1)", ""),
+        ("\"a\",\"b\"\n\"\",1\n", "", "a,b('',1)", ""),
+        ("a    b\nx    1\n yy 22 \n", "separator=space", "a,b('x',1)('yy',22)", ""),
+        ("a b c\nx  1\n", "separator=space", "a,b,c('x',NULL,1)", ""),
+    ]);
+}
+
+#[test]
+fn legacy_encodings_are_recognised() {
+    for (label, name, text) in [
+        ("windows-1251", "название", "Чёрный чай с лимоном"),
+        ("shift_jis", "名前", "お茶とケーキ"),
+        ("gbk", "名称", "北京市的绿茶和蛋糕"),
+        ("euc-kr", "이름", "녹차와 케이크"),
+        ("windows-1250", "název", "Příliš žluťoučký kůň"),
+        ("windows-1252", "Größe", "Crème brûlée à 3 €, süß, São João"),
+        ("windows-1252", "a", "£3.50 £4 £5 £6 £7 £8 £9 £10 £11"),
+        ("windows-1252", "a", "5 µg/m³ ±2 ©2024 ® ¥300"),
+    ] {
+        let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).expect("known");
+        let (table, told) = import(&encoding.encode(&format!("{name};n\n{text};1\n")).0, "");
+        assert_eq!(table, format!("{name},n('{text}',1)"), "{told}");
+        assert!(told.contains("encoding="), "{told}");
+    }
+}
+
+#[test]
+fn dates_are_read_in_many_spellings() {
+    for (written, stored) in [
+        ("Tuesday, March 5, 2024", "2024-03-05"),
+        ("Tue, 05 Mar 2024 10:00:00 +0130", "2024-03-05 10:00:00+01:30"),
+        ("2024-03-05 10:00:00.5-01", "2024-03-05 10:00:00.5-01:00"),
+        ("2024-03-05 10:00:00 UTC", "2024-03-05 10:00:00Z"),
+        ("2024-03-05T10:00:00.123+01:00", "2024-03-05T10:00:00.123+01:00"),
+        ("May 5, 2024 at 2:30 p.m.", "2024-05-05 14:30"),
+        ("5. März 2024", "2024-03-05"),
+        ("1er juil. 2024", "2024-07-01"),
+        ("5 de enero de 2024", "2024-01-05"),
+        ("2024年3月5日", "2024-03-05"),
+        ("2024. 03. 05.", "2024-03-05"),
+        ("5 jui 2024", "5 jui 2024"),
+    ] {
+        let (table, _) = import(format!("a;b\nx;{written}\n").as_bytes(), "");
+        assert_eq!(table, format!("a,b('x','{stored}')"));
+    }
+    check(&[("a\n2024-03-05\nNA\n", "", "a('2024-03-05')(NULL)", "means no value")]);
+}
+
+#[test]
+fn a_sheet_keeps_leading_zeros_and_names_what_is_missing() {
+    let (table, told) = import(include_bytes!("../../tests/inputs/formats.xlsx"), "");
+    assert_eq!(table, "region,zip,2024-01-01,twice('North','00501',1,NULL)(NULL,'12345',2,NULL)");
+    assert!(
+        told.contains("2: cells are merged") && told.contains("2: the saved results"),
+        "{told}"
+    );
+}
+
+#[test]
 fn numbers_are_read_or_named() {
     check(&[
         ("a;b\nx;1.200\ny;15\n", "", "", "2: column \"b\": \"1.200\" is ambiguous"),
@@ -182,6 +285,8 @@ fn numbers_are_read_or_named() {
         ("a,b\nx,1.234\n", "", "a,b('x',1.234)", ""),
         ("a,b\nx,\"1,234\"\n", "", "a,b('x',1234)", "decimal=comma"),
         ("a\tb\nx\t1.200\ny\t15\n", "", "a,b('x',1.2)('y',15)", "decimal=comma"),
+        ("a|b\nx|1.200\ny|2.345\n", "", "a,b('x',1.2)('y',2.345)", "decimal=comma"),
+        ("a,b\nx,1.234\ny,980\n", "", "a,b('x',1.234)('y',980)", "decimal=comma"),
         ("a\n3,50\n12,75\n", "", "a(3.5)(12.75)", "read as 3.5"),
         ("a;b\n1\u{a0}234,5;1'000\n(2,5);−3\n", "", "a,b(1234.5,1000)(-2.5,-3)", ""),
         ("a;b\nx;1,5\ny;2.5\n", "", "a,b('x','1,5')('y','2.5')", "another decimal mark"),

@@ -12,7 +12,10 @@ pub struct Dialect {
     pub separator: Option<u8>,
     pub quote: Quote,
     /// Spaces around a field without quotes are no part of it.
+    /// If spaces separate, several count as one.
     pub trims: bool,
+    /// Even numbers have quotes, so `""` is the only way to write NULL.
+    pub quotes_all: bool,
 }
 
 /// The separator that Excel names in a first line `sep=;`, and the bytes of that line.
@@ -58,12 +61,15 @@ impl Dialect {
     ) -> Result<Option<(usize, u64)>, Message> {
         let (bytes, separator) = (text.as_bytes(), self.separator.unwrap_or(b'\n'));
         let is_end = |byte: &u8| *byte == separator || *byte == b'\n' || *byte == b'\r';
-        let behind_spaces = |at: usize| {
-            at + bytes[at..].iter().take_while(|byte| **byte == b' ' && separator != b' ').count()
-        };
+        let behind_run =
+            |at: usize| at + bytes[at..].iter().take_while(|byte| **byte == b' ').count();
+        let behind_spaces = |at: usize| if separator == b' ' { at } else { behind_run(at) };
         let quote = if self.quote == Quote::Single { b'\'' } else { b'"' };
         let (mut at, mut lines) = (0, 1);
         while record.len() < FIELDS_MAX {
+            if self.trims && separator == b' ' {
+                at = behind_run(at);
+            }
             let (open, mut end) = (behind_spaces(at), None);
             if bytes.get(open) == Some(&quote) && self.quote != Quote::None {
                 match self.closing(bytes, open) {
@@ -76,6 +82,9 @@ impl Dialect {
                             record.has_padded_quote |= open > at;
                             match has_escapes {
                                 true => record.push(Kind::Quoted, &self.unescaped(inner, quote)),
+                                false if self.quotes_all && inner.is_empty() => {
+                                    record.push(Kind::Null, "")
+                                }
                                 false => record.push(Kind::Quoted, inner),
                             }
                         }
@@ -93,12 +102,24 @@ impl Dialect {
             let end = end.unwrap_or_else(|| {
                 let end = bytes[at..].iter().position(is_end).map_or(bytes.len(), |n| at + n);
                 let field = if self.trims { text[at..end].trim() } else { &text[at..end] };
-                record.push(if field.is_empty() { Kind::Null } else { Kind::Bare }, field);
+                match field.as_bytes() {
+                    [] => record.push(Kind::Null, ""),
+                    // Exports for Excel protect leading zeros in this way.
+                    [b'=', b'"', digits @ .., b'"']
+                        if self.quote != Quote::None
+                            && digits.iter().all(u8::is_ascii_alphanumeric) =>
+                    {
+                        record.push(Kind::Text, &field[2..field.len() - 1]);
+                    }
+                    _ => record.push(Kind::Bare, field),
+                }
                 end
             });
             match bytes[end..] {
-                [] | [b'\r'] if !is_all => return Ok(None),
+                [] | [b'\r'] | [b'\r', b'\r'] if !is_all => return Ok(None),
                 [] => return Ok(Some((end, lines))),
+                // Python on Windows writes this, unless it is told not to.
+                [b'\r', b'\r', b'\n', ..] => return Ok(Some((end + 3, lines))),
                 [b'\r', b'\n', ..] => return Ok(Some((end + 2, lines))),
                 [b'\r' | b'\n', ..] => return Ok(Some((end + 1, lines))),
                 _ => at = end + 1,

@@ -48,13 +48,14 @@ impl Shape {
         text: Text,
         skip: usize,
         key: Option<&str>,
+        notes: &mut Vec<Message>,
     ) -> Result<(Shape, Option<Choice>), Message> {
         let (mut tokens, mut shape) = (Tokens::new(text), Shape::default());
         if tokens.peek()? != Some(b'[') {
             shape.skipped_lines = skip as u64;
             shape.skip_lines(&mut tokens)?;
         }
-        let mut arrays = Vec::new();
+        let (mut arrays, mut depth) = (Vec::new(), 0);
         if tokens.take(b'[')? {
             shape.has_keys = tokens.peek()? == Some(b'{');
             if !matches!(tokens.peek()?, Some(b'{' | b'[')) {
@@ -63,9 +64,16 @@ impl Shape {
             }
         } else if tokens.peek()?.is_some() {
             shape.has_keys = true;
-            find_arrays(&mut tokens, &mut Vec::new(), &mut arrays)?;
+            depth = find_arrays(&mut tokens, &mut Vec::new(), &mut arrays)?;
         }
         let has_objects = arrays.iter().any(|array| array.has_keys);
+        if key.is_none() && !has_objects && depth > 1 && tokens.peek()?.is_none() {
+            let note = Message::new("the file is one object, and becomes one row with JSON in it");
+            notes.push(match arrays.iter().max_by_key(|array| array.items) {
+                Some(array) => note.hint("key", array.path.join("."), "makes rows of that array"),
+                None => note,
+            });
+        }
         if key == Some(WHOLE) || key.is_none() && (!has_objects || tokens.peek()?.is_some()) {
             return Ok((shape, None));
         }
@@ -112,11 +120,13 @@ fn count_items(tokens: &mut Tokens) -> Result<usize, Message> {
     Ok(count)
 }
 
+/// Gives the levels of arrays and objects, as far as it has looked.
 fn find_arrays(
     tokens: &mut Tokens,
     path: &mut Vec<String>,
     found: &mut Vec<Array>,
-) -> Result<(), Message> {
+) -> Result<usize, Message> {
+    let mut depth = 1;
     if tokens.take(b'[')? {
         let (first, items) = (tokens.peek()?, count_items(tokens)?);
         if matches!(first, Some(b'{' | b'[')) && found.len() < ARRAYS_MAX {
@@ -127,13 +137,14 @@ fn find_arrays(
         while tokens.next_item(b'}', &mut count)? {
             tokens.key(&mut key)?;
             path.push(key.chars().take(KEY_BYTES_MAX).collect());
-            find_arrays(tokens, path, found)?;
+            depth = depth.max(1 + find_arrays(tokens, path, found)?);
             path.pop();
         }
     } else {
         tokens.skip_value()?;
+        depth = 0;
     }
-    Ok(())
+    Ok(depth)
 }
 
 /// Makes records, in which each key has a fixed position.

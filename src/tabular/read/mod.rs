@@ -25,8 +25,9 @@ const OTHER_WORKBOOK: &str =
     "an office document that is not xlsx, or has a password: save it as xlsx or CSV";
 const OTHER_PACKING: &str = "compressed twice, or not with gzip or zip: unpack it first";
 const MARKUP: &str = "XML or a web page: save the table as CSV";
+const SQL: &str = "SQL: run it with .read or /db/load";
 /// The first bytes of files that people mistake for tables, and what they are.
-const FOREIGN: [(&[u8], &str); 14] = [
+const FOREIGN: [(&[u8], &str); 19] = [
     (b"SQLite format 3\0", "a SQLite database: load it with .restore or /db/load"),
     (b"\xd0\xcf\x11\xe0", OTHER_WORKBOOK),
     (b"PAR1\x15", "a Parquet file: save the table as CSV"),
@@ -34,6 +35,11 @@ const FOREIGN: [(&[u8], &str); 14] = [
     (b"<?xml", MARKUP),
     (b"<!doctype", MARKUP),
     (b"<html", MARKUP),
+    (b"<table", MARKUP),
+    (b"PRAGMA foreign_keys", SQL),
+    (b"BEGIN TRANSACTION;", SQL),
+    (b"CREATE TABLE ", SQL),
+    (b"INSERT INTO ", SQL),
     (GZIP, OTHER_PACKING),
     (ZIP, "a workbook or an archive inside of a compressed file: unpack it first"),
     (b"PK\x05\x06", "an empty archive"),
@@ -124,21 +130,29 @@ impl Source {
     pub fn open(input: Input, name: &str, options: &Options) -> Result<Source, Message> {
         let (mut choices, mut notes, mut dialect) = (Vec::new(), Vec::new(), Dialect::default());
         let reader = if let Some(mut content) = unpack(&input, options, &mut choices)? {
-            refuse_foreign(&content.start()?)?;
+            refuse_foreign(&content.start()?, options)?;
             let encoding = text::encoding(&mut content, options.encoding, &mut notes)?;
             let name = choices.first().map_or(name, Choice::name).to_lowercase();
             let ending = name.trim_end_matches(".gz").rsplit_once('.').map_or("", |(_, end)| end);
             let is_json = match (options.format, ending) {
                 (Some(format), _) => format == Format::Json,
                 (None, "json" | "jsonl" | "ndjson") => true,
-                (None, "csv" | "tsv") => false,
+                (None, "csv" | "tsv") => {
+                    if json::is_json(Text::new(&mut content, encoding)?) {
+                        let note =
+                            Message::new("the file has the name of CSV, but starts like JSON");
+                        notes.push(note.hint("format", "json", "reads it so"));
+                    }
+                    false
+                }
                 (None, _) => json::is_json(Text::new(&mut content, encoding)?),
             };
             let text = Text::new(&mut content, encoding)?;
             if is_json {
                 let is_lines = matches!(ending, "jsonl" | "ndjson");
                 let key = options.key.as_deref().or(is_lines.then_some(json::WHOLE));
-                let (shape, choice) = json::Shape::of(text, options.skip.unwrap_or(0), key)?;
+                let (shape, choice) =
+                    json::Shape::of(text, options.skip.unwrap_or(0), key, &mut notes)?;
                 choices.extend(choice);
                 Reader::Json(content, encoding, shape)
             } else {
@@ -147,7 +161,8 @@ impl Source {
                 Reader::Csv(content, encoding)
             }
         } else {
-            let (workbook, choice) = Workbook::open(input.clone(), options.sheet.as_deref())?;
+            let (workbook, choice) =
+                Workbook::open(input.clone(), options.sheet.as_deref(), &mut notes)?;
             choices.push(choice);
             Reader::Sheet(Box::new(workbook))
         };
@@ -237,12 +252,14 @@ fn unpack(
     Ok(Some(Content::Member(archive, index)))
 }
 
-fn refuse_foreign(start: &[u8]) -> Result<(), Message> {
+fn refuse_foreign(start: &[u8], options: &Options) -> Result<(), Message> {
+    let start = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start).trim_ascii_start();
     let has = |at: usize, magic: &[u8]| {
         start.get(at..at + magic.len()).is_some_and(|found| found.eq_ignore_ascii_case(magic))
     };
     let is_tar = has(257, b"ustar\0") || has(257, b"ustar  \0");
     let found = FOREIGN.iter().find(|(magic, _)| has(0, magic)).map(|(_, what)| *what);
+    let found = found.filter(|what| options.format.is_none() || ![SQL, MARKUP].contains(what));
     match found.or(is_tar.then_some("a tar archive: unpack it first")) {
         Some(what) => Err(Message::new(format!("this is {what}"))),
         None => Ok(()),

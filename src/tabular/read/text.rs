@@ -3,10 +3,14 @@
 use super::input::Content;
 use crate::tabular::message::Message;
 use crate::text::file::{is_utf32, utf16};
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, WINDOWS_1252};
-use std::io::{self, Read};
+use std::collections::HashSet;
+use std::io::{self, BufRead, BufReader, Read};
 
 const PIECE_BYTES: usize = 64 * 1024;
+/// With fewer different letters, a guess is worse than the Windows-1252 of Western Excel.
+const GUESS_LETTERS_MIN: usize = 5;
 
 /// A window on the text of a file.
 pub struct Text<'a> {
@@ -124,20 +128,42 @@ pub fn encoding(
     }
     let Some(line) = first else { return Ok(encoding) };
     let is_mostly_right = known.is_some() || (beyond_ascii - text.damaged) * 4 >= text.damaged;
-    let (encoding, note) = match is_mostly_right {
-        true => (
-            encoding,
-            format!("some characters are damaged, first in line {line}. They become \u{fffd}"),
-        ),
-        // Excel writes it.
-        false => {
-            (WINDOWS_1252, format!("line {line} is not UTF-8. The file is read as Windows-1252"))
-        }
-    };
-    notes.push(Message::new(note).hint(
-        "encoding",
-        "windows-1251",
-        "or the like names another encoding",
-    ));
+    drop(text);
+    if is_mostly_right {
+        let text =
+            format!("some characters are damaged, first in line {line}. They become \u{fffd}");
+        notes.push(Message::new(text).hint(
+            "encoding",
+            "windows-1252",
+            "or the like names another encoding",
+        ));
+        return Ok(encoding);
+    }
+    let (guess, letters) = guess(content)?;
+    let encoding = if letters < GUESS_LETTERS_MIN { WINDOWS_1252 } else { guess };
+    let other = [guess, WINDOWS_1252].into_iter().find(|other| *other != encoding);
+    let name = encoding.name().replace("windows", "Windows");
+    let note = Message::new(format!("line {line} is not UTF-8. The file is read as {name}"));
+    let other = other.map_or("windows-1250", Encoding::name);
+    notes.push(note.hint("encoding", other, "or the like names another encoding"));
     Ok(encoding)
+}
+
+/// The most likely encoding of the first lines that are not ASCII, and how many letters show it.
+fn guess(content: &mut Content) -> io::Result<(&'static Encoding, usize)> {
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    let (mut input, mut line) = (BufReader::new(content.open()?), Vec::new());
+    let (mut fed, mut letters) = (0, HashSet::<u8>::new());
+    while fed < PIECE_BYTES
+        && input.by_ref().take(PIECE_BYTES as u64).read_until(b'\n', &mut line)? > 0
+    {
+        if !line.is_ascii() {
+            detector.feed(&line, false);
+            fed += line.len();
+            // Signs such as £ and ³ are letters in other encodings, and mislead the detector.
+            letters.extend(line.iter().filter(|byte| matches!(byte, 0x81..=0x9f | 0xc0..)));
+        }
+        line.clear();
+    }
+    Ok((detector.guess(None, Utf8Detection::Deny), letters.len()))
 }

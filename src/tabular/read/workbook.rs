@@ -2,9 +2,9 @@
 
 use super::Choice;
 use super::input::{Input, UNPACKED_BYTES_MAX, Unpacked, damaged};
-use crate::tabular::message::Message;
+use crate::tabular::message::{Message, counted};
 use crate::tabular::record::{Kind, Record, Visit};
-use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx};
+use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Style, Xlsx};
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Read};
@@ -16,8 +16,11 @@ const PART_BYTES_MAX: u64 = 64 << 20;
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 /// Sixteen times what Excel allows.
 const ROWS_MAX: u64 = 1 << 24;
+const PADDED_DIGITS_MAX: usize = 32;
 /// So many rows show whether a sheet has a table.
 const GLANCE_ROWS: u64 = 50;
+/// The library keeps the ranges of merged cells in memory.
+const MERGES_MAX: u64 = 1 << 20;
 /// The serial number of the year 10000.
 const DAYS_MAX: f64 = 2_958_466.0;
 
@@ -26,14 +29,25 @@ pub struct Workbook {
     sheet: String,
 }
 
+/// What all sheets together have. Only then is a sheet read once more for a note.
+#[derive(Default)]
+struct Features {
+    has_formulas: bool,
+    merges: u64,
+}
+
 fn unreadable(error: impl Display) -> Message {
     Message::new(format!("the workbook cannot be read: {error}. Save the sheet as CSV"))
 }
 
 impl Workbook {
     /// Unless a sheet is `wanted`, it chooses the first visible one that has a table.
-    pub fn open(input: Input, wanted: Option<&str>) -> Result<(Workbook, Choice), Message> {
-        check_sizes(input.clone()).map_err(unreadable)?;
+    pub fn open(
+        input: Input,
+        wanted: Option<&str>,
+        notes: &mut Vec<Message>,
+    ) -> Result<(Workbook, Choice), Message> {
+        let features = check_sizes(input.clone()).map_err(unreadable)?;
         let book = Xlsx::new(input).map_err(unreadable)?;
         let mut sheets = book.sheets_metadata().to_vec();
         sheets.retain(|sheet| sheet.typ == SheetType::WorkSheet);
@@ -54,7 +68,41 @@ impl Workbook {
         let names = sheets.into_iter().map(|sheet| sheet.name).collect();
         let choice = Choice::new("sheet", names, wanted, best)?;
         choice.name().clone_into(&mut workbook.sheet);
+        if features.has_formulas {
+            notes.extend(workbook.uncomputed_formulas()?);
+        }
+        if (1..MERGES_MAX).contains(&features.merges) {
+            notes.extend(workbook.merged_rows()?);
+        }
         Ok((workbook, choice))
+    }
+
+    /// Programs that write workbooks save no result with a formula, or 0.
+    fn uncomputed_formulas(&mut self) -> Result<Option<Message>, Message> {
+        let mut cells = self.book.worksheet_cells_reader(&self.sheet).map_err(unreadable)?;
+        let mut first = None;
+        while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(unreadable)? {
+            if cell.formula.is_some() {
+                if spelled(&cell.value).is_some_and(|(_, text)| text != "0") {
+                    return Ok(None);
+                }
+                first.get_or_insert(u64::from(cell.pos.0) + 1);
+            }
+        }
+        let text = "the saved results of all formulas are empty or 0. If that is wrong, \
+                    recalculate the workbook in a spreadsheet and save it";
+        Ok(first.map(|line| Message::at(line, text)))
+    }
+
+    /// The value is not repeated, since a sum would count it several times.
+    fn merged_rows(&mut self) -> Result<Option<Message>, Message> {
+        let mut ranges = self.book.merge_cells_by_sheet_name(&self.sheet).map_err(unreadable)?;
+        ranges.retain(|range| range.end.0 > range.start.0);
+        let places = counted(ranges.len() as u64, "place");
+        let text =
+            format!("cells are merged over rows ({places}): the rows below the first have NULL");
+        let first = ranges.iter().map(|range| u64::from(range.start.0) + 1).min();
+        Ok(first.map(|line| Message::at(line, text)))
     }
 
     /// Visits empty rows too, so that lines are counted as in the spreadsheet.
@@ -62,8 +110,16 @@ impl Workbook {
         let mut cells = self.book.worksheet_cells_reader(&self.sheet).map_err(unreadable)?;
         let mut record = Record::default();
         record.reset(1);
-        while let Some(cell) = cells.next_cell().map_err(unreadable)? {
-            let Some((kind, text)) = spelled(cell.get_value()) else { continue };
+        let digits: Vec<usize> = cells.styles().iter().map(padded_digits).collect();
+        while let Some((cell, style)) = cells.next_cell_with_style_id().map_err(unreadable)? {
+            let Some((mut kind, mut text)) = spelled(cell.get_value()) else { continue };
+            if let Some(digits) = digits.get(style).filter(|digits| **digits > text.len())
+                && kind == Kind::Number
+                && text.bytes().all(|byte| byte.is_ascii_digit())
+            {
+                (kind, text) =
+                    (Kind::Quoted, format!("{}{text}", "0".repeat(digits - text.len())).into());
+            }
             let (row, column) = cell.get_position();
             let line = u64::from(row) + 1;
             if !(record.line..=ROWS_MAX).contains(&line) {
@@ -81,8 +137,19 @@ impl Workbook {
     }
 }
 
+/// The length of a number format such as `00000`, which gives postal codes their leading zeros.
+fn padded_digits(style: &Style) -> usize {
+    let code = style.number_format.as_ref().map_or("", |format| &format.format_code);
+    if code.len() <= PADDED_DIGITS_MAX && code.bytes().all(|byte| byte == b'0') {
+        code.len()
+    } else {
+        0
+    }
+}
+
 /// Unpacks the XML once without keeping it, since the library has no limits.
-fn check_sizes(input: Input) -> io::Result<()> {
+fn check_sizes(input: Input) -> io::Result<Features> {
+    let mut features = Features::default();
     let mut archive = ZipArchive::new(input).map_err(damaged)?;
     let (mut left, mut text) = (UNPACKED_BYTES_MAX, Vec::new());
     for index in 0..archive.len() {
@@ -105,9 +172,15 @@ fn check_sizes(input: Input) -> io::Result<()> {
                 }
                 Err(error) => return Err(in_part(&error)),
             }
+            let tag = text.split(|byte| b" >/".contains(byte)).next().unwrap_or_default();
+            match tag.rsplit(|byte| *byte == b':').next() {
+                Some(b"f") => features.has_formulas = true,
+                Some(b"mergeCell") => features.merges += 1,
+                _ => {}
+            }
         }
     }
-    Ok(())
+    Ok(features)
 }
 
 fn spelled<'a>(value: &'a DataRef) -> Option<(Kind, Cow<'a, str>)> {
