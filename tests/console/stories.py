@@ -250,6 +250,9 @@ def a_result_that_is_too_large_ends_with_a_reason(page, node):
     while node.client().call("GET", "/status?key=store.sqlite3.conn_pool_stats.ro.in_use")[1].strip() != b"0":
         assert time.monotonic() < end, "the query goes on"
         page.wait_for_timeout(20)
+    write(page, "SELECT zeroblob(20000000)")
+    page.get_by_role("button", name="Run").click()
+    expect(page.get_by_text("too big. The fixed limits are 16 MiB")).to_be_visible()
 
 
 @story

@@ -50,6 +50,12 @@ fn a_skipped_header_still_names_the_columns() {
 }
 
 #[test]
+fn a_value_that_is_too_big_names_the_limit() {
+    let errors = Place::new().shell(&["SELECT zeroblob(20000000)"], "").errors;
+    assert!(errors.contains("too big. The fixed limits are 16 MiB"), "{errors}");
+}
+
+#[test]
 fn a_dry_run_shows_the_decisions_and_stores_nothing() {
     let place = Place::new();
     place.input("title-semicolon.csv");

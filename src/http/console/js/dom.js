@@ -41,7 +41,11 @@ export function select(attributes, options, chosen) {
 
 /** A box that says what went wrong, for people and for screen readers. */
 export function failure(error) {
-  return h("p", { class: "failure", role: "alert" }, error.message);
+  // The API keeps SQLite's own texts, which name no limit.
+  const limits = /(string or blob too big|statement too long)$/.test(error.message)
+    ? ". The fixed limits are 16 MiB for a row and 33 MiB for a statement."
+    : "";
+  return h("p", { class: "failure", role: "alert" }, error.message + limits);
 }
 
 /** What stands where something is still missing: a heading, a sentence, and what to do. */
