@@ -27,6 +27,7 @@ mod session;
 pub mod space;
 pub mod status;
 mod submit;
+mod temporary;
 pub mod timer;
 pub(crate) mod upgrade;
 pub mod verify;

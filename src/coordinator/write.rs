@@ -3,9 +3,11 @@
 
 use super::leader::Place;
 use super::submit::Submission;
-use super::{Coordinator, Done, Error, ReadOptions, Session};
+use super::{Coordinator, Done, Error, ReadOptions, Session, temporary};
 use crate::auth::{AccessControl, Callers};
-use crate::command::{Action, Outcome, Repeat, Request, RequestId, SessionState, StatementResult};
+use crate::command::{
+    Action, Level, Outcome, Repeat, Request, RequestId, SessionState, StatementResult,
+};
 use crate::node::handle::{AppliedEntry, ApplyDone};
 use crate::sys::random;
 use raft::{Index, LogId};
@@ -77,7 +79,19 @@ impl Coordinator {
             return done(Err(error));
         }
         request.vm_steps_max = self.vm_steps_max(options);
-        self.write_action(action(request), options, options.once, done);
+        let action = action(request);
+        let has_sessions = |_: &_| self.node().is_ok_and(|node| node.level() >= Level::THIRD);
+        let Some((batch, plan)) = temporary::as_batch(&action).filter(has_sessions) else {
+            return self.write_action(action, options, options.once, done);
+        };
+        let of_request = move |mut written: Written| {
+            if let Some(StatementResult::Batch(result)) = written.results.pop() {
+                written.results = plan.results(result.steps).map_err(Error::Request)?;
+            }
+            Ok(written)
+        };
+        let done = Box::new(move |written: Result<_, _>| done(written.and_then(of_request)));
+        self.write_action(Action::Batch(batch), options, options.once, done);
     }
 
     pub(super) fn vm_steps_max(&self, options: &ReadOptions) -> u64 {

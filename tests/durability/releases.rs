@@ -225,3 +225,8 @@ fn level_1_applies_its_recorded_log_unchanged() {
 fn level_2_applies_its_recorded_log_unchanged() {
     assert_log_gives_its_hashes("level-2");
 }
+
+#[test]
+fn level_3_applies_its_recorded_log_unchanged() {
+    assert_log_gives_its_hashes("level-3");
+}

@@ -419,7 +419,7 @@ fn temporary_tables_end_with_their_entry_and_stay_out_of_the_change_stream() {
         "CREATE TEMP TABLE child(id INTEGER PRIMARY KEY AUTOINCREMENT, x)",
         "CREATE TABLE temp.other AS SELECT 1 AS x",
         "CREATE INDEX temp.by_x ON other(x)",
-        "CREATE TRIGGER temp.copy AFTER INSERT ON main.log BEGIN INSERT INTO other VALUES (2); END",
+        "CREATE TRIGGER temp.copy AFTER INSERT ON main.log BEGIN INSERT INTO other(x) VALUES (2); END",
         "ALTER TABLE other ADD COLUMN y",
         "INSERT INTO child(x) VALUES ('from temp')",
         "INSERT INTO log SELECT x FROM child",

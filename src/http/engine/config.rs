@@ -51,8 +51,10 @@ pub const HANDSHAKES_MAX: usize = 512;
 pub const REFUSALS_MAX: usize = 32;
 /// An answer of up to this many bytes is copied behind its head, so that one call writes both.
 pub const ANSWER_COPY_BYTES_MAX: usize = 16 * 1024;
-/// Bytes of a worker's stack. SQLite and the JSON code run on it.
-pub const WORKER_STACK_BYTES: usize = 8 * 1024 * 1024;
+/// Bytes of a worker's stack. SQLite and the JSON code run on it. The writes of open transactions
+/// need as much as on the applier, where addresses suffice. Pages are touched only when used.
+pub const WORKER_STACK_BYTES: usize =
+    if cfg!(target_pointer_width = "64") { 64 } else { 8 } * 1024 * 1024;
 /// File descriptors that clients' connections must leave free for the rest of the process.
 pub const DESCRIPTORS_RESERVED: usize = 48;
 
