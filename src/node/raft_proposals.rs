@@ -110,16 +110,17 @@ impl RaftThread {
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: Instant::now() };
-        if let Some(turn) = self.turns.ended_by(&held.payload) {
-            self.proposals.held.push_back(held);
-            return self.end_turn(turn);
-        }
+        let turn = codec::turn(&held.payload);
+        let has_turn = turn.is_some_and(|id| self.turns.is_of(id));
         match goes_first {
-            false if self.turns.holds_back(&held.payload) => {
+            false if !has_turn && self.turns.holds_back(&held.payload) => {
                 self.proposals.behind_turn.push_back(held)
             }
             true => self.proposals.held.push_front(held),
             false => self.proposals.held.push_back(held),
+        }
+        if let Some(id) = turn {
+            self.end_turn(id);
         }
     }
 

@@ -47,9 +47,8 @@ impl Turns {
         self.current.is_some() && codec::has_sql(payload)
     }
 
-    /// The turn that this proposal ends, because it is its COMMIT.
-    pub(super) fn ended_by(&self, payload: &[u8]) -> Option<u64> {
-        self.current.as_ref().map(|turn| turn.id).filter(|id| codec::turn(payload) == Some(*id))
+    pub(super) fn is_of(&self, id: u64) -> bool {
+        self.current.as_ref().is_some_and(|turn| turn.id == id)
     }
 
     pub(super) fn renew(&mut self, id: u64) {
@@ -77,8 +76,13 @@ impl RaftThread {
         }
     }
 
+    /// The transaction is over. It may have gone on without waiting for its turn.
     pub(super) fn end_turn(&mut self, id: u64) {
-        if self.turns.current.as_ref().is_some_and(|turn| turn.id == id) {
+        while let Some(at) = self.turns.queue.iter().position(|asked| asked.id == id) {
+            let asked = self.turns.queue.remove(at).expect("just found");
+            (asked.done)(Ok(self.replica.commit()));
+        }
+        if self.turns.is_of(id) {
             self.next_turn();
         }
     }

@@ -126,8 +126,14 @@ impl Drop for SessionRules {
 }
 
 impl Applier {
-    /// Puts the session's PRAGMAs in force. A transaction of ours must be open.
+    /// Puts the session's PRAGMAs in force. A transaction of ours must be open, and
+    /// `uses_changes` must be set if a step may call `changes()`.
     pub fn enter_session(&mut self, session: &SessionRun) -> Result<(), Fatal> {
+        // Triggers can see SQLite's own `changes()`, which must not depend on the node. Between two
+        // steps it is too late: any write makes full-text tables flush, on this node only.
+        if self.observers.counters.uses_changes {
+            self.reset_changes()?;
+        }
         self.switch_session_settings(PragmaSettings::decode(session.state.pragmas))?;
         if session.state.defers_foreign_keys { self.defer_foreign_keys(true) } else { Ok(()) }
     }
@@ -237,7 +243,7 @@ impl Applier {
         if let Some((setting, value)) = meta.noticed.setting {
             return self.run_session_setting(session, setting, value);
         }
-        self.show_counters(&session.state, meta)?;
+        self.show_counters(&session.state);
         // These are what requests without a session see of the entries before them.
         let shown = (self.record.last_insert_id, self.record.rows_affected);
         let ran = self.run_statement(&mut run, &mut cached)?;
@@ -263,16 +269,10 @@ impl Applier {
     }
 
     /// Makes `last_insert_rowid()` and `changes()` those of the session.
-    fn show_counters(&mut self, state: &SessionState, meta: StatementInfo) -> Result<(), Fatal> {
-        self.observers.counters.uses_changes |= meta.mentions_changes;
-        if self.observers.counters.uses_changes {
-            // Triggers can see SQLite's own number, which must not depend on the node.
-            self.reset_changes()?;
-        }
+    fn show_counters(&self, state: &SessionState) {
         self.connection.set_last_insert_rowid(state.last_insert_rowid);
         let (changes, total_changes) = (state.changes, self.connection.total_changes());
         context::with(|c| c.changes.set(Changes::Hidden { changes, total_changes }));
-        Ok(())
     }
 
     fn run_session_setting(

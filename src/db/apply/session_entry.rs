@@ -2,7 +2,7 @@
 //! only if its steps give the results that its client was told.
 
 use crate::command::{
-    Batch, BatchResult, Code, Outcome, SqlError, StatementResult, StepResult, StepRows, Told,
+    Batch, BatchResult, Code, Outcome, SqlError, StatementResult, Step, StepResult, StepRows, Told,
 };
 use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
@@ -43,6 +43,8 @@ impl Applier {
         batch: &Batch,
         is_alone: bool,
     ) -> Result<Option<Outcome>, Fatal> {
+        let mentions_changes = |step: &Step| tokens::mentions(&step.statement.sql, "changes");
+        self.observers.counters.uses_changes |= batch.steps.iter().any(mentions_changes);
         let new =
             |index, seed| SessionRun::new(batch.state, index, seed, batch.vm_steps_max, is_alone);
         let result = match &batch.told {

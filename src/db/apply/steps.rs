@@ -24,11 +24,15 @@
 use crate::db::fatal::Fatal;
 use crate::db::rules::context;
 use crate::db::sqlite::{Connection, PreparedStatement, Step, bytes_written};
+use crate::sys::cancel;
 use std::cell::Cell;
 use std::sync::OnceLock;
 
 /// Steps are counted in portions of this many.
 pub const STEPS_PER_PORTION: u64 = 100;
+
+/// Steps between two looks whether the client has gone.
+const STEPS_PER_LOOK: u64 = 10_000;
 
 /// Most steps of inner statements, for one statement of a client. Some minutes.
 const INNER_STEPS_MAX: u64 = 10_000_000_000;
@@ -173,7 +177,12 @@ fn count(depth: usize) -> bool {
         let counter = if depth == own { &c.steps_left } else { &c.inner_steps_left };
         let left = counter.get();
         counter.set(left.saturating_sub(STEPS_PER_PORTION));
-        let exceeded = left < STEPS_PER_PORTION || bytes_written() > c.bytes_written_max.get();
+        // Only the statement of an open transaction runs on a thread that has a client.
+        let is_unwanted = left % STEPS_PER_LOOK < STEPS_PER_PORTION
+            && c.is_session.get()
+            && cancel::is_work_unwanted();
+        let exceeded =
+            left < STEPS_PER_PORTION || bytes_written() > c.bytes_written_max.get() || is_unwanted;
         c.steps_exceeded.set(exceeded);
         exceeded
     })

@@ -74,7 +74,8 @@ impl Layer {
         limits::set_all(&connection, 1);
         let settings = format!("PRAGMA journal_mode = MEMORY; PRAGMA cache_size = -{CACHE_KIB}");
         connection.execute(&settings).map_err(failed)?;
-        let applier = Applier::open_private(connection, record.clone(), foreign_keys)?;
+        let mut applier = Applier::open_private(connection, record.clone(), foreign_keys)?;
+        applier.observers.counters.uses_changes = true;
         let session = session_of(start);
         let mut layer = Layer { applier, overlay, snapshot, schema_version, session, time_us: 0 };
         layer.begin(record, start)?;

@@ -96,7 +96,9 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
             };
             rows.iter().map(of_row).fold(1, u128::wrapping_add)
         }
-        _ => Told::digest(result),
+        // Which of several errors is found first depends on the order too.
+        (Agreed::Rows, Err(error)) => Told::digest(&Err(SqlError::new(error.code, ""))),
+        (Agreed::All, _) => Told::digest(result),
     }
 }
 

@@ -410,6 +410,21 @@ fn counters_belong_to_the_session() {
 }
 
 #[test]
+fn a_full_text_index_does_not_depend_on_whether_a_node_has_seen_changes_called() {
+    let hashes = [false, true].map(|restarts| {
+        let mut node = Db::new(&SCHEMA).node;
+        node.one(Action::Batch(batch(&["SELECT changes()"])));
+        if restarts {
+            node = node.restart();
+        }
+        let insert = "INSERT INTO words VALUES ('word')";
+        node.one(Action::Batch(batch(&["BEGIN", insert, insert, insert, "COMMIT"])));
+        hash::of_connection(node.writer.connection()).unwrap()
+    });
+    assert_eq!(hashes[0], hashes[1]);
+}
+
+#[test]
 fn temporary_tables_end_with_their_entry_and_stay_out_of_the_change_stream() {
     let mut db = Db::new(&SCHEMA);
     db.node.one(Action::KeepChanges(KeepChanges { bytes_max: 1 << 20, age_max: 0 }));
