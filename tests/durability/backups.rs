@@ -269,7 +269,8 @@ fn a_node_without_its_data_does_not_look_healthy() {
     fails_to_start(&launch, "is not a valid SQLite file");
     let flag = place.configure("auto-restore", &json!({"continue_on_failure": true}));
     let node = place.launch("n2", &[&flag]).start();
-    assert!(node.log().contains("continuing with node startup anyway"), "{}", node.log());
+    let has_told = || node.log().contains("continuing with node startup anyway");
+    poll("the line in the log", LIMIT, || has_told().then_some(()));
     assert_eq!(node.counter("store", "num_auto_restores_failed"), 1);
     // The backup arrives, and the first node can be started as before.
     std::fs::write(&backup, databases::made(CONTENT)).expect("a file");

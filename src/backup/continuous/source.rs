@@ -58,7 +58,10 @@ impl Source {
             Ok(catalog) => (catalog, None),
         };
         let is_continuous = !catalog.clusters.is_empty();
-        let singles = match Singles::find(location, cancel) {
+        let singles = Singles::find(location, cancel);
+        let unasked = singles.as_ref().err().filter(|_| location.directory_and_name().is_ok());
+        let unasked = unasked.map(|error| format!(" (periodic backups cannot be read: {error})"));
+        let singles = match singles {
             Err(error) if error.may_pass() => return Err(text(error)),
             Ok(singles) if is_continuous && singles.survey.unlisted.is_some() => None,
             singles => singles.ok().filter(|singles| !singles.survey.backups.is_empty()),
@@ -71,7 +74,10 @@ impl Source {
             None if holds(PAGES) || holds(LOG) => return Err(no_bases(location)),
             _ if singles.is_some() => periodic.to_vec(),
             Some(error) => return Err(text(error)),
-            None => return Err(single::nothing_at(location, &*place.storage)),
+            None => {
+                let nothing = single::nothing_at(location, &*place.storage);
+                return Err(nothing + &unasked.unwrap_or_default());
+            }
         };
         Ok(Source { place, catalog, singles, timelines })
     }
@@ -91,8 +97,11 @@ impl Source {
             (None, None, Some(survey)) if self.catalog.clusters.is_empty() => {
                 (None, survey.newest()?)
             }
-            (None, cluster, _) => {
-                let cluster = cluster.map_or_else(|| self.cluster_at(wanted.moment), Ok)?;
+            (None, named, _) => {
+                let cluster = named.map_or_else(|| self.cluster_at(wanted.moment), Ok)?;
+                if named.is_none() && wanted.moment == Moment::Newest {
+                    self.refuse_unplaced(cluster)?;
+                }
                 (Some(cluster), survey.and_then(|it| it.newest_of(&cluster.to_string())))
             }
         };
@@ -114,6 +123,21 @@ impl Source {
             (None, None) => "there is no such backup among these".to_owned(),
         };
         Err(format!("{why}:\n{}", self.table()))
+    }
+
+    /// A periodic backup without metadata, such as a copied one, has no place in the log. If it was
+    /// made after the last backup of `cluster`, the operator must choose.
+    fn refuse_unplaced(&self, cluster: ClusterId) -> Result<(), String> {
+        let last = self.singles.as_ref().and_then(|singles| singles.survey.backups.last());
+        let own = self.timelines.iter().find(|it| it.cluster == cluster.to_string());
+        match last.filter(|last| last.id.is_none()).zip(own) {
+            Some((last, own)) if last.made_us() > own.began_us.max(own.ended_us) => Err(format!(
+                "{AMBIGUOUS}. Choose one with ferrolite restore:\n  -cluster {cluster}\n  -backup {}\n{}",
+                last.entry.name,
+                self.table()
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// The newest of the clusters that had begun at this moment.

@@ -123,10 +123,11 @@ impl Survey {
             let metadata = match known.get(&entry.name) {
                 _ if !is_directory && !inspected.contains(&entry.name) => Metadata::new(),
                 Some(known) if known.entry == entry => known.metadata.clone(),
-                _ => match storage.head(&entry.name, ASK_TIME_MAX)? {
-                    Some(head) => head.metadata,
-                    None => continue,
-                },
+                // A listed backup stays a choice: a proxy's 404 must not lead to an older one.
+                _ => storage
+                    .head(&entry.name, ASK_TIME_MAX)?
+                    .map(|it| it.metadata)
+                    .unwrap_or_default(),
             };
             survey.backups.push(Single::new(entry, metadata, name));
         }

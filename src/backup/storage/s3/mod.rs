@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use refusal::Refusal;
 use sign::{Unsigned, split_url};
 use std::fmt;
-use std::io::Read;
+use std::io::{Cursor, Read};
 use std::net::IpAddr;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
@@ -44,6 +44,8 @@ const METADATA_PREFIX: &str = "x-amz-meta-";
 /// all parts are equal, as some services demand.
 const EQUAL_PARTS: usize = 2000;
 const PARTS_MAX: usize = 10_000;
+/// So much of a body tells whether it is an error.
+const ERROR_START_BYTES: u64 = 4096;
 
 /// Where the bucket is, and perhaps the keys for it.
 #[derive(Clone, PartialEq, Eq)]
@@ -210,13 +212,17 @@ impl S3 {
             let learned = self.learned.lock().clone();
             let answer = self.try_once(client, call, &learned, until)?;
             let is_success = (200..300).contains(&answer.status());
-            // An upload without a tag may have an error in its body.
-            if is_success && (call.method != "PUT" || answer.header("etag").is_some()) {
+            // An answer without a tag may be an error, whatever its status says.
+            let needs_tag = matches!(call.method, "PUT" | "HEAD");
+            if is_success && (!needs_tag || answer.header("etag").is_some()) {
                 return Ok(answer);
             }
             let was_skewed = self.learn_clock(&answer, &learned);
             let refusal = Refusal::read(answer);
             if is_success && refusal.code.is_empty() {
+                if call.method == "HEAD" && retries.wait() {
+                    continue;
+                }
                 return Err(self.misunderstood("no ETag"));
             }
             let may_improve = was_skewed
@@ -356,7 +362,6 @@ impl S3 {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             answer => answer?,
         };
-        self.tag(&answer)?;
         let bytes = answer.header("content-length").and_then(|bytes| bytes.parse().ok());
         let bytes = bytes.ok_or_else(|| self.misunderstood("no Content-Length"))?;
         let own = |(name, value): (&str, &str)| {
@@ -490,8 +495,28 @@ impl Storage for S3 {
             let call = Call { method: "GET", key: &key, query: &[], headers, body: &[] };
             storage.send(&storage.clients.usual, &call, until)
         };
-        let (answer, retries) = (get(&[])?, self.clients.retries(until));
-        Ok(Box::new(Download::new(answer, retries, move |range: &str| get(&[("range", range)]))))
+        let mut retries = self.clients.retries(until);
+        loop {
+            let mut answer = get(&[])?;
+            if answer.header("etag").is_some() {
+                let resume = move |range: &str| get(&[("range", range)]);
+                return Ok(Box::new(Download::new(answer, self.clients.retries(until), resume)));
+            }
+            // A proxy has dropped the tag, or this is an error in spite of its status.
+            let mut start = Vec::new();
+            let read = answer.by_ref().take(ERROR_START_BYTES).read_to_end(&mut start);
+            let refusal = Refusal::of(500, &String::from_utf8_lossy(&start));
+            let error = match read {
+                Err(error) => self.misunderstood(error),
+                Ok(_) if start.trim_ascii_start().starts_with(b"<") && !refusal.code.is_empty() => {
+                    self.refused(name, &refusal)
+                }
+                Ok(_) => return Ok(Box::new(Cursor::new(start).chain(answer))),
+            };
+            if !retries.wait() {
+                return Err(error);
+            }
+        }
     }
 
     fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {

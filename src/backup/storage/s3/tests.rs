@@ -59,6 +59,20 @@ fn a_transient_error_repeats_one_request_and_not_the_upload() {
 }
 
 #[test]
+fn an_error_with_status_200_is_not_taken_for_the_object() {
+    let server = Server::start(|number, _| match number {
+        0 => error("200 OK", "InternalError"),
+        2 => reply("200 OK", "", ""),
+        1 => reply("200 OK", "", "content"),
+        _ => reply("200 OK", TAG, ""),
+    });
+    let storage = open(&server, &KEYS);
+    let content = std::io::read_to_string(storage.get("a", LIMIT).expect("it begins"));
+    assert_eq!(content.expect("it ends"), "content");
+    assert!(storage.head("a", LIMIT).expect("an answer").is_some());
+}
+
+#[test]
 fn a_list_that_breaks_off_is_requested_again() {
     let page = "<ListBucketResult><Contents><Key>a</Key></Contents></ListBucketResult>";
     let server = Server::start(move |number, _| match number {
