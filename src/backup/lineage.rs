@@ -5,7 +5,7 @@
 //! backups of release 0.1, which name none.
 
 use crate::sys::durable;
-use raft::ClusterId;
+use raft::{ClusterId, Index};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
@@ -141,6 +141,11 @@ impl Origin {
     pub fn of(source: &[Timeline]) -> Origin {
         let newest = source.iter().rev().take(REPLACED_MAX);
         Origin(newest.map(|it| (it.cluster.clone(), it.last_write)).collect())
+    }
+
+    /// The highest index that the replaced clusters are known to have used.
+    pub fn last_index(&self) -> Index {
+        Index(self.0.values().copied().max().unwrap_or(0))
     }
 
     pub fn write(&self, dir: &Path, cluster: ClusterId) -> io::Result<()> {

@@ -14,6 +14,9 @@
 //! So does a node of the file that has no data. It never votes in the recovery, and it does not
 //! count towards the majority that may go on without the rest: a missing node may be the only one
 //! with the last writes.
+//!
+//! A node that was started on a lost volume may have founded a cluster of its own. As long as
+//! nobody has written to it, it waits for all voters, and gives way to a node of another cluster.
 
 use super::Cluster;
 use super::ask::ask_all;
@@ -46,6 +49,14 @@ pub(crate) struct Survey {
     pub senior: Option<NodeId>,
     /// Voters without data that must be left out, because no leader could be elected otherwise.
     pub left_out: BTreeSet<NodeId>,
+    /// This node is blank, and that one has the log of another cluster. Nothing else is valid then.
+    pub yields_to: Option<NodeId>,
+}
+
+impl Survey {
+    fn cut_short(standing: SurvivorStanding, yields_to: Option<NodeId>) -> Survey {
+        Survey { standing, survivors: 0, senior: None, left_out: BTreeSet::new(), yields_to }
+    }
 }
 
 /// When a majority is present, the other nodes are awaited for this long.
@@ -66,6 +77,10 @@ struct Known {
     running: BTreeMap<NodeId, (LogId, bool)>,
     /// Nodes that have the file and no data.
     empty: BTreeSet<NodeId>,
+    /// A node of the file that belongs to another cluster.
+    stranger: Option<NodeId>,
+    /// A node of this cluster runs.
+    has_gone_on: bool,
 }
 
 impl Known {
@@ -78,8 +93,13 @@ impl Known {
         } else if meta.recovering == Some(cluster) {
             self.running.remove(id);
             self.ends.insert(id.clone(), meta.log_end);
-        } else if meta.cluster == Some(cluster) && !self.ends.contains_key(id) {
-            self.running.insert(id.clone(), (meta.log_end, meta.is_leader));
+        } else if meta.cluster == Some(cluster) {
+            self.has_gone_on = true;
+            if !self.ends.contains_key(id) {
+                self.running.insert(id.clone(), (meta.log_end, meta.is_leader));
+            }
+        } else if meta.recovering.or(meta.cluster).is_some() {
+            self.stranger = Some(id.clone());
         }
     }
 
@@ -117,7 +137,7 @@ impl Cluster {
         cluster: ClusterId,
         own: LogId,
     ) -> Result<SurvivorStanding, FormError> {
-        self.survey(members, cluster, own).map(|survey| survey.standing)
+        self.survey(members, cluster, own, false).map(|survey| survey.standing)
     }
 
     fn other_voters<'a>(&self, members: &'a [Member]) -> Vec<&'a Member> {
@@ -156,12 +176,14 @@ impl Cluster {
         }
     }
 
-    /// [`Cluster::compare_logs`], with everything that it finds.
+    /// [`Cluster::compare_logs`], with everything that it finds. `is_blank`: this node holds no
+    /// write.
     pub(crate) fn survey(
         &self,
         members: &[Member],
         cluster: ClusterId,
         own: LogId,
+        is_blank: bool,
     ) -> Result<Survey, FormError> {
         let others = self.other_voters(members);
         let voters = members.iter().filter(|member| is_voter(member)).count();
@@ -176,14 +198,19 @@ impl Cluster {
             for (other, meta) in self.hear_from(&others) {
                 known.hear(&other.id, cluster, &meta);
             }
+            if let Some(stranger) = known.stranger.take().filter(|_| is_blank) {
+                let standing = SurvivorStanding::Behind(stranger.clone());
+                return Ok(Survey::cut_short(standing, Some(stranger)));
+            }
             known.settle_equal(own);
             let leads =
                 |other: &&&Member| known.running.get(&other.id).is_some_and(|(_, leads)| *leads);
             if let Some(leader) = others.iter().find(leads) {
                 let standing = SurvivorStanding::Late(leader.address.to_string());
-                return Ok(Survey { standing, survivors: 0, senior: None, left_out: known.empty });
+                return Ok(Survey::cut_short(standing, None));
             }
-            if known.running.is_empty() && known.ends.len() + 1 >= quorum && !must_wait(&known) {
+            let is_enough = known.ends.len() + 1 >= quorum && (!is_blank || known.has_gone_on);
+            if known.running.is_empty() && is_enough && !must_wait(&known) {
                 let since = *majority_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= PATIENCE {
                     break;
@@ -218,6 +245,7 @@ impl Cluster {
             senior: first_equal.filter(|id| !votes || *id < self.settings.node),
             // Without a majority of survivors, all voters have answered: each finds the same set.
             left_out: if survivors < quorum { known.empty } else { BTreeSet::new() },
+            yields_to: None,
         })
     }
 }

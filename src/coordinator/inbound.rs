@@ -152,7 +152,7 @@ impl Coordinator {
     /// What this node says about itself.
     pub fn meta(&self) -> NodeInfo {
         let node = self.node.get();
-        let recovering = self.recovering.get().filter(|_| node.is_none());
+        let recovering = self.recovering.lock().filter(|_| node.is_none());
         let raft = node.map(|node| node.state().raft.status.lock().clone()).unwrap_or_default();
         NodeInfo {
             id: self.settings.node_id.clone(),
@@ -161,10 +161,10 @@ impl Coordinator {
             commit_index: Index(raft.commit_index),
             is_leader: node.is_some_and(NodeHandle::is_leader),
             cluster: self.member().map(|node| node.state().facts.cluster),
-            recovering: recovering.map(|(cluster, _)| *cluster),
+            recovering: recovering.map(|(cluster, _)| cluster),
             term: Term(raft.term),
             log_end: match recovering {
-                Some((_, log_end)) => *log_end,
+                Some((_, log_end)) => log_end,
                 None => LogId { term: Term(raft.last_log_term), index: Index(raft.last_log_index) },
             },
         }

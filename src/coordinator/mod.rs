@@ -138,7 +138,7 @@ pub struct Coordinator {
     /// Why the store stays closed.
     barred: OnceLock<String>,
     /// The log from which an operator recovers this node, for other nodes that are recovered too.
-    recovering: OnceLock<(ClusterId, LogId)>,
+    recovering: Mutex<Option<(ClusterId, LogId)>>,
     /// If it is set, this coordinator asks nobody for anything in another term.
     term: OnceLock<Term>,
     /// The node while it gets the data with which its cluster begins. It serves nobody yet.
@@ -162,7 +162,7 @@ impl Coordinator {
             node: OnceLock::new(),
             seeking: AtomicBool::new(false),
             barred: OnceLock::new(),
-            recovering: OnceLock::new(),
+            recovering: Mutex::default(),
             term: OnceLock::new(),
             preparing: OnceLock::new(),
             net: OnceLock::new(),
@@ -215,7 +215,7 @@ impl Coordinator {
 
     /// Until the store is open, other nodes can ask from which log it is recovered by hand.
     pub fn recovers(&self, cluster: ClusterId, log_end: LogId) {
-        let _ = self.recovering.set((cluster, log_end));
+        *self.recovering.lock() = Some((cluster, log_end));
     }
 
     /// The node takes part in its cluster, but serves nobody until it is attached.

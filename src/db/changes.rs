@@ -110,7 +110,8 @@ impl Writer {
                     applier.observers.changes.note_sent(before);
                 }
             }
-            if applier.record.applied.index > Index(0) {
+            let has_list = applier.observers.changes.setting().is_some();
+            if has_list && applier.record.applied.index > Index(0) {
                 applier.observers.changes.add_replaced(id.index, time_us);
             }
             applier.record.applied = id;

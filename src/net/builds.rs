@@ -7,7 +7,7 @@
 use super::handshake::{Hello, Welcome, printable};
 use crate::command::Level;
 use parking_lot::Mutex;
-use raft::NodeId;
+use raft::{ClusterId, NodeId};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::time::{Instant, UNIX_EPOCH};
@@ -61,7 +61,7 @@ impl Profile {
             let (version, commit) = ("0.1.0".to_owned(), "unknown".to_owned());
             return Some(Profile { version, commit, engine, run, ..Profile::default() });
         }
-        let told: Value = serde_json::from_str(welcome.fingerprint.split_once('\n')?.1).ok()?;
+        let told = told_in(welcome)?;
         let text = |key: &str| told[key].as_str().map(printable);
         Some(Profile {
             version: text("version")?,
@@ -78,6 +78,10 @@ impl Profile {
     }
 }
 
+fn told_in(welcome: &Welcome) -> Option<Value> {
+    serde_json::from_str(welcome.fingerprint.split_once('\n')?.1).ok()
+}
+
 fn newest_level(features: u32) -> Level {
     Level((features >> LEVEL_SHIFT) as u8).max(Level::FIRST)
 }
@@ -88,6 +92,18 @@ pub(crate) struct Builds {
     own: Mutex<Option<Profile>>,
     others: Mutex<HashMap<NodeId, Profile>>,
     in_force: Mutex<Level>,
+    restored: Mutex<Restored>,
+}
+
+/// Whether this node's cluster began with a restore. Members tell each other, because any of them
+/// may make its first backup.
+#[derive(Default)]
+enum Restored {
+    #[default]
+    Unknown,
+    /// Is called when a node says so of this cluster.
+    Awaited(String, Box<dyn FnOnce() + Send>),
+    Known(String),
 }
 
 impl Builds {
@@ -98,6 +114,16 @@ impl Builds {
     /// From now on, builds that do not know this level are refused.
     pub fn require(&self, level: Level) {
         *self.in_force.lock() = level;
+    }
+
+    /// Tells other nodes that `cluster` began with a restore.
+    pub fn tell_restored(&self, cluster: ClusterId) {
+        *self.restored.lock() = Restored::Known(cluster.to_string());
+    }
+
+    /// Calls `learn` once, when another node tells that of `cluster`.
+    pub fn when_restored(&self, cluster: ClusterId, learn: impl FnOnce() + Send + 'static) {
+        *self.restored.lock() = Restored::Awaited(cluster.to_string(), Box::new(learn));
     }
 
     pub fn own(&self) -> Option<Profile> {
@@ -120,6 +146,9 @@ impl Builds {
                 let mut told = own.to_json();
                 told["clock_us"] =
                     json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64);
+                if let Restored::Known(cluster) = &*self.restored.lock() {
+                    told["restored"] = json!(cluster);
+                }
                 format!("{fingerprint}\n{told}")
             }
             None => fingerprint.to_owned(),
@@ -131,6 +160,16 @@ impl Builds {
             Some(profile) => self.others.lock().insert(welcome.node_id.clone(), profile),
             None => self.others.lock().remove(&welcome.node_id),
         };
+        let told = told_in(welcome).unwrap_or_default();
+        let Some(told) = told["restored"].as_str() else { return };
+        let mut restored = self.restored.lock();
+        if matches!(&*restored, Restored::Awaited(cluster, _) if cluster == told)
+            && let Restored::Awaited(_, learn) =
+                std::mem::replace(&mut *restored, Restored::Known(told.to_owned()))
+        {
+            drop(restored);
+            learn();
+        }
     }
 
     /// Refuses a node that could not apply the log.

@@ -4,7 +4,8 @@
 //!
 //! Readers know a change by its log index. A cluster that is rebuilt would use the same indexes
 //! again for other changes, and it cannot know how far the lost log went. So its log skips ahead to
-//! an index that comes from the clock, and that grows faster than any log.
+//! an index that comes from the clock, and that grows faster than any log. It also stays above the
+//! indexes in the backups, in case a clock was wrong.
 
 use super::NodeHandle;
 use super::applier_thread::now_us;
@@ -24,7 +25,7 @@ use std::sync::OnceLock;
 pub const KEPT_BYTES: u64 = 256_000_000;
 /// A log may grow by 100,000 entries a second, on average since its start.
 const US_PER_INDEX: i64 = 10;
-/// Without a usable clock, the log skips a random number of entries between this and its double.
+/// Without a usable clock, the log skips a number of entries between this and its double.
 const BLIND_SKIP: u64 = 1 << 36;
 
 /// The part of the node's state that belongs to this module.
@@ -102,14 +103,17 @@ impl RaftThread {
 }
 
 impl Store {
-    /// Skips all indexes that another history may have used, if changes are kept or `wanted`. The
+    /// Skips all indexes that another history may have used, which has reached `used` at least. The
     /// whole log must be applied. Other members then need a snapshot of this store.
-    pub(crate) fn start_history(&mut self, wanted: Option<Wanted>) -> Result<(), OpenError> {
-        if wanted.is_none() && self.writer.delivery().is_none() {
-            return Ok(());
-        }
+    pub(crate) fn start_history(
+        &mut self,
+        wanted: Option<Wanted>,
+        used: Index,
+    ) -> Result<(), OpenError> {
         let last = self.writer.applied().id;
-        let index = unused_index(last.index, now_us(), random::u64()?);
+        // A damaged name of a backup must not use up the indexes.
+        let used = if used.0 < INDEX_END / 2 { used.max(last.index) } else { last.index };
+        let index = unused_index(used, now_us(), random::u64()?);
         let id = LogId { term: last.term.max(Term(1)), index };
         if self.found.hard_state.term < id.term {
             self.found.hard_state = HardState { term: id.term, voted_for: None };
@@ -127,8 +131,9 @@ impl Store {
 
 fn unused_index(last: Index, now_us: i64, random: u64) -> Index {
     let by_clock = u64::try_from((now_us - PLAUSIBLE_FROM_US) / US_PER_INDEX).ok();
-    let by_clock = by_clock.filter(|index| (last.0 + 1..INDEX_END / 2).contains(index));
-    Index(by_clock.unwrap_or(last.0 + BLIND_SKIP + random % BLIND_SKIP))
+    // If the old clock was ahead, this one still orders several restores of the same backup.
+    let blind = last.0 + BLIND_SKIP + by_clock.unwrap_or(random) % BLIND_SKIP;
+    Index(by_clock.filter(|index| (last.0 + 1..INDEX_END / 2).contains(index)).unwrap_or(blind))
 }
 
 #[cfg(test)]

@@ -179,14 +179,17 @@ impl Store {
     }
 
     /// Founds a cluster whose log starts as [`Store::start_history`] says, unless that is done.
+    /// `replaced`: it is rebuilt from backups, which reach this index.
     pub(crate) fn found(
         &mut self,
         members: &Membership,
         wanted: Option<Wanted>,
+        replaced: Option<Index>,
     ) -> Result<(), OpenError> {
+        let skips = wanted.is_some() || replaced.is_some();
         // After a crash between the two steps, the store looks like a restored one.
-        if self.is_restored()? || wanted.is_some() && self.found.last == LogId::default() {
-            self.start_history(wanted)?;
+        if self.is_restored()? || skips && self.found.last == LogId::default() {
+            self.start_history(wanted, replaced.unwrap_or_default())?;
             self.writer.force_membership(&members.encode())?;
         }
         Ok(())
@@ -207,6 +210,19 @@ impl Store {
     pub fn holds_writes(&mut self) -> Result<bool, OpenError> {
         self.apply_all()?;
         Ok(self.writer.applied().changed > Index(0))
+    }
+
+    /// Whether neither the database nor the log holds a write of a client. Applies nothing.
+    pub(crate) fn is_blank(&mut self) -> Result<bool, OpenError> {
+        let Store { wal, found, writer, .. } = self;
+        let mut is_blank = writer.applied().changed == Index(0);
+        if is_blank {
+            each_entry_after(wal, found, writer.applied().id.index, |entry| {
+                is_blank &= Item::decode(entry).is_ok_and(|it| !it.has_sql() && !it.may_exchange());
+                Ok(())
+            })?;
+        }
+        Ok(is_blank)
     }
 
     fn apply_all(&mut self) -> Result<(), OpenError> {

@@ -3,6 +3,7 @@
 //! The parts stop in the opposite order of their start.
 
 pub mod opening;
+mod optional;
 
 use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser};
 use crate::backup::continuous::{self, Archive, Archiving, History};
@@ -35,6 +36,7 @@ use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
 use crate::node::{foreign, upgrade};
 use crate::otlp::{Otlp, OtlpSettings};
 use crate::server::opening::{Opening, READ_TIMEOUT_NONE};
+use crate::server::optional::Optional;
 use crate::sys::admission::LARGE_RESULTS_MAX;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::systemd;
@@ -199,11 +201,11 @@ struct Server {
     queue_thread: JoinHandle<()>,
     backups: Option<Backups>,
     archiving: Option<Archiving>,
-    sending: Option<Sending>,
+    sending: Option<Optional<Sending>>,
     following: Following,
     space: SpaceWatch,
     slow_log: Option<SlowLog>,
-    otlp: Option<Otlp>,
+    otlp: Option<Optional<Otlp>>,
     maintenance: Maintenance,
     verifier: Verifier,
     node: Node,
@@ -227,6 +229,9 @@ fn start(
     if let Some(text) = refusal.or_else(|| first_start::refusal(config)) {
         return Err(text);
     }
+    // A wrong configuration must be found before a new node joins anything. A node with data serves
+    // whatever is wrong with an outside service, and raises an alarm.
+    let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
     let source = disco::open(config, reloader)?;
     let services = &config.services;
     let file = services.auto_backup.as_deref();
@@ -234,9 +239,13 @@ fn start(
     let archive = archive.map_err(context("failed to start auto-backups"))?;
     let backups = file.filter(|_| archive.is_none()).map(Plan::read).transpose();
     let backups = backups.map_err(context("failed to start auto-backups"))?;
-    let cdc = services.cdc.as_deref().filter(|value| *value != CDC_OFF).map(Cdc::read).transpose();
-    let cdc = cdc.map_err(context("failed to create CDC Service: failed to create CDC config"))?;
-    let restore = services.auto_restore.as_deref().map(continuous::auto_restore).transpose()?;
+    let cdc_config = services.cdc.clone().filter(|value| value != CDC_OFF);
+    let mut cdc = cdc_config.as_deref().filter(|_| is_new).map(read_cdc).transpose()?;
+    let (restore, restore_error) =
+        match services.auto_restore.as_deref().map(continuous::auto_restore).transpose() {
+            Err(error) if !is_new => (None, Some(error)),
+            restore => (restore?, None),
+        };
     let tls = protect(config, reloader)?;
     // A second process must fail before it disturbs anything.
     let lock = Node::lock(&config.data_dir).map_err(context("failed to open store"))?;
@@ -308,9 +317,6 @@ fn start(
         config.queue.capacity, config.queue.batch_size, config.queue.timeout.unwrap_or_default(),
     );
 
-    // Before this node joins anything: a wrong configuration must not be found out later. A node
-    // with data serves whatever the destination says, and raises an alarm.
-    let is_new = !Node::exists(&config.data_dir).map_err(context("failed to open store"))?;
     if is_new && let Some(backups) = &backups {
         backups.check().map_err(context("failed to start auto-backups"))?;
     }
@@ -326,7 +332,7 @@ fn start(
         restore,
         is_archived: archive.is_some(),
     };
-    let node = opening.run()?;
+    let node = opening.run_unless_blank(restore_error)?;
     let verifier = Verifier::start(
         node.handle(),
         net.handle(),
@@ -340,20 +346,32 @@ fn start(
         .map_err(context("failed to watch the disk"))?;
     let slow_log = config.db.slow_limit.map(|limit| SlowLog::start(node.handle(), limit));
     let slow_log = slow_log.transpose().map_err(context("failed to log slow statements"))?;
-    let otlp = config.services.otlp.as_ref().map(|otlp| start_otlp(otlp, config, launch));
-    let otlp = otlp.transpose().map_err(context("failed to start OTLP metrics reporting"))?;
-    if let Some(otlp) = &otlp {
-        coordinator.watch_outside("otlp", otlp.last_error());
-    }
+    let otlp = services.otlp.clone().map(|otlp| {
+        let (config, launch, watcher) = (config.clone(), launch.clone(), Arc::clone(&coordinator));
+        Optional::start("otlp_start", &coordinator, is_new, move || {
+            let otlp = start_otlp(&otlp, &config, &launch)
+                .map_err(context("failed to start OTLP metrics reporting"))?;
+            watcher.watch_outside("otlp", otlp.last_error());
+            Ok(otlp)
+        })
+    });
+    let otlp = otlp.transpose()?;
     if config.cluster.disco.is_some() {
         let cluster = Arc::clone(&cluster);
         coordinator.watch_outside("discovery", move || cluster.discovery_error());
     }
     let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
         .map_err(context("failed to start maintenance"))?;
-    let start = |cdc: Cdc| cdc.start(&coordinator, node.handle(), following.hub(), &config.node_id);
-    let sending = cdc.map(start).transpose();
-    let sending = sending.map_err(context("failed to create CDC Service"))?;
+    let sending = cdc_config.map(|value| {
+        let (watcher, id) = (Arc::clone(&coordinator), config.node_id.clone());
+        let (node, hub) = (node.handle(), following.hub());
+        Optional::start("cdc_start", &coordinator, is_new, move || {
+            let cdc = cdc.take().map_or_else(|| read_cdc(&value), Ok)?;
+            cdc.start(&watcher, node.clone(), Arc::clone(&hub), &id)
+                .map_err(context("failed to create CDC Service"))
+        })
+    });
+    let sending = sending.transpose()?;
     let start = |plan: Plan| plan.start(&coordinator, node.handle(), config.data_dir.clone());
     let backups = backups.map(start).transpose();
     let backups = backups.map_err(context("failed to start auto-backups"))?;
@@ -384,6 +402,10 @@ fn start(
         net,
         timer,
     })
+}
+
+fn read_cdc(value: &str) -> Result<Cdc, String> {
+    Cdc::read(value).map_err(context("failed to create CDC Service: failed to create CDC config"))
 }
 
 fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp, String> {
@@ -481,7 +503,7 @@ impl Server {
         if let Some(archiving) = self.archiving {
             archiving.stop();
         }
-        if let Some(sending) = self.sending {
+        if let Some(sending) = self.sending.and_then(Optional::end) {
             sending.stop();
         }
         // Not earlier: queued writes need a leader, and only a member knows it.
@@ -498,7 +520,7 @@ impl Server {
         if let Some(slow_log) = self.slow_log {
             slow_log.stop();
         }
-        if let Some(otlp) = self.otlp {
+        if let Some(otlp) = self.otlp.and_then(Optional::end) {
             otlp.stop();
         }
         self.maintenance.stop();

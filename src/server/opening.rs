@@ -5,6 +5,7 @@
 
 use crate::backup::periodic::Restore;
 use crate::backup::rqlite::first_start;
+use crate::backup::{continuous, lineage};
 use crate::cluster::peers_json::Peers;
 use crate::cluster::{
     Cluster, FormError, Formation, NO_DATA, SurvivorStanding, claimed, identity, peers_json,
@@ -20,7 +21,7 @@ use crate::node::upgrade::Upgrade;
 use crate::node::{Node, NodeOptions, OpenError, Origin, Store, known_incarnation, set_aside};
 use crate::node::{change_list, extensions};
 use crate::telemetry::vars;
-use raft::{Index, LogId, Member, NodeId, Suffrage};
+use raft::{ClusterId, Index, LogId, Member, NodeId, Suffrage};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,12 @@ impl Opening<'_> {
     /// # Errors
     /// Why the node cannot start. It is the last line in the log.
     pub fn run(&self) -> Result<Node, String> {
+        self.run_unless_blank(None)
+    }
+
+    /// `restore_error`: why the file of `-auto-restore` cannot be used. A node with data does not
+    /// need it.
+    pub(super) fn run_unless_blank(&self, restore_error: Option<String>) -> Result<Node, String> {
         let dir = &self.config.data_dir;
         let name = self.name();
         keep_temporary_files_in(dir);
@@ -63,18 +70,30 @@ impl Opening<'_> {
             identity::rename(dir, &name).map_err(failed)?;
         }
         let exists = Node::exists(dir).map_err(failed)?;
+        let changes = change_list::wanted(self.config);
+        // Readers of changes may come later, so every rebuilt cluster skips the old indexes.
+        let replaced = self.restore.as_ref().map(|restore| {
+            let look = || continuous::last_index(restore, &self.cluster.canceller());
+            (!exists && changes.is_some()).then(look).flatten().unwrap_or_default()
+        });
         let (mut store, mut formation) = match (by_hand, claimed::read(dir).map_err(failed)?) {
             (Some(peers), _) if !exists => self.join_survivors(&peers)?,
             (Some(peers), _) => self.recover_by_hand(&peers)?,
             (None, Some(claim)) => self.follow_claim(&claim, exists)?,
             (None, None) => self.open(exists)?,
         };
-        let changes = change_list::wanted(self.config);
         if let Origin::Formed { membership, .. } = &formation.origin {
-            store.found(membership, changes).map_err(failed)?;
+            store.found(membership, changes, replaced).map_err(failed)?;
         }
         if store.is_restored().map_err(failed)? {
             self.begin_restored(&mut store)?;
+        }
+        match restore_error {
+            Some(error) if store.is_blank().map_err(failed)? => return Err(error),
+            Some(error) => {
+                log::warn!(target: "rqlited", "{error}. This node has data, and needs no restore")
+            }
+            None => {}
         }
         let recovered = store.recovered().map_err(failed)?;
         let known = known_incarnation(&recovered, &name);
@@ -85,6 +104,7 @@ impl Opening<'_> {
             // The cluster was formed just before a crash.
             formation.origin = Origin::Existing;
         }
+        self.share_origin(store.cluster());
         let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config.cluster.level_max)
             .map_err(failed)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
@@ -113,6 +133,7 @@ impl Opening<'_> {
             let coordinator = self.coordinator.apart(node.handle());
             coordinator.attach_net(self.net.handle());
             restore.run(dir, &coordinator, &node.handle(), &cancel)?;
+            self.share_origin(node.handle().state().facts.cluster);
             self.coordinator.attach_node(node.handle());
             return Ok(node);
         }
@@ -121,6 +142,22 @@ impl Opening<'_> {
         self.coordinator.attach_node(node.handle());
         self.cluster.attach(Arc::new(node.handle()), &formation);
         Ok(node)
+    }
+
+    /// The backups of a restored cluster must say that they replace older ones, whichever member
+    /// makes the first.
+    fn share_origin(&self, cluster: ClusterId) {
+        let (dir, net) = (self.config.data_dir.clone(), self.net.handle());
+        if lineage::Origin::read(&dir, cluster).is_some() {
+            return net.builds().tell_restored(cluster);
+        }
+        net.builds().when_restored(cluster, move || {
+            if lineage::Origin::read(&dir, cluster).is_none()
+                && let Err(error) = lineage::Origin::default().write(&dir, cluster)
+            {
+                log::warn!(target: "store", "{}: {error}", dir.join(lineage::ORIGIN_FILE).display());
+            }
+        });
     }
 
     fn name(&self) -> NodeId {
@@ -183,7 +220,8 @@ impl Opening<'_> {
             identity::settle(dir, &name, store.cluster(), None, false).map_err(failed)?;
         let address = self.config.raft.adv_addr.as_str().into();
         let member = Member { id: name, incarnation, suffrage: Suffrage::Voter, address };
-        store.start_history(change_list::wanted(self.config)).map_err(failed)?;
+        let used = lineage::Origin::read(dir, store.cluster()).unwrap_or_default().last_index();
+        store.start_history(change_list::wanted(self.config), used).map_err(failed)?;
         store.recover_by_hand(vec![member], true).map_err(failed)?;
         log::info!(target: "store", "a new cluster begins with the restored data, up to {}", store.log_end());
         Ok(())
@@ -221,10 +259,21 @@ impl Opening<'_> {
         let known = known_incarnation(&recovered, &name);
         let own = identity::settle(dir, &name, store.cluster(), known, false).map_err(failed)?;
         self.coordinator.recovers(store.cluster(), store.log_end());
+        let is_blank = store.is_blank().map_err(failed)?;
         let survey = self
             .cluster
-            .survey(&peers.members, store.cluster(), store.log_end())
+            .survey(&peers.members, store.cluster(), store.log_end(), is_blank)
             .map_err(unplaced)?;
+        if let Some(other) = survey.yields_to {
+            drop(store);
+            let aside = set_aside(dir, "mistaken").map_err(failed)?;
+            log::warn!(
+                target: "store",
+                "[recovery] nobody has written to the cluster of this node, and node {other} belongs to another one: the files are moved to {}",
+                aside.display()
+            );
+            return self.join_survivors(peers);
+        }
         let quarantine = Quarantine::open(dir).map_err(failed)?;
         let mut members = peers.members_with(&name, own);
         members.retain(|member| !survey.left_out.contains(&member.id));
@@ -239,7 +288,7 @@ impl Opening<'_> {
                     Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),
                     _ => {
                         if forks {
-                            store.start_history(None).map_err(failed)?;
+                            store.start_history(None, Index(0)).map_err(failed)?;
                         }
                         quarantine.end_if(BEHIND);
                     }

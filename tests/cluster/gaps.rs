@@ -2,6 +2,7 @@
 
 use crate::changes::{Listener, read_head};
 use crate::recovery::lose_volumes;
+use crate::support::fault::shift_clock;
 use crate::support::group::{Group, LIMIT, applied, execute_until_done, status};
 use crate::support::{Launch, Node, TempDir, poll};
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
+use std::time::UNIX_EPOCH;
 
 const CREATE: &str = r#"["CREATE TABLE t(n INTEGER PRIMARY KEY)"]"#;
 /// Stands for an event that says to read everything again.
@@ -20,6 +22,7 @@ struct Received {
     last_index: u64,
     rows: Vec<i64>,
     connections: usize,
+    is_down: bool,
 }
 
 /// A receiver behind a redirect. It drops every index up to the highest that it has seen.
@@ -61,7 +64,9 @@ fn serve(mut stream: BufReader<TcpStream>, received: &Mutex<Received>) -> io::Re
         let mut body = vec![0; length.expect("a length")];
         stream.read_exact(&mut body)?;
         let mut status = "307 Moved\r\nLocation: /new";
-        if head.starts_with("post /new ") {
+        if received.lock().expect("no panic").is_down {
+            status = "500 Down";
+        } else if head.starts_with("post /new ") {
             status = "200 OK";
             let message: Value = serde_json::from_slice(&body)?;
             let mut received = received.lock().expect("no panic");
@@ -212,4 +217,94 @@ fn a_recovery_with_lost_nodes_is_announced() {
         assert_told(group.node(group.leader()), &hook, old_index);
     }
     group.assert_equal_copies(&["t"]);
+}
+
+/// Loses a node that has sent rows to `hook`, and gives the flags with which the directory `new`
+/// begins with its periodic backup.
+fn rebuilt(dir: &TempDir, hook: &Hook, shift_s: i64, at_start: bool) -> Vec<String> {
+    let config = dir.path().join("backup.json");
+    let settings = json!({
+        "type": "file", "interval": "100ms", "sub": {"dir": dir.path(), "name": "backup"}
+    });
+    std::fs::write(&config, settings.to_string()).expect("writable");
+    let flags = [&hook.flag[..], &format!("-auto-backup={}", config.display())];
+    let node = shift_clock(Launch::new(&dir.path().join("old"), &flags), shift_s).start();
+    node.execute(CREATE);
+    insert(&node, 0..20);
+    hook.expect(0..20);
+    poll("a backup", LIMIT, || (status(&node, "auto_backups.last_index") != "0").then_some(()));
+    drop(node);
+    if at_start {
+        return vec![format!("-auto-restore={}", config.display())];
+    }
+    let mut restore = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+    let output = restore.arg("restore").args([config, dir.path().join("new")]).output();
+    assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
+    Vec::new()
+}
+
+#[test]
+fn a_rebuilt_cluster_has_higher_indexes_whatever_the_clocks_say() {
+    let to_1970_s = 60 - UNIX_EPOCH.elapsed().expect("a clock").as_secs().cast_signed();
+    for (old_s, new_s) in [(3650 * 24 * 3600, 0), (0, to_1970_s)] {
+        for at_start in [false, true] {
+            let (dir, hook) = (TempDir::new("gaps-clocks"), Hook::start());
+            let flags = rebuilt(&dir, &hook, old_s, at_start);
+            let flags: Vec<_> = flags.iter().chain([&hook.flag]).map(String::as_str).collect();
+            let old_index = hook.received.lock().expect("no panic").last_index;
+            let node = shift_clock(Launch::new(&dir.path().join("new"), &flags), new_s).start();
+            assert_told(&node, &hook, old_index);
+        }
+    }
+}
+
+#[test]
+fn a_rebuilt_cluster_may_get_its_receiver_later() {
+    for at_start in [false, true] {
+        let (dir, hook) = (TempDir::new("gaps-later"), Hook::start());
+        let (flags, data) = (rebuilt(&dir, &hook, 0, at_start), dir.path().join("new"));
+        let place = format!("/db/changes?since={}", hook.received.lock().unwrap().last_index);
+        drop(Node::start(&data, &flags.iter().map(String::as_str).collect::<Vec<_>>()));
+        let node = Node::start(&data, &[&hook.flag]);
+        insert(&node, 100..130);
+        hook.expect(100..130);
+        assert!(matches!(Listener::connect(&node, &place), Err((410, _))));
+    }
+}
+
+#[test]
+fn a_message_that_was_given_up_is_announced() {
+    let (dir, hook) = (TempDir::new("gaps-dropped"), Hook::start());
+    let (config, url) = (dir.path().join("cdc.json"), &hook.flag["-cdc-config=".len()..]);
+    let settings = json!({"endpoint": url, "transmit_max_retries": 1, "transmit_timeout": "1m"});
+    std::fs::write(&config, settings.to_string()).expect("writable");
+    let node = Node::start(&dir.path().join("n1"), &[&format!("-cdc-config={}", config.display())]);
+    node.execute(CREATE);
+    hook.received.lock().expect("no panic").is_down = true;
+    insert(&node, 0..1);
+    poll("it to give up", LIMIT, || status(&node, "cdc")["error"].as_str().map(drop));
+    hook.received.lock().expect("no panic").is_down = false;
+    insert(&node, 1..2);
+    hook.expect([GAP, 1]);
+}
+
+#[test]
+fn a_node_with_data_serves_without_the_files_of_outside_services() {
+    let (dir, hook) = (TempDir::new("gaps-files"), Hook::start());
+    let (data, missing) = (dir.path().join("n1"), dir.path().join("missing"));
+    Node::start(&data, &[]).execute(CREATE);
+    let names = ["cdc-config", "auto-restore", "otlp-ca-cert", "disco-config"];
+    let flags = names.map(|name| format!("-{name}={}{name}", missing.display()));
+    let collector = format!("-otlp-endpoint=127.0.0.1:{}", crate::support::node::free_port());
+    let flags: Vec<_> = flags.iter().chain([&collector]).map(String::as_str).collect();
+    let node = Node::start(&data, &[&flags[..], &["-disco-mode=consul-kv"]].concat());
+    insert(&node, 0..30);
+    let alarms = || node.client().get("/readyz?alarms").expect("an answer").text().to_owned();
+    for name in ["missingcdc-config", "missingotlp-ca-cert", "missingdisco-config"] {
+        poll(name, LIMIT, || alarms().contains(name).then_some(()));
+    }
+    let settings = json!({"endpoint": hook.flag["-cdc-config=".len()..]});
+    std::fs::write(dir.path().join("missingcdc-config"), settings.to_string()).expect("writable");
+    hook.expect(0..30);
+    poll("the alarm to end", LIMIT, || (!alarms().contains("cdc-config")).then_some(()));
 }

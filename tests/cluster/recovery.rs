@@ -53,3 +53,24 @@ fn without_a_survivor_no_empty_cluster_begins() {
     });
     assert!(log.contains("restore a backup"), "{log}");
 }
+
+#[test]
+fn a_cluster_that_began_on_the_lost_volumes_does_not_outvote_the_survivor() {
+    let mut group = Group::start("recovery-blank", 3, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
+    group.assert_equal_copies(&["t"]);
+    for at in [2, 1, 0] {
+        group.kill(at);
+    }
+    // With their usual flags, the first founds a cluster and the second joins it.
+    for at in [0, 1] {
+        std::fs::remove_dir_all(group.data(at)).expect("it is there");
+        group.restart(at);
+    }
+    lose_volumes(&mut group, &[]);
+    (0..3).for_each(|at| group.spawn(at));
+    group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());
+    group.wait_voters(3);
+    group.assert_equal_copies(&["t"]);
+    assert_eq!(local_rows(group.node(0), "t"), json!([[1]]));
+}

@@ -10,14 +10,24 @@ use crate::backup::periodic::{Restore, fetch_single};
 use crate::backup::storage::Location;
 use crate::node::open::DATABASE_FILE;
 use crate::sys::cancel::Cancel;
-use raft::ClusterId;
+use raft::{ClusterId, Index};
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
+
+/// The start of a new node waits for [`last_index`].
+const LOOK_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Reads the configuration file. Nothing is asked over the network.
 pub fn auto_restore(path: &Path) -> Result<Restore, String> {
     Restore::read_with(path, fetch)
+}
+
+/// How far the backups reach that `restore` will find. `None`: the destination does not say soon.
+pub(crate) fn last_index(restore: &Restore, cancel: &Cancel) -> Option<Index> {
+    let source = restore.within(LOOK_TIME_MAX, cancel, Source::find).ok()?;
+    Some(source.origin().last_index())
 }
 
 fn fetch(location: &Location, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {

@@ -47,7 +47,7 @@ mod verify;
 use crate::node::applier_thread::now_us;
 
 pub use archivist::{Archive, Archiving};
-pub(crate) use auto_restore::auto_restore;
+pub(crate) use auto_restore::{auto_restore, last_index};
 pub(crate) use list::list;
 pub(crate) use name::parse_cluster;
 pub use place::{Place, Trouble};

@@ -154,7 +154,8 @@ impl Restore {
         let location = &self.settings.location;
         log::info!(target: "rqlited", "auto-restore requested, initiating download");
         let began = Instant::now();
-        let (fetched, origin) = self.download(dir, cancel).map_err(|error| {
+        let fetch = |location: &Location, end: &Cancel| (self.fetch)(location, dir, end);
+        let (fetched, origin) = self.within(DOWNLOAD_TIME_MAX, cancel, fetch).map_err(|error| {
             vars::downloader::NUM_DOWNLOADS_FAIL.add(1);
             format!("failed to download auto-restore file: {error}")
         })?;
@@ -185,10 +186,15 @@ impl Restore {
         Ok(true)
     }
 
-    /// Fetches the newest state within the operator's `timeout`, however many requests it takes.
-    fn download(&self, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {
-        let (timeout, end) =
-            (self.settings.timeout.unwrap_or(DOWNLOAD_TIME_MAX), Cancel::default());
+    /// Asks the destination within `limit` and the operator's `timeout`, however many requests it
+    /// takes.
+    pub(crate) fn within<T>(
+        &self,
+        limit: Duration,
+        cancel: &Cancel,
+        ask: impl FnOnce(&Location, &Cancel) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let (timeout, end) = (self.settings.timeout.unwrap_or(limit).min(limit), Cancel::default());
         let watch = || {
             crossbeam_channel::select! {
                 recv(cancel.closed()) -> _ => {}
@@ -201,14 +207,12 @@ impl Restore {
             let watching = Builder::new().name("restore".into()).spawn_scoped(scope, watch);
             watching.map_err(|error| error.to_string())?;
             let fetched =
-                (self.fetch)(&self.settings.location, dir, &end).map_err(|error| {
-                    match end.is_cancelled() {
-                        true => format!(
-                            "it is not done within the timeout of {}: {error}",
-                            duration::format(timeout)
-                        ),
-                        false => error,
-                    }
+                ask(&self.settings.location, &end).map_err(|error| match end.is_cancelled() {
+                    true => format!(
+                        "it is not done within the timeout of {}: {error}",
+                        duration::format(timeout)
+                    ),
+                    false => error,
                 });
             end.cancel();
             fetched

@@ -202,6 +202,8 @@ struct Way {
     /// The other nodes do not know yet how far that is.
     is_news: bool,
     noted_at: Instant,
+    /// The last entry of the messages that were given up. The next message tells of the gap.
+    dropped: Option<Index>,
 }
 
 impl Way {
@@ -258,7 +260,7 @@ impl Transmitter {
         self.state.state.lock().sent = sent.0;
         let follower = self.hub.follow(Some(Place::behind(sent)))?;
         let (groups, noted_at) = (VecDeque::new(), Instant::now());
-        Some(Way { term, follower, groups, done: sent, is_news: false, noted_at })
+        Some(Way { term, follower, groups, done: sent, is_news: false, noted_at, dropped: None })
     }
 
     /// Returns whether the action was applied.
@@ -287,12 +289,11 @@ impl Transmitter {
         let is_full = ready == settings.batch_max || !is_all;
         let is_due = ready > 0 && (is_full || age >= settings.batch_delay);
         if is_due {
-            let batch: Vec<Group> = way.groups.drain(..ready).collect();
-            if !self.send(&batch) {
-                // This node leads no longer, or stops.
-                return Duration::ZERO;
-            }
+            let gap = way.dropped.map(|index| Group::gap(index, now_us()));
+            let batch: Vec<Group> = gap.into_iter().chain(way.groups.drain(..ready)).collect();
+            let Some(is_delivered) = self.send(&batch) else { return Duration::ZERO };
             way.done = batch.last().map_or(way.done, |last| last.index);
+            way.dropped = (!is_delivered).then_some(way.done);
         } else if way.groups.is_empty() {
             way.done = way.done.max(complete);
         }
@@ -357,8 +358,9 @@ impl Transmitter {
         false
     }
 
-    /// Sends a message until the receiver has it. `false`: this node leads no longer, or stops.
-    fn send(&self, batch: &[Group]) -> bool {
+    /// Sends a message until the receiver has it, or (`false`) until it is given up. `None`: this
+    /// node leads no longer, or stops.
+    fn send(&self, batch: &[Group]) -> Option<bool> {
         let settings = &self.cdc.settings;
         let message = message::encode(settings, &self.state.node_id, batch);
         let events = batch.iter().map(|group| group.count).sum();
@@ -368,12 +370,12 @@ impl Transmitter {
                     vars::NUM_EVENTS_TX_OK.add(events);
                     vars::NUM_BYTES_TX.add(message.len() as u64);
                     self.state.state.lock().problem = None;
-                    return true;
+                    return Some(true);
                 }
                 Err(problem) => problem,
             };
             if self.cdc.cancel.is_cancelled() {
-                return false;
+                return None;
             }
             vars::NUM_EVENTS_TX_FAILED.add(events);
             if attempt == 1 {
@@ -387,12 +389,12 @@ impl Transmitter {
                 );
                 let dropped = format!("a message was dropped (transmit_max_retries): {problem}");
                 self.state.state.lock().problem = Some(dropped);
-                return true;
+                return Some(false);
             }
             self.state.state.lock().problem = Some(problem);
             vars::RETRIES.add(1);
             if self.cdc.cancel.sleep(settings.backoff.pause(attempt)) || !self.node.is_leader() {
-                return false;
+                return None;
             }
         }
         unreachable!("there are fewer attempts")

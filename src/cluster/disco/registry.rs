@@ -9,10 +9,11 @@ use super::dns::last_contact;
 use super::settings::Settings;
 use super::{Source, consul, etcd};
 use crate::config::{Config, DiscoConfig, DiscoMode};
+use crate::node::Node;
 use crate::sys::cancel::Cancel;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 /// How long one question to the service may take.
@@ -39,6 +40,42 @@ pub trait Key: Send + Sync + 'static {
     /// # Errors
     /// There is no usable answer. The value may have been written or may still be.
     fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String>;
+}
+
+fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, String> {
+    let is_consul = matches!(disco.mode, DiscoMode::ConsulKv);
+    let service = if is_consul { "Consul" } else { "etcd" };
+    let settings =
+        &Settings::read(disco).map_err(|error| format!("create {service} config: {error}"))?;
+    Ok(match is_consul {
+        true => Arc::new(consul::Consul::new(&disco.key, settings)?),
+        false => Arc::new(etcd::Etcd::new(&disco.key, settings)?),
+    })
+}
+
+/// A key whose files, such as certificates, could not be read when a member started.
+struct Deferred {
+    disco: DiscoConfig,
+    opened: OnceLock<Arc<dyn Key>>,
+}
+
+impl Deferred {
+    fn key(&self) -> Result<&Arc<dyn Key>, String> {
+        match self.opened.get() {
+            Some(key) => Ok(key),
+            None => open_key(&self.disco).map(|key| self.opened.get_or_init(|| key)),
+        }
+    }
+}
+
+impl Key for Deferred {
+    fn read(&self) -> Result<Option<Entry>, String> {
+        self.key()?.read()
+    }
+
+    fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
+        self.key()?.write(seen, value)
+    }
 }
 
 /// The contents of a key.
@@ -107,17 +144,14 @@ pub struct Registry {
 
 impl Registry {
     /// # Errors
-    /// The configuration is wrong.
+    /// The configuration of a new node is wrong.
     pub fn open(config: &Config, disco: &DiscoConfig) -> Result<Registry, String> {
-        let service = match disco.mode {
-            DiscoMode::ConsulKv => "Consul",
-            _ => "etcd",
-        };
-        let settings =
-            &Settings::read(disco).map_err(|error| format!("create {service} config: {error}"))?;
-        let key: Arc<dyn Key> = match disco.mode {
-            DiscoMode::ConsulKv => Arc::new(consul::Consul::new(&disco.key, settings)?),
-            _ => Arc::new(etcd::Etcd::new(&disco.key, settings)?),
+        let key = match open_key(disco) {
+            Err(error) if Node::exists(&config.data_dir).unwrap_or(false) => {
+                log::error!(target: "disco", "{error}. This node serves, and keeps trying");
+                Arc::new(Deferred { disco: disco.clone(), opened: OnceLock::new() })
+            }
+            key => key?,
         };
         let me = Record {
             id: config.node_id.clone(),

@@ -1,6 +1,7 @@
 //! A restore gives the newest data, or lists the choices.
 
 use super::*;
+use crate::support::group::Group;
 use std::time::UNIX_EPOCH;
 
 #[test]
@@ -111,4 +112,34 @@ fn a_restored_node_that_stops_at_once_has_sent_its_writes() {
     write(&node, 2);
     node.terminate();
     assert_eq!(site.restore(&[]), Ok(2));
+}
+
+#[test]
+fn any_member_of_a_restored_cluster_may_make_its_first_backup() {
+    for keys in [stamped(), continuous()] {
+        let site = Site::new(&keys);
+        back_up(&site.launch("old").start(), 1);
+        let mut group = Group::plan("restored");
+        site.restore_as(group.data(0).to_str().expect("a text"), &[]).expect("a backup");
+        group.launches.push(Launch::new(&group.data(0), &[]));
+        group.nodes.push(Some(group.launches[0].start()));
+        let flag = format!("-auto-backup={}", site.path("backup.json").display());
+        group.add(&[&flag]);
+        group.add(&[&flag]);
+        group.wait_voters(3);
+        group.stop(0);
+        back_up(group.node(group.leader()), 2);
+        assert_eq!(site.restore(&[]), Ok(2), "{keys}");
+    }
+}
+
+#[test]
+fn a_later_backup_that_was_copied_without_its_metadata_is_not_passed_over() {
+    let site = Site::new(&continuous());
+    let launch = site.launch("node");
+    back_up(&launch.start(), 1);
+    site.configure(&stamped());
+    back_up(&launch.start(), 2);
+    std::fs::remove_file(site.path("nas/METADATA.json")).expect("it is there");
+    assert_eq!(choices(&site), [1, 2]);
 }

@@ -1,0 +1,60 @@
+//! Starts a service that the database can do without. Its certificate may be missing after a power
+//! cut, for example, and that must not keep a node with data from serving.
+
+use crate::coordinator::Coordinator;
+use crate::sys::cancel::Cancel;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A service that runs, or is still being started.
+pub struct Optional<T> {
+    started: Arc<Mutex<Result<T, String>>>,
+    cancel: Cancel,
+    retrying: Option<JoinHandle<()>>,
+}
+
+impl<T: Send + 'static> Optional<T> {
+    /// Calls `start` until it succeeds. Meanwhile its error is the alarm `name`.
+    ///
+    /// # Errors
+    /// The first attempt has failed on a new node, whose configuration is probably wrong.
+    pub fn start(
+        name: &'static str,
+        coordinator: &Coordinator,
+        is_new: bool,
+        mut start: impl FnMut() -> Result<T, String> + Send + 'static,
+    ) -> Result<Optional<T>, String> {
+        let first = start();
+        let problem = first.as_ref().err().cloned();
+        let started = Arc::new(Mutex::new(first));
+        let service = Optional { started, cancel: Cancel::default(), retrying: None };
+        let problem = match problem {
+            None => return Ok(service),
+            Some(problem) if is_new => return Err(problem),
+            Some(problem) => problem,
+        };
+        log::error!(target: "rqlited", "{problem}. This node serves, and keeps trying");
+        let shown = Arc::clone(&service.started);
+        coordinator.watch_outside(name, move || shown.lock().as_ref().err().cloned());
+        let (started, cancel) = (Arc::clone(&service.started), service.cancel.clone());
+        let retry = move || {
+            while started.lock().is_err() && !cancel.sleep(RETRY_INTERVAL) {
+                let attempt = start();
+                *started.lock() = attempt;
+            }
+        };
+        let retrying = Builder::new().name(name.into()).spawn(retry);
+        Ok(Optional { retrying: Some(retrying.map_err(|error| error.to_string())?), ..service })
+    }
+
+    /// Ends the attempts, and gives the service if it runs.
+    pub fn end(self) -> Option<T> {
+        self.cancel.cancel();
+        let _ = self.retrying.map(JoinHandle::join);
+        std::mem::replace(&mut *self.started.lock(), Err("the node stops".to_owned())).ok()
+    }
+}
