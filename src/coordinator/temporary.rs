@@ -34,7 +34,7 @@ fn creates_temporary(sql: &str) -> bool {
 /// `None`: the action makes no use of temporary tables, or would mean something else as steps.
 pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
     let (Action::Execute(request) | Action::Request(request)) = action else { return None };
-    let may_create = |sql: &str| tokens::mentions(sql, "temp") && tokens::mentions(sql, "create");
+    let may_create = |sql: &str| tokens::mentions(sql, "create") && tokens::mentions(sql, "temp");
     if request.queued || !request.statements.iter().any(|string| may_create(&string.sql)) {
         return None;
     }

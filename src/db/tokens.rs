@@ -224,7 +224,11 @@ pub fn last_name(sql: &str) -> String {
 
 /// Whether the word occurs anywhere in the text, even as a part of another word.
 pub fn mentions(sql: &str, word: &str) -> bool {
-    sql.as_bytes().windows(word.len()).any(|w| w.eq_ignore_ascii_case(word.as_bytes()))
+    let (sql, word) = (sql.as_bytes(), word.as_bytes());
+    let Some(first) = word.first() else { return true };
+    let is_at =
+        |at: usize| sql.get(at..at + word.len()).is_some_and(|w| w.eq_ignore_ascii_case(word));
+    memchr::memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), sql).any(is_at)
 }
 
 #[cfg(test)]
