@@ -110,16 +110,17 @@ impl RaftThread {
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: Instant::now() };
-        if let Some(turn) = self.turns.ended_by(&held.payload) {
-            self.proposals.held.push_back(held);
-            return self.end_turn(turn);
-        }
+        let turn = codec::turn(&held.payload);
+        let has_turn = turn.is_some_and(|id| self.turns.is_of(id));
         match goes_first {
-            false if self.turns.holds_back(&held.payload) => {
+            false if !has_turn && self.turns.holds_back(&held.payload) => {
                 self.proposals.behind_turn.push_back(held)
             }
             true => self.proposals.held.push_front(held),
             false => self.proposals.held.push_back(held),
+        }
+        if let Some(id) = turn {
+            self.end_turn(id);
         }
     }
 
@@ -217,7 +218,12 @@ mod tests {
     fn a_pause_that_ends_before_the_thread_sleeps_does_not_keep_proposals_back() {
         let now = Instant::now();
         let held = Held { payload: Vec::new(), done: Box::new(|_| {}), since: now };
-        let mut proposals = Proposals { held: [held].into(), batch: None, waits_until: Some(now) };
+        let mut proposals = Proposals {
+            behind_turn: VecDeque::new(),
+            held: [held].into(),
+            batch: None,
+            waits_until: Some(now),
+        };
         assert_eq!(proposals.look_again(None, now), Some(now));
         let later = now + GATHER_MAX;
         assert_eq!(proposals.look_again(Some(later), now), Some(later));

@@ -8,6 +8,7 @@ mod cluster;
 mod kit;
 mod leaks;
 mod pipelines;
+mod sessions;
 mod sockets;
 mod transactions;
 mod users;
