@@ -5,8 +5,8 @@
 //!   each: condition, statement, and if told a digest u128
 //! - condition: tag u8 (0 none, 1 ok, 2 error, 3 not, 4 and, 5 or, 6 is autocommit), then a step
 //!   u32, a condition, or len and conditions
-//! - result: state 21 bytes, steps len, each by its tag: 0 skipped; 1 error: code i32, text; 2, plus
-//!   4 with rows affected u64, plus 8 with a last insert rowid i64: these, then columns and rows
+//! - result: state 21 bytes, steps len, each by its tag: 0 skipped; 1 error: code i32, text;
+//!   2 rows: rows affected u64 (if 4 is added), last insert rowid i64 (if 8 is), columns, rows
 
 use super::bytes::{Input, encode_bytes, encode_length};
 use super::codec::{decode_statement, encode_statement};
