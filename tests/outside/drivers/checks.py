@@ -1,10 +1,12 @@
 """What applications expect of Python's libsql and of SQLAlchemy. `run.py` sets FERROLITE_URL and, if there are users, the tokens."""
+import concurrent.futures
 import datetime
 import os
 import unittest
 
 import libsql
 import sqlalchemy as sa
+from retry import retry
 from sqlalchemy import orm
 from with_sqlalchemy import engine
 
@@ -132,6 +134,18 @@ class SqlAlchemy(unittest.TestCase):
                 session.add(Author(name="ann"))
             session.commit()
             self.assertEqual(session.scalars(sa.select(Author.name)).all(), ["ann"])
+
+    def test_threads_write_without_conflicts(self):
+        attempts = []
+
+        def add_next():
+            with orm.Session(engine) as session, session.begin():
+                attempts.append(session.scalar(sa.select(sa.func.count(Author.id))))
+                session.add(Author(name=str(attempts[-1])))
+
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            list(pool.map(retry, [add_next] * 8))
+        self.assertEqual(attempts, list(range(8)))
 
     def test_the_schema_is_reflected(self):
         books = sa.Table("books", sa.MetaData(), autoload_with=engine)
