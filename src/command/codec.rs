@@ -194,6 +194,9 @@ impl Command {
     }
 }
 
+/// Where [`action_bytes`] has the `vm_steps_max` of a request: behind the tag and the flags.
+pub(super) const ACTION_STEPS_RANGE: std::ops::Range<usize> = 2..10;
+
 /// The bytes of an action alone, for comparing actions. [`Command::decode`] cannot read them.
 pub(super) fn action_bytes(action: &Action) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + action_bytes_guess(action));

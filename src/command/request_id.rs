@@ -1,7 +1,7 @@
 //! The id of a request. A request that is sent several times with the same id is applied only once.
 
 use super::bytes::Input;
-use super::{Action, DecodeError, LoadCommit, Request, codec};
+use super::{Action, DecodeError, LoadCommit, codec};
 use raft::Index;
 use std::fmt;
 
@@ -130,16 +130,12 @@ impl RequestId {
 /// Hash of what an action does. The limit of steps (`db_timeout`) and the random number of a load
 /// are left out, because they may differ when a client repeats the request.
 fn fingerprint(action: &Action) -> u64 {
-    let without_bound = |request: &Request| Request { vm_steps_max: 0, ..request.clone() };
     let bytes = match action {
-        Action::Execute(request) if request.vm_steps_max > 0 => {
-            codec::action_bytes(&Action::Execute(without_bound(request)))
-        }
-        Action::Request(request) if request.vm_steps_max > 0 => {
-            codec::action_bytes(&Action::Request(without_bound(request)))
-        }
-        Action::Script(request) if request.vm_steps_max > 0 => {
-            codec::action_bytes(&Action::Script(without_bound(request)))
+        Action::Execute(_) | Action::Request(_) | Action::Script(_) => {
+            // Cheaper than a copy of the request, which may have thousands of parameters.
+            let mut bytes = codec::action_bytes(action);
+            bytes[codec::ACTION_STEPS_RANGE].fill(0);
+            bytes
         }
         Action::LoadCommit(commit) => {
             codec::action_bytes(&Action::LoadCommit(LoadCommit { load: 0, ..commit.clone() }))
@@ -153,11 +149,18 @@ fn fingerprint(action: &Action) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Statement;
+    use crate::command::{Request, Statement};
 
     fn action(sql: &str, vm_steps_max: u64) -> Action {
         let statements = vec![Statement { sql: sql.to_owned(), parameters: Vec::new() }];
         Action::Execute(Request { statements, vm_steps_max, ..Request::default() })
+    }
+
+    #[test]
+    fn the_fingerprint_is_that_of_the_request_without_a_limit_of_steps() {
+        let hash = blake3::hash(&codec::action_bytes(&action("SELECT 1", 0)));
+        let found = fingerprint(&action("SELECT 1", u64::MAX));
+        assert_eq!(found.to_le_bytes(), hash.as_bytes()[..8]);
     }
 
     #[test]
