@@ -85,13 +85,25 @@ impl Coordinator {
             return self.write_action(action, options, options.once, done);
         };
         let of_request = move |mut written: Written| {
-            if let Some(StatementResult::Batch(result)) = written.results.pop() {
-                written.results = plan.results(result.steps).map_err(Error::Request)?;
+            if let [StatementResult::Batch(result)] = &mut written.results[..] {
+                let steps = std::mem::take(&mut result.steps);
+                written.results = plan.results(steps).map_err(Error::Request)?;
             }
             Ok(written)
         };
-        let done = Box::new(move |written: Result<_, _>| done(written.and_then(of_request)));
-        self.write_action(Action::Batch(batch), options, options.once, done);
+        let done: WriteDone = Box::new(move |written| done(written.and_then(of_request)));
+        let Some(key) = &options.idempotency_key else {
+            return self.write_action(Action::Batch(batch), options, options.once, done);
+        };
+        // The id is that of the request as it was sent, which an earlier level may have answered.
+        let id = match RequestId::from_client(key, Index(0), &action) {
+            Ok(id) => id,
+            Err(error) => return done(Err(Error::Request(error.to_string()))),
+        };
+        let redirect = options.redirect.then_some(options.timeout);
+        let Some((_, done)) = self.place_for_client(redirect, done) else { return };
+        let (action, callers) = (Action::Batch(batch), options.callers.clone());
+        Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
     }
 
     pub(super) fn vm_steps_max(&self, options: &ReadOptions) -> u64 {
