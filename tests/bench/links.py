@@ -193,9 +193,12 @@ def away(lab: Lab) -> Iterator[str]:
     lab.far.enter()
     replica.launch()
     lab.write_through(replica, lab.far)
-    if "took over a copy" not in replica.tail(50):
-        raise Failed("the replica needed no snapshot")
     carried = lab.carried() - before
+    deadline = time.monotonic() + 30
+    while "took over a copy" not in replica.tail(50):  # logged after the data is visible
+        if time.monotonic() > deadline:
+            raise Failed("the replica needed no snapshot\n" + lab.leader.tail())
+        time.sleep(0.1)
     yield f"1 % of the pages of {size / 1e6:.0f} MB: {carried / 1e6:.1f} MB, {carried / size:.1%}"
 
 
