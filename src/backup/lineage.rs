@@ -139,8 +139,16 @@ pub struct Origin(pub Replaced);
 
 impl Origin {
     pub fn of(source: &[Timeline]) -> Origin {
-        let newest = source.iter().rev().take(REPLACED_MAX);
-        Origin(newest.map(|it| (it.cluster.clone(), it.last_write)).collect())
+        let present = source.iter().rev().map(|it| (&it.cluster, &it.last_write));
+        // The backups of an ancestor may lie elsewhere, and the new cluster may go back there.
+        let ancestors = source.iter().rev().flat_map(|it| it.replaces.iter().flatten());
+        let mut replaced = Replaced::new();
+        for (cluster, index) in present.chain(ancestors) {
+            if replaced.len() < REPLACED_MAX {
+                replaced.entry(cluster.clone()).or_insert(*index);
+            }
+        }
+        Origin(replaced)
     }
 
     /// The highest index that the replaced clusters are known to have used.
@@ -204,6 +212,16 @@ mod tests {
         assert_eq!(replaced_by("b", None, &all), Replaced::from([("a".into(), 9)]), "an upgrade");
         assert_eq!(names(&[unrecorded("a", 1, 5), unrecorded("b", 4, 6)]), "ab");
         assert_eq!(names(&[unrecorded("a", 7, 8), timeline("b", 1, &[("a", 9)])]), "b");
+    }
+
+    #[test]
+    fn a_restore_also_replaces_ancestors_whose_backups_lie_elsewhere() {
+        let origin = Origin::of(&[timeline("b", 5, &[("a", 9)])]);
+        let replaces = Some(replaced_by("c", Some(&origin), &[timeline("a", 9, &[])]));
+        assert_eq!(
+            names(&[timeline("a", 9, &[]), Timeline { replaces, ..timeline("c", 1, &[]) }]),
+            "c"
+        );
     }
 
     #[test]
