@@ -52,7 +52,13 @@ pub fn limits(config: &Config) -> Option<KeepChanges> {
         return has_receiver(config).then_some(KeepChanges { bytes_max: KEPT_BYTES, age_max: 0 });
     };
     let seconds = age_max.map_or(0, |age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX));
-    Some(KeepChanges { bytes_max, age_max: seconds })
+    let limits = KeepChanges { bytes_max, age_max: seconds };
+    Some(if has_receiver(config) { for_receiver(limits) } else { limits })
+}
+
+/// Without a list, a receiver would lose its changes. The smallest one holds only what is not sent.
+pub(super) fn for_receiver(limits: KeepChanges) -> KeepChanges {
+    KeepChanges { bytes_max: limits.bytes_max.max(1), ..limits }
 }
 
 /// `None`: the flags ask for no list.

@@ -4,6 +4,7 @@
 
 use super::NodeHandle;
 use super::applier_thread::now_us;
+use super::change_list::for_receiver;
 use crate::command::{Action, KeepChanges, Level};
 use crate::db::changes::{self, Delivery};
 use crate::telemetry::vars;
@@ -118,7 +119,7 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
     let wait = kept.is_some_and(|kept| kept.sent.is_some());
     let is_stuck = wait && options.receiver == ReceiverOfChanges::Unknown;
     node.state().changes_stuck.store(is_stuck, Ordering::Relaxed);
-    let missing = match options.changes {
+    let missing = match options.changes.map(|it| if is_stuck { for_receiver(it) } else { it }) {
         Some(wanted) if wanted != limits => Action::KeepChanges(wanted),
         _ if wait && options.receiver == ReceiverOfChanges::Gone => {
             // If a receiver comes back, it must learn what it has missed.

@@ -308,3 +308,22 @@ fn a_node_with_data_serves_without_the_files_of_outside_services() {
     hook.expect(0..30);
     poll("the alarm to end", LIMIT, || (!alarms().contains("cdc-config")).then_some(()));
 }
+
+#[test]
+fn a_list_of_size_zero_costs_the_receiver_nothing() {
+    let (dir, hook) = (TempDir::new("gaps-zero"), Hook::start());
+    let start = |flags: &[&str]| Node::start(&dir.path().join("n1"), flags);
+    let mut node = start(&[&hook.flag, "-changes-size=0"]);
+    node.execute(CREATE);
+    insert(&node, 0..30);
+    hook.expect(0..30);
+    node.terminate();
+    let node = start(&["-changes-size=0"]);
+    poll("an alarm", LIMIT, || {
+        node.client().get("/readyz?alarms").ok().filter(|it| it.text().contains("changes wait"))
+    });
+    insert(&node, 30..60);
+    drop(node);
+    let _node = start(&[&hook.flag]);
+    hook.expect(30..60);
+}

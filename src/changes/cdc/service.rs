@@ -30,7 +30,7 @@ const MESSAGE_BYTES_MAX: usize = 4 << 20;
 pub const KEPT_BYTES: u64 = change_list::KEPT_BYTES;
 /// A leader that has the flag begins to keep changes within this time.
 const START_TIME: Duration = Duration::from_secs(3);
-const TEXT_NOT_KEPT: &str = "changes are not kept for the receiver: the leader needs -cdc-config, and -changes-size must not be 0";
+const TEXT_NOT_KEPT: &str = "changes are not kept for the receiver: the leader needs -cdc-config";
 
 /// What is configured, before it runs.
 pub struct Cdc {
