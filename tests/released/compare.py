@@ -1,0 +1,171 @@
+"""Checks that code which compiles against a release still compiles.
+
+Usage: compare.py OLD NEW, two directories with rustdoc's JSON of the same crates, private and hidden
+items included. `run.sh` makes them. cargo-semver-checks cannot do this job: it counts a
+hidden re-export as removed.
+
+Every public path of OLD must lead to an item of the same kind and signature in NEW, with the same
+fields, variants, methods and traits. A struct that could be built must not gain a field, an enum
+no variant, and a trait no required member.
+"""
+
+import json
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+Json = dict[str, Any]
+# A name may stand for a type or module, and also for a function or constant.
+Key = tuple[str, bool]
+VALUES = ("function", "constant", "static")
+# Parts of a declaration that no caller depends on, or that are compared one by one.
+IGNORED = {
+    *("impls", "implementations", "items", "variants", "kind", "header"),
+    *("const", "expr", "value", "discriminant", "has_body", "is_stripped", "has_stripped_variants"),
+}
+# Kinds of log entries and of calls between nodes. They have to grow with the protocol, so a `match`
+# on them in another crate needs a wildcard arm.
+GROWING = {"Action", "StatementResult", "Call", "CallAnswer"}
+# Traits that only the compiler can name.
+UNSTABLE = {"Freeze", "StructuralPartialEq", "UnsafeUnpin", "TrivialClone"}
+# Stands for the implementation of a trait, of which only the presence is compared.
+IMPLEMENTED: Json = {}
+
+
+def kind(item: Json) -> str:
+    return str(next(iter(item["inner"])))
+
+
+class Crate:
+    def __init__(self, file: Path) -> None:
+        data = json.loads(file.read_text())
+        self.index: Json = data["index"]
+        self.foreign: Json = data["paths"]
+        self.items: dict[Key, Json] = {}
+        # The path by which signatures name an item.
+        self.names: dict[int, str] = {}
+        self.walk(file.stem, self.index[str(data["root"])], ())
+
+    def get(self, ids: list[int]) -> list[Json]:
+        return [self.index[str(number)] for number in ids]
+
+    def exports(self, module: Json) -> dict[Key, Json]:
+        named: dict[Key, Json] = {}
+        globs: dict[Key, Json] = {}
+        for item in self.get(module["inner"]["module"]["items"]):
+            if item["visibility"] != "public":
+                continue
+            name, use = item["name"], item["inner"].get("use")
+            if use:
+                name, item = use["name"], self.index.get(str(use["id"]), item)
+            if use and use["is_glob"] and kind(item) == "module":
+                globs |= self.exports(item)
+            else:
+                named[name, kind(item) in VALUES] = item
+        return globs | named
+
+    def walk(self, path: str, module: Json, above: tuple[int, ...]) -> None:
+        for (name, is_value), item in self.exports(module).items():
+            self.items[f"{path}::{name}", is_value] = item
+            if kind(item) == "module" and item["id"] not in above:
+                self.walk(f"{path}::{name}", item, (*above, module["id"]))
+
+    def shape(self, value: Any) -> Any:
+        """A declaration without ids and names of parameters, comparable between crates."""
+        if isinstance(value, list):
+            return [self.shape(part) for part in value]
+        if not isinstance(value, dict):
+            return value
+        if "id" in value and "path" in value:
+            last = self.foreign.get(str(value["id"]), {}).get("path", [value["path"]])[-1]
+            return [self.names.get(value["id"], last), self.shape(value["args"])]
+        if "is_c_variadic" in value:
+            value = value | {"inputs": [declared for _, declared in value["inputs"]]}
+        return {key: self.shape(part) for key, part in value.items()}
+
+    def declaration(self, item: Json) -> Any:
+        inner = item["inner"][kind(item)]
+        if kind(item) in ("use", "macro"):
+            # Of another crate's item, and of a macro, only the name is known.
+            return kind(item)
+        return kind(item), self.shape({key: inner[key] for key in inner.keys() - IGNORED})
+
+    def fields(self, item: Json) -> list[Json]:
+        layout = item["inner"][kind(item)].get("kind")
+        if not isinstance(layout, dict):
+            return []
+        inner = next(iter(layout.values()))
+        return self.get(inner["fields"] if isinstance(inner, dict) else inner)
+
+    def members(self, item: Json) -> Iterator[tuple[str, Json | None, bool]]:
+        """Name, declaration, and whether code outside has to mention it."""
+        inner = item["inner"][kind(item)]
+        if kind(item) not in ("struct", "enum", "variant", "trait"):
+            return
+        for field in self.fields(item):
+            is_public = field["visibility"] == "public" or kind(item) == "variant"
+            yield f".{field['name']}", field if is_public else None, True
+        for variant in self.get(inner.get("variants", [])):
+            yield f"::{variant['name']}", variant, True
+        for member in self.get(inner.get("items", [])):
+            declared = member["inner"][kind(member)]
+            yield f"::{member['name']}", member, not (declared.get("has_body") or declared.get("value"))
+        for block in self.get(inner.get("impls", [])):
+            impl = block["inner"]["impl"]
+            if impl["trait"] is None:
+                public = (it for it in self.get(impl["items"]) if it["visibility"] == "public")
+                yield from ((f"::{it['name']}", it, False) for it in public)
+            elif not impl["blanket_impl"] and not impl["is_negative"]:
+                name, arguments = self.shape(impl["trait"])
+                if name not in UNSTABLE:
+                    yield f": {name} {json.dumps(arguments) if arguments else ''}", IMPLEMENTED, False
+
+
+def is_stricter(was: Json, now: Json) -> bool:
+    if kind(was) != "function":
+        return False
+    before, after = (item["inner"]["function"]["header"] for item in (was, now))
+    return bool(before["is_const"] > after["is_const"] or before["is_unsafe"] < after["is_unsafe"])
+
+
+def breaks(path: str, old: Crate, was: Json, new: Crate, now: Json | None) -> Iterator[str]:
+    if now is None:
+        yield f"{path} is gone"
+    elif was is IMPLEMENTED:
+        return
+    elif old.declaration(was) != new.declaration(now) or is_stricter(was, now):
+        yield f"{path} has another declaration"
+    else:
+        before = {name: member for name, member, _ in old.members(was)}
+        after = {name: member for name, member, _ in new.members(now)}
+        for name, member in before.items():
+            if member is not None:
+                yield from breaks(path + name, old, member, new, after.get(name))
+        may_grow = None in before.values() or "non_exhaustive" in was["attrs"]
+        if not may_grow and not (kind(was) == "enum" and was["name"] in GROWING):
+            needed = [name for name, _, is_needed in new.members(now) if is_needed]
+            yield from (f"{path}{name} is new" for name in needed if name not in before)
+
+
+def compare(old: Crate, new: Crate) -> Iterator[str]:
+    for key, item in old.items.items():
+        name = old.names.setdefault(item["id"], key[0])
+        if key in new.items:
+            new.names.setdefault(new.items[key]["id"], name)
+    for key, item in old.items.items():
+        yield from breaks(key[0], old, item, new, new.items.get(key))
+
+
+def main(old_dir: Path, new_dir: Path) -> int:
+    found: list[str] = []
+    for name in ("raft", "ferrolite"):
+        old, new = Crate(old_dir / f"{name}.json"), Crate(new_dir / f"{name}.json")
+        print(f"{name}: {len(old.items)} public paths")
+        found += compare(old, new)
+    print("\n".join(found) or "all are kept")
+    return 1 if found else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(Path(sys.argv[1]), Path(sys.argv[2])))
