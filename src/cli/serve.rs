@@ -1,7 +1,9 @@
 //! `ferrolite serve`: from the command line to a running node.
 
 use crate::config::command_line::{FAILED, MISUSED, print};
-use crate::config::{Config, ConfigError, Launch, ParseError, build_info, help, parse};
+use crate::config::{
+    AddedConfig, Config, ConfigError, Launch, ParseError, build_info, help, parse,
+};
 use crate::db::version::sqlite_version;
 use crate::server;
 use crate::sys::machine::prepare_process;
@@ -48,7 +50,7 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
     logging::greet(banner());
     let launch = Launch::new(program, words, sqlite_version());
     announce(&config, &launch);
-    server::run(config, launch)
+    server::run_with(&config, &AddedConfig::from_flags(&raw), &launch)
 }
 
 /// Writes the first lines of the log.

@@ -4,10 +4,10 @@
 //! Reading order: `flags` (the table of flags), `parse` (Go's grammar of flags), `resolve` (the
 //! meaning of empty and zero values), `validate` (all checks), this file (the typed result), `help`
 //! (the help text), `build_info` and `launch` (facts about the binary and the process), `address`
-//! (splits `host:port`).
+//! (splits `host:port`), `command_line` (the reader of flags that all commands share).
 //!
 //! The configuration is read on the main thread, before any other thread is started. Nothing here
-//! prints, ends the process or opens a port.
+//! ends the process or opens a port, and only `command_line` prints.
 
 use crate::text::size;
 use crate::tls::{CertificateFiles, ClientCheck, NodeCertificates};
@@ -49,6 +49,26 @@ pub struct Config {
     pub services: ServicesConfig,
     /// Flags that were changed but have no effect in this build, with the reason. They are logged.
     pub without_effect: Vec<(&'static str, &'static str)>,
+}
+
+/// Flags that came after release 0.1.0. Other crates can build a [`Config`] and its parts, so a new
+/// field there would break them: it goes here.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AddedConfig {
+    /// `-metered-link`.
+    pub metered_link: bool,
+    /// `-feature-level-max`. `None`: the level is not held.
+    pub level_max: Option<u64>,
+}
+
+impl AddedConfig {
+    /// [`Config::from_flags`] has checked the flags.
+    pub fn from_flags(raw: &RawFlags) -> AddedConfig {
+        AddedConfig {
+            metered_link: raw.bool("metered-link"),
+            level_max: unless_zero(raw.uint("feature-level-max")),
+        }
+    }
 }
 
 /// Access control.
@@ -110,8 +130,6 @@ pub struct ClusterConfig {
     pub bootstrap_timeout: Duration,
     /// The node is a read replica and never votes.
     pub non_voter: bool,
-    /// `-metered-link`.
-    pub metered_link: bool,
     /// If its log or database is damaged, the node sets both aside and joins again.
     pub rejoin: bool,
     /// Time limit of a connection attempt to another node.
@@ -122,8 +140,6 @@ pub struct ClusterConfig {
     /// Time between two comparisons of all copies of the data, which the leader makes. `None`:
     /// never.
     pub verify_interval: Option<Duration>,
-    /// `-feature-level-max`. `None`: the level is not held.
-    pub level_max: Option<u64>,
 }
 
 /// What protects the traffic between nodes. The files are not read yet.
@@ -494,13 +510,11 @@ impl ClusterConfig {
             bootstrap_expect: count(raw, "bootstrap-expect"),
             bootstrap_timeout: duration(raw.duration_ns("bootstrap-expect-timeout")),
             non_voter: raw.bool("raft-non-voter"),
-            metered_link: raw.bool("metered-link"),
             rejoin: raw.bool("rejoin"),
             connect_timeout: duration(raw.duration_ns("cluster-connect-timeout")),
             compress_snapshots: raw.bool("compress-snap-transport"),
             protection: NodeProtection::from_flags(raw),
             verify_interval: interval(raw, "verify-int"),
-            level_max: unless_zero(raw.uint("feature-level-max")),
         }
     }
 }

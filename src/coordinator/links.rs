@@ -41,7 +41,8 @@ impl Service for Links {
             if let Some(contact) = contacts.iter().find(|contact| *contact.id == *member.id.0) {
                 link["lag_entries"] = last.saturating_sub(contact.matched.index.0).into();
                 link["lag_seconds"] = (contact.behind_ms as f64 / 1e3).into();
-                link["stalled"] = raft.stalled.lock().contains(&member.id).into();
+                link["stalled"] =
+                    self.node.state().added().stalled.lock().contains(&member.id).into();
             }
             links.insert(member.id.to_string(), link);
         }
@@ -54,6 +55,6 @@ impl Service for Links {
                 "node {id} lacks entries and has not advanced for a minute: check that it runs, its link and its disk"
             )
         };
-        self.node.state().raft.stalled.lock().clone().into_iter().map(text).collect()
+        self.node.state().added().stalled.lock().clone().into_iter().map(text).collect()
     }
 }

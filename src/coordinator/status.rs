@@ -221,7 +221,7 @@ impl ReportStatus for Coordinator {
         let Some(node) = self.node.get() else { return false };
         self.leader().is_some()
             && !node.is_quarantined()
-            && !node.state().upgrade.is_founding()
+            && !node.state().added().upgrade.is_founding()
             && node.state().applier.caught_up.load(Ordering::Acquire)
             && !node.state().applier.extensions_pending.load(Ordering::Acquire)
     }

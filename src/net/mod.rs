@@ -5,7 +5,8 @@
 //! `stream` (creates all connections), `secure` (encrypts them). Then the threads: `peer` (outgoing
 //! Raft messages), `links` and `link` (outgoing calls), `incoming` (everything incoming), `names`
 //! (which process speaks for a node), `answers`, `snapshot_out`, `snapshot_in`, `fetch_out`,
-//! `fetch_in`. These use `transfer`, `queue`, `clock`, `outgoing`, `hosts`, `shared` and `limits`.
+//! `fetch_in`. These use `transfer`, `batch_queue`, `clock`, `outgoing`, `hosts`, `shared` and
+//! `limits`.
 //!
 //! For narrow links: `features` (what two nodes agree on), `window` and `pacer` (how fast bulk data
 //! goes), `chunks`, `bulk_out`, `bulk_in` and `packed_call` (its frames), `traffic` (the figures).
@@ -21,7 +22,7 @@
 //!
 //! | thread | of | waits for |
 //! |---|---|---|
-//! | `net-accept` | `incoming::Acceptor` | the listeners |
+//! | `net-accept` | `incoming::NetAcceptor` | the listeners |
 //! | `net-clock` | `clock::Clock` | the next deadline of a call |
 //! | `net-in` | each incoming connection | its socket, the service |
 //! | `call-out` | each incoming connection for calls | its answers, its socket |

@@ -349,7 +349,7 @@ impl ApplierThread {
     fn show_setup(&self) {
         *self.state.applier.extensions.lock() = self.writer.extensions().clone();
         self.state.applier.extensions_changed.notify_all();
-        self.state.upgrade.show(self.writer.settings());
+        self.state.added().upgrade.show(self.writer.settings());
     }
 
     fn distrust(&self, why: &str) {
@@ -494,7 +494,7 @@ impl ApplierThread {
         state.applier.created_us.store(now.created_us, Ordering::Relaxed);
         state.applier.applied_time_us.store(now_us(), Ordering::Relaxed);
         state.applier.applied_term.store(last.term.0, Ordering::Relaxed);
-        *state.change_list.delivery.lock() = self.writer.delivery();
+        *state.added().change_list.delivery.lock() = self.writer.delivery();
         state.applier.applied.publish(last.index);
         self.tell_raft();
     }
@@ -525,7 +525,7 @@ impl ApplierThread {
             Ok(durable) => {
                 self.durable = durable;
                 self.bytes_since_durable = 0;
-                *self.state.applier.database_size.lock() =
+                *self.state.added().database_size.lock() =
                     (durable.index, super::lag::database_bytes(self.writer.path()));
                 vars::store::NUM_SNAPSHOTS.add(1);
                 vars::store::SNAPSHOT_CREATE_DURATION.set(started.elapsed().as_millis() as u64);

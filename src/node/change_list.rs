@@ -70,7 +70,7 @@ pub fn wanted(config: &Config) -> Option<Wanted> {
 impl NodeHandle {
     /// Call it before anybody can write.
     pub(crate) fn require_changes(&self, wanted: Wanted) {
-        let _ = self.state.change_list.wanted.set(wanted);
+        let _ = self.state.added().change_list.wanted.set(wanted);
     }
 }
 
@@ -78,7 +78,7 @@ impl RaftThread {
     /// Whether the changes of the next entry would be kept as the flags ask. If not, proposes what
     /// is missing; ask again when more is applied.
     pub(super) fn prepare_change_list(&mut self) -> bool {
-        let list = &self.state.change_list;
+        let list = &self.state.added().change_list;
         let (Some(wanted), Some(term_start)) = (list.wanted.get(), self.replica.term_start())
         else {
             return true;
@@ -99,7 +99,7 @@ impl RaftThread {
         };
         if applied == self.replica.last().index {
             let mut payload = Command::encode_unstamped(&missing, None);
-            let time_us = self.clock.next_time_at(self.state.upgrade.level());
+            let time_us = self.clock.next_time_at(self.state.added().upgrade.level());
             codec::stamp(&mut payload, time_us, self.clock.next_seed());
             // If it is refused, the next round tries again.
             let _ = self.replica.propose(payload.as_slice().into());

@@ -1,4 +1,4 @@
-//! Reads committed entries back from the log, for a copy of the log elsewhere (`archive`).
+//! Reads committed entries back from the log, for `backup::continuous`.
 //!
 //! Runs on the caller's thread, which waits for the WAL thread.
 

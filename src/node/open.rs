@@ -150,7 +150,7 @@ impl Node {
         // The thread `extensions` has the lock while it looks at the flag and begins to wait.
         drop(state.applier.extensions.lock());
         state.applier.extensions_changed.notify_all();
-        state.upgrade.wake();
+        state.added().upgrade.wake();
         state.copy.pins.cancel();
         let _ = self.handle.raft_tx.send(RaftInput::Stop);
         for thread in self.threads {
@@ -335,6 +335,9 @@ fn node_state(
         last_log_term: found.last.term.0,
         ..RaftStatus::default()
     };
+    let mut applied_index = AppliedIndex::new(applied.id.index);
+    applied_index.added.upgrade = UpgradeState::new(writer.settings());
+    applied_index.added.change_list = ChangeList::new(writer.delivery());
     Ok(NodeState {
         facts: Facts {
             cluster: found.cluster_id,
@@ -349,7 +352,7 @@ fn node_state(
             ..RaftState::default()
         },
         applier: ApplierState {
-            applied: AppliedIndex::new(applied.id.index),
+            applied: applied_index,
             applied_term: AtomicU64::new(applied.id.term.0),
             last_entry_time_us: AtomicI64::new(applied.time_us),
             changed_index: AtomicU64::new(applied.changed.0),
@@ -366,11 +369,9 @@ fn node_state(
         },
         callers: CallerState::default(),
         signals: Signals::default(),
-        upgrade: UpgradeState::new(writer.settings()),
         space: Space::new(Disk::new(&options.data_dir, options.disk_free_min)),
         // Nothing is dropped until the copy elsewhere says what it has.
         archive_needs_from: AtomicU64::new(u64::from(options.is_archived)),
         changes_stuck: AtomicBool::default(),
-        change_list: ChangeList::new(writer.delivery()),
     })
 }

@@ -367,7 +367,7 @@ impl RaftThread {
         if !self.replica.is_leader() {
             self.notes.log_ages = LogAges::default();
             self.notes.advances.clear();
-            self.state.raft.stalled.lock().clear();
+            self.state.added().stalled.lock().clear();
             return self.state.raft.peers.lock().clear();
         }
         let now_ms = self.now_ms();
@@ -405,8 +405,8 @@ impl RaftThread {
             notes.advances.insert(peer.id.clone(), advance);
         }
         let stalled = notes.advances.iter().filter(|(_, advance)| advance.is_stalled(now_ms));
-        *self.state.raft.stalled.lock() = stalled.map(|(id, _)| id.clone()).collect();
-        if let (index, bytes @ 1..) = *self.state.applier.database_size.lock() {
+        *self.state.added().stalled.lock() = stalled.map(|(id, _)| id.clone()).collect();
+        if let (index, bytes @ 1..) = *self.state.added().database_size.lock() {
             self.replica.prefer_snapshot_before(notes.backlog.dearer_before(index, bytes));
         }
     }

@@ -101,7 +101,7 @@ impl RaftThread {
             return done(Err(NodeError::EnqueueTimeout));
         }
         let goes_first = codec::skipped(&payload).is_some()
-            || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
+            || (codec::is_configure(&payload) && self.state.added().upgrade.is_founding());
         let held = Held { payload, done, since: Instant::now() };
         match goes_first {
             true => self.proposals.held.push_front(held),
@@ -143,7 +143,7 @@ impl RaftThread {
             // While an entry is withheld, the replica soon has no room for more. The entry that
             // decides about the withheld one must still find room.
             let waits_for_skip = self.skips.is_waiting() && codec::skipped(&held.payload).is_none();
-            let waits_for_settings = self.state.upgrade.is_founding()
+            let waits_for_settings = self.state.added().upgrade.is_founding()
                 && self.replica.is_leader()
                 && !codec::is_configure(&held.payload);
             let is_urgent =
@@ -171,7 +171,7 @@ impl RaftThread {
     fn try_propose(&mut self, held: Held, now: Instant) -> Result<Index, Option<Held>> {
         let Held { mut payload, done, since } = held;
         if self.replica.is_leader() {
-            let time_us = self.clock.next_time_at(self.state.upgrade.level());
+            let time_us = self.clock.next_time_at(self.state.added().upgrade.level());
             codec::stamp(&mut payload, time_us, self.clock.next_seed());
         }
         match self.replica.propose(payload.as_slice().into()) {

@@ -31,14 +31,24 @@ pub struct NodeState {
     pub copy: CopyState,
     pub signals: Signals,
     pub space: Space,
-    pub(crate) upgrade: UpgradeState,
     /// Continuous backups still need the log from this index on; 0: there are none. Their thread
     /// writes it.
     pub archive_needs_from: AtomicU64,
     /// Changes wait until they are sent on, and the flags of this node do not say to whom. The
     /// maintenance thread writes it.
     pub changes_stuck: AtomicBool,
-    pub(crate) change_list: ChangeList,
+}
+
+/// State that came after release 0.1.0. Other crates can build the structs of this file, so a new
+/// field there would break them: it goes here.
+#[derive(Default)]
+pub(crate) struct Added {
+    pub upgrade: UpgradeState,
+    pub change_list: ChangeList,
+    /// The peers that lack entries and do not advance. The raft thread writes it.
+    pub stalled: Mutex<Vec<raft::NodeId>>,
+    /// The last entry that was made durable in the database file, and the bytes of the file then.
+    pub database_size: Mutex<(Index, u64)>,
 }
 
 /// Known at the start, and the same until the end.
@@ -73,8 +83,6 @@ pub struct RaftState {
     pub members: Mutex<Vec<Member>>,
     /// What a leader knows of the other nodes; empty elsewhere.
     pub peers: Mutex<Vec<PeerContact>>,
-    /// Those of them that lack entries and do not advance.
-    pub(crate) stalled: Mutex<Vec<raft::NodeId>>,
     /// Entries are on their way to the disk. New proposals go into the next batch and need not wake
     /// the raft thread.
     pub gathers: AtomicBool,
@@ -85,8 +93,6 @@ pub struct RaftState {
 pub struct ApplierState {
     pub applied: AppliedIndex,
     pub applied_term: AtomicU64,
-    /// The last entry that was made durable in the database file, and the bytes of the file then.
-    pub(crate) database_size: Mutex<(Index, u64)>,
     pub applied_time_us: AtomicI64,
     pub last_entry_time_us: AtomicI64,
     /// Index of the last applied entry that could change data.
@@ -167,6 +173,10 @@ impl Started {
 }
 
 impl NodeState {
+    pub(crate) fn added(&self) -> &Added {
+        &self.applier.applied.added
+    }
+
     /// Milliseconds since the leader was last heard; `None`: never.
     pub fn leader_heard(&self) -> Option<u64> {
         match self.raft.leader_heard_ms.load(Ordering::Relaxed) {

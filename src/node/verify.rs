@@ -231,7 +231,7 @@ fn check(
         let text = format!(
             "replicas differed at index {index}, after nodes had run with different SQLite versions or flags. {repair}. Check the writes of that period"
         );
-        *node.state().upgrade.finding.lock() = Some((text, Instant::now()));
+        *node.state().added().upgrade.finding.lock() = Some((text, Instant::now()));
     }
     // The only voter could get a new copy from nobody, so there is no verdict against it. The
     // report still says that its read replicas differ.
@@ -283,7 +283,7 @@ fn prompt_old_leader(
         }
         _ => return,
     };
-    *node.state().upgrade.finding.lock() = Some((text.to_owned(), Instant::now()));
+    *node.state().added().upgrade.finding.lock() = Some((text.to_owned(), Instant::now()));
 }
 
 /// A member whose hash is not there yet.

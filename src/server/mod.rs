@@ -15,7 +15,7 @@ use crate::client::TlsSettings;
 use crate::cluster::disco;
 use crate::cluster::{self, Cluster, NetAsk, place};
 use crate::config::address::{is_only_here, split_host_port};
-use crate::config::{CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, build_info};
+use crate::config::{AddedConfig, CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, build_info};
 use crate::coordinator::inbound::Inbound;
 use crate::coordinator::queue::{QueueHandle, QueueOptions};
 use crate::coordinator::space::SpaceWatch;
@@ -74,9 +74,13 @@ const _: () = assert!(limits::ENTRY_RESULT_BYTES_MAX <= DEFAULT_RESULT_BYTES_MAX
 const _: () = assert!(limits::VALUE_BYTES_MAX as usize <= DEFAULT_RESULT_BYTES_MAX);
 
 /// Runs a node until a signal stops it. Returns the exit status: 0 after a graceful stop, 1 when it
-/// could not start.
+/// could not start. Flags that [`Config`] does not hold have their defaults.
 pub fn run(config: Config, launch: Launch) -> i32 {
-    match run_until_signal(&config, &launch) {
+    run_with(&config, &AddedConfig::default(), &launch)
+}
+
+pub(crate) fn run_with(config: &Config, added: &AddedConfig, launch: &Launch) -> i32 {
+    match run_until_signal(config, added, launch) {
         Ok(()) => {
             log::info!(target: "rqlited", "{} server stopped", launch.program);
             0
@@ -88,7 +92,7 @@ pub fn run(config: Config, launch: Launch) -> i32 {
     }
 }
 
-fn run_until_signal(config: &Config, launch: &Launch) -> Result<(), String> {
+fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Result<(), String> {
     // Before any thread: a signal must find its handler.
     let signals = Signals::new([SIGHUP, SIGINT, SIGTERM])
         .map_err(context("failed to install signal handlers"))?;
@@ -102,7 +106,7 @@ fn run_until_signal(config: &Config, launch: &Launch) -> Result<(), String> {
         let waiting = Cancel::default();
         events.cancel_also(waiting.clone());
         let placed = place::find(config, &waiting)?.ok_or("clustering failure: boot canceled")?;
-        let server = match start(&placed, launch, &events, &reloader) {
+        let server = match start(&placed, added, launch, &events, &reloader) {
             Err(error) if space::is_used_up() => {
                 log::error!(target: "rqlited", "{error}");
                 let waiting = Cancel::default();
@@ -216,6 +220,7 @@ struct Server {
 
 fn start(
     config: &Config,
+    added: &AddedConfig,
     launch: &Launch,
     events: &Events,
     reloader: &Reloader,
@@ -281,7 +286,7 @@ fn start(
     let net = Net::start(raft_listeners, net_options(config, tls)?, Arc::clone(&inbound) as _)
         .map_err(context(&format!("failed to listen on {}", config.raft.addr)))?;
     log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
-    net.handle().set_metered(config.cluster.metered_link);
+    net.handle().set_metered(added.metered_link);
     coordinator.attach_net(net.handle());
     let ask = Arc::new(NetAsk::new(net.handle(), user));
     let settings = cluster::ClusterSettings::from_config(config);
@@ -332,7 +337,7 @@ fn start(
         restore,
         is_archived: archive.is_some(),
     };
-    let node = opening.run_unless_blank(restore_error)?;
+    let node = opening.run_with(added, restore_error)?;
     let verifier = Verifier::start(
         node.handle(),
         net.handle(),

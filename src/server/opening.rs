@@ -10,7 +10,7 @@ use crate::cluster::peers_json::Peers;
 use crate::cluster::{
     Cluster, FormError, Formation, NO_DATA, SurvivorStanding, claimed, identity, peers_json,
 };
-use crate::config::Config;
+use crate::config::{AddedConfig, Config};
 use crate::coordinator::Coordinator;
 use crate::coordinator::upgrade::UpgradeReport;
 use crate::db::sqlite::keep_temporary_files_in;
@@ -56,12 +56,16 @@ impl Opening<'_> {
     /// # Errors
     /// Why the node cannot start. It is the last line in the log.
     pub fn run(&self) -> Result<Node, String> {
-        self.run_unless_blank(None)
+        self.run_with(&AddedConfig::default(), None)
     }
 
     /// `restore_error`: why the file of `-auto-restore` cannot be used. A node with data does not
     /// need it.
-    pub(super) fn run_unless_blank(&self, restore_error: Option<String>) -> Result<Node, String> {
+    pub(super) fn run_with(
+        &self,
+        added: &AddedConfig,
+        restore_error: Option<String>,
+    ) -> Result<Node, String> {
         let dir = &self.config.data_dir;
         let name = self.name();
         keep_temporary_files_in(dir);
@@ -105,8 +109,8 @@ impl Opening<'_> {
             formation.origin = Origin::Existing;
         }
         self.share_origin(store.cluster());
-        let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config.cluster.level_max)
-            .map_err(failed)?;
+        let upgrade =
+            Upgrade::introduce(&store, self.net.handle(), added.level_max).map_err(failed)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
         self.coordinator.watch_clock(node.handle(), self.net.handle()).map_err(failed)?;
         if let Some(changes) = changes {

@@ -3,7 +3,7 @@
 //! The state machine is deterministic. So a copy of the database (a *base*) and the entries of the
 //! log after it give exactly the database that every node had at any later moment.
 //!
-//! - [`Archive`] starts the thread that sends both to a place (`storage`).
+//! - [`Archive`] starts the thread that sends both to a place (`backup::storage`).
 //! - `list`, `verify` and `restore` do the work of the commands that read from there.
 //!
 //! Reading order: `name` (what lies at the place), `segment` and `base` (the objects), `archivist`

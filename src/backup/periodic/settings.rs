@@ -25,7 +25,7 @@ const KEYS: [&str; 12] = [
     "timeout",
     "continue_on_failure",
     "sub",
-    // If it is true, `archive` takes the file.
+    // If it is true, `backup::continuous` takes the file.
     "continuous",
 ];
 

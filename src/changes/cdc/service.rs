@@ -157,7 +157,7 @@ impl Service for Reporter {
         let node = self.node.state();
         let is_settled =
             self.node.known_leader().is_some() && node.facts.started.elapsed() > START_TIME;
-        if is_settled && *node.change_list.delivery.lock() != Some(Delivery::Running) {
+        if is_settled && *node.added().change_list.delivery.lock() != Some(Delivery::Running) {
             return vec![TEXT_NOT_KEPT.to_owned()];
         }
         let problem = self.state.lock().problem.clone();

@@ -83,7 +83,7 @@ impl UpgradeState {
 impl NodeHandle {
     /// The settings at the applied index.
     pub(crate) fn settings(&self) -> Settings {
-        *self.state.upgrade.in_force.lock()
+        *self.state.added().upgrade.in_force.lock()
     }
 
     /// The feature level at the applied index. It never falls.
@@ -152,7 +152,7 @@ impl Upgrade {
             thread::sleep(FOUNDING_INTERVAL / 10);
         }
         let may_rise = self.net.builds().own().is_some_and(|own| own.level_allowed > Level::FIRST);
-        node.state.upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
+        node.state.added().upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
         let work = move || self.run(&node);
         Builder::new().name("upgrade".into()).stack_size(256 * 1024).spawn(work).map(drop)
     }
@@ -162,7 +162,7 @@ impl Upgrade {
     }
 
     fn run(mut self, node: &NodeHandle) {
-        let state = &node.state.upgrade;
+        let state = &node.state.added().upgrade;
         let mut led_since = None;
         while !node.state.signals.stopping.load(Ordering::Acquire) {
             let seen = node.settings();
@@ -210,7 +210,7 @@ impl Upgrade {
 
     /// Proposes the change that all members ask for. True: it is applied.
     fn lead(&mut self, node: &NodeHandle) -> bool {
-        let (mut roster, silent) = (self.roster(node), &node.state.upgrade.silent);
+        let (mut roster, silent) = (self.roster(node), &node.state.added().upgrade.silent);
         if roster.change().is_none() || node.is_quarantined() {
             *silent.lock() = None;
             return false;
@@ -232,7 +232,7 @@ impl Upgrade {
     fn refresh(&mut self, node: &NodeHandle) {
         let roster = self.roster(node);
         let votes = roster.seats.iter().any(|seat| seat.is_own && seat.votes());
-        let silent = &node.state.upgrade.silent;
+        let silent = &node.state.added().upgrade.silent;
         for seat in roster.seats.iter().filter(|seat| !seat.is_own) {
             let (id, is_near) = (&seat.member.id, votes && seat.votes());
             let age_max = if is_near { VOTER_PROFILE_AGE_MAX } else { REPLICA_PROFILE_AGE_MAX };
@@ -250,7 +250,7 @@ impl Upgrade {
     /// Whether the member has told its profile just now.
     fn ask(&mut self, node: &NodeHandle, Seat { member, .. }: &Seat) -> bool {
         let timeout =
-            if node.state.upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };
+            if node.state.added().upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };
         self.asked.insert(member.id.clone(), Instant::now());
         self.net.ask_profile(&member.id, &member.address, timeout).is_some()
     }
