@@ -33,6 +33,8 @@ pub enum Outcome {
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub outcome: Outcome,
+    /// The HTTP status, if there was a response.
+    pub(crate) status: Option<u16>,
     pub json: Value,
     pub node: usize,
     /// Microseconds since the start of the run.
@@ -169,6 +171,7 @@ impl Session {
     ) -> Answer {
         let ended_us = self.context.now_us();
         let timed_out = matches!(&reply, Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut));
+        let status = reply.as_ref().ok().map(|reply| reply.status);
         let (outcome, json) = classify(reply);
         let tally = self.tallies.entry(kind).or_default();
         tally.count(&outcome);
@@ -184,7 +187,7 @@ impl Session {
         if matches!(outcome, Outcome::Fail(_)) {
             std::thread::sleep(REFUSED_PAUSE);
         }
-        Answer { outcome, json, node, began_us, ended_us }
+        Answer { outcome, status, json, node, began_us, ended_us }
     }
 }
 
