@@ -244,3 +244,19 @@ test("Prisma's adapter: scripts, savepoints and column types", async () => {
     await connection.dispose();
   }
 });
+
+test("retry recognises a conflict that Prisma's adapter has wrapped", async () => {
+  const connection = await new PrismaLibSql(config).connect();
+  let attempts = 0;
+  await retry(async () => {
+    const tx = await connection.startTransaction();
+    try {
+      await tx.queryRaw({ sql: "SELECT visits FROM owners", args: [], argTypes: [] });
+      if (++attempts === 1) await db.execute("UPDATE owners SET visits = 1");
+      await tx.executeRaw({ sql: "UPDATE owners SET visits = 2", args: [], argTypes: [] });
+    } finally {
+      await tx.rollback();
+    }
+  }).finally(() => connection.dispose());
+  assert.equal(attempts, 2);
+});

@@ -33,7 +33,7 @@ USERS = [{"username": "app", "password": "secret", "perms": ["query", "execute"]
          {"username": "*", "perms": ["ready", "status", "join"]}]
 WAIT_MAX_S = 60
 UNKNOWN = "outcome unknown"
-NETWORK = "fetch failed|terminated|HRANA_WEBSOCKET_ERROR|connection (closed|error|reset)|error reading a body"
+NETWORK = "fetch failed|terminated|HRANA_WEBSOCKET_ERROR|http error|connection (closed|error|reset)|error reading a body"
 
 
 class Cluster:
