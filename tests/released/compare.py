@@ -24,9 +24,9 @@ IGNORED = {
     *("impls", "implementations", "items", "variants", "kind", "header"),
     *("const", "expr", "value", "discriminant", "has_body", "is_stripped", "has_stripped_variants"),
 }
-# Kinds of log entries and of calls between nodes. They have to grow with the protocol, so a `match`
+# Kinds of log entries and of calls to nodes. They have to grow with the protocol, so a `match`
 # on them in another crate needs a wildcard arm.
-GROWING = {"Action", "StatementResult", "Call", "CallAnswer"}
+GROWING = {"Action", "StatementResult", "Call", "CallAnswer", "RaftInput"}
 # Traits that only the compiler can name.
 UNSTABLE = {"Freeze", "StructuralPartialEq", "UnsafeUnpin", "TrivialClone"}
 # Stands for the implementation of a trait, of which only the presence is compared.
