@@ -101,6 +101,17 @@ fn a_batch_follows_its_conditions_and_uses_stored_sql() {
 }
 
 #[test]
+fn a_committed_batch_does_not_fail_for_its_size() {
+    let server = Server::start(&["-db-max-result-size", "100000"]);
+    let steps = ["BEGIN", "INSERT INTO t VALUES(1)", "SELECT zeroblob(90000)", "COMMIT"]
+        .map(|sql| json!({"stmt": {"sql": sql}}));
+    let batch = json!({"type": "batch", "batch": {"steps": steps}});
+    let results = Stream::of(&server.node).send(json!([batch]));
+    assert_eq!(results[0]["response"]["result"]["step_errors"], json!([null, null, null, null]));
+    assert_eq!(server.count(), 1);
+}
+
+#[test]
 fn a_pipeline_with_an_idempotency_key_writes_once() {
     let server = Server::start(&[]);
     let insert = execute("INSERT INTO t VALUES(random())");

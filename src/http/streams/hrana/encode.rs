@@ -111,6 +111,12 @@ impl Encoder<'_> {
                 return Ok(());
             }
         };
+        // An error in a step would tell the client that the COMMIT after it was skipped. The
+        // session has limited the rows.
+        let has_written = steps.iter().flatten().flatten().any(|it| it.rows_affected.is_some());
+        if has_written && steps.len() > 1 && self.out.len() <= self.bytes_max {
+            self.bytes_max = usize::MAX;
+        }
         match shape {
             Shape::Batch => self.batch(steps),
             Shape::Cursor => self.cursor(steps),
