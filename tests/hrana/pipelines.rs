@@ -126,6 +126,15 @@ fn a_pipeline_with_an_idempotency_key_writes_once() {
 }
 
 #[test]
+fn the_statements_of_scripts_are_limited() {
+    let server = Server::start(&[]);
+    let mut requests = vec![json!({"type": "store_sql", "sql_id": 1, "sql": "a;".repeat(32_000)})];
+    requests.resize(11, json!({"type": "sequence", "sql_id": 1}));
+    let reply = Stream::of(&server.node).attempt(json!(requests));
+    assert_eq!((reply.status, &reply.json()["code"]), (400, &json!("PROTOCOL_ERROR")));
+}
+
+#[test]
 fn cursors_version_1_and_the_probes_answer() {
     let server = Server::start(&[]);
     let mut stream = Stream::of(&server.node);

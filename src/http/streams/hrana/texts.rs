@@ -3,6 +3,7 @@
 use super::decode::{Batch, Order, Sql};
 use super::{Fault, Shape, Task};
 use crate::coordinator::script_steps;
+use crate::db::split;
 use crate::http::engine::{ByteBudget, Charge};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ const STORED_BYTES_MAX: u64 = 2 << 20;
 const ENTRY_BYTES: u64 = 64;
 /// Most bytes of SQL that the numbers in one body or message may stand for.
 const EXPANDED_BYTES_MAX: usize = 64 << 20;
+/// What each statement of a script adds to those.
+const STEP_BYTES: usize = 256;
 
 pub(in crate::http::streams) struct Texts {
     texts: HashMap<i32, String>,
@@ -96,7 +99,18 @@ impl Texts {
                 }
                 Task::Run(shape, steps)
             }
-            Order::Sequence(sql) => Task::Run(Shape::Sequence, script_steps(&text(sql)?)),
+            Order::Sequence(sql) => {
+                let script = text(sql)?;
+                let mut rest = script.as_str();
+                while let Some((_, after)) = split::first(rest) {
+                    rest = after;
+                    *expanded += STEP_BYTES;
+                    if *expanded > EXPANDED_BYTES_MAX {
+                        return Err(Fault::protocol("too many statements at once"));
+                    }
+                }
+                Task::Run(Shape::Sequence, script_steps(&script))
+            }
             Order::Describe(sql) => Task::Describe(text(sql)?),
         })
     }
