@@ -226,6 +226,8 @@ fn only_a_stream_with_nothing_to_lose_outlives_silence_and_a_restart() {
                 assert_eq!((reply.status, &answer["code"]), (400, &json!("STREAM_EXPIRED")));
             }
         }
+        // Python's driver describes a statement before it runs it.
+        assert_eq!(open.send(json!([{"type": "describe", "sql": "ROLLBACK"}]))[0]["type"], "ok");
         open.run("ROLLBACK;");
         assert_eq!(integer(&open.run("SELECT count(*) FROM t")), 0);
     }

@@ -4,7 +4,7 @@ use super::decode::{self, Request};
 use super::encode::{Encoder, JSON, write_optional};
 use super::{Fault, Shape, Task, Texts, first_state};
 use crate::auth::Credentials;
-use crate::command::{Code, Step, StepRows};
+use crate::command::{Code, Description, Step, StepRows};
 use crate::coordinator::{Answer, Progress, ReadOptions, Session};
 use crate::db::tokens::{Token, Tokens};
 use crate::http::engine::Response;
@@ -164,6 +164,17 @@ impl Pipeline {
     /// same baton for ever, so that a client that gives the transaction up gets a new stream.
     fn continue_lost(mut self, requests: Vec<Request>, why: String, back: Back) {
         let mut actions = actions(requests, &mut self.texts).unwrap_or_default();
+        // Some drivers describe each statement first. The baton stays that of a lost stream.
+        if let ([Action::Task(Task::Describe(sql))], Some(ticket)) = (&actions[..], self.ticket)
+            && is_whole_rollback(sql)
+        {
+            let description = Description { is_readonly: true, ..Description::default() };
+            self.record_answer(Shape::Describe, Answer::Described(Ok(description)));
+            let baton = ticket.encode(&self.caller);
+            let head = format!("{{\"baton\":\"{baton}\",\"base_url\":null,\"results\":[");
+            let body = [head.as_bytes(), &self.results[..], &b"]}"[..]].concat();
+            return back.send(reply::body(200, JSON, body));
+        }
         match actions.iter_mut().find(|action| !matches!(action, Action::Settled(_))) {
             Some(Action::Close) => {}
             Some(action) => match action {
@@ -320,13 +331,17 @@ impl Pipeline {
 /// Whether the steps are one ROLLBACK of the whole transaction, and perhaps the `SELECT 1` by which
 /// some drivers ask whether a transaction is open.
 fn is_rollback(steps: &[Step]) -> bool {
+    let [first, rest @ ..] = steps else { return false };
+    is_whole_rollback(&first.statement.sql)
+        && rest.iter().all(|step| step.statement.sql == "SELECT 1")
+}
+
+fn is_whole_rollback(sql: &str) -> bool {
     let is =
         |token: &Token<'_>, word| matches!(token, Token::Word(it) if it.eq_ignore_ascii_case(word));
-    let [first, rest @ ..] = steps else { return false };
-    let mut tokens = Tokens::new(&first.statement.sql);
+    let mut tokens = Tokens::new(sql);
     tokens.next().is_some_and(|token| is(&token, "rollback"))
         && !tokens.any(|token| is(&token, "to"))
-        && rest.iter().all(|step| step.statement.sql == "SELECT 1")
 }
 
 fn refused(refusal: Refusal) -> Response {
