@@ -168,6 +168,19 @@ fn cursors_version_1_and_the_probes_answer() {
 }
 
 #[test]
+fn a_request_without_statements_keeps_a_transaction_alive() {
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    stream.run("BEGIN");
+    stream.run("SELECT 1");
+    for _ in 0..12 {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        stream.send(json!([{"type": "get_autocommit"}]));
+    }
+    stream.run("COMMIT");
+}
+
+#[test]
 fn a_wrong_or_used_baton_is_refused_and_harms_no_stream() {
     let server = Server::start(&[]);
     let (mut stream, mut other) = (Stream::of(&server.node), Stream::of(&server.node));

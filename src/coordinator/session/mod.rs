@@ -61,6 +61,13 @@ impl Session {
         Job::new(self, Vec::new(), Some(sql), options).advance(None)
     }
 
+    /// Keeps an open transaction from being idle.
+    pub(crate) fn keep_alive(&mut self) {
+        if let Stage::Open(transaction) = &mut self.stage {
+            transaction.layer().into_iter().for_each(|layer| layer.keep_alive());
+        }
+    }
+
     /// No transaction is open. Then any node can go on with a new session that has the same state.
     pub fn is_autocommit(&self) -> bool {
         matches!(self.stage, Stage::Autocommit)

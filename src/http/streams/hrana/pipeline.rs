@@ -190,7 +190,8 @@ impl Pipeline {
         self.start(session, actions, back);
     }
 
-    fn start(mut self, session: Session, actions: Vec<Action>, back: Back) {
+    fn start(mut self, mut session: Session, actions: Vec<Action>, back: Back) {
+        session.keep_alive();
         self.actions = actions.into_iter();
         self.advance(Some(session), back);
     }
