@@ -74,6 +74,17 @@ fn errors_have_codes_and_the_requests_after_them_run() {
 }
 
 #[test]
+fn columns_and_descriptions_count_towards_the_size_of_an_answer() {
+    let server = Server::start(&["-db-max-result-size", "100000"]);
+    let wide = execute(&format!("SELECT 1{} WHERE 0", ", 1".repeat(1000)));
+    for request in [wide, json!({"type": "describe", "sql": "SELECT ?3000"})] {
+        let results = Stream::of(&server.node).send(json!(vec![request; 10]));
+        assert_eq!(results[0]["type"], "ok");
+        assert_eq!(results[9]["error"]["code"], "RESPONSE_TOO_LARGE");
+    }
+}
+
+#[test]
 fn a_batch_follows_its_conditions_and_uses_stored_sql() {
     let server = Server::start(&[]);
     let after = |step: u32, stmt| json!({"condition": {"type": "ok", "step": step}, "stmt": stmt});

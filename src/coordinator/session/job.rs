@@ -293,7 +293,9 @@ impl Job {
 
     fn push(&mut self, result: Option<StepResult>) {
         if let Some(Ok(rows)) = &result {
-            self.result_bytes += rows.bytes();
+            let columns = rows.columns.iter();
+            let columns = columns.map(|it| size_of_val(it) + it.name.len() + it.decl_type.len());
+            self.result_bytes += rows.bytes() + columns.sum::<usize>();
         }
         self.results.push(result);
     }

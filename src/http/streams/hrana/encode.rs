@@ -108,7 +108,7 @@ impl Encoder<'_> {
             Answer::Steps(steps) => steps,
             Answer::Described(description) => {
                 self.description(&description?);
-                return Ok(());
+                return self.check_size();
             }
         };
         // An error in a step would tell the client that the COMMIT after it was skipped. The
@@ -174,6 +174,9 @@ impl Encoder<'_> {
         self.put(",\"cols\":");
         self.columns(&rows.columns);
         self.put("}\n");
+        if !rows.columns.is_empty() {
+            self.check_size()?;
+        }
         for row in &rows.rows {
             self.put("{\"type\":\"row\",\"row\":");
             self.row(row)?;
@@ -188,6 +191,9 @@ impl Encoder<'_> {
     fn rows(&mut self, rows: &StepRows) -> Result<(), Fault> {
         self.put("{\"cols\":");
         self.columns(&rows.columns);
+        if !rows.columns.is_empty() {
+            self.check_size()?;
+        }
         self.put(",\"rows\":[");
         for (at, row) in rows.rows.iter().enumerate() {
             self.put(if at == 0 { "" } else { "," });
@@ -201,6 +207,10 @@ impl Encoder<'_> {
 
     fn row(&mut self, row: &[Value]) -> Result<(), Fault> {
         write_array(self.out, row, write_value);
+        self.check_size()
+    }
+
+    fn check_size(&self) -> Result<(), Fault> {
         if self.out.len() <= self.bytes_max {
             return Ok(());
         }
