@@ -95,3 +95,15 @@ fn a_commit_can_be_repeated_on_any_node_after_its_node_has_died() {
     }
     assert_eq!(group.node(one).number("SELECT count(*) FROM t"), 2);
 }
+
+#[test]
+fn a_repeated_commit_that_reaches_no_leader_has_an_unknown_outcome() {
+    let (mut group, _) = three("unanswered-commits");
+    let holder = group.leader();
+    let path = begin(group.node(holder), "", r#"["INSERT INTO t VALUES(1)"]"#);
+    assert_eq!(post(group.node(holder), &format!("{path}/commit"), "").status, 200);
+    group.kill((holder + 1) % 3);
+    group.kill(holder);
+    let reply = post(group.node((holder + 2) % 3), &format!("{path}/commit?timeout=40ms"), "");
+    assert_eq!(reply.status, 503, "{}", reply.text());
+}

@@ -251,6 +251,10 @@ impl Job {
                 }
                 Err(error) => self.fail_until(end, &error),
             },
+            // That the question has failed says nothing about the COMMIT before it.
+            (Need::Question, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
+                self.push(Some(Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.to_string()))));
+            }
             (Need::Vacuum | Need::Question, answer) => {
                 let result = self.only_result(answer);
                 self.push(Some(result));
