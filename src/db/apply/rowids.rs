@@ -77,6 +77,26 @@ impl Observer for FullTables {
     }
 }
 
+/// After ALTER TABLE, a full table may have another name.
+pub fn follow_renames(connection: &Connection, is_temporary: bool) -> Result<(), Fatal> {
+    if context::with(|c| c.full_tables.borrow().is_empty()) {
+        return Ok(());
+    }
+    let tables = match is_temporary {
+        true => connection
+            .query_texts("SELECT name FROM temp.sqlite_schema WHERE type = 'table'")
+            .map_err(|error| Fatal::sqlite("looking for full tables", &error))?,
+        false => FullTables::open(connection)?.0,
+    };
+    context::with(|c| {
+        let mut full = c.full_tables.borrow_mut();
+        full.extend(tables);
+        full.sort();
+        full.dedup();
+    });
+    Ok(())
+}
+
 fn with_largest_rowid(connection: &Connection, tables: Vec<String>) -> Result<Vec<String>, Fatal> {
     let mut full = Vec::new();
     for table in tables {

@@ -270,6 +270,9 @@ impl Applier {
             // A failed statement may have left a schema that cannot be read. It is undone later.
             if stepped.is_ok() {
                 self.observers.schema.follow_changes(&self.connection)?;
+                if meta.leading == Leading::Alter {
+                    rowids::follow_renames(&self.connection, meta.noticed.temporary)?;
+                }
             }
         }
         let sql = cached.statement.sql();

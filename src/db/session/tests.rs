@@ -456,6 +456,19 @@ fn temporary_tables_end_with_their_entry_and_stay_out_of_the_change_stream() {
 }
 
 #[test]
+fn a_table_with_the_largest_rowid_gets_no_random_ones_after_it_is_renamed() {
+    for create in ["CREATE TABLE x(a)", "CREATE TEMP TABLE x(a)"] {
+        let results = Db::new(&[]).run(&[
+            create,
+            "INSERT INTO x(rowid) VALUES (9223372036854775807)",
+            "ALTER TABLE x RENAME TO y",
+            "INSERT INTO y VALUES (1)",
+        ]);
+        assert!(results[3].contains("the largest rowid"), "{create}: {results:?}");
+    }
+}
+
+#[test]
 fn the_outcome_of_a_commit_can_be_asked_for_under_its_key() {
     let mut db = Db::new(&SCHEMA);
     let mut open = db.begin();
