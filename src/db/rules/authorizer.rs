@@ -82,7 +82,8 @@ fn temporary(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         }
         // Whatever is created gets a row in the catalogue.
         code::SQLITE_INSERT if belongs_to_sqlite(name) => notice(c, |n| n.temporary = true),
-        code::SQLITE_READ => notice(c, |n| n.reads = true),
+        // `count(*)` reports the schema as it is written, and `temp.dbstat` is `main.dbstat`.
+        code::SQLITE_READ => return table(c, request),
         code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE => {}
         code::SQLITE_CREATE_TABLE | code::SQLITE_CREATE_TEMP_TABLE => {
             notice(c, |n| (n.creates_table, n.temporary) = (true, true));

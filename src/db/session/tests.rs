@@ -399,6 +399,15 @@ fn a_table_is_rebuilt_with_foreign_keys_off_and_requests_keep_their_own_setting(
 }
 
 #[test]
+fn tables_that_describe_the_node_are_refused_under_the_name_temp_too() {
+    let mut db = Db::new(&SCHEMA);
+    for table in ["dbstat", "sqlite_dbpage", "pragma_module_list"] {
+        let sql = format!("INSERT INTO log SELECT count(*) FROM temp.{table}");
+        assert!(db.run(&[&sql])[0].starts_with("SQLITE_AUTH"), "{table}");
+    }
+}
+
+#[test]
 fn counters_belong_to_the_session() {
     let mut db = Db::new(&SCHEMA);
     let state = db.apply(batch(&["INSERT INTO log VALUES (1), (2), (3)"])).state;
