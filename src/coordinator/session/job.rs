@@ -392,7 +392,7 @@ impl Job {
             return Ok(layer.describe(sql).inspect_err(|error| self.abort(error.clone()))??);
         }
         self.require_permit()?;
-        if Kind::of(sql) == Kind::OfSession {
+        if Kind::is_described_on_layer(sql) {
             let start = transaction::start(self.session.state, 0)?;
             let mut layer = self.session.coordinator.open_layer(&self.options.callers, start)?;
             return Ok(layer.describe(sql)??);

@@ -204,6 +204,20 @@ impl Changes {
         }
     }
 
+    /// Adds an `ALTER COLUMN ... TO`, and its table if values in it were converted.
+    pub fn add_altered(&mut self, sql: &str, converted: Option<&str>) {
+        if let Some(list) = &mut self.list {
+            list.tables.forget();
+            let (mut records, mut listed) = (Vec::new(), self.entry.listed().clone());
+            let room = ENTRY_BYTES_MAX.saturating_sub(listed.bytes);
+            changed_tables::encode_statement(&mut records, sql, room);
+            if let Some(table) = converted {
+                listed.add_unlisted(&mut records, table);
+            }
+            self.entry.add(records, listed);
+        }
+    }
+
     /// `None`: there is no list.
     pub fn setting(&self) -> Option<Setting> {
         self.list.as_ref().map(|list| list.setting)

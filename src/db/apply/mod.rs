@@ -71,6 +71,7 @@ mod written;
 
 // Details of the schema that SQLite does not handle.
 mod added_column;
+mod alter_column;
 mod new_trigger;
 
 #[cfg(test)]

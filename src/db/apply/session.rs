@@ -7,6 +7,7 @@
 use crate::command::{
     Code, Description, Request, SessionState, SqlError, Statement, StepResult, StepRows,
 };
+use crate::db::apply::alter_column::AlterColumn;
 use crate::db::apply::applier::{Applier, SavepointStep};
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::{Run, RunEntry, Used};
@@ -191,6 +192,9 @@ impl Applier {
         session: &SessionRun,
         sql: &str,
     ) -> Result<Result<Description, SqlError>, Fatal> {
+        if AlterColumn::parse(sql).is_some() {
+            return Ok(Ok(Description::default()));
+        }
         let _rules = SessionRules::begin();
         Ok(match self.prepare_step(&mut session.run(), sql)? {
             Ok(cached) => Ok(statement::describe(&cached.statement)),
@@ -228,6 +232,9 @@ impl Applier {
         session: &mut SessionRun,
         step: &Statement,
     ) -> Result<Stepped, Fatal> {
+        if let Some(alter) = AlterColumn::parse(&step.sql) {
+            return self.run_alter_column(session, step, &alter);
+        }
         let mut run = session.run();
         let mut cached = match self.prepare_step(&mut run, &step.sql)? {
             Ok(cached) => cached,
@@ -265,6 +272,31 @@ impl Applier {
         if meta.dml && matches!(stepped, Stepped::Done(Ok(_))) {
             (session.state.last_insert_rowid, session.state.changes) = (rowid, changes);
         }
+        Ok(stepped)
+    }
+
+    fn run_alter_column(
+        &mut self,
+        session: &mut SessionRun,
+        step: &Statement,
+        alter: &AlterColumn<'_>,
+    ) -> Result<Stepped, Fatal> {
+        if let Err(error) = statement::check_single(&step.sql) {
+            return Ok(Stepped::Done(Err(error)));
+        }
+        if !step.parameters.is_empty() {
+            return Ok(failed(Code::ARGUMENTS, "ALTER COLUMN takes no parameters"));
+        }
+        if !session.is_alone {
+            return Ok(Stepped::NeedsAlone);
+        }
+        self.show_counters(&session.state);
+        let mut run = session.run();
+        let stepped = match self.alter_column(&mut run, alter)? {
+            Ok(()) => done(),
+            Err(text) => error_of(&run, text),
+        };
+        (session.statements, session.used) = (run.statements, run.used);
         Ok(stepped)
     }
 

@@ -354,7 +354,11 @@ impl Applier {
 
     /// Limits the statement to the rest of the entry's step budget. VACUUM has no limit: its
     /// duration depends on the size of the database.
-    fn limit_steps(&mut self, run: &Run<'_>, cached: &mut Cached<StatementInfo>) -> Option<Limit> {
+    pub fn limit_steps(
+        &mut self,
+        run: &Run<'_>,
+        cached: &mut Cached<StatementInfo>,
+    ) -> Option<Limit> {
         let steps_max = run.entry.request.vm_steps_max;
         if steps_max == 0 || cached.meta.leading == Leading::Vacuum {
             return None;

@@ -71,6 +71,12 @@ impl Kind {
         }
     }
 
+    /// Whether only a layer can describe the statement: readers know neither the session nor
+    /// libSQL's ALTER COLUMN.
+    pub fn is_described_on_layer(sql: &str) -> bool {
+        Kind::of(sql) == Kind::OfSession || is(verb(sql).as_ref(), &["alter"])
+    }
+
     pub fn reads(&self) -> bool {
         matches!(self, Kind::Read | Kind::OfSession)
     }

@@ -559,3 +559,155 @@ fn parameters_are_bound_by_position_or_by_name() {
         assert_eq!(bound("SELECT :a", names), Err(Code::ARGUMENTS));
     }
 }
+
+const ALTERED: [&str; 15] = [
+    "CREATE TABLE t(id INTEGER PRIMARY KEY, /* a, b */ code TEXT UNIQUE ON CONFLICT REPLACE, r REAL, twice AS (code || code), CHECK (t.id > 0))",
+    "CREATE TABLE child(t REFERENCES t ON DELETE CASCADE, code REFERENCES t(code) ON UPDATE SET NULL)",
+    "CREATE TABLE log(what)",
+    "CREATE TABLE pair(a TEXT, b TEXT, c TEXT, PRIMARY KEY (a, b))",
+    "CREATE TABLE bare(a TEXT, b TEXT, c TEXT, PRIMARY KEY (a, b)) WITHOUT ROWID",
+    "CREATE VIRTUAL TABLE words USING fts5(text)",
+    "CREATE TRIGGER noted AFTER UPDATE ON t BEGIN INSERT INTO log VALUES (new.id); END",
+    "INSERT INTO t VALUES (3, '10', 1), (9223372036854775807, '9', NULL)",
+    "INSERT INTO child VALUES (3, '10')",
+    "INSERT INTO pair(rowid, a, b) VALUES (7, '1', '2')",
+    "INSERT INTO bare VALUES ('1', '2', '3')",
+    "ALTER TABLE t ADD COLUMN added TEXT DEFAULT 'old'",
+    "CREATE INDEX partial ON t(r) WHERE code > 5",
+    "CREATE INDEX computed ON t(typeof(r), code < 5, twice, added)",
+    "ANALYZE",
+];
+
+const ALTERATIONS: [&str; 6] = [
+    "ALTER TABLE `t` ALTER COLUMN \"added\" TO \"added\" text NOT NULL DEFAULT 'new'; -- done",
+    "alter table main.T alter column CODE to code integer unique on conflict replace",
+    "ALTER TABLE t ALTER COLUMN r TO r text CHECK (r <> 'a,b)')",
+    "ALTER TABLE pair ALTER COLUMN a TO a integer",
+    "ALTER TABLE pair ALTER COLUMN c TO c REFERENCES t(id) ON DELETE cascade",
+    "ALTER TABLE bare ALTER COLUMN c TO c integer",
+];
+
+#[test]
+fn an_altered_column_keeps_its_rows_on_every_replica() {
+    let insert = "INSERT INTO words VALUES ('word')";
+    let script = [&[insert][..], &ALTERATIONS, &[insert]].concat();
+    for way in ["alone", "batch", "interactive"] {
+        let (mut db, mut replica) = (Db::new(&ALTERED), Db::new(&ALTERED).node.restart());
+        let other = Connection::open(db.node.writer.path(), Access::ReadOnly, None).unwrap();
+        let values = "SELECT id, quote(code), quote(r), added FROM t";
+        assert_eq!(ask_sqlite(&other, values), "3 '10' 1.0 old 9223372036854775807 '9' NULL old");
+        let entries = match way {
+            "alone" => script.iter().map(|sql| batch(&[sql])).collect(),
+            "batch" => vec![batch(&[&["BEGIN"][..], &script, &["COMMIT"]].concat())],
+            _ => {
+                let mut open = db.begin();
+                for sql in script.iter().chain(&["SELECT changes(), total_changes()", "COMMIT"]) {
+                    open.run(sql).unwrap();
+                }
+                vec![open.entry]
+            }
+        };
+        for entry in &entries {
+            assert_eq!(show(db.apply(entry.clone()).steps.pop().flatten().as_ref().unwrap()), "");
+        }
+        replica.apply(entries.into_iter().map(Action::Batch).collect());
+        let hash_of = |node: &Node| hash::of_connection(node.writer.connection()).unwrap();
+        assert_eq!(hash_of(&replica), hash_of(&db.node), "{way}");
+        for (sql, expected) in [
+            (values, "3 10 '1.0' old 9223372036854775807 9 NULL old"),
+            ("SELECT * FROM child", "3 10"),
+            ("SELECT count(*) FROM log", "0"),
+            ("SELECT pair.rowid, quote(pair.a), quote(bare.c) FROM pair, bare", "7 1 3"),
+            ("SELECT count(*) FROM words('word')", "2"),
+            ("PRAGMA integrity_check", "ok"),
+        ] {
+            assert_eq!(ask_sqlite(&other, sql), expected, "{way}");
+        }
+        // Triggers, foreign keys and checks are in force again, and the catalogue is closed.
+        let after = db.run(&[
+            "INSERT INTO t(id) VALUES (4) RETURNING added",
+            "UPDATE t SET r = 2 WHERE id = 4",
+            "SELECT * FROM log",
+            "INSERT INTO pair(c) VALUES (5)",
+            "UPDATE t SET r = 'a,b)'",
+            "DELETE FROM sqlite_schema",
+        ]);
+        assert_eq!(after[..3], ["new", "", "4"]);
+        for (error, cause) in after[3..].iter().zip(["FOREIGN KEY", "CHECK", "not be modified"]) {
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}
+
+#[test]
+fn a_column_that_cannot_be_altered_stays_as_it_was() {
+    let mut db = Db::new(&ALTERED);
+    db.run(&["INSERT INTO t(id, code) VALUES (4, '010')"]);
+    let before = db.node.dump();
+    for (table, change, cause) in [
+        ("t", "r TO r real NOT NULL ON CONFLICT IGNORE", "NOT NULL constraint failed: t.r"),
+        ("t", "r TO r CHECK (id > 3)", "CHECK constraint failed"),
+        ("t", "r TO r REFERENCES t(id)", "FOREIGN KEY constraint failed"),
+        ("t", "code TO code integer UNIQUE ON CONFLICT REPLACE", "UNIQUE constraint failed"),
+        ("t", "code TO code text", "must stay"),
+        ("t", "r TO r COLLATE nocase", "must stay"),
+        ("t", "r TO r PRIMARY KEY", "must stay"),
+        ("t", "r TO r AS (1)", "must stay"),
+        ("t", "r TO s", "RENAME COLUMN"),
+        ("t", "id TO id int PRIMARY KEY", "is the PRIMARY KEY"),
+        ("bare", "a TO a integer", "is the PRIMARY KEY"),
+        ("t", "twice TO twice AS (1)", "is generated"),
+        ("t", "r TO r, extra", "one column"),
+        ("t", "r TO r) --", "one column"),
+        ("t", "r TO r DEFAULT 'open", "one column"),
+        ("t", "r TO r; DROP TABLE t", "more than one statement"),
+        ("t", "r TO r NOT", "syntax error"),
+        ("t", "r TO r CHECK (missing)", "no such column"),
+        ("t", "r TO r CHECK (sqlite_compileoption_used('a'))", "not authorized"),
+        ("t", "r TO r REFERENCES sqlite_stat1", "not allowed"),
+        ("t", "missing TO missing", "no such column"),
+        ("temp.t", "r TO r", "no such table"),
+        ("sqlite_ferrolite", "id TO id", "no such table"),
+        ("sqlite_stat1", "tbl TO tbl", "virtual or internal"),
+        ("words", "text TO text", "virtual or internal"),
+        ("words_content", "c0 TO c0", "virtual or internal"),
+    ] {
+        let sql = format!("ALTER TABLE {table} ALTER COLUMN {change}");
+        let error = db.run(&[&sql]).remove(0);
+        assert!(error.contains(cause), "{sql}: {error}");
+        let mut open = db.begin();
+        assert_eq!(open.ask(&sql), error);
+        assert_eq!(open.ask("SELECT quote(r) FROM t WHERE id = 3"), "1.0");
+        assert_eq!(db.commit(open), Ok(()));
+        assert_eq!(db.node.dump(), before, "{sql}");
+    }
+    let trigger = "CREATE TEMP TRIGGER gone AFTER UPDATE ON t BEGIN DELETE FROM child; END";
+    assert!(db.run(&[trigger, ALTERATIONS[0]])[1].contains("temporary trigger"));
+    let default = "INSERT INTO t(id) VALUES (5) RETURNING added";
+    let undone =
+        ["BEGIN", "SAVEPOINT a", ALTERATIONS[0], default, "ROLLBACK TO a", default, "ROLLBACK"];
+    assert_eq!(db.run(&undone), ["", "", "", "new", "", "old", ""]);
+    db.run(&["WITH n(x) AS (SELECT 1 UNION SELECT x + 1 FROM n LIMIT 500) INSERT INTO log SELECT x FROM n"]);
+    let before = db.node.dump();
+    // The budget ends in each part of the statement in turn.
+    for vm_steps_max in (1..8).map(|n| n * 2000) {
+        let slow = batch(&["ALTER TABLE log ALTER COLUMN what TO what text"]);
+        let result = db.apply(Batch { vm_steps_max, ..slow }).steps.remove(0).unwrap();
+        assert_eq!(result.unwrap_err().code, Code::INTERRUPT);
+        assert_eq!(db.node.dump(), before);
+    }
+    assert_eq!(db.run(&["UPDATE t SET r = 2 WHERE id = 3", "SELECT count(*) FROM log"])[1], "501");
+}
+
+#[test]
+fn the_change_stream_names_an_altered_table_only_if_values_were_converted() {
+    let mut db = Db::new(&ALTERED);
+    db.node.one(Action::KeepChanges(KeepChanges { bytes_max: 1 << 20, age_max: 0 }));
+    let since = Place::behind(db.node.writer.applied().id.index);
+    db.run(&["BEGIN", ALTERATIONS[2], "ROLLBACK", ALTERATIONS[0], ALTERATIONS[1]]);
+    let found = find(db.node.writer.connection(), since, usize::MAX).unwrap();
+    let ChangesFound::Next(changes, _) = found else { panic!("{found:?}") };
+    let schema = |number: usize| Change::Schema(ALTERATIONS[number].to_owned());
+    let changes: Vec<_> = changes.iter().map(|found| found.change.clone()).collect();
+    assert_eq!(changes, [schema(0), schema(1), Change::Unlisted("t".to_owned())]);
+}

@@ -350,6 +350,14 @@ impl Connection {
         self.configure(ffi::SQLITE_DBCONFIG_ENABLE_FKEY, on)
     }
 
+    /// Whether triggers fire. Temporary ones always do.
+    ///
+    /// # Errors
+    /// SQLite does not know this option.
+    pub fn set_triggers(&self, on: bool) -> Result<(), SqliteError> {
+        self.configure(ffi::SQLITE_DBCONFIG_ENABLE_TRIGGER, on)
+    }
+
     /// Makes query plans independent of the values that are bound to a statement (SQLite's "query
     /// planner stability guarantee"). So it does not matter which values a cached statement had
     /// before.

@@ -10,6 +10,7 @@ export const children = sqliteTable("children", { parent: integer().references((
   (t) => [index("by_parent").on(t.parent)]);
 """
 POSITIVE = 'check("positive", sql`id > 0`)'
+REQUIRED_NAME = 'name: text().notNull().default("x")'
 FAMILY = ["INSERT INTO parents(id, name) VALUES(1, 'ann')", "INSERT INTO children(parent) VALUES(1)"]
 
 REVISION = """
@@ -41,8 +42,14 @@ def drizzle_push(project, db):
     project.run(KIT, "push")
     db.execute(FAMILY)
     expect("No changes detected" in project.run(KIT, "push"), True)
+    # A changed column is sent as ALTER COLUMN ... TO.
+    project.write("schema.js", DRIZZLE_SCHEMA % (REQUIRED_NAME, ""))
+    project.run(KIT, "push")
+    expect(db.query("""SELECT "notnull", dflt_value FROM pragma_table_info('parents') WHERE name = 'name'"""), [[1, "'x'"]])
+    expect_family(db)
+    expect("No changes detected" in project.run(KIT, "push"), True)
     # A new constraint needs a rebuild.
-    project.write("schema.js", DRIZZLE_SCHEMA % ("name: text()", POSITIVE))
+    project.write("schema.js", DRIZZLE_SCHEMA % (REQUIRED_NAME, POSITIVE))
     project.run(KIT, "push")
     expect(db.query("SELECT name FROM sqlite_schema WHERE sql LIKE '%positive%'"), [["parents"]])
     expect_family(db)
@@ -60,6 +67,11 @@ def drizzle_migrate(project, db):
     project.run(KIT, "generate", "--dialect", "sqlite", "--schema", "schema.js")
     project.run(KIT, "migrate")
     expect((columns(db), db.query("SELECT count(*) FROM __drizzle_migrations")), ({"name": 1}, [[2]]))
+    expect_family(db)
+    project.write("schema.js", DRIZZLE_SCHEMA % ("name: text()", ""))
+    project.run(KIT, "generate")
+    project.run(KIT, "migrate")
+    expect((columns(db), db.query("SELECT count(*) FROM __drizzle_migrations")), ({"name": 0}, [[3]]))
     expect_family(db)
 
 

@@ -1,0 +1,347 @@
+//! libSQL's `ALTER TABLE t ALTER COLUMN c TO c <definition>`, for sessions.
+//!
+//! The column's definition is replaced in the catalogue, and the rows are rewritten in place. So
+//! rowids, indexes, triggers and the foreign keys of other tables stay. Whatever would change the
+//! layout of a row or the set of indexes is refused.
+
+use crate::command::Code;
+use crate::db::apply::applier::Applier;
+use crate::db::apply::run::Run;
+use crate::db::apply::statement::{TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
+use crate::db::apply::steps::STEPS_PER_PORTION;
+use crate::db::fatal::Fatal;
+use crate::db::own_table::{self, catalogue};
+use crate::db::quote::{identifier, literal};
+use crate::db::rules::context::{self, Authority, AuthorityGuard};
+use crate::db::rules::random::Random;
+use crate::db::rules::settings::PragmaSetting;
+use crate::db::rules::{authorizer, shadow};
+use crate::db::sqlite::memory::Budget;
+use crate::db::sqlite::{Script, SqliteError, Step, code};
+use crate::db::table_info;
+use crate::db::tables::TableSet;
+use crate::db::tokens::{self, Token, Tokens};
+use std::ops::Range;
+
+/// The parts of the statement.
+pub struct AlterColumn<'a> {
+    sql: &'a str,
+    schema: String,
+    table: String,
+    column: String,
+    new_name: String,
+    /// What follows the new name, without the comments and semicolons at its end.
+    definition: &'a str,
+}
+
+fn is(token: Token<'_>, keyword: &str) -> bool {
+    matches!(token, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
+}
+
+impl<'a> AlterColumn<'a> {
+    /// `None`: it is another statement.
+    pub fn parse(sql: &'a str) -> Option<AlterColumn<'a>> {
+        let name = |token: Token<'_>| (!matches!(token, Token::Symbol(_))).then(|| token.name());
+        let mut tokens = Tokens::new(sql);
+        let first = tokens.find(|token| *token != Token::Symbol(';'))?;
+        (is(first, "alter") && is(tokens.next()?, "table")).then_some(())?;
+        let (mut schema, mut table) = ("main".to_owned(), name(tokens.next()?)?);
+        let mut next = tokens.next()?;
+        if next == Token::Symbol('.') {
+            (schema, table, next) = (table, name(tokens.next()?)?, tokens.next()?);
+        }
+        (is(next, "alter") && is(tokens.next()?, "column")).then_some(())?;
+        let column = name(tokens.next()?)?;
+        is(tokens.next()?, "to").then_some(())?;
+        let new_name = name(tokens.next()?)?;
+        let rest = tokens.rest();
+        let last = placed(rest).filter(|(token, _)| *token != Token::Symbol(';')).last();
+        let definition = &rest[..last.map_or(0, |(_, place)| place.end)];
+        Some(AlterColumn { sql, schema, table, column, new_name, definition })
+    }
+
+    fn refused(&self, why: &str) -> SqliteError {
+        error(format!("cannot alter column {}.{}: {why}", self.table, self.column))
+    }
+}
+
+fn error(text: impl Into<String>) -> SqliteError {
+    SqliteError { code: code::SQLITE_ERROR, text: text.into() }
+}
+
+/// The tokens and where they stand.
+fn placed(sql: &str) -> impl Iterator<Item = (Token<'_>, Range<usize>)> {
+    let mut end = 0;
+    tokens::pieces(sql).filter_map(move |(token, text)| {
+        end += text.len();
+        Some((token?, end - text.len()..end))
+    })
+}
+
+/// Where the definition of a column stands in a CREATE TABLE, behind its name.
+fn place_of(create: &str, column: usize) -> Option<Range<usize>> {
+    let (mut depth, mut number, mut found) = (0, 0, None::<Range<usize>>);
+    for (token, place) in placed(create) {
+        match token {
+            Token::Symbol(',' | ')') if depth == 1 && number == column => return found,
+            Token::Symbol(',') if depth == 1 => number += 1,
+            _ if depth > 0 && number == column => {
+                found = Some(found.map_or(place.end, |found| found.start)..place.end);
+            }
+            _ => {}
+        }
+        depth += i32::from(token == Token::Symbol('(')) - i32::from(token == Token::Symbol(')'));
+    }
+    None
+}
+
+/// The clauses of a definition that decide how rows and indexes are stored.
+fn layout(definition: &str) -> Vec<String> {
+    let (mut depth, mut clauses) = (0, Vec::new());
+    let mut tokens = Tokens::new(definition);
+    while let Some(token) = tokens.next() {
+        depth += i32::from(token == Token::Symbol('(')) - i32::from(token == Token::Symbol(')'));
+        if depth == 0 && ["primary", "unique", "as", "collate"].iter().any(|word| is(token, word)) {
+            let collation = if is(token, "collate") { tokens.next() } else { None };
+            let words = [token].into_iter().chain(collation);
+            clauses.extend(words.map(|word| word.name().to_ascii_lowercase()));
+        }
+    }
+    clauses
+}
+
+/// A change that may be tried.
+struct Plan {
+    /// As the catalogue spells it.
+    table: String,
+    /// Quoted.
+    column: String,
+    /// The new CREATE TABLE.
+    create: String,
+}
+
+impl Applier {
+    /// Runs the statement, or leaves nothing of it. The entry must be alone. The inner error is the
+    /// text for the client.
+    pub fn alter_column(
+        &mut self,
+        run: &mut Run<'_>,
+        alter: &AlterColumn<'_>,
+    ) -> Result<Result<(), String>, Fatal> {
+        let random = Random::for_statement(run.entry.index, run.entry.seed, run.statements);
+        context::with(|c| c.random.replace(random));
+        run.statements += 1;
+        if run.is_out_of_steps() {
+            return Ok(Err(TEXT_WRITE_TIMEOUT.to_owned()));
+        }
+        let plan = match self.plan_column(run, alter) {
+            Ok(plan) => plan,
+            Err(error) => return self.sql_error(run, error).map(Err),
+        };
+        // This also makes virtual tables write what they hold, before the schema is read again.
+        if let Some(text) = self.try_set_savepoint()? {
+            return Ok(Err(text));
+        }
+        let (counters, settings) = (self.save_counters(), self.pragmas.settings);
+        self.observers.written.add(TableSet::ALL);
+        self.observers.schema.note_change();
+        self.observers.schema.follow_changes(&self.connection)?;
+        if self.observers.schema.has_statistics {
+            self.observers.schema.note_new_statistics();
+        }
+
+        let failed = |error| Fatal::sqlite("switching triggers", &error);
+        let unchecked = PragmaSetting::named("ignore_check_constraints").expect("it is a setting");
+        self.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0).with(unchecked, 1))?;
+        self.connection.set_triggers(false).map_err(failed)?;
+        let rewritten = self.rewrite_column(run, &plan)?;
+        self.connection.set_triggers(true).map_err(failed)?;
+        self.switch_settings(settings)?;
+        let altered = rewritten.and_then(|is_converted| {
+            self.check_rows(run, &plan.table)?;
+            Ok(is_converted)
+        });
+
+        self.restore_counters(&counters);
+        if !self.connection.is_autocommit() {
+            if altered.is_err() {
+                self.roll_back_to_savepoint()?;
+            }
+            if let Some(text) = self.try_release_savepoint()? {
+                return Ok(Err(text));
+            }
+        }
+        match altered {
+            Ok(is_converted) => {
+                let converted = is_converted.then_some(plan.table.as_str());
+                self.observers.changes.add_altered(alter.sql, converted);
+                self.observers.schema.follow_changes(&self.connection).map(Ok)
+            }
+            Err(error) => self.sql_error(run, error).map(Err),
+        }
+    }
+
+    fn plan_column(&mut self, run: &Run<'_>, alter: &AlterColumn<'_>) -> Result<Plan, SqliteError> {
+        if let Some(refusal) = authorizer::ddl_refusal(alter.sql) {
+            return Err(error(refusal));
+        }
+        let find = |what: &str, schema: &str, kinds: &str| {
+            let table = literal(&alter.table);
+            let sql = format!(
+                "SELECT {what} FROM {schema}.sqlite_schema WHERE tbl_name = {table} COLLATE NOCASE AND type IN ({kinds})"
+            );
+            self.connection.query_texts(&sql).map(|mut found| found.pop())
+        };
+        // Temporary triggers cannot be switched off.
+        if self.observers.schema.has_temporary
+            && find("name", "temp", "'table', 'view', 'trigger'")?.is_some()
+        {
+            return Err(alter.refused("the table is temporary or has a temporary trigger"));
+        }
+        let found = find("name", "main", "'table'")?.zip(find("sql", "main", "'table'")?);
+        let Some((table, old)) = found.filter(|_| alter.schema.eq_ignore_ascii_case("main")) else {
+            return Err(error(format!("no such table: {}.{}", alter.schema, alter.table)));
+        };
+        let is_virtual = Tokens::new(&old).nth(1).is_some_and(|token| is(token, "virtual"));
+        if is_virtual || shadow::is_shadow(&table) || authorizer::belongs_to_sqlite(&table) {
+            return Err(alter.refused("the table is virtual or internal"));
+        }
+        if old.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(alter.refused("the definition of the table is not valid UTF-8"));
+        }
+        let columns = table_info::columns(&self.connection, &table)?;
+        let number = columns.iter().position(|it| it.name.eq_ignore_ascii_case(&alter.column));
+        let Some((number, place)) = number.and_then(|it| Some((it, place_of(&old, it)?))) else {
+            return Err(error(format!("no such column: {}", alter.column)));
+        };
+        if !alter.new_name.eq_ignore_ascii_case(&alter.column) {
+            return Err(alter.refused("use RENAME COLUMN to change its name"));
+        }
+        // The type of a key of one column decides whether it is the rowid.
+        let column = &columns[number];
+        let is_compound = columns.iter().any(|column| column.key > 1);
+        if column.key > 0 && !(is_compound && table_info::has_rowids(&self.connection, &table)?) {
+            return Err(alter.refused("it is the PRIMARY KEY: rebuild the table"));
+        }
+        if !column.is_plain {
+            return Err(alter.refused("it is generated: rebuild the table"));
+        }
+        if layout(&old[place.clone()]) != layout(alter.definition) {
+            return Err(alter.refused(
+                "PRIMARY KEY, UNIQUE, COLLATE and GENERATED must stay as they are: repeat them, or rebuild the table",
+            ));
+        }
+        let definition = format!(" {}", alter.definition.trim_start());
+        let definition = definition.trim_end_matches(' ');
+        let create = [&old[..place.start], definition, &old[place.end..]].concat();
+        if place_of(&create, number) != Some(place.start..place.start + definition.len()) {
+            return Err(alter.refused("the text behind TO is not the definition of one column"));
+        }
+        // SQLite and the authorizer judge it as a new table. A CHECK may use its name.
+        let body = placed(&create).find(|(token, _)| *token == Token::Symbol('('));
+        let body = &create[body.map_or(0, |(_, place)| place.start)..];
+        let trial = format!("EXPLAIN CREATE TEMP TABLE {}{body}", identifier(&table));
+        self.next_statement(&mut Script::new(&trial), run.entry)?;
+        Ok(Plan { table, column: identifier(&column.name), create })
+    }
+
+    /// True: values have got another type.
+    fn rewrite_column(
+        &mut self,
+        run: &mut Run<'_>,
+        plan: &Plan,
+    ) -> Result<Result<bool, SqliteError>, Fatal> {
+        let (table, column) = (format!("main.{}", identifier(&plan.table)), &plan.column);
+        let counts =
+            ["integer", "real", "text"].map(|it| format!("sum(typeof({column}) = '{it}')"));
+        let count_types = format!("SELECT printf('%d %d %d', {}) FROM {table}", counts.join(", "));
+        // OR ABORT overrides an ON CONFLICT clause, which could delete or skip rows.
+        let set = |value: &str| format!("UPDATE OR ABORT {table} SET {column} = {value}");
+
+        // Rows older than an ADD COLUMN store no value. They must keep the old default.
+        let stored = self.run_part(run, &set(column));
+        let before = match stored.and_then(|_| self.run_part(run, &count_types)) {
+            Ok(before) => before,
+            Err(error) => return Ok(Err(error)),
+        };
+        // A REAL column stores 1.0 as 1, which only the old definition reads as 1.0.
+        let value = match before.as_ref().is_some_and(|counts| counts.starts_with("0 ")) {
+            true => format!(
+                "CASE typeof({column}) WHEN 'integer' THEN CAST({column} AS REAL) ELSE {column} END"
+            ),
+            false => column.clone(),
+        };
+        Ok(self.replace_definition(plan)?.and_then(|()| {
+            // Indexed expressions may have other values now, and the UPDATE must find them.
+            self.run_part(run, &format!("REINDEX {table}"))?;
+            self.run_part(run, &set(&value))?;
+            Ok(self.run_part(run, &count_types)? != before)
+        }))
+    }
+
+    fn replace_definition(&mut self, plan: &Plan) -> Result<Result<(), SqliteError>, Fatal> {
+        let version = own_table::number::<i64>(&self.connection, "PRAGMA schema_version")? as i32;
+        // The new version makes every connection read the schema again, also after a rollback.
+        let sql = format!(
+            "UPDATE main.sqlite_schema SET sql = {} WHERE type = 'table' AND name = {}; PRAGMA main.schema_version = {}",
+            literal(&plan.create),
+            literal(&plan.table),
+            version.wrapping_add(1)
+        );
+        let mut written = Ok(());
+        catalogue::write(&self.connection, |connection| {
+            written = connection.execute(&sql);
+            Ok(())
+        })?;
+        let read = || self.connection.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1");
+        // The trial was a temporary table, which may call more functions than an ordinary one.
+        Ok(written.and_then(|()| read()).map_err(|cause| match cause.primary() {
+            code::SQLITE_CORRUPT if cause.text.starts_with("malformed database schema") => {
+                error(cause.text)
+            }
+            _ => cause,
+        }))
+    }
+
+    /// Checks the constraints that the rewrite has left out, as far as the session enforces them.
+    fn check_rows(&mut self, run: &mut Run<'_>, table: &str) -> Result<(), SqliteError> {
+        let check = |pragma: &str, table: &str| format!("PRAGMA main.{pragma}({})", literal(table));
+        let verdict = self.run_part(run, &check("integrity_check", table))?;
+        if let Some(text) = verdict.filter(|text| text != "ok") {
+            return Err(SqliteError { code: code::SQLITE_CONSTRAINT, text });
+        }
+        if !self.pragmas.foreign_keys {
+            return Ok(());
+        }
+        let tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0";
+        for child in self.connection.query_texts(tables)? {
+            let parents = table_info::parents(&self.connection, &child)?;
+            let is_affected =
+                child == table || parents.iter().any(|it| it.eq_ignore_ascii_case(table));
+            if is_affected && self.run_part(run, &check("foreign_key_check", &child))?.is_some() {
+                return Err(SqliteError {
+                    code: Code::FOREIGN_KEY.0,
+                    text: TEXT_FOREIGN_KEY.into(),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs SQL by the rules and within the limits of the client, up to its first value.
+    fn run_part(&mut self, run: &mut Run<'_>, sql: &str) -> Result<Option<String>, SqliteError> {
+        let cached = self.next_statement(&mut Script::new(sql), run.entry)?;
+        let mut cached = cached.expect("SQL of our own is not empty");
+        let _guard = AuthorityGuard::new(Authority::Altering);
+        let _budget = Budget::begin();
+        let limit = self.limit_steps(run, &mut cached);
+        let stepped = cached.statement.step_watched();
+        let steps = limit.map_or(0, |limit| limit.end(&self.connection));
+        run.used.steps = run.used.steps.saturating_add(steps + STEPS_PER_PORTION);
+        if limit.is_some() && context::with(|c| c.steps_exceeded.get()) {
+            return Err(error(TEXT_WRITE_TIMEOUT));
+        }
+        let value = || String::from_utf8_lossy(cached.statement.column_bytes(0)).into_owned();
+        Ok((stepped? == Step::Row).then(value))
+    }
+}
