@@ -26,8 +26,7 @@ pub mod report;
 pub mod shim;
 pub mod workload;
 
-// The HTTP client and the random numbers are those of the product's own tests.
-#[path = "../../tests/support/http.rs"]
+// The HTTP client and the random numbers are those of the product's own tests. Like the files
+// in `c/`, they are symbolic links, because a package holds only its own folder.
 pub mod http;
-#[path = "../../tests/support/rng.rs"]
 pub mod rng;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-const IOFAULT: &str = include_str!("../../tests/fault/iofault.c");
-const CLOCK: &str = include_str!("../../tests/fault/clock.c");
+const IOFAULT: &str = include_str!("../c/iofault.c");
+const CLOCK: &str = include_str!("../c/clock.c");
 
 /// Environment variables of a process.
 pub type Env = Vec<(String, OsString)>;

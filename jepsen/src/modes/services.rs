@@ -11,7 +11,7 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const EXTENSION: &str = include_str!("../../../tests/database/extensions/sample.c");
+const EXTENSION: &str = include_str!("../../c/sample.c");
 const CERTIFICATE: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 \
     -subj /CN=nodes -addext subjectAltName=DNS:nodes -keyout nodes.key -out nodes.pem";
 

@@ -1,0 +1,1 @@
+../../tests/database/extensions/sample.c
