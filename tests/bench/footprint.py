@@ -4,9 +4,11 @@
     footprint.py --server target/release/ferrolite
 
 Needs `openssl` and `curl`. Memory is the resident set, with the code. Fails if the program or the single node needs more than its limit.
+The nodes start with the program not in the page cache, as after a reboot. The figure for the file as it lies there is printed too.
 """
 import argparse
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -31,6 +33,15 @@ def three_nodes(server, folder):
         join = ["-join", "127.0.0.1:%d" % nodes[0].raft_port] if nodes else []
         nodes.append(Node(server, "serve", os.path.join(folder, name), ["-node-id", name, *key, *flags, *join], tls))
     return nodes
+
+
+def uncached_copy(server, folder):
+    """Linux maps cached folios whole, used or not, and their size depends on how the file was last written or read."""
+    copy = shutil.copy(server, folder)
+    with open(copy, "rb") as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    return copy
 
 
 def start(node):
@@ -73,7 +84,12 @@ def main():
     server = parser.parse_args().server
     print("program      %.2f MB" % (os.path.getsize(server) / 1e6))
     with tempfile.TemporaryDirectory() as folder:
-        nodes = three_nodes(server, folder)
+        node = three_nodes(server, folder)[0]
+        start(node)
+        print("as cached    %.1f MB, of which %.1f MB are data" % (*idle_mb([node]), node.data_bytes() / 1e6))
+        node.kill()
+    with tempfile.TemporaryDirectory() as folder:
+        nodes = three_nodes(uncached_copy(server, folder), folder)
         start(nodes[0])
         [alone] = idle_mb(nodes[:1])
         print("one node     %.1f MB (limit %d)" % (alone, IDLE_MB_MAX))
