@@ -9,27 +9,23 @@ use crate::db::tokens::{Token, Tokens};
 /// semicolon counts as one too. Comments may stand between them. A statement that is empty or only
 /// a comment is left out.
 pub fn statements(sql: &str) -> Vec<&str> {
-    let mut found = Vec::new();
+    each(sql).collect()
+}
+
+/// As [`statements`], but it reads only as far as it is asked to.
+pub(crate) fn each(sql: &str) -> impl Iterator<Item = &str> {
     let mut tokens = Tokens::new(sql);
-    let mut start = 0;
-    let mut statement = Statement::default();
-    loop {
-        let token = tokens.next();
-        let end = sql.len() - tokens.rest().len();
-        if let Some(token) = token
-            && !statement.ends_with(token)
-        {
-            continue;
+    std::iter::from_fn(move || {
+        while !tokens.rest().is_empty() {
+            let (rest, mut statement) = (tokens.rest(), Statement::default());
+            tokens.find(|token| statement.ends_with(*token));
+            let text = &rest[..rest.len() - tokens.rest().len()];
+            if !statement.is_empty {
+                return Some(text.strip_suffix(';').unwrap_or(text).trim());
+            }
         }
-        let text = &sql[start..end];
-        if !statement.is_empty {
-            found.push(text.strip_suffix(';').unwrap_or(text).trim());
-        }
-        if token.is_none() {
-            return found;
-        }
-        (start, statement) = (end, Statement::default());
-    }
+        None
+    })
 }
 
 /// Cuts behind the first semicolon that ends a statement. `None`: the text needs more lines.
@@ -75,7 +71,7 @@ impl Statement {
             return ends;
         }
         self.is_empty = false;
-        let is = |word: &str| matches!(token, Token::Word(w) if w.eq_ignore_ascii_case(word));
+        let is = |word: &str| token.is(word);
         if self.makes_trigger.is_none() {
             let goes_on = if self.has_create {
                 is("temp") || is("temporary")

@@ -15,6 +15,11 @@ pub enum Token<'a> {
 }
 
 impl Token<'_> {
+    /// Whether it is this keyword, in upper or lower case and without quotes.
+    pub(crate) fn is(&self, keyword: &str) -> bool {
+        matches!(self, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
+    }
+
     /// The token as a name. A doubled quote inside the quotes stands for one quote. (A `]` cannot
     /// be doubled.)
     pub fn name(&self) -> String {
@@ -182,8 +187,7 @@ pub fn has_effect(sql: &str) -> bool {
     let mut at_start = true;
     Tokens::new(sql).any(|token| {
         let is_end = token == Token::Symbol(';');
-        let affects_later_statements =
-            matches!(token, Token::Word(w) if PREPARING.iter().any(|s| w.eq_ignore_ascii_case(s)));
+        let affects_later_statements = PREPARING.iter().any(|keyword| token.is(keyword));
         let has_effect = at_start && !is_end && !affects_later_statements;
         at_start = is_end;
         has_effect
@@ -197,14 +201,13 @@ pub fn ends_what_it_begins<'a>(texts: impl Iterator<Item = &'a str>) -> bool {
     for text in texts {
         let mut tokens = Tokens::new(text).peekable();
         while let Some(first) = tokens.next() {
-            let is = |token: Token<'_>, keyword: &str| matches!(token, Token::Word(w) if w.eq_ignore_ascii_case(keyword));
-            let begins = is(first, "begin");
-            let ends = ["commit", "end", "rollback"].iter().any(|keyword| is(first, keyword));
-            let mut has_savepoint = is(first, "savepoint") || is(first, "release");
+            let begins = first.is("begin");
+            let ends = ["commit", "end", "rollback"].iter().any(|keyword| first.is(keyword));
+            let mut has_savepoint = first.is("savepoint") || first.is("release");
             let mut last = first;
             while last != Token::Symbol(';') {
                 let Some(token) = tokens.next() else { break };
-                has_savepoint |= ends && is(token, "to");
+                has_savepoint |= ends && token.is("to");
                 last = token;
             }
             if has_savepoint || begins && is_open || ends && !is_open {

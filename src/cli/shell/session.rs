@@ -13,7 +13,7 @@ use super::similar::closest;
 use super::transaction::{self, Transaction};
 use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::db::tokens::{Token, Tokens};
+use crate::db::tokens::Tokens;
 use crate::sys::cancel::Cancel;
 use std::fmt;
 use std::io::{self, Write};
@@ -456,8 +456,7 @@ fn is_read(sql: &str) -> bool {
 }
 
 fn has_word(sql: &str, wanted: &str) -> bool {
-    Tokens::new(sql)
-        .any(|token| matches!(token, Token::Word(word) if word.eq_ignore_ascii_case(wanted)))
+    Tokens::new(sql).any(|token| token.is(wanted))
 }
 
 /// The first word behind comments, in small letters.

@@ -331,8 +331,8 @@ impl Job {
                 Err(Stop::Needs(need)) => Err(need),
             };
         }
-        if let (Stage::Open(transaction), []) = (&mut self.session.stage, &self.steps[..]) {
-            transaction.layer().into_iter().for_each(|layer| layer.keep_alive());
+        if self.steps.is_empty() {
+            self.session.keep_alive();
         }
         while let Some(step) = self.steps.get(self.results.len()) {
             if !step.is_due(&self.results, self.session.is_autocommit()) {

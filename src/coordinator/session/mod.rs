@@ -84,10 +84,10 @@ impl Session {
 }
 
 /// The statements of a script as steps, of which each runs only if the one before has succeeded.
-pub fn script_steps(sql: &str) -> Vec<Step> {
+pub fn script_steps(sql: &str) -> impl Iterator<Item = Step> {
     let step = |(sql, number): (&str, u32)| Step {
         condition: number.checked_sub(1).map(Condition::Ok),
         statement: Statement { sql: sql.to_owned(), parameters: Vec::new() },
     };
-    split::statements(sql).into_iter().zip(0..).map(step).collect()
+    split::each(sql).zip(0..).map(step)
 }

@@ -13,7 +13,7 @@ use crate::db::tokens::{Token, Tokens};
 /// The table to which this statement adds a column (or a constraint), if it does that.
 pub fn table_with_new_column(sql: &str) -> Option<String> {
     let mut tokens = Tokens::new(sql);
-    let is = |token: Option<Token<'_>>, keyword: &str| matches!(token, Some(Token::Word(word)) if word.eq_ignore_ascii_case(keyword));
+    let is = |token: Option<Token<'_>>, keyword: &str| token.is_some_and(|it| it.is(keyword));
     if !is(tokens.next(), "alter") || !is(tokens.next(), "table") {
         return None;
     }

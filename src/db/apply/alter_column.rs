@@ -34,25 +34,21 @@ pub struct AlterColumn<'a> {
     definition: &'a str,
 }
 
-fn is(token: Token<'_>, keyword: &str) -> bool {
-    matches!(token, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
-}
-
 impl<'a> AlterColumn<'a> {
     /// `None`: it is another statement.
     pub fn parse(sql: &'a str) -> Option<AlterColumn<'a>> {
         let name = |token: Token<'_>| (!matches!(token, Token::Symbol(_))).then(|| token.name());
         let mut tokens = Tokens::new(sql);
         let first = tokens.find(|token| *token != Token::Symbol(';'))?;
-        (is(first, "alter") && is(tokens.next()?, "table")).then_some(())?;
+        (first.is("alter") && tokens.next()?.is("table")).then_some(())?;
         let (mut schema, mut table) = ("main".to_owned(), name(tokens.next()?)?);
         let mut next = tokens.next()?;
         if next == Token::Symbol('.') {
             (schema, table, next) = (table, name(tokens.next()?)?, tokens.next()?);
         }
-        (is(next, "alter") && is(tokens.next()?, "column")).then_some(())?;
+        (next.is("alter") && tokens.next()?.is("column")).then_some(())?;
         let column = name(tokens.next()?)?;
-        is(tokens.next()?, "to").then_some(())?;
+        tokens.next()?.is("to").then_some(())?;
         let new_name = name(tokens.next()?)?;
         let rest = tokens.rest();
         let last = placed(rest).filter(|(token, _)| *token != Token::Symbol(';')).last();
@@ -101,8 +97,8 @@ fn layout(definition: &str) -> Vec<String> {
     let mut tokens = Tokens::new(definition);
     while let Some(token) = tokens.next() {
         depth += i32::from(token == Token::Symbol('(')) - i32::from(token == Token::Symbol(')'));
-        if depth == 0 && ["primary", "unique", "as", "collate"].iter().any(|word| is(token, word)) {
-            let collation = if is(token, "collate") { tokens.next() } else { None };
+        if depth == 0 && ["primary", "unique", "as", "collate"].iter().any(|word| token.is(word)) {
+            let collation = if token.is("collate") { tokens.next() } else { None };
             let words = [token].into_iter().chain(collation);
             clauses.extend(words.map(|word| word.name().to_ascii_lowercase()));
         }
@@ -202,7 +198,7 @@ impl Applier {
         let Some((table, old)) = found.filter(|_| alter.schema.eq_ignore_ascii_case("main")) else {
             return Err(error(format!("no such table: {}.{}", alter.schema, alter.table)));
         };
-        let is_virtual = Tokens::new(&old).nth(1).is_some_and(|token| is(token, "virtual"));
+        let is_virtual = Tokens::new(&old).nth(1).is_some_and(|token| token.is("virtual"));
         if is_virtual || shadow::is_shadow(&table) || authorizer::belongs_to_sqlite(&table) {
             return Err(alter.refused("the table is virtual or internal"));
         }

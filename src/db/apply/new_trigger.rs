@@ -14,7 +14,7 @@ use crate::db::tokens::{Token, Tokens};
 
 /// Whether this is CREATE TRIGGER.
 pub fn is_create_trigger(sql: &str) -> bool {
-    let is = |token: Option<Token<'_>>, keyword: &str| matches!(token, Some(Token::Word(word)) if word.eq_ignore_ascii_case(keyword));
+    let is = |token: Option<Token<'_>>, keyword: &str| token.is_some_and(|it| it.is(keyword));
     let mut tokens = Tokens::new(sql);
     is(tokens.next(), "create") && is(tokens.next(), "trigger")
 }

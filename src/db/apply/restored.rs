@@ -39,8 +39,7 @@ enum Form {
 fn leading_form(sql: &str) -> Option<(Form, usize)> {
     let mut tokens = Tokens::new(sql);
     let first = tokens.find(|token| *token != Token::Symbol(';'))?;
-    let begins =
-        |word: &str| matches!(first, Token::Word(first) if first.eq_ignore_ascii_case(word));
+    let begins = |word: &str| first.is(word);
     let form = if begins("insert") {
         Form::VirtualTable(inserted_table(&mut tokens)?)
     } else if begins("create") {

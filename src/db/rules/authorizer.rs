@@ -218,7 +218,7 @@ pub fn ddl_refusal(sql: &str) -> Option<&'static str> {
     }
     let mut tokens = Tokens::new(sql);
     while let Some(token) = tokens.next() {
-        let is_keyword = matches!(token, Token::Word(w) if w.eq_ignore_ascii_case("references"));
+        let is_keyword = token.is("references");
         if is_keyword && let Some(Token::Word(name) | Token::Quoted(name)) = tokens.next() {
             if belongs_to_sqlite(name) {
                 return Some(TEXT_PARENT);

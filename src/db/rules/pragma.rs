@@ -160,8 +160,7 @@ pub fn is_disallowed_pragma(sql: &str) -> bool {
     let mut tokens = Tokens::new(sql).peekable();
     let mut at_start = true;
     while let Some(token) = tokens.next() {
-        let is_pragma =
-            at_start && matches!(token, Token::Word(w) if w.eq_ignore_ascii_case("pragma"));
+        let is_pragma = at_start && token.is("pragma");
         // Some pragmas act while they are compiled, so EXPLAIN does not make them harmless.
         let explains =
             |w: &str| ["explain", "query", "plan"].iter().any(|e| w.eq_ignore_ascii_case(e));

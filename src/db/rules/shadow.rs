@@ -129,7 +129,7 @@ const FORGOTTEN: [(&str, &str); 1] = [("vec0", "vector_chunks")];
 fn module(sql: &str) -> &str {
     // CREATE VIRTUAL TABLE name USING module: the name may itself be "using".
     let mut tokens = Tokens::new(sql).skip(4);
-    tokens.find(|token| matches!(token, Token::Word(word) if word.eq_ignore_ascii_case("using")));
+    tokens.find(|token| token.is("using"));
     match tokens.next() {
         Some(Token::Word(module) | Token::Quoted(module)) => module,
         _ => "",

@@ -41,7 +41,7 @@ pub enum Mode {
 }
 
 fn is(token: Option<&Token<'_>>, keywords: &[&str]) -> bool {
-    matches!(token, Some(Token::Word(word)) if keywords.iter().any(|k| word.eq_ignore_ascii_case(k)))
+    token.is_some_and(|token| keywords.iter().any(|keyword| token.is(keyword)))
 }
 
 fn tokens_of(sql: &str) -> impl Iterator<Item = Token<'_>> {

@@ -6,7 +6,7 @@ use super::{Fault, Shape, Task, Texts, first_state};
 use crate::auth::Credentials;
 use crate::command::{Code, Description, Step, StepRows};
 use crate::coordinator::{Answer, Progress, ReadOptions, Session};
-use crate::db::tokens::{Token, Tokens};
+use crate::db::tokens::Tokens;
 use crate::http::engine::Response;
 use crate::http::reply;
 use crate::http::streams::registry::{Lease, Refusal, Stream};
@@ -25,6 +25,26 @@ enum Form {
     Cursor,
     /// Version 1: one request on a stream of its own.
     Single(Shape),
+}
+
+impl Form {
+    /// The response around the results.
+    fn envelope(self, baton: Option<&str>, results: &[u8]) -> Response {
+        let mut body = Vec::with_capacity(results.len() + 160);
+        let (content_type, before, after) = match self {
+            Form::Single(_) => (JSON, "{\"result\":", "}"),
+            Form::Pipeline => (JSON, ",\"base_url\":null,\"results\":[", "]}"),
+            Form::Cursor => (TEXT, ",\"base_url\":null}\n", ""),
+        };
+        if !matches!(self, Form::Single(_)) {
+            body.extend_from_slice(b"{\"baton\":");
+            write_optional(&mut body, baton);
+        }
+        for part in [before.as_bytes(), results, after.as_bytes()] {
+            body.extend_from_slice(part);
+        }
+        reply::body(200, content_type, body)
+    }
 }
 
 /// A request whose stored SQL is resolved.
@@ -170,10 +190,8 @@ impl Pipeline {
         {
             let description = Description { is_readonly: true, ..Description::default() };
             self.record_answer(Shape::Describe, Answer::Described(Ok(description)));
-            let baton = ticket.encode(&self.caller);
-            let head = format!("{{\"baton\":\"{baton}\",\"base_url\":null,\"results\":[");
-            let body = [head.as_bytes(), &self.results[..], &b"]}"[..]].concat();
-            return back.send(reply::body(200, JSON, body));
+            return back
+                .send(self.form.envelope(Some(&ticket.encode(&self.caller)), &self.results));
         }
         match actions.iter_mut().find(|action| !matches!(action, Action::Settled(_))) {
             Some(Action::Close) => {}
@@ -284,24 +302,11 @@ impl Pipeline {
             return fault.response(if is_later { 503 } else { 400 });
         }
         let (form, results) = (self.form, std::mem::take(&mut self.results));
-        let mut body = Vec::with_capacity(results.len() + 160);
-        let (content_type, before, after) = match form {
-            Form::Single(_) => (JSON, "{\"result\":", "}"),
-            Form::Pipeline => (JSON, ",\"base_url\":null,\"results\":[", "]}"),
-            Form::Cursor => (TEXT, ",\"base_url\":null}\n", ""),
-        };
-        if !matches!(form, Form::Single(_)) {
-            let baton = match stream.map(|session| self.keep(session)).transpose() {
-                Ok(baton) => baton,
-                Err(fault) => return fault.response(503),
-            };
-            body.extend_from_slice(b"{\"baton\":");
-            write_optional(&mut body, baton.as_deref());
+        let stream = stream.filter(|_| !matches!(form, Form::Single(_)));
+        match stream.map(|session| self.keep(session)).transpose() {
+            Ok(baton) => form.envelope(baton.as_deref(), &results),
+            Err(fault) => fault.response(503),
         }
-        for part in [before.as_bytes(), &results, after.as_bytes()] {
-            body.extend_from_slice(part);
-        }
-        reply::body(200, content_type, body)
     }
 
     /// Keeps the stream if it has something to lose, and returns the next baton.
@@ -338,11 +343,8 @@ fn is_rollback(steps: &[Step]) -> bool {
 }
 
 fn is_whole_rollback(sql: &str) -> bool {
-    let is =
-        |token: &Token<'_>, word| matches!(token, Token::Word(it) if it.eq_ignore_ascii_case(word));
     let mut tokens = Tokens::new(sql);
-    tokens.next().is_some_and(|token| is(&token, "rollback"))
-        && !tokens.any(|token| is(&token, "to"))
+    tokens.next().is_some_and(|token| token.is("rollback")) && !tokens.any(|token| token.is("to"))
 }
 
 fn refused(refusal: Refusal) -> Response {

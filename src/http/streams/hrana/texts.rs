@@ -3,7 +3,6 @@
 use super::decode::{Batch, Order, Sql};
 use super::{Fault, Shape, Task};
 use crate::coordinator::script_steps;
-use crate::db::split;
 use crate::http::engine::{ByteBudget, Charge};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -101,15 +100,12 @@ impl Texts {
             }
             Order::Sequence(sql) => {
                 let script = text(sql)?;
-                let mut rest = script.as_str();
-                while let Some((_, after)) = split::first(rest) {
-                    rest = after;
+                let counted = script_steps(&script).map(|step| {
                     *expanded += STEP_BYTES;
-                    if *expanded > EXPANDED_BYTES_MAX {
-                        return Err(Fault::protocol("too many statements at once"));
-                    }
-                }
-                Task::Run(Shape::Sequence, script_steps(&script))
+                    (*expanded <= EXPANDED_BYTES_MAX).then_some(step)
+                });
+                let too_many = || Fault::protocol("too many statements at once");
+                Task::Run(Shape::Sequence, counted.collect::<Option<_>>().ok_or_else(too_many)?)
             }
             Order::Describe(sql) => Task::Describe(text(sql)?),
         })
