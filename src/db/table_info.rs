@@ -68,6 +68,24 @@ pub fn parents(connection: &Connection, table: &str) -> Result<Vec<String>, Sqli
     })
 }
 
+/// The columns of each foreign key from `table` to `parent` that deletes or changes its row when
+/// the parent is deleted.
+pub(crate) fn keys_with_delete_action(
+    connection: &Connection,
+    table: &str,
+    parent: &str,
+) -> Result<Vec<Vec<String>>, SqliteError> {
+    let parts = ask(connection, "main.foreign_key_list", table, |row| {
+        let acts = row.column_bytes(2).eq_ignore_ascii_case(parent.as_bytes())
+            && !matches!(row.column_bytes(6), b"NO ACTION" | b"RESTRICT");
+        let column = String::from_utf8_lossy(row.column_bytes(3)).into_owned();
+        acts.then_some((row.column_integer(0), column))
+    })?;
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    let keys = parts.chunk_by(|(one, _), (other, _)| one == other);
+    Ok(keys.map(|key| key.iter().map(|(_, column)| column.clone()).collect()).collect())
+}
+
 /// Whether virtual tables can use this module.
 pub fn is_module(connection: &Connection, name: &str) -> Result<bool, SqliteError> {
     let modules = connection.query_texts("PRAGMA module_list")?;

@@ -325,7 +325,11 @@ impl Applier {
     }
 
     /// Runs SQL by the rules and within the limits of the client, up to its first value.
-    fn run_part(&mut self, run: &mut Run<'_>, sql: &str) -> Result<Option<String>, SqliteError> {
+    pub(super) fn run_part(
+        &mut self,
+        run: &mut Run<'_>,
+        sql: &str,
+    ) -> Result<Option<String>, SqliteError> {
         let cached = self.next_statement(&mut Script::new(sql), run.entry)?;
         let mut cached = cached.expect("SQL of our own is not empty");
         let _guard = AuthorityGuard::new(Authority::Altering);

@@ -72,6 +72,7 @@ mod written;
 // Details of the schema that SQLite does not handle.
 mod added_column;
 mod alter_column;
+mod drop_table;
 mod new_trigger;
 
 #[cfg(test)]

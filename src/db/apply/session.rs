@@ -9,6 +9,7 @@ use crate::command::{
 };
 use crate::db::apply::alter_column::AlterColumn;
 use crate::db::apply::applier::{Applier, SavepointStep};
+use crate::db::apply::drop_table::DropTable;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::{Run, RunEntry, Used};
 use crate::db::apply::schema::StatementInfo;
@@ -208,7 +209,8 @@ impl Applier {
         run: &mut Run<'_>,
         sql: &str,
     ) -> Result<Result<Cached<StatementInfo>, Stepped>, Fatal> {
-        if let Err(error) = statement::check_single(sql) {
+        if let Err(error) = statement::check_single(sql)
+        {
             return Ok(Err(Stepped::Done(Err(error))));
         }
         Ok(match self.next_statement(&mut Script::new(sql), run.entry) {
@@ -235,6 +237,17 @@ impl Applier {
         if let Some(alter) = AlterColumn::parse(&step.sql) {
             return self.run_alter_column(session, step, &alter);
         }
+        match DropTable::parse(&step.sql) {
+            Some(drop) if self.pragmas.foreign_keys => self.run_drop_table(session, step, &drop),
+            _ => self.run_in_sqlite(session, step),
+        }
+    }
+
+    fn run_in_sqlite(
+        &mut self,
+        session: &mut SessionRun,
+        step: &Statement,
+    ) -> Result<Stepped, Fatal> {
         let mut run = session.run();
         let mut cached = match self.prepare_step(&mut run, &step.sql)? {
             Ok(cached) => cached,
@@ -298,6 +311,34 @@ impl Applier {
         };
         (session.statements, session.used) = (run.statements, run.used);
         Ok(stepped)
+    }
+
+    fn run_drop_table(
+        &mut self,
+        session: &mut SessionRun,
+        step: &Statement,
+        drop: &DropTable,
+    ) -> Result<Stepped, Fatal> {
+        if !session.is_alone {
+            return Ok(Stepped::NeedsAlone);
+        }
+        let mut run = session.run();
+        let judged = match self.judge_drop(&mut run, drop) {
+            Ok(is_rebuild) => Ok(is_rebuild),
+            Err(error) => Err(self.sql_error(&mut run, error)?),
+        };
+        let judged = judged.map_err(|text| error_of(&run, text));
+        session.used = run.used;
+        match judged {
+            Ok(true) => {
+                let settings = self.pragmas.settings;
+                self.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0))?;
+                let stepped = self.run_in_sqlite(session, step)?;
+                self.switch_settings(settings).map(|()| stepped)
+            }
+            Ok(false) => self.run_in_sqlite(session, step),
+            Err(refused) => Ok(refused),
+        }
     }
 
     /// Makes `last_insert_rowid()` and `changes()` those of the session.

@@ -711,3 +711,71 @@ fn the_change_stream_names_an_altered_table_only_if_values_were_converted() {
     let changes: Vec<_> = changes.iter().map(|found| found.change.clone()).collect();
     assert_eq!(changes, [schema(0), schema(1), Change::Unlisted("t".to_owned())]);
 }
+
+const FAMILY: [&str; 6] = [
+    "CREATE TABLE p(id INTEGER PRIMARY KEY, up REFERENCES p ON DELETE CASCADE)",
+    "CREATE TABLE c(p REFERENCES P ON DELETE CASCADE)",
+    "CREATE TABLE n(p REFERENCES p ON DELETE SET NULL)",
+    "INSERT INTO p VALUES (1, NULL), (2, 1)",
+    "INSERT INTO c VALUES (1)",
+    "INSERT INTO n VALUES (2), (NULL)",
+];
+const MEMBERS: &str = "SELECT (SELECT count(*) FROM p), (SELECT sum(p) FROM c), sum(p) FROM n";
+
+#[test]
+fn a_rebuild_by_a_tool_keeps_the_rows_that_refer_to_the_table() {
+    for (copy, is_interactive) in [("__new_p", false), ("_alembic_tmp_p", true)] {
+        let mut db = Db::new(&FAMILY);
+        db.run(&["CREATE TABLE strict(p REFERENCES p)", "INSERT INTO strict VALUES (1)"]);
+        let create = format!(
+            "CREATE TABLE {copy}(id INTEGER PRIMARY KEY, up REFERENCES p ON DELETE CASCADE)"
+        );
+        let refused = db.run(&[&create, "DROP TABLE p"]);
+        assert!(refused[1].contains("would delete"), "an empty copy does not count: {refused:?}");
+        let fill = format!("INSERT INTO {copy} SELECT * FROM p");
+        let rename = format!("ALTER TABLE {copy} RENAME TO p");
+        let rest = [&fill, "DROP TABLE `p`;", &rename, "INSERT INTO c VALUES (9)"];
+        let told: Vec<_> = if is_interactive {
+            let mut open = db.begin();
+            let told = rest.map(|sql| open.ask(sql)).into();
+            assert_eq!(db.commit(open), Ok(()));
+            told
+        } else {
+            rest.iter().flat_map(|sql| db.run(&[sql])).collect()
+        };
+        assert_eq!(
+            told,
+            ["", "", "", "SQLITE_CONSTRAINT_FOREIGNKEY: FOREIGN KEY constraint failed"]
+        );
+        assert_eq!(db.run(&[MEMBERS, "PRAGMA foreign_key_check"]), ["2 1 2", ""]);
+    }
+}
+
+#[test]
+fn drop_table_never_changes_the_rows_of_another_table() {
+    let mut db = Db::new(&FAMILY);
+    let refusal = |child| format!("would delete or change rows of {child},");
+    for sql in ["DROP TABLE p", "; drop table if exists MAIN.[P] -- x", "DROP TABLE 'p';"] {
+        for told in [db.run(&[sql]).remove(0), db.begin().ask(sql)] {
+            assert!(
+                told.starts_with("SQLITE_CONSTRAINT") && told.contains(&refusal("c")),
+                "{told}"
+            );
+        }
+    }
+    assert!(
+        db.run(&["BEGIN", "DROP TABLE c", "DROP TABLE p", "ROLLBACK"])[2].contains(&refusal("n"))
+    );
+    assert_eq!(db.run(&[MEMBERS]), ["2 1 2"]);
+    for before in [
+        &["DELETE FROM p"][..],
+        &["DROP TABLE c", "DELETE FROM n WHERE p IS NOT NULL"],
+        &["CREATE TEMP TABLE p(a)"],
+    ] {
+        let mut open = db.begin();
+        before.iter().for_each(|sql| assert_eq!(open.ask(sql), ""));
+        assert_eq!(open.ask("DROP TABLE p"), "", "after {before:?}");
+    }
+    let script = ["PRAGMA foreign_keys = OFF", "DROP TABLE p", "SELECT p FROM c"];
+    assert_eq!(db.run(&script), ["", "", "1"]);
+}

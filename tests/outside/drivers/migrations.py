@@ -13,6 +13,15 @@ POSITIVE = 'check("positive", sql`id > 0`)'
 REQUIRED_NAME = 'name: text().notNull().default("x")'
 FAMILY = ["INSERT INTO parents(id, name) VALUES(1, 'ann')", "INSERT INTO children(parent) VALUES(1)"]
 
+UPGRADE = ("venv/bin/alembic", "upgrade")
+USUAL_ENV = """
+with engine.connect() as connection:
+    connection.exec_driver_sql("PRAGMA foreign_keys = OFF")
+    connection.commit()
+    context.configure(connection, render_as_batch=True)
+    with context.begin_transaction():
+        context.run_migrations()
+"""
 REVISION = """
 import sqlalchemy as sa
 from alembic import op
@@ -58,6 +67,21 @@ def drizzle_push(project, db):
     expect([part for part in ("autoIncrement: true", 'onDelete: "cascade"', 'index("by_parent")') if part not in pulled], [])
 
 
+def drizzle_push_as_sqlite(project, db):
+    """This dialect sends each statement on a stream of its own, `PRAGMA foreign_keys=OFF` too."""
+    project.write("drizzle.config.js", (project.path / "drizzle.config.js").read_text().replace('"turso"', '"sqlite"'))
+    project.write("schema.js", DRIZZLE_SCHEMA % ("name: text()", ""))
+    project.run(KIT, "push")
+    db.execute(FAMILY)
+    project.write("schema.js", DRIZZLE_SCHEMA % (REQUIRED_NAME, POSITIVE))
+    project.run(KIT, "push", "--force")
+    expect(columns(db), {"name": 1})
+    expect_family(db)
+    project.write("schema.js", "export {};")
+    project.run(KIT, "push", "--force")
+    expect(db.query("SELECT name FROM sqlite_schema WHERE name IN ('parents', 'children')"), [])
+
+
 def drizzle_migrate(project, db):
     project.write("schema.js", DRIZZLE_SCHEMA % ("name: text()", ""))
     project.run(KIT, "generate")
@@ -75,14 +99,29 @@ def drizzle_migrate(project, db):
     expect_family(db)
 
 
-def alembic(project, db):
-    upgrade = ("venv/bin/alembic", "upgrade")
+def rebuild_with_alembic(project, db):
     project.write("alembic.ini", "[alembic]\nscript_location = .\nprepend_sys_path = .\npath_separator = os\n")
     for revision, before, body in (("create", None, CREATE), ("rebuild", "create", REBUILD), ("failing", "rebuild", FAILING)):
         project.write(f"versions/{revision}.py", REVISION % (revision, before, body))
-    project.run(*upgrade, "create")
+    project.run(*UPGRADE, "create")
     db.execute(FAMILY)
-    project.run(*upgrade, "rebuild")
-    expect("NOT NULL constraint failed" in project.run(*upgrade, "failing", fails=True), True)
+    project.run(*UPGRADE, "rebuild")
+
+
+def alembic_with_a_lost_pragma(project, db):
+    """The usual env.py. The driver closes the stream that has the PRAGMA."""
+    head = (project.path / "env.py").read_text().split("@event")[0]
+    project.write("env.py", head + USUAL_ENV)
+    rebuild_with_alembic(project, db)
+    expect(columns(db), {"name": 1})
+    expect_family(db)
+    project.write("versions/drop.py", REVISION % ("drop", "rebuild", 'op.drop_table("parents")'))
+    expect("would delete or change rows of children" in project.run(*UPGRADE, "drop", fails=True), True)
+    expect_family(db)
+
+
+def alembic(project, db):
+    rebuild_with_alembic(project, db)
+    expect("NOT NULL constraint failed" in project.run(*UPGRADE, "failing", fails=True), True)
     expect((columns(db), db.query("SELECT * FROM alembic_version")), ({"name": 1}, [["rebuild"]]))
     expect_family(db)

@@ -193,7 +193,8 @@ def failover(project, cluster, port, allowed, leaders):
 
 
 DRIVERS = [(javascript, "http"), (javascript, "ws"), (python, "http")]
-MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.alembic, "http")]
+MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.drizzle_push_as_sqlite, "http"), (migrations.alembic, "http"),
+              (migrations.alembic_with_a_lost_pragma, "http")]
 SETUPS = {
     "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), *DRIVERS, (migrations.drizzle_push, "http"), *MIGRATIONS]),
     "HTTPS and users": ({"count": 1, "users": True, "https": True}, DRIVERS),
