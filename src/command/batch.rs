@@ -123,6 +123,8 @@ pub struct SessionState {
     pub(crate) defers_foreign_keys: bool,
     /// The last step was a COMMIT that failed and left no transaction.
     pub(crate) has_failed_commit: bool,
+    /// The session serves our own API, and binds parameters as `/db/request` does.
+    pub(crate) is_native: bool,
 }
 
 impl SessionState {
@@ -132,6 +134,11 @@ impl SessionState {
     pub fn new(foreign_keys: Option<bool>) -> SessionState {
         let foreign_keys = foreign_keys.map_or(0, |on| 1 + u8::from(on));
         SessionState { pragmas: [foreign_keys, 0, 0, 0], ..SessionState::default() }
+    }
+
+    /// The state of a new session of our own API.
+    pub(crate) fn native() -> SessionState {
+        SessionState { is_native: true, ..SessionState::new(None) }
     }
 
     /// A PRAGMA other than `foreign_keys` is set. It may change what a read answers.
@@ -144,11 +151,13 @@ impl SessionState {
         bytes[..8].copy_from_slice(&self.last_insert_rowid.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.changes.to_le_bytes());
         bytes[16..20].copy_from_slice(&self.pragmas);
-        bytes[20] = u8::from(self.defers_foreign_keys) | (u8::from(self.has_failed_commit) << 1);
+        bytes[20] = u8::from(self.defers_foreign_keys)
+            | (u8::from(self.has_failed_commit) << 1)
+            | (u8::from(self.is_native) << 2);
         bytes
     }
 
-    /// Any bytes give a state that a client could also reach with SQL.
+    /// Any bytes give a state that a client could also reach with SQL through one of the APIs.
     pub fn decode(bytes: [u8; SessionState::BYTES]) -> SessionState {
         let number = |at: usize| i64::from_le_bytes(std::array::from_fn(|n| bytes[at + n]));
         SessionState {
@@ -157,6 +166,7 @@ impl SessionState {
             pragmas: std::array::from_fn(|n| bytes[16 + n]),
             defers_foreign_keys: bytes[20] & 1 != 0,
             has_failed_commit: bytes[20] & 2 != 0,
+            is_native: bytes[20] & 4 != 0,
         }
     }
 }

@@ -17,6 +17,9 @@ const KIND_SERVER: u8 = 1;
 /// The key is from a client. Because of the kind, it is never equal to a key from a node.
 const KIND_CLIENT: u8 = 2;
 
+/// The answer to a request whose id is older than the stored ones.
+pub(crate) const TEXT_EXPIRED: &str = "outcome unknown: the time to ask again has passed, and the request was not applied a second time";
+
 /// The id of a request. If two requests have the same key, the second is a repetition of the first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestId {

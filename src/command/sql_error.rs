@@ -76,6 +76,8 @@ impl Code {
     pub const UNAVAILABLE: Code = Code(-8);
     /// The write may or may not be applied.
     pub const OUTCOME_UNKNOWN: Code = Code(-9);
+    /// The same, and asking again will not tell: its idempotency key may have expired.
+    pub(crate) const FORGOTTEN: Code = Code(-10);
 
     /// The name of the primary code.
     pub fn name(self) -> &'static str {
@@ -88,7 +90,7 @@ impl Code {
             Code::LIMIT => "TRANSACTION_BUSY",
             Code::UNAUTHORIZED => "SQLITE_AUTH",
             Code::UNAVAILABLE => "UNAVAILABLE",
-            Code::OUTCOME_UNKNOWN => "OUTCOME_UNKNOWN",
+            Code::OUTCOME_UNKNOWN | Code::FORGOTTEN => "OUTCOME_UNKNOWN",
             Code(code) => numbered(&PRIMARY_NAMES, code & 0xff).unwrap_or(PRIMARY_NAMES[0]),
         }
     }

@@ -42,3 +42,13 @@ pub struct ReadOptions {
     /// With a key (`Idempotency-Key`), a repeated write runs only once.
     pub idempotency_key: Option<Box<[u8]>>,
 }
+
+impl ReadOptions {
+    /// The options of one more write of the same request. It needs a key of its own, or it would be
+    /// taken for a repetition of the first.
+    pub(crate) fn of_part(&self, kind: &str, number: usize) -> ReadOptions {
+        // No key in a header has a line break.
+        let key_of = |key| [key, format!("\n{kind} {number}").as_bytes()].concat().into();
+        ReadOptions { idempotency_key: self.idempotency_key.as_deref().map(key_of), ..self.clone() }
+    }
+}

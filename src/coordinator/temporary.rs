@@ -69,7 +69,7 @@ pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
         let is_open = Condition::Not(Box::new(Condition::IsAutocommit));
         steps.push(Step { condition: Some(is_open), ..step("ROLLBACK", None) });
     }
-    let (state, vm_steps_max) = (SessionState::new(None), request.vm_steps_max);
+    let (state, vm_steps_max) = (SessionState::native(), request.vm_steps_max);
     let plan = Plan { strings, commit, answers_reads: matches!(action, Action::Request(_)) };
     is_used.then_some((Batch { steps, state, vm_steps_max, told: None }, plan))
 }

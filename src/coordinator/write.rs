@@ -5,6 +5,7 @@ use super::leader::Place;
 use super::submit::Submission;
 use super::{Coordinator, Done, Error, ReadOptions, Session, temporary};
 use crate::auth::{AccessControl, Callers};
+use crate::command::request_id::KeyError;
 use crate::command::{
     Action, Level, Outcome, Repeat, Request, RequestId, SessionState, StatementResult,
 };
@@ -96,14 +97,30 @@ impl Coordinator {
             return self.write_action(Action::Batch(batch), options, options.once, done);
         };
         // The id is that of the request as it was sent, which an earlier level may have answered.
-        let id = match RequestId::from_client(key, Index(0), &action) {
+        let id = RequestId::from_client(key, Index(0), &action);
+        self.write_with_id(Action::Batch(batch), id, options, done);
+    }
+
+    pub(super) fn write_with_id(
+        &self,
+        action: Action,
+        id: Result<RequestId, KeyError>,
+        options: &ReadOptions,
+        done: WriteDone,
+    ) {
+        let id = match id {
             Ok(id) => id,
             Err(error) => return done(Err(Error::Request(error.to_string()))),
         };
         let redirect = options.redirect.then_some(options.timeout);
         let Some((_, done)) = self.place_for_client(redirect, done) else { return };
-        let (action, callers) = (Action::Batch(batch), options.callers.clone());
+        let callers = options.callers.clone();
         Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
+    }
+
+    /// How far this node has applied the log; 0 if it is not open.
+    pub(crate) fn applied_index(&self) -> Index {
+        self.node().map_or(Index(0), |node| node.applied())
     }
 
     pub(super) fn vm_steps_max(&self, options: &ReadOptions) -> u64 {

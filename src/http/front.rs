@@ -119,6 +119,15 @@ impl Front {
 
     /// Runs the checks. It changes nothing, because it may be called twice for a request.
     fn admit(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
+        self.check(head).map_err(|Refused { route, answer }| {
+            match params::decode_path(head.path).and_then(|path| router::find(&path)) {
+                Some(asked) => Refused { route, answer: streams::readable(asked, answer) },
+                None => Refused { route, answer },
+            }
+        })
+    }
+
+    fn check(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
         let without_route = |answer| Refused { route: None, answer };
         if head.method == "OPTIONS" {
             return Err(without_route(reply::empty(200)));

@@ -61,6 +61,11 @@ impl Route {
         SESSION_ENDPOINTS.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
     }
 
+    /// Whether its clients are libSQL's drivers.
+    pub(super) fn is_hrana(&self) -> bool {
+        std::ptr::eq(&HRANA, self.endpoint)
+    }
+
     fn matches(&self, path: &str) -> bool {
         match self.kind {
             Match::Exact => path == self.path,

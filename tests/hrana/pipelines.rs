@@ -257,3 +257,60 @@ fn only_a_stream_with_nothing_to_lose_outlives_silence_and_a_restart() {
     }
     assert_eq!(open.error("COMMIT")["code"], "SQLITE_ERROR");
 }
+
+#[test]
+fn one_idempotency_key_covers_all_writes_of_a_pipeline() {
+    let server = Server::start(&[]);
+    let script = |a, b| {
+        let sql = format!("INSERT INTO t VALUES({a}); VACUUM; INSERT INTO t VALUES({b})");
+        json!({"type": "sequence", "sql": sql})
+    };
+    let body = json!({"requests": [script(1, 2), script(4, 8)]}).to_string();
+    let key = "k".repeat(200);
+    let done = json!({"type": "ok", "response": {"type": "sequence"}});
+    for _ in 0..2 {
+        let headers = [("Idempotency-Key", key.as_str())];
+        let reply = server.node.client().call("POST", "/v3/pipeline", &headers, body.as_bytes());
+        assert_eq!(reply.expect("an answer").json()["results"], json!([done, done]));
+        assert_eq!(server.node.number("SELECT sum(a) FROM t"), 15);
+    }
+}
+
+#[test]
+fn a_batch_that_has_written_is_not_told_that_a_step_was_too_large() {
+    const LARGE: &str = "SELECT zeroblob(200000)";
+    let server = Server::start(&["-db-max-result-size=100000"]);
+    let mut stream = Stream::of(&server.node);
+    let mut errors = |script: &[&str]| {
+        let steps: Vec<_> = script.iter().map(|sql| json!({"stmt": {"sql": sql}})).collect();
+        let results = stream.send(json!([{"type": "batch", "batch": {"steps": steps}}]));
+        let errors = results[0]["response"]["result"]["step_errors"].as_array().expect("a list");
+        errors.iter().filter_map(|error| error["code"].as_str()).collect::<String>()
+    };
+    assert_eq!(errors(&["BEGIN", LARGE, "COMMIT"]), "RESPONSE_TOO_LARGE");
+    assert_eq!(errors(&["BEGIN", "CREATE TABLE u(a)", LARGE, "COMMIT"]), "");
+    assert_eq!(errors(&["BEGIN", "INSERT INTO u VALUES(1)"]), "");
+    assert_eq!(errors(&[LARGE, "COMMIT"]), "");
+    assert_eq!(server.node.number("SELECT count(*) FROM u"), 1);
+}
+
+#[test]
+fn a_request_that_is_refused_before_its_stream_gets_an_error_that_drivers_show() {
+    let server = Server::start(&[]);
+    let key = "k".repeat(256);
+    for (method, path, header, status, code, text) in [
+        ("POST", "/v2/pipeline?timeout=soon", ("A", "b"), 400, "PROTOCOL_ERROR", "timeout"),
+        ("POST", "/v3/cursor", ("Idempotency-Key", &key), 400, "PROTOCOL_ERROR", "Idempotency-Key"),
+        ("POST", "/v1/batch", ("Origin", "http://a.example"), 403, "AUTH_FORBIDDEN", "a.example"),
+        ("GET", "/v3/pipeline", ("A", "b"), 405, "PROTOCOL_ERROR", "POST"),
+    ] {
+        let reply = server.node.client().call(method, path, &[header], b"").expect("an answer");
+        assert_eq!(
+            (reply.status, reply.header("content-type")),
+            (status, Some("application/json"))
+        );
+        let error = reply.json();
+        assert_eq!((&error["code"], &error["error"]), (&json!(code), &error["message"]));
+        assert!(error["message"].as_str().expect("a text").contains(text), "{error}");
+    }
+}

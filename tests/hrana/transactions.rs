@@ -2,6 +2,7 @@
 
 use crate::kit::{Server, open_transactions};
 use crate::support::{Node, Reply};
+use ferrolite::db::sqlite::{Access, Connection};
 use serde_json::json;
 
 pub fn post(node: &Node, path: &str, body: &str) -> Reply {
@@ -88,4 +89,55 @@ fn a_bad_request_is_refused_and_leaves_the_transaction_open() {
         assert_eq!(post(node, &path, body).status, status, "{path} {body}");
     }
     assert_eq!(server.count(), 1);
+}
+
+#[test]
+fn parameters_are_bound_as_by_a_request() {
+    let server = Server::start(&[]);
+    let node = &server.node;
+    let body = json!([
+        ["SELECT ?", 1, 2],
+        ["SELECT 1", 2],
+        ["SELECT :a, :b", {"a": 1, "b": 2, "c": 3}],
+        ["SELECT :a, :b", {"a": 1, "c": 3}],
+        ["SELECT ?, ?", 1],
+        ["SELECT :a", {":a": 1}],
+        ["INSERT INTO t VALUES(?) RETURNING a", null, 2],
+    ])
+    .to_string();
+    let expected = post(node, "/db/request", &body).json()["results"].take();
+    assert_eq!(expected[0]["values"], json!([[1]]));
+    let path = begin(node, "", "");
+    assert_eq!(post(node, &path, &body).json()["results"], expected);
+    assert_eq!(post(node, &format!("{path}/commit"), "").status, 200);
+    let temporary = r#"["CREATE TEMP TABLE s(a)", ["INSERT INTO s VALUES(?)", 1, 2]]"#;
+    assert_eq!(post(node, "/db/request", temporary).json()["results"][1]["rows_affected"], 1);
+    assert_eq!(server.count(), 2);
+}
+
+#[test]
+fn a_commit_whose_key_has_expired_is_called_unknown() {
+    let mut server = Server::start(&[]);
+    let old = begin(&server.node, "", r#"["INSERT INTO t VALUES(1)"]"#);
+    let committed = post(&server.node, &format!("{old}/commit?raft_index"), "").json();
+    let index = committed["raft_index"].as_u64().expect("an index");
+    server.node.terminate();
+    // What a day does to the request ids: their rows go, and row 5 tells up to which index.
+    let path = server.dir.path().join("data/db.sqlite");
+    let database = Connection::open(&path, Access::ReadWrite, None).expect("a database");
+    let expire = format!(
+        "DELETE FROM sqlite_ferrolite WHERE id = 1024 + {index};
+         UPDATE sqlite_ferrolite SET value = x'{:016x}{:016x}' WHERE id = 5",
+        0,
+        index.swap_bytes()
+    );
+    database.execute(&expire).expect("the table of the node is there");
+    drop(database);
+    server.node = Node::launch(&server.node).clone().start();
+    let node = &server.node;
+    let reply = post(node, &format!("{old}/commit"), "");
+    assert_eq!((reply.status, &reply.json()["code"]), (410, &json!("OUTCOME_UNKNOWN")));
+    let new = begin(node, "", r#"["INSERT INTO t VALUES(2)"]"#);
+    post(node, &format!("{new}/rollback"), "");
+    assert_eq!((post(node, &format!("{new}/commit"), "").status, server.count()), (409, 1));
 }

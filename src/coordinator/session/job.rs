@@ -6,8 +6,9 @@ use super::transaction::{self, Transaction};
 use super::{Session, Stage};
 use crate::auth::Operation;
 use crate::command::outcome::VALUES_BYTES_MAX;
+use crate::command::request_id::TEXT_EXPIRED;
 use crate::command::{
-    self, Action, Batch, BatchResult, Code, Condition, Description, Request, SqlError,
+    self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId, SqlError,
     StatementResult, Step, StepResult, StepRows,
 };
 use crate::coordinator::{Coordinator, Error, Level, ReadOptions, ServeReads, Written, access};
@@ -15,6 +16,7 @@ use crate::db::session::kind::{Control, Kind, Mode};
 use crate::db::session::statement::no_transaction;
 use crate::node::NodeHandle;
 use crate::telemetry::metrics::Ending;
+use raft::Index;
 use std::time::{Duration, Instant};
 
 /// Between two looks for a leader.
@@ -27,6 +29,10 @@ pub struct Job {
     kinds: Vec<Kind>,
     results: Vec<Option<StepResult>>,
     result_bytes: usize,
+    /// See [`Answer::Steps`].
+    has_written: bool,
+    /// A write has been sent with the idempotency key of the call.
+    has_used_key: bool,
     /// Set if the call describes this statement, and has no steps.
     to_describe: Option<String>,
     options: ReadOptions,
@@ -117,6 +123,8 @@ impl Job {
             results: Vec::with_capacity(steps.len()),
             steps,
             result_bytes: 0,
+            has_written: false,
+            has_used_key: false,
             to_describe,
             options: ReadOptions { redirect: false, ..options },
             permit: None,
@@ -213,9 +221,22 @@ impl Job {
             Need::Commit => Action::Batch(self.transaction().entry()),
             Need::Question => Action::Batch(Batch::question()),
         };
-        let once = self.options.once || self.need == Need::Commit;
         let done = Box::new(move |written: Result<_, _>| answered(written.map(Some)));
-        self.session.coordinator.write_action(action, &self.options, once, done);
+        let (coordinator, options) = (&self.session.coordinator, &self.options);
+        let once = options.once || self.need == Need::Commit;
+        match &options.idempotency_key {
+            Some(key) if self.need == Need::Question => {
+                // With index 0, a key that has expired would count as one that was never used.
+                let since = self.session.asks_since.max(Index(1));
+                let id = RequestId::from_client(key, since, &action);
+                coordinator.write_with_id(action, id, options, done);
+            }
+            Some(_) if self.has_used_key => {
+                let options = options.of_part("step", self.results.len());
+                coordinator.write_action(action, &options, once, done);
+            }
+            _ => coordinator.write_action(action, options, once, done),
+        }
     }
 
     fn entry(&self, end: usize) -> Batch {
@@ -233,6 +254,7 @@ impl Job {
 
     fn take(&mut self, answer: Result<Option<Written>, Error>) {
         self.lost_at = None;
+        self.has_used_key |= matches!(self.need, Need::Entry { .. } | Need::Vacuum | Need::Commit);
         let unavailable = |error: Error| match SqlError::from(error) {
             SqlError { code: Code::ERROR, message } => SqlError::new(Code::UNAVAILABLE, message),
             error => error,
@@ -251,6 +273,11 @@ impl Job {
                 }
                 Err(error) => self.fail_until(end, &error),
             },
+            (Need::Question, Err(Error::OutcomeUnknown { why, .. })) if why == TEXT_EXPIRED => {
+                let text = "outcome unknown: the cluster no longer remembers whether this \
+                            transaction was committed. Read its data to find out";
+                self.push(Some(Err(SqlError::new(Code::FORGOTTEN, text))));
+            }
             // That the question has failed says nothing about the COMMIT before it.
             (Need::Question, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
                 self.push(Some(Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.to_string()))));
@@ -266,6 +293,7 @@ impl Job {
                 transaction.turn.iter_mut().for_each(|turn| turn.is_over = was_proposed);
                 self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
                 self.session.state.has_failed_commit = result.is_err();
+                self.has_written |= result.is_ok();
                 self.push(Some(result));
             }
         }
@@ -300,6 +328,7 @@ impl Job {
             let columns = rows.columns.iter();
             let columns = columns.map(|it| size_of_val(it) + it.name.len() + it.decl_type.len());
             self.result_bytes += rows.bytes() + columns.sum::<usize>();
+            self.has_written |= self.kinds.get(self.results.len()).is_some_and(Kind::writes);
         }
         self.results.push(result);
     }
@@ -345,7 +374,10 @@ impl Job {
                 Err(Stop::Needs(need)) => return Err(need),
             }
         }
-        Ok(Answer::Steps(std::mem::take(&mut self.results)))
+        Ok(Answer::Steps {
+            results: std::mem::take(&mut self.results),
+            has_written: self.has_written,
+        })
     }
 
     fn check_permitted(&self, operation: Operation) -> Result<(), SqlError> {

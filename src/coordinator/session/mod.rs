@@ -31,6 +31,8 @@ pub struct Session {
     state: SessionState,
     stage: Stage,
     raft_index: Option<Index>,
+    /// A COMMIT about which the session is asked lies behind this index of the log.
+    asks_since: Index,
 }
 
 enum Stage {
@@ -47,7 +49,14 @@ impl Session {
         access: Arc<AccessControl>,
         state: SessionState,
     ) -> Session {
-        Session { coordinator, access, state, stage: Stage::Autocommit, raft_index: None }
+        let (stage, asks_since) = (Stage::Autocommit, Index(0));
+        Session { coordinator, access, state, stage, raft_index: None, asks_since }
+    }
+
+    /// For a session that repeats the COMMIT of a transaction which began after `index`. It can
+    /// tell that nothing was committed only if no idempotency key since then has expired.
+    pub(crate) fn asking_since(self, index: Index) -> Session {
+        Session { asks_since: index, ..self }
     }
 
     /// Runs the steps in order, as far as `options.callers` may. Ends with [`Answer::Steps`].

@@ -15,8 +15,12 @@ pub enum Progress {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// One for each step; `None`: it was skipped.
-    Steps(Vec<Option<StepResult>>),
+    Steps {
+        /// One for each step; `None`: it was skipped.
+        results: Vec<Option<StepResult>>,
+        /// A write has succeeded, or the COMMIT of earlier writes.
+        has_written: bool,
+    },
     Described(Result<Description, SqlError>),
 }
 

@@ -22,6 +22,7 @@
 //! little-endian). One more row, [`ROW_TRIMMED`], tells up to which index ids of either kind were
 //! removed.
 
+use crate::command::request_id::TEXT_EXPIRED;
 use crate::command::{Level, Outcome, Repeat, RequestId, ValueRef, time};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
@@ -68,8 +69,6 @@ const _: () = assert!(ROW_FIRST == 1024 && ROW_CHUNK_FIRST == 2_305_843_009_213_
 const VERSION: u8 = 1;
 /// All of a row's value but key and outcome.
 const HEAD_BYTES: usize = 28;
-
-const TEXT_EXPIRED: &str = "outcome unknown: the time to ask again has passed, and the request was not applied a second time";
 
 /// See the module.
 pub struct RequestIds {

@@ -209,7 +209,7 @@ impl Applier {
         run: &mut Run<'_>,
         sql: &str,
     ) -> Result<Result<Cached<StatementInfo>, Stepped>, Fatal> {
-        if let Err(error) = statement::check_single(sql)
+        if let Err(error) = statement::check_single(sql).and_then(|()| statement::check_joins(sql))
         {
             return Ok(Err(Stepped::Done(Err(error))));
         }
@@ -254,7 +254,8 @@ impl Applier {
             Err(stepped) => return Ok(stepped),
         };
         let meta = cached.meta;
-        if let Err(error) = statement::bind(&mut cached.statement, &step.parameters) {
+        let bind = if session.state.is_native { statement::bind_natively } else { statement::bind };
+        if let Err(error) = bind(&mut cached.statement, &step.parameters) {
             return Ok(Stepped::Done(Err(error)));
         }
         if meta.noticed.control.is_some() {

@@ -2,9 +2,10 @@
 
 use super::kind::{self, Agreed, Control};
 use crate::command::{Code, Column, Description, Parameter, SqlError, StepResult, StepRows, Told};
+use crate::db::bind::{BindError, Binder};
 use crate::db::split;
 use crate::db::sqlite::{PreparedStatement, SqliteError};
-use crate::db::tokens::Tokens;
+use crate::db::tokens::{self, Token, Tokens};
 
 impl From<SqliteError> for SqlError {
     fn from(error: SqliteError) -> SqlError {
@@ -25,6 +26,24 @@ pub fn check_single(sql: &str) -> Result<(), SqlError> {
             Err(SqlError::new(Code::MANY_STATEMENTS, "SQL string contains more than one statement"))
         }
     }
+}
+
+/// Fails if the statement may compare `sqlite_schema.rootpage`, on which replicas do not agree. The
+/// authorizer hides that column, but SQLite does not ask it about those of NATURAL and USING.
+pub fn check_joins(sql: &str) -> Result<(), SqlError> {
+    if !tokens::mentions(sql, "sqlite_") {
+        return Ok(());
+    }
+    let (mut names_catalogue, mut may_compare, mut is_in_using) = (false, false, false);
+    for token in Tokens::new(sql) {
+        let names = |name: &str| matches!(token, Token::Word(it) | Token::Quoted(it) if it.eq_ignore_ascii_case(name));
+        names_catalogue |= names("sqlite_master") || names("sqlite_schema");
+        may_compare |= token.is("natural") || is_in_using && names("rootpage");
+        is_in_using = token.is("using") || is_in_using && token != Token::Symbol(')');
+    }
+    let text = "a statement that names sqlite_schema cannot have NATURAL JOIN or USING (rootpage) \
+                in a write or transaction, because rootpage differs between nodes: join with ON";
+    if names_catalogue && may_compare { Err(SqlError::new(Code::ERROR, text)) } else { Ok(()) }
 }
 
 pub fn no_statement() -> SqlError {
@@ -63,6 +82,18 @@ pub fn bind(statement: &mut PreparedStatement, parameters: &[Parameter]) -> Resu
         }
         None => Ok(()),
     }
+}
+
+/// As [`bind`], but by the rules of `/db/request`.
+pub fn bind_natively(
+    statement: &mut PreparedStatement,
+    parameters: &[Parameter],
+) -> Result<(), SqlError> {
+    let invalid = |text: String| SqlError::new(Code::ARGUMENTS, text);
+    Binder::new(parameters).map_err(invalid)?.bind(statement).map_err(|error| match error {
+        BindError::Client(text) => invalid(text),
+        BindError::Sqlite(error) => error.into(),
+    })
 }
 
 /// The columns, with their types as they are written in the schema.

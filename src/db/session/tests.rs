@@ -779,3 +779,22 @@ fn drop_table_never_changes_the_rows_of_another_table() {
     let script = ["PRAGMA foreign_keys = OFF", "DROP TABLE p", "SELECT p FROM c"];
     assert_eq!(db.run(&script), ["", "", "1"]);
 }
+
+#[test]
+fn no_join_compares_page_numbers() {
+    let mut db = Db::new(&["CREATE TABLE t(rootpage, name)", "INSERT INTO t VALUES (3, 't')"]);
+    for sql in [
+        "SELECT count(*) FROM t JOIN sqlite_master USING (name, \"RootPage\")",
+        "INSERT INTO t SELECT rootpage, 1 FROM t NATURAL JOIN main.[sqlite_schema]",
+        "CREATE VIEW v AS SELECT rootpage FROM sqlite_master FULL JOIN t USING (rootpage)",
+    ] {
+        for told in [db.run(&[sql]).remove(0), db.begin().ask(sql)] {
+            assert!(told.ends_with("join with ON"), "{sql}: {told}");
+        }
+    }
+    let allowed = [
+        "SELECT m.rootpage FROM t JOIN sqlite_master m USING (name)",
+        "SELECT rootpage FROM t NATURAL JOIN t AS u",
+    ];
+    assert_eq!(db.run(&allowed), ["Null", "3"]);
+}

@@ -121,7 +121,7 @@ impl Streams {
         });
         let (key, body) = match read {
             Ok(read) => read,
-            Err(answer) => return reply.send(answer),
+            Err(answer) => return reply.send(readable(route, answer)),
         };
         let ApiCall { request, params, caller, turn, .. } = call;
         let asked = Asked { path, query: request.query, params, caller, key, body };
@@ -161,6 +161,11 @@ pub(super) fn admission(access: &AccessControl, caller: &Credentials, origin: Or
 /// The answer to a client that [`admission`] has refused.
 pub(super) fn unauthorized(caller: &Credentials) -> Response {
     hrana::Fault::unauthorized(caller).response(401)
+}
+
+/// A refusal in the form that the clients of `route` show to their users.
+pub(super) fn readable(route: &Route, refusal: Response) -> Response {
+    if route.is_hrana() && refusal.status >= 400 { hrana::Fault::reword(refusal) } else { refusal }
 }
 
 /// The handler of the routes if the front has no [`Streams`].

@@ -1,7 +1,8 @@
 //! What a client holds between two requests: a baton of Hrana, or the id of a transaction.
 //!
 //! ```text
-//! ticket = kind u8, holder (8 bytes), id (16 bytes), [sequence u32, session state], check (8 bytes)
+//! ticket = kind u8, holder (8 bytes), id (16 bytes), details, check (8 bytes)
+//! details = sequence u32, session state (a baton), or index u64 (a transaction)
 //! ```
 //!
 //! The id is random, and it alone guards an open transaction. The check needs no secret, so that
@@ -13,6 +14,7 @@ use crate::command::SessionState;
 use crate::coordinator::relay::NodeTag;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use raft::Index;
 
 pub(super) type StreamId = [u8; 16];
 
@@ -36,6 +38,8 @@ pub(super) struct Ticket {
     /// Rises with each request, so that a baton is used only once.
     pub sequence: u32,
     pub state: SessionState,
+    /// Of a transaction: an index of the log that lies before its commit.
+    pub began_after: Index,
 }
 
 impl Ticket {
@@ -44,7 +48,9 @@ impl Ticket {
         bytes.push(self.kind as u8);
         bytes.extend_from_slice(&self.holder);
         bytes.extend_from_slice(&self.id);
-        if self.kind != Kind::Transaction {
+        if self.kind == Kind::Transaction {
+            bytes.extend_from_slice(&self.began_after.0.to_le_bytes());
+        } else {
             bytes.extend_from_slice(&self.sequence.to_le_bytes());
             bytes.extend_from_slice(&self.state.encode());
         }
@@ -64,14 +70,16 @@ impl Ticket {
         let kind = kinds.into_iter().find(|known| *known as u8 == *kind)?;
         let (holder, rest) = rest.split_first_chunk()?;
         let (id, rest) = rest.split_first_chunk()?;
-        let (sequence, state) = match kind {
-            Kind::Transaction => rest.is_empty().then(|| (0, SessionState::new(None)))?,
+        let (sequence, state, index) = match kind {
+            Kind::Transaction => {
+                (0, SessionState::native(), u64::from_le_bytes(rest.try_into().ok()?))
+            }
             Kind::Free | Kind::Held => {
                 let (sequence, state) = rest.split_first_chunk()?;
-                (u32::from_le_bytes(*sequence), SessionState::decode(state.try_into().ok()?))
+                (u32::from_le_bytes(*sequence), SessionState::decode(state.try_into().ok()?), 0)
             }
         };
-        Some(Ticket { kind, holder: *holder, id: *id, sequence, state })
+        Some(Ticket { kind, holder: *holder, id: *id, sequence, state, began_after: Index(index) })
     }
 }
 
@@ -89,7 +97,14 @@ mod tests {
         let user = |name: &str| Credentials::new(name.to_owned(), "secret".to_owned()).unwrap();
         for kind in [Kind::Free, Kind::Held, Kind::Transaction] {
             let state = SessionState::new(Some(true));
-            let ticket = Ticket { kind, holder: [1; 8], id: [2; 16], sequence: 3, state };
+            let ticket = Ticket {
+                kind,
+                holder: [1; 8],
+                id: [2; 16],
+                sequence: 3,
+                state,
+                began_after: Index(4),
+            };
             let text = ticket.encode(&user("ann"));
             let read = Ticket::decode(&text, &user("ann")).unwrap();
             assert_eq!((read.kind, read.holder, read.id), (kind, [1; 8], [2; 16]));

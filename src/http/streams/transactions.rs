@@ -87,8 +87,9 @@ fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> 
     let rest = asked.path[router::TRANSACTIONS.len()..].trim_end_matches('/');
     if rest.is_empty() {
         let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
-        let (kind, holder, state) = (Kind::Transaction, streams.own, SessionState::new(None));
-        return Ok((Verb::Begin, Ticket { kind, holder, id, sequence: 0, state }));
+        let (kind, holder, state) = (Kind::Transaction, streams.own, SessionState::native());
+        let began_after = streams.coordinator.applied_index();
+        return Ok((Verb::Begin, Ticket { kind, holder, id, sequence: 0, state, began_after }));
     }
     let rest = rest.strip_prefix('/').ok_or_else(|| reply::empty(404))?;
     let (id, verb) = match rest.split_once('/') {
@@ -152,14 +153,14 @@ impl Exchange {
 
     /// Without its transaction, a COMMIT asks the log what has become of its key.
     fn inquire(self, steps: Vec<Step>, back: Back) {
-        let session = self.streams.session(self.ticket.state);
+        let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
         self.run(session, None, steps, back);
     }
 
     fn run(self, session: Session, lease: Option<Lease>, steps: Vec<Step>, back: Back) {
         let progress = session.run(steps, self.options());
         when_done(progress, back, move |session, answer, back| {
-            let Answer::Steps(results) = answer else { unreachable!("steps were run") };
+            let Answer::Steps { results, .. } = answer else { unreachable!("steps were run") };
             back.send(self.finish(session, lease, results));
         });
     }
@@ -251,6 +252,7 @@ fn statement_result(result: Option<StepResult>, time: f64) -> StatementResult {
 fn status(error: &SqlError) -> u16 {
     match error.code {
         Code::UNAUTHORIZED => 401,
+        Code::FORGOTTEN => 410,
         Code::UNAVAILABLE | Code::OUTCOME_UNKNOWN | Code::LIMIT => 503,
         _ => 409,
     }

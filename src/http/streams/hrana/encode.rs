@@ -4,8 +4,8 @@ use super::Shape;
 use crate::auth::Credentials;
 use crate::command::{Code, Column, Description, SqlError, StepResult, StepRows, Value};
 use crate::coordinator::Answer;
-use crate::http::engine::Response;
-use crate::http::reply;
+use crate::http::engine::{Response, ResponseBody};
+use crate::http::{headers, reply};
 use crate::json::{write_array, write_i64, write_string, write_u64};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -66,6 +66,27 @@ impl Fault {
         body.push(b'}');
         reply::body(status, JSON, body)
     }
+
+    /// Turns an error in the form of our own API into a [`Fault::response`].
+    pub fn reword(Response { status, mut headers, body }: Response) -> Response {
+        let is_reworded = headers.iter().any(|it| it.0 == headers::CONTENT_TYPE && it.1 == JSON);
+        let message = match &body {
+            _ if is_reworded => return Response { status, headers, body },
+            ResponseBody::Bytes(text) => String::from_utf8_lossy(text).trim_end().to_owned(),
+            _ if status == 405 => "this path takes only POST".to_owned(),
+            _ => format!("HTTP status {status}"),
+        };
+        let fault = match status {
+            401 | 403 => Fault::new("AUTH_FORBIDDEN", message),
+            429 => Fault::new("AUTH_TOO_MANY_ATTEMPTS", message),
+            500.. => Fault::new(Code::UNAVAILABLE.name(), message),
+            _ => Fault::protocol(message),
+        };
+        let mut response = fault.response(status);
+        headers.retain(|(name, _)| *name != headers::CONTENT_TYPE);
+        response.headers.append(&mut headers);
+        response
+    }
 }
 
 impl From<SqlError> for Fault {
@@ -104,8 +125,8 @@ impl Encoder<'_> {
     /// # Errors
     /// As for `response`.
     pub fn result(&mut self, shape: Shape, answer: Answer) -> Result<(), Fault> {
-        let mut steps = match answer {
-            Answer::Steps(steps) => steps,
+        let (mut steps, has_written) = match answer {
+            Answer::Steps { results, has_written } => (results, has_written),
             Answer::Described(description) => {
                 self.description(&description?);
                 return self.check_size();
@@ -113,7 +134,6 @@ impl Encoder<'_> {
         };
         // An error in a step would tell the client that the COMMIT after it was skipped. The
         // session has limited the rows.
-        let has_written = steps.iter().flatten().flatten().any(|it| it.rows_affected.is_some());
         if has_written && steps.len() > 1 && self.out.len() <= self.bytes_max {
             self.bytes_max = usize::MAX;
         }

@@ -14,6 +14,7 @@ use crate::http::streams::ticket::{Kind, Ticket};
 use crate::http::streams::{Asked, Back, Streams, relay, when_done};
 use crate::net::CallError;
 use crate::sys::random;
+use raft::Index;
 use std::sync::Arc;
 
 const TEXT: &str = "text/plain";
@@ -70,7 +71,7 @@ struct Pipeline {
     texts: Texts,
     actions: std::vec::IntoIter<Action>,
     /// The number of tasks that have begun.
-    tasks: u32,
+    tasks: usize,
     /// The results so far, with commas between them.
     results: Vec<u8>,
     /// The error of a request of version 1.
@@ -242,8 +243,8 @@ impl Pipeline {
                     continue;
                 }
                 Action::Forget(shape, count) => {
-                    let steps = vec![Some(Ok(StepRows::default())); count];
-                    self.record_answer(shape, Answer::Steps(steps));
+                    let results = vec![Some(Ok(StepRows::default())); count];
+                    self.record_answer(shape, Answer::Steps { results, has_written: false });
                 }
                 Action::GetAutocommit => self.record(|encoder| {
                     encoder.autocommit(session.is_autocommit());
@@ -259,12 +260,11 @@ impl Pipeline {
     /// Each request of a pipeline needs a key of its own, or the second would be taken for a
     /// repetition of the first.
     fn next_options(&mut self) -> ReadOptions {
-        let mut options = self.options.clone();
-        if let Some(key) = options.idempotency_key.as_mut().filter(|_| self.tasks > 0) {
-            *key = [&**key, format!("\n{}", self.tasks).as_bytes()].concat().into();
-        }
         self.tasks += 1;
-        options
+        match self.tasks {
+            1 => self.options.clone(),
+            number => self.options.of_part("request", number),
+        }
     }
 
     fn record_plain(&mut self, kind: Result<&str, Fault>) {
@@ -323,8 +323,8 @@ impl Pipeline {
         };
         let is_free = session.is_autocommit() && self.texts.is_empty();
         let kind = if is_free { Kind::Free } else { Kind::Held };
-        let ticket =
-            Ticket { kind, holder: self.streams.own, id, sequence, state: session.state() };
+        let (holder, state) = (self.streams.own, session.state());
+        let ticket = Ticket { kind, holder, id, sequence, state, began_after: Index(0) };
         if !is_free {
             let stream = Stream { session, texts: self.texts };
             let held = self.streams.registry.hold(&ticket, &self.caller, stream, lease);
