@@ -1,8 +1,8 @@
 //! Keeps a session's DROP TABLE from changing the rows of other tables.
 //!
-//! With foreign keys on, SQLite deletes the rows before it drops a table, which runs their ON DELETE
-//! actions. So tools switch foreign keys off for a rebuild. But some send that PRAGMA on a stream
-//! that they close at once, and not always on the same connection: it cannot be remembered.
+//! With foreign keys on, SQLite deletes the rows before it drops a table, which runs their ON
+//! DELETE actions. So tools switch foreign keys off for a rebuild. But some send that PRAGMA on a
+//! stream that they close at once, and not always on the same connection: it cannot be remembered.
 
 use crate::command::Code;
 use crate::db::apply::applier::Applier;
