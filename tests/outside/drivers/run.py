@@ -193,10 +193,11 @@ def failover(project, cluster, port, allowed, leaders):
 
 
 DRIVERS = [(javascript, "http"), (javascript, "ws"), (python, "http")]
-MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.drizzle_push_as_sqlite, "http"), (migrations.alembic, "http"),
-              (migrations.alembic_with_a_lost_pragma, "http")]
+MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.alembic, "http"), (migrations.alembic_with_a_lost_pragma, "http")]
+# drizzle-kit's dialect sqlite sends no token, so these run without users.
+PUSHES = [(migrations.drizzle_push, "http"), (migrations.drizzle_push_as_sqlite, "http")]
 SETUPS = {
-    "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), *DRIVERS, (migrations.drizzle_push, "http"), *MIGRATIONS]),
+    "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), *DRIVERS, *PUSHES, *MIGRATIONS]),
     "HTTPS and users": ({"count": 1, "users": True, "https": True}, DRIVERS),
     "three nodes": ({"count": 3, "users": True}, [*DRIVERS, *MIGRATIONS, (failover_at_follower, "http"), (failover_at_balancer, "http")]),
 }
