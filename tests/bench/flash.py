@@ -52,7 +52,7 @@ class Subject:
     def end(self) -> tuple[int, int]:
         """Returns the bytes since `begin`, without and with a clean stop."""
         while_running = self.written() - self.before
-        rig.check_rows(self.node, "t", self.inserts, self.inserts)
+        rig.check_rows(self.node, self.inserts)
         if self.inserts and not while_running:
             raise Failed("the device counted no writes")
         if status := self.node.terminate():
@@ -106,15 +106,15 @@ def acknowledged(connection: socket.socket, received: bytearray) -> bool:
 
 @contextlib.contextmanager
 def subject(server: str) -> Iterator[Subject]:
-    with tempfile.TemporaryDirectory() as folder:
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory())
         image, mount = os.path.join(folder, "image"), os.path.join(folder, "mount")
         rig.make_ext4(image, 2 << 30)
-        node = Node(server, "serve", os.path.join(mount, "data"))
-        node.log = os.path.join(folder, "log")
-        with rig.mounted(image, mount) as device, rig.running(node):
-            with contextlib.closing(node.client()) as client:
-                client.execute([rig.TABLE])
-            yield Subject(node, device)
+        device = stack.enter_context(rig.mounted(image, mount))
+        [node] = rig.cluster(stack, server, [os.path.join(mount, "data")])
+        with contextlib.closing(node.client()) as client:
+            client.execute([rig.TABLE])
+        yield Subject(node, device)
 
 
 def per_insert(this: Subject) -> str:

@@ -1,17 +1,21 @@
-"""What the benchmarks share: programs, nodes and file systems that are gone afterwards, also after a failure or a signal."""
+"""What the benchmarks share: arguments, wrk, and nodes, file systems and cgroups that are gone afterwards, also after a failure."""
 import argparse
 import contextlib
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
+import tempfile
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "support"))
-from pynode import Failed, Node
+from pynode import Failed, Node, free_port
 
+__all__ = ["Failed", "Node", "free_port"]
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)"
 INSERT = ["INSERT INTO t(name) VALUES(?)", "fiona"]
 
@@ -77,6 +81,23 @@ def table(head: list[str], rows: list[list[str]]) -> None:
     print("", lines[0], "|---" * len(head) + "|", *lines[1:], sep="\n", flush=True)
 
 
+def wait_until(condition: Callable[[], bool], otherwise: str, limit_s: float = 60) -> None:
+    deadline = time.monotonic() + limit_s
+    while not condition():
+        if time.monotonic() > deadline:
+            raise Failed(f"{otherwise} after {limit_s} s")
+        time.sleep(0.05)
+
+
+def wrk(node: Node, path: str, script: str, threads: int, clients: int, seconds: int, *arguments: object) -> str:
+    """Returns wrk's output. A script reports a wrong response by printing `failure: `."""
+    text = output("wrk", f"-t{threads}", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", script,
+                  f"http://127.0.0.1:{node.port}{path}", "--", *map(str, arguments))
+    if re.search("failure: |Non-2xx|Socket errors", text):
+        raise Failed(f"{text[:2000]}\n{node.tail()}")
+    return text
+
+
 @contextlib.contextmanager
 def running(node: Node) -> Iterator[Node]:
     try:
@@ -86,13 +107,40 @@ def running(node: Node) -> Iterator[Node]:
         node.kill()
 
 
-def check_rows(node: Node, name: str, least: int, most: int) -> int:
-    """Returns the number of rows in a table. Raises Failed if it is out of range."""
+def cluster(stack: contextlib.ExitStack, server: str, folders: list[str]) -> list[Node]:
+    """Starts a node in each data directory. The first one leads."""
+    nodes: list[Node] = []
+    for number, data in enumerate(folders, 1):
+        join = ["-join", f"127.0.0.1:{nodes[0].raft_port}"] if nodes else []
+        node = Node(server, "serve", data, ["-node-id", f"n{number}", *join])
+        # Messages go to a journal in real use, not to the device that is measured.
+        node.log = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "log")
+        nodes.append(stack.enter_context(running(node)))
+
+    def all_vote() -> bool:
+        with contextlib.closing(nodes[0].client()) as client:
+            return client.call("GET", "/nodes")[1].count(b'"voter":true') == len(nodes)
+
+    if len(nodes) > 1:
+        wait_until(all_vote, "not all nodes are voters")
+    return nodes
+
+
+def check_rows(node: Node, inserts: int) -> None:
+    """Raises Failed unless TABLE has a row for each acknowledged insert."""
     with contextlib.closing(node.client()) as client:
-        rows = client.query(f"SELECT count(*) FROM {name}")[0][0]
-    if not least <= rows <= most:
-        raise Failed(f"{name} has {rows} rows after {least} acknowledged inserts")
-    return rows
+        rows = client.query("SELECT count(*) FROM t")[0][0]
+    if rows != inserts:
+        raise Failed(f"{rows} rows after {inserts} acknowledged inserts")
+
+
+def evict(folder: str) -> None:
+    """Drops the files below a directory from the page cache."""
+    output("sync", "--file-system", folder)
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with open(os.path.join(parent, name), "rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def need_loop_devices() -> None:
@@ -121,3 +169,52 @@ def mounted(image: str, folder: str) -> Iterator[str]:
     finally:
         if os.path.ismount(folder):
             output("umount", folder)
+
+
+class MemoryGroup:
+    """A cgroup, of version 1 or 2, that limits the memory of its processes, with their page cache and without swap."""
+
+    def __init__(self, stack: contextlib.ExitStack, limit: int) -> None:
+        need_root("to limit memory with a cgroup")
+        with open("/proc/self/cgroup") as file:
+            paths = {name: path for _, names, path in (line.strip().split(":", 2) for line in file) for name in names.split(",")}
+        self.limit, self.is_v1 = limit, "memory" in paths
+        self.home = "/sys/fs/cgroup/memory" + paths["memory"] if self.is_v1 else "/sys/fs/cgroup" + paths.get("", "/")
+        try:
+            # In version 2, a group with processes cannot have children with limits.
+            self.folder = tempfile.mkdtemp(prefix="ferrolite-bench-", dir=self.home if self.is_v1 else "/sys/fs/cgroup")
+            stack.callback(self.remove)
+            self.write(self.folder, "memory.limit_in_bytes" if self.is_v1 else "memory.max", limit)
+            with contextlib.suppress(FileNotFoundError):
+                self.write(self.folder, "memory.swappiness" if self.is_v1 else "memory.swap.max", 0)
+        except OSError as error:
+            raise Failed(f"a writable cgroup file system with the memory controller is needed: {error}") from None
+
+    @staticmethod
+    def write(folder: str, name: str, value: int) -> None:
+        with open(os.path.join(folder, name), "r+") as file:
+            file.write(str(value))
+
+    def read(self, name: str) -> str:
+        with open(os.path.join(self.folder, name)) as file:
+            return file.read()
+
+    @contextlib.contextmanager
+    def entered(self) -> Iterator[None]:
+        """Processes that are started meanwhile stay in the group."""
+        try:
+            self.write(self.folder, "cgroup.procs", os.getpid())
+            yield
+        finally:
+            self.write(self.home, "cgroup.procs", os.getpid())
+
+    def used(self) -> int:
+        return int(self.read("memory.usage_in_bytes" if self.is_v1 else "memory.current"))
+
+    def kills(self) -> int:
+        """Returns how many processes the kernel has killed for lack of memory."""
+        return int(re.search(r"^oom_kill (\d+)", self.read("memory.oom_control" if self.is_v1 else "memory.events"), re.MULTILINE)[1])
+
+    def remove(self) -> None:
+        wait_until(lambda: not self.read("cgroup.procs"), f"{self.folder} still has processes")
+        os.rmdir(self.folder)

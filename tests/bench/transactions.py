@@ -7,25 +7,21 @@ Needs `wrk` and PostgreSQL 14 or newer (Debian: wrk postgresql). Both servers ar
 every commit to the same disk. The contenders take turns; figures are medians of the rounds. The load generators share the cores, so the
 processor time that they use is printed too.
 """
-import argparse
-import contextlib
-import glob
 import json
 import os
 import re
 import resource
-import shutil
 import socket
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import Failed, Node, free_port
+import pgserver
+import rig
+from rig import Failed, Node, output, wrk
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 CLIENTS = (1, 16)
 SINGLE = {"/db/query": ["SELECT name FROM point WHERE id = ?", 7], "/db/execute": ["INSERT INTO point(name) VALUES(?)", 7]}
 # The tables of `pgbench -i`, each with its rows for a scale of 1. PostgreSQL pads the filler of accounts, and leaves the others NULL.
@@ -36,13 +32,6 @@ TABLES = {
 }
 
 
-def output(*command, **how):
-    done = subprocess.run(command, capture_output=True, text=True, check=False, **how)
-    if done.returncode != 0:
-        raise Failed(f"{' '.join(command)}:\n{done.stdout}{done.stderr}")
-    return done.stdout
-
-
 def execute(sql, *integers):
     return {"type": "execute", "stmt": {"sql": sql, "args": [{"type": "integer", "value": str(value)} for value in integers]}}
 
@@ -50,14 +39,6 @@ def execute(sql, *integers):
 def checked(status, body):
     if status != 200 or b'error"' in body:
         raise Failed(f"status {status}: {body!r}")
-
-
-def wrk(node, path, script, threads, clients, seconds, *arguments):
-    text = output("wrk", f"-t{threads}", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", script,
-                  f"http://127.0.0.1:{node.port}{path}", "--", *map(str, arguments))
-    if re.search("failure: |Non-2xx|Socket errors", text):
-        raise Failed(text)
-    return text
 
 
 def compare(title, loads, options):
@@ -91,38 +72,6 @@ def single_statements(node, folder, options):
         for clients in CLIENTS:
             loads = {item[0]: lambda item=item, clients=clients: load(*item, clients) for item in requests.items()}
             compare(f"{statement[0].split()[0]}, {clients} client(s)", loads, options)
-
-
-@contextlib.contextmanager
-def postgres(folder, options):
-    """Starts PostgreSQL with pgbench's tables. Yields the command line of pgbench."""
-    def program(name):
-        return os.path.join(options.postgres, name)
-
-    data = os.path.join(folder, "postgres")
-    os.mkdir(data, 0o700)
-    how = {"cwd": data}
-    # PostgreSQL refuses to run as root.
-    if os.geteuid() == 0:
-        os.chmod(folder, 0o711)
-        shutil.chown(data, "nobody")
-        how["user"] = "nobody"
-    output(program("initdb"), "--no-sync", "--auth=trust", "--username=bench", data, **how)
-    port = str(free_port())
-    settings = f"-c listen_addresses=127.0.0.1 -c port={port} -c unix_socket_directories="
-    log = os.path.join(data, "log")
-    try:
-        output(program("pg_ctl"), "start", "-D", data, "-l", log, "-o", settings, **how)
-    except Failed as failure:
-        with open(log) as file:
-            raise Failed(f"{failure}{file.read()}") from None
-    try:
-        pgbench = [program("pgbench"), "-h", "127.0.0.1", "-p", port, "-U", "bench", "postgres"]
-        output(*pgbench, "-i", "-s", str(options.scale))
-        print(output(program("postgres"), "--version").strip() + f", scale {options.scale}")
-        yield pgbench
-    finally:
-        output(program("pg_ctl"), "stop", "-D", data, "-m", "immediate", **how)
 
 
 def tpcb(node, pgbench, folder, options):
@@ -206,29 +155,26 @@ def idle_memory(folder, options):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = rig.arguments(__doc__)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=int, default=16)
     parser.add_argument("--idle", type=int, default=200)
-    initdb = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default="")
-    parser.add_argument("--postgres", default=initdb and os.path.dirname(os.path.realpath(initdb)))
+    pgserver.add_argument(parser)
     options = parser.parse_args()
-    if not options.postgres or not shutil.which("wrk"):
-        raise Failed("wrk and PostgreSQL are needed: apt install wrk postgresql")
+    rig.need("wrk", "wrk")
+    version = pgserver.version(options.postgres)
     with tempfile.TemporaryDirectory() as folder:
         idle_memory(folder, options)
         node = Node(options.server, "serve", os.path.join(folder, "ferrolite"))
         node.start()
         single_statements(node, folder, options)
-        with postgres(folder, options) as pgbench:
-            tpcb(node, pgbench, folder, options)
+        with pgserver.running(options.postgres, os.path.join(folder, "postgres")) as postgres:
+            output(*postgres.pgbench, "-i", "-s", str(options.scale))
+            print(f"{version}, scale {options.scale}")
+            tpcb(node, postgres.pgbench, folder, options)
         node.kill()
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    rig.run(main)
