@@ -455,6 +455,23 @@ def files_are_read_as_people_save_them(page, node):
 
 
 @story
+def a_late_preview_does_not_change_the_name_that_is_being_typed(page, node):
+    held = []
+    page.route(lambda url: "dry_run" in url, lambda route: held.append(route))
+    import_file(page, "late.csv", b"id\n1\n")
+    deadline = time.monotonic() + 20
+    while not held and time.monotonic() < deadline:
+        page.wait_for_timeout(10)
+    name = page.get_by_label("Name of the new table")
+    name.select_text()
+    expect(name).to_be_focused()
+    held[0].continue_()
+    expect(page.get_by_role("button", name="Import", exact=True)).to_be_enabled()
+    page.keyboard.insert_text("typed")
+    expect(name).to_have_value("typed")
+
+
+@story
 def each_decision_about_a_file_can_be_changed(page, node):
     import_file(page, "stock.csv", b"Stock\nitem;stock;day;code\nTea;1.200;01/02/2024;5\n")
     expect(page.get_by_role("alert")).to_contain_text('"1.200" is ambiguous')

@@ -69,6 +69,7 @@ export async function previewImport(file) {
   const targets = [["", "a new table"], ...existing];
   const into = select({ "aria-label": "Into", onchange: () => ask() }, targets, "");
   const title = h("input", { required: true, "aria-label": "Name of the new table" });
+  title.defaultValue = freeName(file.name, taken);
   title.addEventListener("input", () => {
     const isTaken = taken.some((text) => text.toLowerCase() === title.value.toLowerCase());
     title.setCustomValidity(isTaken ? "There is a table of this name." : "");
@@ -105,8 +106,9 @@ export async function previewImport(file) {
       const report = await upload(file, query, signal, (progress) => {
         Object.assign(bar, { max: progress.total, value: progress.done });
       });
-      // A name that somebody has typed stays.
-      title.defaultValue = freeName(report.decisions?.member ?? file.name, taken);
+      // A name that somebody has typed, or is about to replace, stays.
+      if (document.activeElement !== title)
+        title.defaultValue = freeName(report.decisions?.member ?? file.name, taken);
       total.textContent = report.rows_in_file === undefined ? "" : rows(report.rows_in_file);
       const isFirst = !result.firstChild && document.activeElement === into;
       const focused = document.activeElement?.getAttribute("aria-label");
