@@ -4,20 +4,17 @@
     instructions.py --server target/release/ferrolite [--record] [--profiles DIR]
 
 Needs valgrind. Unlike a time, the count does not depend on what else the machine does. It covers all threads, but not the kernel. One node
-runs under callgrind, with one client. After a warm-up, the counters are zeroed before a series of requests and dumped after it. The
+runs under callgrind, with one client and without polling. After a warm-up, the counters are zeroed before a series of requests and dumped after it. The
 mean counts, so work that is done once in many requests is included.
 
 The exit status is 1 if a count is more than 5 % above the recorded one. If that is intended, or comes from another compiler or C library,
 --record rewrites the counts of this architecture. --profiles keeps the dumps, for callgrind_annotate.
 """
 import contextlib
-import ctypes
-import errno
 import json
 import os
 import platform
 import re
-import struct
 import tempfile
 from collections.abc import Callable
 
@@ -27,29 +24,11 @@ from rig import Failed, Node
 RECORDED = os.path.join(os.path.dirname(os.path.abspath(__file__)), "instructions.json")
 TOLERANCE = 0.05
 WARM_UP, REQUESTS = 200, 3000
-PRCTL_CALL = {"x86_64": 157, "aarch64": 167}
-
-
-def refuse_get_auxv() -> None:
-    """Makes prctl(PR_GET_AUXV) fail as before Linux 6.4, for this process and its children.
-
-    Valgrind 3.19 unmaps the vDSO but passes this call on, so rustix would read an address that is gone. After the error it takes
-    /proc/self/auxv, which valgrind corrects.
-    """
-    if (call := PRCTL_CALL.get(platform.machine())) is None:
-        return
-    load, skip_unless, give = 0x20, 0x15, 0x06
-    number, first_argument, get_auxv, fail, allow = 0, 16, 0x41555856, 0x50000 | errno.EINVAL, 0x7FFF0000
-    steps = [(load, 0, number), (skip_unless, 3, call), (load, 0, first_argument), (skip_unless, 1, get_auxv), (give, 0, fail), (give, 0, allow)]
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HxBI", *step) for step in steps))
-    prctl, no_new_privileges, set_seccomp, zero = ctypes.CDLL(None, use_errno=True).prctl, 38, 22, ctypes.c_ulong(0)
-    if prctl(no_new_privileges, 1, zero, zero, zero) or prctl(set_seccomp, 2, struct.pack("HP", len(steps), ctypes.addressof(code))):
-        raise Failed(f"seccomp filters are needed: {os.strerror(ctypes.get_errno())}")
 
 
 def measure(server: str, folder: str, profiles: str | None) -> dict[str, int]:
     """Returns the instructions for one request of each kind."""
-    node, pipes, dumps = Node(server, "serve", os.path.join(folder, "data")), f"--vgdb-prefix={folder}/vgdb", 0
+    node, pipes, dumps = Node(server, "serve", os.path.join(folder, "data"), ["-busy-poll=0"]), f"--vgdb-prefix={folder}/vgdb", 0
     node.command[:0] = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={folder}/dump", pipes]
 
     def series(name: str, request: Callable[[int], None]) -> int:
@@ -100,7 +79,6 @@ def main() -> None:
         raise Failed(f"{RECORDED} has no counts for {machine}: run with --record")
     if options.profiles:
         os.makedirs(options.profiles, exist_ok=True)
-    refuse_get_auxv()
     with tempfile.TemporaryDirectory() as folder:
         counts = measure(options.server, folder, options.profiles)
     before = recorded.get(machine, counts)
