@@ -20,7 +20,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
 use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::rules::settings::PragmaSettings;
-use crate::db::sqlite::Connection;
+use crate::db::sqlite::{Connection, PreparedStatement};
 use raft::{ClusterId, Index, LogId, Term};
 
 /// Format 1 had only rows 1 and 2. A program that knows only these would ignore request ids, so it
@@ -137,7 +137,7 @@ impl Record {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Result<Record, Fatal> {
+    pub(in crate::db) fn decode(bytes: &[u8]) -> Result<Record, Fatal> {
         let bytes: &[u8; RECORD_BYTES] =
             bytes.try_into().map_err(|_| Fatal::new("the applied row has an unknown size"))?;
         let mut rest = &bytes[..];
@@ -364,6 +364,14 @@ pub fn read(connection: &Connection) -> Result<Option<Record>, Fatal> {
         return Ok(None);
     }
     read_row(connection, ROW_RECORD)?.map(|bytes| Record::decode(&bytes)).transpose()
+}
+
+/// The statement that gives row 1.
+pub fn prepare_read(connection: &Connection) -> Result<PreparedStatement, Fatal> {
+    own_table::prepare(
+        connection,
+        &format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {ROW_RECORD}"),
+    )
 }
 
 fn read_row(connection: &Connection, row: i64) -> Result<Option<Vec<u8>>, Fatal> {

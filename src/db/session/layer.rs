@@ -3,23 +3,22 @@
 //! It is an applier of its own, on an overlay in memory (`sqlite::overlay`). So statements run by
 //! the same code and the same rules as when their transaction is applied. One thread at a time.
 
+use super::pin::{Pin, Pinned, failed};
 use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::run::Used;
 use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::fatal::{self, Fatal};
-use crate::db::own_table::record::{self, Record};
+use crate::db::own_table::record::Record;
 use crate::db::read::unlisted::read_page;
 use crate::db::rules::context;
+use crate::db::sqlite::Interrupter;
 use crate::db::sqlite::overlay::{CHANGED_BYTES_MAX, Overlay};
-use crate::db::sqlite::{Access, Connection, Interrupter, SqliteError, sharing_descriptors};
 use crate::db::{limits, own_table};
 use std::path::Path;
 
-const BUSY_TIMEOUT_MS: i32 = 5000;
-/// The page caches, in KiB. What is changed beyond the first goes into the overlay.
+/// The page cache, in KiB. What is changed beyond it goes into the overlay.
 const CACHE_KIB: u32 = 1024;
-const SNAPSHOT_CACHE_KIB: u32 = 64;
 
 /// How a transaction begins.
 #[derive(Clone, Copy, Debug)]
@@ -38,37 +37,25 @@ pub struct Start {
 pub struct Layer {
     applier: Applier,
     overlay: Overlay,
-    snapshot: Connection,
+    snapshot: Pin,
     schema_version: i64,
     pub session: SessionRun,
     pub time_us: i64,
-}
-
-fn failed(error: SqliteError) -> Fatal {
-    Fatal::sqlite("opening a transaction", &error)
-}
-
-/// Holds the newest state of the database. Gives its record, schema version and number of pages.
-fn pin(snapshot: &Connection) -> Result<(Record, i64, u32), Fatal> {
-    snapshot.execute("BEGIN").map_err(failed)?;
-    let record = record::read(snapshot)?.ok_or_else(|| Fatal::new("it holds no applied row"))?;
-    let schema_version = own_table::number(snapshot, "PRAGMA schema_version")?;
-    Ok((record, schema_version, own_table::number(snapshot, "PRAGMA page_count")?))
 }
 
 impl Layer {
     /// Begins a transaction on a new layer. `foreign_keys` is the setting of this node.
     pub fn open(path: &Path, foreign_keys: bool, start: Start) -> Result<Layer, Fatal> {
         fatal::forget_failures();
-        let snapshot = sharing_descriptors(|| Connection::open(path, Access::ReadOnly, None))
-            .map_err(failed)?;
-        snapshot.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
-        snapshot.execute(&format!("PRAGMA cache_size = -{SNAPSHOT_CACHE_KIB}")).map_err(failed)?;
-        let (record, schema_version, pages) = pin(&snapshot)?;
-        let mut source =
-            own_table::prepare(&snapshot, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;
+        let mut snapshot = Pin::open(path)?;
+        let Pinned { record, schema_version, pages } = snapshot.hold()?;
+        let mut source = own_table::prepare(
+            &snapshot.connection,
+            "SELECT data FROM sqlite_dbpage WHERE pgno = ?1",
+        )?;
         let read = Box::new(move |page, out: &mut [u8]| read_page(&mut source, page, out));
-        let overlay = Overlay::new(own_table::number(&snapshot, "PRAGMA page_size")?, pages, read);
+        let overlay =
+            Overlay::new(own_table::number(&snapshot.connection, "PRAGMA page_size")?, pages, read);
         // From now on the overlay counts its own changes.
         overlay.reset(pages).map_err(failed)?;
         let connection = overlay.connect().map_err(failed)?;
@@ -86,7 +73,7 @@ impl Layer {
     /// Begins another transaction. `None`: the schema has changed, and a new layer is needed.
     pub fn reuse(mut self, start: Start) -> Result<Option<Layer>, Fatal> {
         fatal::forget_failures();
-        let (record, schema_version, pages) = pin(&self.snapshot)?;
+        let Pinned { record, schema_version, pages } = self.snapshot.hold()?;
         if schema_version != self.schema_version {
             return Ok(None);
         }
@@ -122,7 +109,8 @@ impl Layer {
             applier.leave_session(session)?;
             applier.roll_back()
         });
-        (ended.is_ok() && self.snapshot.execute("ROLLBACK").is_ok()).then_some(self)
+        self.snapshot.release();
+        ended.is_ok().then_some(self)
     }
 
     /// Runs a step. The outer error means that the transaction cannot go on.

@@ -5,6 +5,7 @@
 //! | `kind` | tells from its text how a step must be served |
 //! | `statement` | parameters, descriptions and digests of steps |
 //! | `layer` | a private, writable view of a snapshot, on which an open transaction runs |
+//! | `pin` | the connection that holds that snapshot |
 //! | `layers` | the layers of a node, and their limits |
 //!
 //! `apply::session` runs the steps, on a layer and in the applier alike.
@@ -12,6 +13,7 @@
 pub mod kind;
 mod layer;
 pub mod layers;
+mod pin;
 pub mod statement;
 #[cfg(test)]
 mod tests;
