@@ -131,7 +131,9 @@ pub(super) fn refusal(status: u16, body_bytes_max: u64) -> Response {
         _ => return plain(status),
     };
     let text = format!("{status} {}: {limit}\n", reason(status));
-    Response { body: ResponseBody::Bytes(text.into_bytes()), ..plain(status) }
+    // With a charset, libSQL's drivers would not show the text.
+    let headers = vec![("Content-Type", "text/plain".to_owned())];
+    Response { status, headers, body: ResponseBody::Bytes(text.into_bytes()) }
 }
 
 /// The usual text for a status.
@@ -208,6 +210,11 @@ mod tests {
         assert_eq!(imf_fixdate(784_111_777), "Sun, 06 Nov 1994 08:49:37 GMT");
         assert_eq!(imf_fixdate(951_782_400), "Tue, 29 Feb 2000 00:00:00 GMT");
         assert_eq!(imf_fixdate(4_102_444_799), "Thu, 31 Dec 2099 23:59:59 GMT");
+    }
+
+    #[test]
+    fn a_refusal_at_a_limit_has_the_content_type_that_drivers_show() {
+        assert_eq!(refusal(413, 1024).headers, [("Content-Type", "text/plain".to_owned())]);
     }
 
     #[test]
