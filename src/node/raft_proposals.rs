@@ -2,11 +2,11 @@
 //!
 //! While entries of this leader are on their way, new proposals wait for the next batch, as in
 //! Nagle's algorithm (RFC 896). When the last of those entries is committed, they wait a little
-//! longer: the clients that are being answered now will write again. Otherwise two groups of
-//! clients would take turns for ever, each with half a batch. A batch of any size costs a sync on
-//! each node, a message to each follower, and a wake-up of each thread on its way. Under load that
-//! is most of the cost of a write. A client that writes alone never waits, and no client waits
-//! longer than `GATHER_MAX`.
+//! longer, or until the clients that are being answered now have written again. Otherwise two
+//! groups of clients would take turns for ever, each with half a batch. A batch of any size costs a
+//! sync on each node, a message to each follower, and a wake-up of each thread on its way. Under
+//! load that is most of the cost of a write. A client that writes alone never waits, and no client
+//! waits longer than `GATHER_MAX`.
 
 use super::handle::{ApplyDone, NodeError};
 use super::raft_thread::RaftThread;
@@ -55,22 +55,24 @@ struct Batch {
     last: Index,
     entries: usize,
     sent: Instant,
-    /// Set when the batch is committed: other proposals wait until then for its clients.
-    return_until: Option<Instant>,
+    /// Set when the batch is committed: other proposals wait for its clients until then, or until
+    /// so many are held.
+    return_until: Option<(Instant, usize)>,
 }
 
 impl Batch {
     /// New proposals wait until then.
-    fn holds_until(&mut self, commit: Index, now: Instant) -> Instant {
+    fn holds_until(&mut self, commit: Index, held: usize, now: Instant) -> Instant {
         let latest = self.sent + GATHER_MAX;
         if commit < self.last {
             return latest;
         }
-        *self.return_until.get_or_insert_with(|| {
+        let (until, all) = *self.return_until.get_or_insert_with(|| {
             let together = self.entries >= TOGETHER_MIN;
             let pause = now.saturating_duration_since(self.sent) * RETURN_PERCENT / 100;
-            if together { (now + pause).min(latest) } else { now }
-        })
+            (if together { (now + pause).min(latest) } else { now }, held + self.entries)
+        });
+        if held < all { until } else { until.min(now) }
     }
 }
 
@@ -137,11 +139,11 @@ impl RaftThread {
         if !self.replica.is_leader() {
             return None;
         }
-        let commit = self.replica.commit();
+        let (commit, held) = (self.replica.commit(), self.proposals.held.len());
         self.proposals
             .batch
             .as_mut()
-            .map(|batch| batch.holds_until(commit, now))
+            .map(|batch| batch.holds_until(commit, held, now))
             .filter(|until| now < *until)
     }
 
@@ -241,20 +243,30 @@ mod tests {
         let after = |us: u64| sent + Duration::from_micros(us);
         let batch = |entries| Batch { last: Index(9), entries, sent, return_until: None };
         let mut group = batch(8);
-        assert_eq!(group.holds_until(Index(8), after(100)), sent + GATHER_MAX, "it is on its way");
-        assert_eq!(group.holds_until(Index(9), after(1000)), after(1700), "its clients come back");
         assert_eq!(
-            group.holds_until(Index(9), after(1500)),
+            group.holds_until(Index(8), 2, after(100)),
+            sent + GATHER_MAX,
+            "it is on its way"
+        );
+        assert_eq!(
+            group.holds_until(Index(9), 2, after(1000)),
+            after(1700),
+            "its clients come back"
+        );
+        assert_eq!(
+            group.holds_until(Index(9), 2, after(1500)),
             after(1700),
             "the time runs from the commit"
         );
-        assert_eq!(batch(8).holds_until(Index(9), after(2900)), sent + GATHER_MAX);
+        assert_eq!(group.holds_until(Index(9), 9, after(1600)), after(1700), "one is missing");
+        assert_eq!(group.holds_until(Index(9), 10, after(1600)), after(1600), "all are back");
+        assert_eq!(batch(8).holds_until(Index(9), 2, after(2900)), sent + GATHER_MAX);
         assert!(
-            batch(8).holds_until(Index(9), after(50_000)) < after(50_000),
+            batch(8).holds_until(Index(9), 2, after(50_000)) < after(50_000),
             "a slow one is waited for no more"
         );
         assert_eq!(
-            batch(1).holds_until(Index(9), after(1000)),
+            batch(1).holds_until(Index(9), 2, after(1000)),
             after(1000),
             "who writes alone never waits"
         );
