@@ -143,6 +143,8 @@ pub const FLAGS: &[Flag] = &[
         "Number of voters that must have announced themselves before the cluster is bootstrapped."),
     row("bootstrap-expect-timeout", Duration(120 * SECOND), Cluster, Active,
         "How long the bootstrap may take before the process gives up."),
+    ours("busy-poll", Duration(MS / 2), General,
+        "While requests follow each other within this time, threads poll for the next one instead of sleeping. This trades CPU time for latency; 0 turns it off."),
     row("cdc-config", Text(""), Services, Active,
         "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all nodes. \
         off ends the delivery; empty lets changes wait for a leader that has the flag."),
@@ -319,6 +321,7 @@ mod tests {
         assert_eq!(
             ours,
             [
+                "busy-poll",
                 "changes-age",
                 "changes-size",
                 "cluster-key",

@@ -59,6 +59,8 @@ pub(crate) struct AddedConfig {
     pub metered_link: bool,
     /// `-feature-level-max`. `None`: the level is not held.
     pub level_max: Option<u64>,
+    /// `-busy-poll`.
+    pub busy_poll: Duration,
 }
 
 impl AddedConfig {
@@ -67,6 +69,7 @@ impl AddedConfig {
         AddedConfig {
             metered_link: raw.bool("metered-link"),
             level_max: unless_zero(raw.uint("feature-level-max")),
+            busy_poll: duration(raw.duration_ns("busy-poll")),
         }
     }
 }

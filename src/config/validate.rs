@@ -362,6 +362,7 @@ fn number_ranges(raw: &RawFlags) -> Check {
     ] {
         refuse_if(value < min || value > max, format!("-{name} must be between {min} and {max}"))?;
     }
+    refuse_if(raw.duration_ns("busy-poll") > 10_000_000, "-busy-poll must be at most 10ms")?;
     let free = raw.uint("disk-min-free");
     refuse_if(
         free != 0 && !(DISK_FREE_LEAST..=1 << 50).contains(&free),

@@ -4,6 +4,7 @@
 //! cores, with every request crossing four threads, that took a fifth of the machine. Here the
 //! receiver parks its thread, and a sender wakes it.
 
+use crate::sys::polling::Polling;
 use crossbeam_channel::{
     Receiver, SendError, SendTimeoutError, Sender, TryRecvError, TrySendError, bounded,
 };
@@ -26,6 +27,7 @@ pub struct InboxSender<T> {
 pub struct Inbox<T> {
     rx: Receiver<T>,
     bell: Bell,
+    polling: Polling,
 }
 
 /// Nothing came until the deadline, or no sender is left.
@@ -39,7 +41,10 @@ pub enum Quiet {
 pub fn inbox<T>(capacity: usize) -> (InboxSender<T>, Inbox<T>) {
     let (tx, rx) = bounded(capacity);
     let bell = Bell::default();
-    (InboxSender { tx: Some(tx), bell: Arc::clone(&bell) }, Inbox { rx, bell })
+    (
+        InboxSender { tx: Some(tx), bell: Arc::clone(&bell) },
+        Inbox { rx, bell, polling: Polling::default() },
+    )
 }
 
 impl<T> Clone for InboxSender<T> {
@@ -145,19 +150,19 @@ impl<T> Inbox<T> {
     pub fn recv_deadline(&self, deadline: Instant) -> Result<T, Quiet> {
         let mine = self.bell.get_or_init(thread::current);
         assert_eq!(mine.id(), thread::current().id(), "an inbox belongs to one thread");
-        loop {
-            // The bell is set before this look, so a later sender wakes this thread.
-            match self.rx.try_recv() {
-                Ok(input) => return Ok(input),
-                Err(TryRecvError::Disconnected) => return Err(Quiet::Disconnected),
-                Err(TryRecvError::Empty) => {}
+        // The bell is set before each look, so a later sender wakes this thread.
+        let look = || match self.rx.try_recv() {
+            Ok(input) => Some(Ok(input)),
+            Err(TryRecvError::Disconnected) => Some(Err(Quiet::Disconnected)),
+            Err(TryRecvError::Empty) => (Instant::now() >= deadline).then_some(Err(Quiet::Timeout)),
+        };
+        let sleep = || loop {
+            thread::park_timeout(deadline.saturating_duration_since(Instant::now()).min(SLEEP_MAX));
+            if let Some(found) = look() {
+                return found;
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Err(Quiet::Timeout);
-            }
-            thread::park_timeout(left.min(SLEEP_MAX));
-        }
+        };
+        look().unwrap_or_else(|| self.polling.wait(look, sleep))
     }
 
     /// Waits for the next input, however long; `None` when no sender is left.

@@ -51,6 +51,8 @@ pub struct EngineShared {
     pub disk: Gate,
     /// Limits how many workers begin TLS handshakes at the same time.
     pub turns: Turns,
+    /// A worker needs one of these to poll, so that a machine with many cores does not use them all.
+    pub polling_places: [Mutex<()>; 2],
     jobs: Mutex<VecDeque<WorkerJob>>,
     /// A worker was woken for the queue of jobs and has not emptied it yet.
     worker_is_coming: AtomicBool,
@@ -82,6 +84,7 @@ impl EngineShared {
             streams: Gate::new((config.workers_max / 2).max(1)),
             disk: Gate::new(DISK_WRITERS_MAX),
             turns: Turns::new((config.workers_base / 2).max(1)),
+            polling_places: Default::default(),
             jobs: Mutex::new(VecDeque::new()),
             worker_is_coming: AtomicBool::new(false),
             jobs_waker,

@@ -6,12 +6,16 @@ use super::budget::Charge;
 use super::config::{HEAD_BYTES_MAX, count};
 use super::conn::NextStep;
 use super::output::{Output, Progress};
+use super::poller::Event;
 use super::pool::WorkerStat;
 use super::presence;
 use super::reply::DateCache;
 use super::shared::{EngineShared, JOBS, WorkerJob};
 use super::slots::{ANSWERED, BROKEN, ConnToken, HANGUP, READABLE, RESUME, Slot, WRITABLE};
 use super::socket::Socket;
+use crate::sys::polling::Polling;
+use parking_lot::Mutex;
+use std::cell::Cell;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -32,6 +36,7 @@ pub struct Worker {
     at_jobs: bool,
     /// This worker may have added jobs without waking another one.
     pub(super) has_own_jobs: bool,
+    polling: Polling,
 }
 
 impl Worker {
@@ -44,6 +49,7 @@ impl Worker {
             date: DateCache::default(),
             at_jobs: false,
             has_own_jobs: false,
+            polling: Polling::default(),
         }
     }
 
@@ -55,7 +61,7 @@ impl Worker {
             if self.shared.is_ending() || self.shared.pool.may_retire() {
                 break;
             }
-            let Some(event) = self.shared.poller.wait(None) else { continue };
+            let Some(event) = self.next_event() else { continue };
             if event.token == JOBS {
                 self.run_jobs();
                 continue;
@@ -77,6 +83,19 @@ impl Worker {
         // If this worker was woken for a job, another one must do it now.
         self.shared.leave_jobs();
         self.shared.pool.ended(&self.stat);
+    }
+
+    fn next_event(&self) -> Option<Event> {
+        let poller = &self.shared.poller;
+        let Some(place) = self.shared.polling_places.iter().find_map(Mutex::try_lock) else {
+            return poller.wait(None);
+        };
+        let place = Cell::new(Some(place));
+        let sleep = || {
+            place.take();
+            poller.wait(None)
+        };
+        self.polling.wait(|| poller.wait(Some(0)).map(Some), sleep)
     }
 
     fn run_jobs(&mut self) {
