@@ -71,6 +71,8 @@ pub use writer::{AppliedState, Writer, WriterOptions};
 #[cfg(test)]
 mod hash_tests;
 #[cfg(test)]
+mod squashing_tests;
+#[cfg(test)]
 mod tables_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -7,6 +7,7 @@ use crate::command::{Command, Outcome, Settings};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
 use crate::db::apply::item::Item;
+use crate::db::apply::squashing::Squashing;
 use crate::db::extensions;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
@@ -51,6 +52,7 @@ pub struct Writer {
     pub(super) applier: Applier,
     /// Why entries that need extensions of SQLite cannot be applied here.
     lack: Option<String>,
+    squashing: Squashing,
 }
 
 impl Writer {
@@ -91,7 +93,7 @@ impl Writer {
         let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
             .map_err(within)?;
         let lack = extensions::lack(&applier.extensions.in_force.extensions);
-        Ok(Writer { path: path.to_owned(), applier, lack })
+        Ok(Writer { path: path.to_owned(), applier, lack, squashing: Squashing::new() })
     }
 
     /// The database file.
@@ -273,6 +275,7 @@ impl Writer {
         self.applier.begin()?;
         self.applier.commit("making the database durable")?;
         self.connection().execute("PRAGMA synchronous = NORMAL").map_err(failed)?;
+        self.squashing.keep_all(&self.applier.connection);
         Ok(self.applier.record.applied)
     }
 
@@ -303,6 +306,18 @@ impl Writer {
     pub fn tidy_up(&mut self, is_pinned: bool) -> Result<(), Fatal> {
         let Applier { observers, connection, .. } = &mut self.applier;
         observers.checkpoints.tidy_up(connection, is_pinned)
+    }
+
+    /// Squashes the last commits in the WAL into one from time to time, so that less is written to
+    /// the disk. To be called after each batch, when its clients are answered. If the process ends
+    /// after `may_begin` has returned true, the database may lack entries since the last
+    /// [`Writer::commit_full`], as after a power cut.
+    ///
+    /// # Errors
+    /// The machine failed; the process must stop.
+    pub(crate) fn squash_wal(&mut self, may_begin: impl FnOnce() -> bool) -> Result<(), Fatal> {
+        let readers = self.readers();
+        self.squashing.squash(&self.applier.connection, readers.as_deref(), may_begin)
     }
 
     /// Moves the pages of the WAL into the database file, as far as readers allow.

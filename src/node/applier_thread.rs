@@ -472,7 +472,9 @@ impl ApplierThread {
                 done(Ok(AppliedEntry { id: *id, outcome }));
             }
         }
-        if let Err(fatal) = self.writer.tidy_up(self.state.copy.pins.is_any()) {
+        let squashed = self.writer.squash_wal(|| self.note.may_set_back(last.index));
+        let is_pinned = self.state.copy.pins.is_any();
+        if let Err(fatal) = squashed.and_then(|()| self.writer.tidy_up(is_pinned)) {
             self.stop(&fatal);
         }
     }

@@ -47,7 +47,7 @@ struct Note {
     /// Identifies the current run of the machine.
     boot: u64,
     /// Entries up to here may have been acknowledged although the database lacks them: the machine
-    /// was restarted.
+    /// was restarted, or the process ended while it squashed SQLite's WAL.
     acknowledged: Index,
 }
 
@@ -163,6 +163,13 @@ impl CrashNote {
         if let Err(error) = self.write() {
             log::warn!(target: "store", "{} cannot be written: {error}", self.path.display());
         }
+    }
+
+    /// The end of this process may set the database back from `applied`, as a power cut would.
+    /// False: that could not be noted.
+    pub(crate) fn may_set_back(&mut self, applied: Index) -> bool {
+        self.note.acknowledged = self.note.acknowledged.max(applied);
+        self.write().is_ok()
     }
 
     fn write(&self) -> io::Result<()> {

@@ -61,6 +61,7 @@ pub mod run;
 mod schema;
 pub mod session;
 mod session_entry;
+pub(super) mod squashing;
 pub mod statement;
 mod steps;
 mod strings;

@@ -18,6 +18,8 @@ pub mod overlay;
 mod statement;
 mod temporary;
 mod vfs;
+pub(crate) mod wal;
+mod wal_index;
 mod writeback;
 
 pub use cache::{Cached, Script, StatementCache};

@@ -41,6 +41,7 @@ pub(super) struct Written {
     pub is_temporary: bool,
     first: i64,
     end: i64,
+    /// Below 0 while hints are delayed.
     bytes: i64,
 }
 
@@ -85,6 +86,20 @@ impl Written {
         let Written { first, end, is_database, .. } = *self;
         *self = Written { descriptor: self.descriptor, is_database, ..Written::UNWATCHED };
         hand_over(descriptor, first, end - first)
+    }
+
+    /// What was written after `end` is not needed any more. The next `bytes` bytes get no hint.
+    ///
+    /// # Errors
+    /// As for [`Written::add`].
+    pub fn delay_after(&mut self, end: i64, bytes: u32) -> io::Result<()> {
+        self.end = self.end.min(end);
+        self.bytes = self.end.saturating_sub(self.first).max(0);
+        if self.bytes > 0 {
+            self.add(self.end, 0)?;
+        }
+        self.bytes -= i64::from(bytes);
+        Ok(())
     }
 }
 
