@@ -44,4 +44,20 @@ impl Replica {
     pub fn waits_for_applied(&self) -> bool {
         self.apply_progress.handed_over < self.commit.min(self.wal_progress.durable())
     }
+
+    /// Whether `first` and the entries after it will be handed over as soon as they are durable
+    /// here, whatever other nodes do: this leader is the only voter, and has handed over all before.
+    pub fn commits_when_durable(&self, first: LogId) -> bool {
+        let progress = &self.apply_progress;
+        let is_sole_voter = self.membership().is_some_and(|(index, membership)| {
+            index <= self.commit() && membership.voters().map(|voter| &voter.id).eq([self.id()])
+        });
+        self.is_leader()
+            && is_sole_voter
+            && first.term == self.term()
+            && progress.handed_over.next() == first.index
+            && progress.installing.is_none()
+            && progress.withheld_from.is_none()
+            && !progress.distrusted
+    }
 }

@@ -157,7 +157,7 @@ impl Coordinator {
     pub fn meta(&self) -> NodeInfo {
         let node = self.node.get();
         let recovering = self.recovering.lock().filter(|_| node.is_none());
-        let raft = node.map(|node| node.state().raft.status.lock().clone()).unwrap_or_default();
+        let raft = node.map(|node| node.state().raft_status()).unwrap_or_default();
         NodeInfo {
             id: self.settings.node_id.clone(),
             api_url: self.settings.api_url.clone(),

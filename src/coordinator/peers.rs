@@ -112,7 +112,7 @@ impl ReportNodes for Coordinator {
         let leader = match self.place() {
             Ok(Place::Leader(leader)) => leader,
             Ok(Place::Here(node)) => {
-                return done(Ok(Index(node.state().raft.status.lock().commit_index)));
+                return done(Ok(Index(node.state().raft_status().commit_index)));
             }
             Err(error) => return done(Err(without_leader(error))),
         };

@@ -126,7 +126,7 @@ impl ReportStatus for Coordinator {
             Err(_) => return None,
         };
         let state = node.state();
-        let mut raft = state.raft.status.lock().clone();
+        let mut raft = state.raft_status();
         raft.applied_index = node.applied().0;
         raft.last_contact_ms = match node.is_leader() {
             true => None,

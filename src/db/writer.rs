@@ -176,12 +176,22 @@ impl Writer {
     /// The machine failed, or the entries do not follow. The process must stop: only a new `open`
     /// can tell what the database holds.
     pub fn apply_batch(&mut self, entries: &[(LogId, Item)]) -> Result<Vec<Outcome>, Fatal> {
+        self.apply_batch_when(entries, &|| ())
+    }
+
+    /// The same for entries that are not durable yet. They are executed at once, but nothing is
+    /// committed before `await_durable` has returned.
+    pub(crate) fn apply_batch_when(
+        &mut self,
+        entries: &[(LogId, Item)],
+        await_durable: &dyn Fn(),
+    ) -> Result<Vec<Outcome>, Fatal> {
         let mut outcomes = Vec::new();
         for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
             if let (Some(lack), Some(entry)) = (&self.lack, needy(part)) {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
             }
-            let mut applied = self.applier.apply_batch(part)?;
+            let mut applied = self.applier.apply_batch(part, await_durable)?;
             match outcomes.is_empty() {
                 true => outcomes = applied,
                 false => outcomes.append(&mut applied),

@@ -51,7 +51,7 @@ pub struct Committed {
 }
 
 pub enum ApplierInput {
-    /// In log order, without gaps.
+    /// In log order, without gaps. Some are committed only once the gate opens (`early`).
     Committed(Vec<Committed>),
     /// The log that was there at start has been handed over.
     CaughtUp,
@@ -70,7 +70,7 @@ impl ApplierInput {
     /// Answers an input that this thread did not take.
     pub fn refuse(self, error: &NodeError) {
         match self {
-            // They are committed, so the next start applies them.
+            // The next start applies them.
             ApplierInput::Committed(entries) => {
                 entries
                     .into_iter()
@@ -215,6 +215,7 @@ impl ApplierThread {
             }
             let mut take = match self.note.is_careful(first.index) {
                 true => {
+                    self.state.added().gate.pass();
                     self.note.begin(first);
                     1
                 }
@@ -237,7 +238,7 @@ impl ApplierThread {
                 let ends_batch = is_check(&item) || item.may_exchange();
                 items.push((committed.entry.id, item));
                 let since = committed.since;
-                waiters.push(committed.done.take().map(|done| timed(done, since)));
+                waiters.push(committed.done.take().map(|done| Waiter { done, since }));
                 if ends_batch {
                     take = at + 1;
                     break;
@@ -382,12 +383,7 @@ impl ApplierThread {
 
     /// Replaces the database with a loaded one, if this entry asks for it and all parts are there.
     /// `false`: apply the entry like any other.
-    fn exchange_for(
-        &mut self,
-        id: LogId,
-        item: &Item,
-        waiters: &mut Vec<Option<ApplyDone>>,
-    ) -> bool {
+    fn exchange_for(&mut self, id: LogId, item: &Item, waiters: &mut Vec<Option<Waiter>>) -> bool {
         let began = Instant::now();
         let incoming = match self.writer.take_load(id, item) {
             Ok(Some(incoming)) => incoming,
@@ -401,8 +397,8 @@ impl ApplierThread {
         let is_alone = self.state.raft.members.lock().len() <= 1;
         let trailing = (!is_alone).then_some(TRAILING_LOADED);
         let _ = self.raft_tx.send(RaftInput::DatabaseDurable { durable: applied, trailing });
-        for done in waiters.drain(..).flatten() {
-            done(Ok(AppliedEntry { id, outcome: Outcome::default() }));
+        for waiter in waiters.drain(..).flatten() {
+            waiter.answer(AppliedEntry { id, outcome: Outcome::default() }, None);
         }
         true
     }
@@ -427,6 +423,7 @@ impl ApplierThread {
 
     fn skip_entry(&mut self, committed: Committed) {
         let Committed { entry, done, .. } = committed;
+        self.state.added().gate.pass();
         self.skips.retain(|skip| *skip != entry.id);
         // The entry may not even be readable.
         let command = Command::decode(&entry.payload).ok();
@@ -447,14 +444,15 @@ impl ApplierThread {
         }
     }
 
-    fn apply_items(&mut self, items: &[(LogId, Item)], waiters: Vec<Option<ApplyDone>>) {
+    fn apply_items(&mut self, items: &[(LogId, Item)], waiters: Vec<Option<Waiter>>) {
         // A follower that catches up writes as fast as the disk allows. The Raft logs on the same
         // disk (its own, and those of other nodes on the machine) must get their turn in between:
         // if a log waits too long, the leader loses its leadership. Clients wait for the leader's
         // applier, so only followers pause.
         pace(!self.state.raft.is_leader.load(Ordering::Acquire));
         let started = Instant::now();
-        let outcomes = match self.writer.apply_batch(items) {
+        let gate = &self.state.added().gate;
+        let outcomes = match self.writer.apply_batch_when(items, &|| gate.pass()) {
             Ok(outcomes) => outcomes,
             Err(fatal) => self.stop(&fatal),
         };
@@ -467,9 +465,10 @@ impl ApplierThread {
         self.publish(last);
         metrics::APPLY_ENTRIES.record(items.len() as u64);
         vars::store::FSM_APPLY_DURATION_US.set(started.elapsed().as_micros() as u64);
-        for ((outcome, done), (id, _)) in outcomes.into_iter().zip(waiters).zip(items) {
-            if let Some(done) = done {
-                done(Ok(AppliedEntry { id: *id, outcome }));
+        let durable_at = gate.opened_at();
+        for ((outcome, waiter), (id, _)) in outcomes.into_iter().zip(waiters).zip(items) {
+            if let Some(waiter) = waiter {
+                waiter.answer(AppliedEntry { id: *id, outcome }, durable_at);
             }
         }
         let squashed = self.writer.squash_wal(|| self.note.may_set_back(last.index));
@@ -569,12 +568,19 @@ impl ApplierThread {
     }
 }
 
-/// Records how long a client has waited for the database when its write is applied.
-fn timed(done: ApplyDone, since: Instant) -> ApplyDone {
-    Box::new(move |applied| {
+/// A client whose entry was handed over at `since`.
+struct Waiter {
+    done: ApplyDone,
+    since: Instant,
+}
+
+impl Waiter {
+    /// Records how long it has waited for the database: the time until `durable_at` was the log's.
+    fn answer(self, applied: AppliedEntry, durable_at: Option<Instant>) {
+        let since = durable_at.map_or(self.since, |at| at.max(self.since));
         metrics::WRITE_APPLY.took(since.elapsed());
-        done(applied);
-    })
+        (self.done)(Ok(applied));
+    }
 }
 
 /// Whether the database is checked after this entry, or the entry tells the result of a check.

@@ -77,6 +77,14 @@ impl<T> InboxSender<T> {
         Ok(())
     }
 
+    /// As `send`, but runs `urgent` before it wakes the receiver.
+    pub(super) fn send_before(&self, input: T, urgent: impl FnOnce()) -> Result<(), SendError<T>> {
+        let sent = self.tx().send(input);
+        urgent();
+        self.ring();
+        sent
+    }
+
     /// Blocks while the inbox is full, for `timeout` at most.
     ///
     /// # Errors

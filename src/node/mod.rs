@@ -12,6 +12,7 @@ pub(crate) mod change_list;
 pub mod clock;
 pub mod crash_note;
 pub mod database;
+mod early;
 pub mod extensions;
 pub mod foreign;
 pub mod handle;

@@ -260,8 +260,9 @@ fn start(
     );
     applier.is_durable_to(durable);
     skip.into_iter().for_each(|entry| applier.skip(entry));
+    let for_wal = Arc::clone(&state);
     let threads = vec![
-        spawn_critical("wal", move || wal.run())?,
+        spawn_critical("wal", move || wal.run_with(&for_wal.added().gate))?,
         spawn_critical("applier", move || applier.run())?,
         spawn_critical("raft", move || raft.run())?,
     ];

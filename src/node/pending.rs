@@ -49,6 +49,14 @@ impl Pending {
         None
     }
 
+    /// The client of an entry that goes to the applier before it is committed. The entry keeps its
+    /// place here until then.
+    pub(super) fn take_early(&mut self, id: LogId) -> Option<ApplyDone> {
+        let at = self.waiting.binary_search_by_key(&id.index, |(id, ..)| id.index).ok()?;
+        let (proposed, done, _) = &mut self.waiting[at];
+        (*proposed == id).then(|| std::mem::replace(done, Box::new(|_| {})))
+    }
+
     /// Everything up to `index` is or will be applied without passing through [`Pending::take`]: it
     /// came in a copy of the database, or is read back from the log. The clients that wait for
     /// these entries hear that the outcome is unknown.

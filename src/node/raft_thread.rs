@@ -198,6 +198,8 @@ pub struct RaftThread {
     read_token_last: u64,
     /// Keeps the order of what goes to the applier.
     replay: Replay,
+    /// The last entry that the applier got before it was committed (`early`).
+    pub(super) early_to: Index,
     pub(super) skips: Skips,
     caught_up: bool,
     /// The end of `TAIL_WAIT_MAX`, while the node waits.
@@ -234,6 +236,7 @@ impl RaftThread {
             reads: VecDeque::new(),
             read_token_last: 0,
             replay: Replay::default(),
+            early_to: Index(0),
             skips: Skips::default(),
             caught_up: false,
             tail_until: None,
@@ -414,11 +417,16 @@ impl RaftThread {
         if let Some(append) = effects.append.take() {
             self.skips.appended(&append);
             self.append_last = append.seq;
+            let early = self.early_entries(&append);
             self.outbox.send_wal(WalInput::Append(append));
+            early.into_iter().for_each(|entries| self.send_applier(entries));
         }
         if let Some(range) = effects.committed_in_log {
             self.pending.pass(range.last);
-            self.replay.read_back(range);
+            let first = range.first.max(self.early_to.next());
+            if first <= range.last {
+                self.replay.read_back(LogRange { first, ..range });
+            }
         }
         self.hand_over(std::mem::take(&mut effects.committed));
         self.answer_reads(&effects);
@@ -456,8 +464,10 @@ impl RaftThread {
             let done = pending.take(entry.id, since);
             Committed { entry, done, since }
         });
-        let input = ApplierInput::Committed(with_waiters.collect());
-        self.send_applier(input);
+        let new: Vec<_> = with_waiters.filter(|it| it.entry.id.index > self.early_to).collect();
+        if !new.is_empty() {
+            self.send_applier(ApplierInput::Committed(new));
+        }
     }
 
     fn answer_reads(&mut self, effects: &Effects) {
@@ -554,7 +564,8 @@ impl RaftThread {
         // later gets the database.
         let alone = self.replica.membership().is_none_or(|(_, m)| m.members().len() <= 1);
         let keep = trailing.unwrap_or(if alone { 0 } else { self.log.trailing_entries });
-        let needless = self.log_needed_from().unwrap_or(durable.index).min(durable.index);
+        let known = durable.index.min(self.replica.applied_index());
+        let needless = self.log_needed_from().unwrap_or(known).min(known);
         let kept_from = Index(durable.index.0.saturating_sub(keep)).min(needless);
         if needless > self.log.purged_to.index {
             let archived = match self.state.archive_needs_from.load(Ordering::Acquire) {

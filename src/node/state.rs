@@ -49,6 +49,7 @@ pub(crate) struct Added {
     pub stalled: Mutex<Vec<raft::NodeId>>,
     /// The last entry that was made durable in the database file, and the bytes of the file then.
     pub database_size: Mutex<(Index, u64)>,
+    pub gate: super::early::Gate,
 }
 
 /// Known at the start, and the same until the end.
@@ -175,6 +176,14 @@ impl Started {
 impl NodeState {
     pub(crate) fn added(&self) -> &Added {
         &self.applier.applied.added
+    }
+
+    /// What the raft thread shows. It may not have heard yet that an applied entry is committed.
+    pub(crate) fn raft_status(&self) -> RaftStatus {
+        let mut status = self.raft.status.lock().clone();
+        status.commit_index = status.commit_index.max(self.applier.applied.get().0);
+        status.last_log_index = status.last_log_index.max(status.commit_index);
+        status
     }
 
     /// Milliseconds since the leader was last heard; `None`: never.

@@ -5,6 +5,7 @@
 //! It never decides anything. A failed write or sync ends the process: the kernel may already have
 //! dropped the pages, and a second sync would report success although they are lost.
 
+use super::early::Gate;
 use super::inbox::{Inbox, InboxSender, Quiet};
 use super::log_read::{LogPiece, LogReadDone, LogReadError};
 use super::raft_thread::RaftInput;
@@ -62,7 +63,12 @@ pub struct WalThread {
 }
 
 impl WalThread {
-    pub fn run(mut self) {
+    pub fn run(self) {
+        self.run_with(&Gate::default());
+    }
+
+    /// Also opens `gate` after each sync.
+    pub(super) fn run_with(mut self, gate: &Gate) {
         loop {
             let first = match self.inbox.recv_deadline(Instant::now() + IDLE_TIME) {
                 Ok(input) => input,
@@ -100,7 +106,7 @@ impl WalThread {
                 next = self.inbox.try_recv();
             }
             if let Some((seq, last)) = unsynced {
-                self.sync(seq, last);
+                self.sync(seq, last, gate);
                 metrics::LOG_SYNC.took(began.elapsed());
                 metrics::LOG_ENTRIES.record(entries);
             }
@@ -145,12 +151,15 @@ impl WalThread {
         })
     }
 
-    fn sync(&mut self, seq: u64, last: LogId) {
+    fn sync(&mut self, seq: u64, last: LogId, gate: &Gate) {
         match self.wal.sync() {
             Ok(durable) => assert_eq!(durable.last, last, "the log holds what the replica gave it"),
             Err(error) => stop("the raft log cannot be made durable", &error),
         }
-        self.report(RaftInput::Durable { seq, last, log_bytes: self.wal.segments_bytes() });
+        let durable = RaftInput::Durable { seq, last, log_bytes: self.wal.segments_bytes() };
+        // The report comes first. So the raft thread knows of the commit before any read that
+        // follows the answer to the write.
+        let _ = self.raft_tx.send_before(durable, || gate.synced(seq));
     }
 
     fn read(&mut self, range: LogRange) {

@@ -35,6 +35,36 @@ fn log_sync_eio_stops_the_node_and_loses_nothing() {
     under_load(SYNC_EIO, &[1, 2, 3, 7, 40, 150]);
 }
 
+/// A single node executes a write while its log is being synced.
+#[test]
+fn a_write_is_neither_seen_nor_answered_while_its_sync_hangs() {
+    const ROWS: &str = "SELECT count(*) FROM t";
+    // The second entry needs transactions of its own.
+    for write in [r#"["INSERT INTO t VALUES(1)"]"#, r#"["INSERT INTO t VALUES(1)", "VACUUM"]"#] {
+        let scratch = TempDir::new("hanging");
+        let (data, hold) = (scratch.path().join("data"), scratch.path().join("hold"));
+        std::fs::write(&hold, b"").unwrap();
+        let (faulty, armed) = SYNC_EIO.add_to(Launch::new(&data, &[]), scratch.path(), 1, false);
+        let mut node = faulty.env("IOFAULT_HOLD", &hold).start();
+        node.execute(r#"["CREATE TABLE t(x)"]"#);
+        armed.arm();
+        let mut client = node.client();
+        let writer = std::thread::spawn(move || client.post("/db/execute", write));
+        poll("the sync to hang", EXIT_LIMIT, || armed.fired());
+        for _ in 0..50 {
+            let reply = node.client().post("/db/query?level=none", &format!("[\"{ROWS}\"]"));
+            assert_eq!(reply.expect("reads go on").json()["results"][0]["values"][0][0], 0);
+            std::thread::sleep(Duration::from_millis(4));
+        }
+        assert!(!writer.is_finished());
+        std::fs::remove_file(&hold).unwrap();
+        node.wait_exit();
+        assert!(writer.join().expect("no panic").is_err());
+        let database = rusqlite::Connection::open(data.join("db.sqlite")).unwrap();
+        assert_eq!(database.query_row(ROWS, [], |row| row.get::<_, i64>(0)), Ok(0));
+    }
+}
+
 #[test]
 fn log_write_eio_stops_the_node_and_loses_nothing() {
     under_load(WRITE_EIO, &[1, 2, 5, 30, 120]);

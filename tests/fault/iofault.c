@@ -9,6 +9,7 @@
  *   IOFAULT_SHORT   1: a write stores its first half and returns that count; what follows fails if sticky
  *   IOFAULT_ARM     counting begins when this file exists (empty: at once)
  *   IOFAULT_REPORT  this file is written when the fault happens: "<call> <path>"
+ *   IOFAULT_HOLD    the call then hangs for as long as this file exists
  *
  * Only calls that go through the C library are seen. The shim itself takes no locks and allocates nothing.
  */
@@ -30,7 +31,7 @@ enum call { CALL_WRITE, CALL_SYNC, CALL_ALLOCATE, CALL_NONE };
 enum verdict { PASS, FAIL, SHORT };
 
 static enum call wanted = CALL_NONE;
-static const char *path_piece, *arm_file, *report_file;
+static const char *path_piece, *arm_file, *report_file, *hold_file;
 static long fail_at;
 static int fail_errno, sticky, short_write;
 static atomic_long calls;
@@ -46,6 +47,7 @@ __attribute__((constructor)) static void setup(void) {
     path_piece = env_or("IOFAULT_PATH", NULL);
     arm_file = env_or("IOFAULT_ARM", NULL);
     report_file = env_or("IOFAULT_REPORT", NULL);
+    hold_file = env_or("IOFAULT_HOLD", NULL);
     fail_at = atol(env_or("IOFAULT_AT", "1"));
     fail_errno = atoi(env_or("IOFAULT_ERRNO", "5"));
     sticky = atoi(env_or("IOFAULT_STICKY", "0"));
@@ -87,6 +89,7 @@ static enum verdict judge(enum call call, int fd) {
     long count = atomic_fetch_add(&calls, 1) + 1;
     if (count < fail_at || (count > fail_at && !sticky)) return PASS;
     if (count == fail_at) report(path);
+    while (hold_file && access(hold_file, F_OK) == 0) usleep(1000);
     if (count == fail_at && short_write && call == CALL_WRITE) return SHORT;
     errno = fail_errno;
     return FAIL;

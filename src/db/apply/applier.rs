@@ -308,10 +308,20 @@ impl Applier {
     /// tables write some of their data only now. If it fails, the transaction is rolled back and
     /// SQLite's message returned.
     pub fn try_commit(&mut self, doing: &str) -> Result<Option<String>, Fatal> {
+        self.try_commit_when(doing, &|| ())
+    }
+
+    /// The same, but others see nothing of it before `wait` has returned.
+    pub fn try_commit_when(
+        &mut self,
+        doing: &str,
+        wait: &dyn Fn(),
+    ) -> Result<Option<String>, Fatal> {
         let before = self.save_counters();
         self.with_foreign_keys_off(|applier| applier.observers.committing(&applier.connection))?;
         self.restore_counters(&before);
         self.record.write(&self.connection)?;
+        wait();
         if let Some(text) = try_run(&mut self.statements.commit, doing)? {
             self.roll_back()?;
             return Ok(Some(text));

@@ -22,26 +22,38 @@ enum Next {
 }
 
 impl Applier {
-    /// See [`Writer::apply_batch`](crate::db::Writer::apply_batch).
-    pub fn apply_batch(&mut self, entries: &[(LogId, Item)]) -> Result<Vec<Outcome>, Fatal> {
+    /// See [`Writer::apply_batch_when`](crate::db::Writer::apply_batch_when).
+    pub fn apply_batch(
+        &mut self,
+        entries: &[(LogId, Item)],
+        await_durable: &dyn Fn(),
+    ) -> Result<Vec<Outcome>, Fatal> {
         fatal::forget_failures();
         let mut expected = self.record.applied.index;
         for (id, _) in entries {
             expected = expected.next();
             self.check_follows_at(*id, expected)?;
         }
-        self.in_context(|applier| applier.apply_all(entries))
+        self.in_context(|applier| applier.apply_all(entries, await_durable))
     }
 
-    fn apply_all(&mut self, entries: &[(LogId, Item)]) -> Result<Vec<Outcome>, Fatal> {
+    fn apply_all(
+        &mut self,
+        entries: &[(LogId, Item)],
+        await_durable: &dyn Fn(),
+    ) -> Result<Vec<Outcome>, Fatal> {
         let mut outcomes = Vec::with_capacity(entries.len());
         while outcomes.len() < entries.len() {
             let rest = &entries[outcomes.len()..];
             let is_begun = self.record.progress.statements > 0;
-            let (together, next) =
-                if is_begun { (0, Next::Alone) } else { self.apply_together(rest, &mut outcomes)? };
+            let (together, next) = if is_begun {
+                (0, Next::Alone)
+            } else {
+                self.apply_together(rest, &mut outcomes, await_durable)?
+            };
             if next == Next::Alone && together < rest.len() {
                 let (id, item) = &rest[together];
+                await_durable();
                 let outcome =
                     self.apply_alone(*id, item).map_err(|fatal| fatal.at_entry(id.index))?;
                 outcomes.push(outcome);
@@ -56,6 +68,7 @@ impl Applier {
         &mut self,
         entries: &[(LogId, Item)],
         outcomes: &mut Vec<Outcome>,
+        await_durable: &dyn Fn(),
     ) -> Result<(usize, Next), Fatal> {
         let began = Instant::now();
         let before = self.record.clone();
@@ -99,7 +112,7 @@ impl Applier {
                 return Ok((0, Next::Alone));
             }
         }
-        if self.try_commit("committing entries")?.is_none() {
+        if self.try_commit_when("committing entries", await_durable)?.is_none() {
             return Ok((upto, next));
         }
         // The content of some client is the reason. To find out which one, the entries are applied
@@ -111,7 +124,7 @@ impl Applier {
         outcomes.truncate(first);
         match suspect {
             Some(0) => Ok((0, Next::Alone)),
-            Some(before_it) => self.apply_together(&entries[..before_it], outcomes),
+            Some(before_it) => self.apply_together(&entries[..before_it], outcomes, await_durable),
             None => Err(Fatal::new(format!("entries from {} cannot be committed", entries[0].0))),
         }
     }
