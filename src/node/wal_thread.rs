@@ -37,6 +37,9 @@ pub const ARCHIVE_LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// After this long without an input the log is idle.
 const IDLE_TIME: Duration = Duration::from_secs(1);
+/// The least time between two marks. With one after each write, a write every few seconds would
+/// send three times as much to the disk.
+const MARK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub enum WalInput {
     /// Write and sync; answered by `RaftInput::Durable` with the same sequence number.
@@ -69,11 +72,13 @@ impl WalThread {
 
     /// Also opens `gate` after each sync.
     pub(super) fn run_with(mut self, gate: &Gate) {
+        let mut next_mark = Instant::now();
         loop {
-            let first = match self.inbox.recv_deadline(Instant::now() + IDLE_TIME) {
+            let first = match self.inbox.recv_deadline(next_mark.max(Instant::now() + IDLE_TIME)) {
                 Ok(input) => input,
                 Err(Quiet::Timeout) => {
                     self.idle();
+                    next_mark = Instant::now() + MARK_INTERVAL;
                     match self.inbox.recv() {
                         Some(input) => input,
                         None => break,
