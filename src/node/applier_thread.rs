@@ -1,8 +1,9 @@
 //! The applier: owns the only SQLite connection that writes. It applies all committed entries that
 //! wait in one transaction, publishes the index, and then answers the clients.
 //!
-//! It waits only for its inbox, the disk, and room in the inbox of the raft thread. The only
-//! foreign code that it runs are short completions, which must return at once.
+//! It waits only for its inbox, the disk, the log's sync (`early`), and room in the inbox of the
+//! raft thread. The only foreign code that it runs are short completions, which must return at
+//! once.
 
 use super::crash_note::CrashNote;
 use super::database::Database;

@@ -37,6 +37,8 @@
 //! | `changes` | what entries change, for clients that follow the changes |
 //! | `written` | which tables were written, for queries that are watched |
 //! | `checkpoints` | the size of the WAL |
+//!
+//! Between transactions, `squashing` keeps most of the WAL away from the disk.
 
 pub mod applier;
 mod batch;
