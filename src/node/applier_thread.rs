@@ -12,6 +12,7 @@ use super::inbox::{Inbox, InboxSender, Quiet};
 use super::quarantine::Hash;
 use super::raft_peers::ArrivedCopy;
 use super::raft_thread::RaftInput;
+use super::space;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
 use super::state::NodeState;
 use super::verify;
@@ -432,6 +433,10 @@ impl ApplierThread {
             Ok(outcome) => outcome,
             Err(fatal) => self.stop(&fatal),
         };
+        // The log does not hold an operator's decision, so a replay would execute the entry.
+        if let Err(fatal) = self.writer.commit_full() {
+            self.stop(&fatal);
+        }
         log::warn!(
             target: "store",
             "entry {} was not applied but failed: it had ended the nodes that tried. If -skip-entry is set, do the same on \
@@ -472,7 +477,9 @@ impl ApplierThread {
                 waiter.answer(AppliedEntry { id: *id, outcome }, durable_at);
             }
         }
-        let squashed = self.writer.squash_wal(|| self.note.may_set_back(last.index));
+        // Some file systems need room to overwrite, and a failure in the middle would stop reads.
+        let has_room = || self.state.space.level() == space::Level::Ample;
+        let squashed = self.writer.squash_wal(|| has_room() && self.note.may_set_back(last.index));
         let is_pinned = self.state.copy.pins.is_any();
         if let Err(fatal) = squashed.and_then(|()| self.writer.tidy_up(is_pinned)) {
             self.stop(&fatal);

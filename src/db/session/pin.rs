@@ -10,7 +10,7 @@ use std::path::Path;
 const BUSY_TIMEOUT_MS: i32 = 5000;
 const CACHE_KIB: u32 = 64;
 
-/// See the module. Its statements are prepared once, because other writers wait while they run.
+/// See the module. It keeps its statements, because other writers wait while it begins.
 pub struct Pin {
     /// It holds the snapshot from its row until it is reset.
     record: PreparedStatement,
