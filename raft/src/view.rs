@@ -46,7 +46,7 @@ impl Replica {
     }
 
     /// Whether `first` and the entries after it will be handed over as soon as they are durable
-    /// here, whatever other nodes do: this leader is the only voter, and has handed over all before.
+    /// here, whatever other nodes do: this leader is the only voter, and has handed over the rest.
     pub fn commits_when_durable(&self, first: LogId) -> bool {
         let progress = &self.apply_progress;
         let is_sole_voter = self.membership().is_some_and(|(index, membership)| {

@@ -144,7 +144,7 @@ pub const FLAGS: &[Flag] = &[
     row("bootstrap-expect-timeout", Duration(120 * SECOND), Cluster, Active,
         "How long the bootstrap may take before the process gives up."),
     ours("busy-poll", Duration(MS / 2), General,
-        "While requests follow each other within this time, threads poll for the next one instead of sleeping. This trades CPU time for latency; 0 turns it off."),
+        "While requests follow each other within this time, threads poll instead of sleeping. This trades CPU time for latency; 0 turns it off."),
     row("cdc-config", Text(""), Services, Active,
         "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all nodes. \
         off ends the delivery; empty lets changes wait for a leader that has the flag."),

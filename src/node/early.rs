@@ -8,7 +8,7 @@
 use super::applier_thread::{ApplierInput, Committed};
 use super::raft_thread::RaftThread;
 use crate::command::codec;
-use crate::sys::polling::Polling;
+use crate::sys::busy_poll::Polling;
 use parking_lot::{Condvar, Mutex};
 use raft::{Append, EntryKind};
 use std::time::Instant;

@@ -4,7 +4,7 @@
 //! cores, with every request crossing four threads, that took a fifth of the machine. Here the
 //! receiver parks its thread, and a sender wakes it.
 
-use crate::sys::polling::Polling;
+use crate::sys::busy_poll::Polling;
 use crossbeam_channel::{
     Receiver, SendError, SendTimeoutError, Sender, TryRecvError, TrySendError, bounded,
 };

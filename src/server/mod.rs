@@ -39,9 +39,9 @@ use crate::otlp::{Otlp, OtlpSettings};
 use crate::server::opening::{Opening, READ_TIMEOUT_NONE};
 use crate::server::optional::Optional;
 use crate::sys::admission::LARGE_RESULTS_MAX;
+use crate::sys::busy_poll;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::systemd;
-use crate::sys::polling;
 use crate::sys::reload::Reloader;
 use crate::tls::{NodeCertificates, NodeTls};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
@@ -98,7 +98,7 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
     // Before any thread: a signal must find its handler.
     let signals = Signals::new([SIGHUP, SIGINT, SIGTERM])
         .map_err(context("failed to install signal handlers"))?;
-    polling::allow(added.busy_poll);
+    busy_poll::allow(added.busy_poll);
     let reloader =
         Reloader::start().map_err(context("failed to start the thread for changed files"))?;
     let events =

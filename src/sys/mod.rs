@@ -4,13 +4,13 @@
 //! - [`admission`]: bounds the memory for large requests and results
 //! - [`durable`]: small files that survive a crash
 //! - [`reload`]: files that are read again when they change
-//! - `polling`: a busy thread looks for work for a moment before it sleeps
+//! - `busy_poll`: a busy thread looks for work for a moment before it sleeps
 //! - [`cancel`], [`random`]: the end of waiting, random numbers
 
 pub mod admission;
+pub(crate) mod busy_poll;
 pub mod cancel;
 pub mod durable;
 pub mod machine;
-pub(crate) mod polling;
 pub mod random;
 pub mod reload;

@@ -85,7 +85,7 @@ impl<'a> Wal<'a> {
         };
         let database = file(ffi::SQLITE_FCNTL_FILE_POINTER)?;
         let file = file(ffi::SQLITE_FCNTL_JOURNAL_POINTER)?;
-        // SAFETY: a journal that is open between transactions is a WAL, and the connection keeps it.
+        // SAFETY: a journal that is open between transactions is a WAL, and it stays open.
         let index = unsafe { Index::of(database) };
         let header = index.header()?;
         Some(Wal { database, file, index, header, _connection: PhantomData })

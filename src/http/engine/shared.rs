@@ -51,7 +51,7 @@ pub struct EngineShared {
     pub disk: Gate,
     /// Limits how many workers begin TLS handshakes at the same time.
     pub turns: Turns,
-    /// A worker needs one of these to poll, so that a machine with many cores does not use them all.
+    /// A worker needs one of these to poll, so that many cores are not all kept busy.
     pub polling_places: [Mutex<()>; 2],
     jobs: Mutex<VecDeque<WorkerJob>>,
     /// A worker was woken for the queue of jobs and has not emptied it yet.
