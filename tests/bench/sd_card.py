@@ -7,7 +7,8 @@ Needs root, loop devices and FUSE. Each node has a card of its own (card.py), wh
 So the stalls of two nodes can overlap, and then writes have no quorum. Writers insert as fast as they can, through all nodes, and repeat
 no request. Each node also gets 100 reads a second, whose latency counts from when they were due.
 
-The exit status is 1 if a request failed, or if a node lacks an acknowledged write. Times are only printed.
+The exit status is 1 if a request failed, except a write during overlapping stalls, or if a node lacks an acknowledged write.
+Times are only printed.
 """
 import argparse
 import concurrent.futures
@@ -38,7 +39,7 @@ class Clients:
         self.reads: list[float] = []
         self.writes: dict[int, tuple[float, float]] = {}
         self.failed_reads: list[str] = []
-        self.failed_writes: list[str] = []
+        self.failed_writes: list[tuple[float, str]] = []
 
     def write(self, node: Node) -> None:
         with contextlib.closing(node.client(30)) as client:
@@ -48,7 +49,7 @@ class Clients:
                     client.execute([["INSERT INTO t VALUES(?, ?)", key, f"name {key}"]])
                     self.writes[key] = (began, time.monotonic())
                 except ERRORS as error:
-                    self.failed_writes.append(repr(error))
+                    self.failed_writes.append((time.monotonic(), repr(error)))
                     time.sleep(0.05)
 
     def read(self, node: Node) -> None:
@@ -145,20 +146,23 @@ def measure(members: int, options: argparse.Namespace, failures: list[str]) -> d
 
         changed = max(metric(node, "raft_leader_changes_total") - before for node, before in zip(nodes, changes))
         lost = set().union(*(missing(node, set(clients.writes)) for node in nodes))
-    for what, cases in {"failed reads": clients.failed_reads, "failed writes": clients.failed_writes, "lost writes": sorted(lost)}.items():
+    stall_s = options.stall_ms / 1e3
+    overlaps = [later for (earlier, _), (later, _) in itertools.pairwise(plan) if later - earlier < stall_s]
+    unexcused = [error for at, error in clients.failed_writes if not any(0 <= at - began - start <= stall_s for start in overlaps)]
+    for what, cases in {"failed reads": clients.failed_reads, "failed writes": unexcused, "lost writes": sorted(lost)}.items():
         if cases:
             failures.append(f"{members} node(s): {len(cases)} {what}, the first: {cases[0]}")
     acknowledged = sorted([began, *(ended for _, ended in clients.writes.values()), began + options.seconds])
-    overlaps = sum(later - earlier < options.stall_ms / 1e3 for (earlier, _), (later, _) in itertools.pairwise(plan))
     return {
         "bare `fdatasync`, ms": f"{sync:.1f}",
-        "stalls; of the leader; overlapping": f"{len(plan)}; {of_leader}; {overlaps}",
+        "stalls; of the leader; overlapping": f"{len(plan)}; {of_leader}; {len(overlaps)}",
         "reads at `level=none`, p50 / p99 / max, ms": percentiles(clients.reads),
         "failed reads": f"{len(clients.failed_reads)} of {len(clients.reads) + len(clients.failed_reads):,}",
         f"writes/s, {options.writers} writers": f"{len(clients.writes) / options.seconds:.0f}",
         "writes, p50 / p99 / max, ms": percentiles([ended - sent for sent, ended in clients.writes.values()]),
         "longest pause of all writes, ms": f"{max(later - earlier for earlier, later in itertools.pairwise(acknowledged)) * 1e3:.0f}",
         "failed writes": f"{len(clients.failed_writes)} of {len(clients.writes) + len(clients.failed_writes):,}",
+        "of those, while stalls overlap": str(len(clients.failed_writes) - len(unexcused)),
         "lost writes": str(len(lost)),
         "leader changes": str(changed),
     }
