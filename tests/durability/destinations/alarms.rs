@@ -14,7 +14,12 @@ fn is_repaired(site: &Site, node: &Node, damage: impl FnOnce()) {
 fn damage_each_way(keys: &Value, is_victim: impl Fn(&str) -> bool) {
     let site = Site::new(keys);
     let node = site.launch("node").start();
-    back_up(&node, 1);
+    let first = back_up(&node, 1);
+    // A base backup from before the first write is replaced soon. Its loss would raise no alarm.
+    poll("a restore test of the first write", LIMIT, || {
+        let index = &backups(&node)["verified"]["index"];
+        (index.as_u64().or_else(|| index.as_str()?.parse().ok())? >= first).then_some(())
+    });
     for way in ["flip", "cut", "delete", "empty"] {
         back_up(&node, 3);
         is_repaired(&site, &node, || {
