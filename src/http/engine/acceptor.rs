@@ -30,6 +30,8 @@ const ACCEPTS_IN_A_ROW_MAX: usize = 64;
 const BACK_OFF_MS: u64 = 10;
 /// Idle connections that are closed together if there are no file descriptors.
 const EVICTIONS_MAX: usize = 8;
+/// Pause if that many are still to be closed at the limit of connections.
+const EVICTION_PAUSE: Duration = Duration::from_millis(1);
 const WATCHER: u64 = u64::MAX;
 
 pub struct Acceptor {
@@ -110,6 +112,11 @@ impl Acceptor {
     fn accept(&mut self, number: usize) {
         for _ in 0..ACCEPTS_IN_A_ROW_MAX {
             let Some(listener) = self.listeners.get(number) else { return };
+            // Busy workers have yet to close idle connections. The client can wait for that.
+            let is_full = self.shared.slots.in_use() >= self.shared.config.connections_max;
+            if is_full && self.shared.evicting() >= EVICTIONS_MAX {
+                return std::thread::sleep(EVICTION_PAUSE);
+            }
             match acceptfrom_with(listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
                 Ok((descriptor, peer)) => {
                     let peer = peer.and_then(|peer| SocketAddr::try_from(peer).ok());

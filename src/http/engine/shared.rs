@@ -166,6 +166,12 @@ impl EngineShared {
         oldest.len()
     }
 
+    /// The idle connections that were asked to close, and that no worker has seen to yet.
+    pub fn evicting(&self) -> usize {
+        let idle = self.slots.each().filter(|(_, slot)| slot.is_phase(Phase::Idle));
+        idle.filter(|(_, slot)| slot.deadline_ms.load(Ordering::Acquire) == NEVER).count()
+    }
+
     /// Wakes one waiting worker, so that it checks whether it has to end.
     pub fn wake_a_worker(&self) {
         self.jobs_waker.wake();

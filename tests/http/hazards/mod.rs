@@ -497,6 +497,20 @@ fn the_server_survives_running_out_of_descriptors() {
 }
 
 #[test]
+fn a_new_client_waits_until_busy_workers_have_closed_idle_connections() {
+    let mut server = Server::start("descriptors=64 workers_max=2");
+    let mut busy: Vec<Client> = (0..2).map(|_| Client::connect(server.address)).collect();
+    for client in &mut busy {
+        client.say("GET /block?1500 HTTP/1.1\r\nHost: x\r\n\r\n");
+    }
+    server.wait_for("requests", |count| count == 2);
+    let idle: Vec<Client> = (0..64).map(|_| Client::connect(server.address)).collect();
+    assert_eq!(Client::connect(server.address).get("/").status, 200);
+    drop((busy, idle));
+    server.check_nothing_left();
+}
+
+#[test]
 fn at_the_connection_limit_idle_connections_close_first_then_new_ones_are_refused() {
     let mut server = Server::start("connections_max=20 workers_max=24");
     // Twenty connections with a running request leave no room ...
