@@ -49,11 +49,9 @@ impl Replica {
     /// here, whatever other nodes do: this leader is the only voter, and has handed over the rest.
     pub fn commits_when_durable(&self, first: LogId) -> bool {
         let progress = &self.apply_progress;
-        let is_sole_voter = self.membership().is_some_and(|(index, membership)| {
-            index <= self.commit() && membership.voters().map(|voter| &voter.id).eq([self.id()])
-        });
         self.is_leader()
-            && is_sole_voter
+            && self.is_sole_voter()
+            && self.memberships.current_index() <= self.commit
             && first.term == self.term()
             && progress.handed_over.next() == first.index
             && progress.installing.is_none()

@@ -55,7 +55,7 @@ impl Submission {
         timeout: Duration,
         done: WriteDone,
     ) -> Box<Submission> {
-        let began_at = coordinator.node().map_or(Index(0), |node| node.applied());
+        let began_at = coordinator.applied_index();
         Box::new(Submission {
             coordinator,
             action,

@@ -30,15 +30,13 @@ const HOLD_STEP: Duration = Duration::from_micros(20);
 pub struct Squashing {
     /// Commits up to here stay as they are. `None`: not known, so all of them do.
     kept: Option<WalPosition>,
-    /// The size of the WAL in pages then, and the time.
-    kept_pages: u32,
     kept_at: Instant,
     window_pages: u32,
 }
 
 impl Squashing {
     pub fn new() -> Squashing {
-        Squashing { kept: None, kept_pages: 0, kept_at: Instant::now(), window_pages: 0 }
+        Squashing { kept: None, kept_at: Instant::now(), window_pages: 0 }
     }
 
     /// What is committed by now must survive a crash.
@@ -48,15 +46,15 @@ impl Squashing {
 
     fn keep(&mut self, wal: Option<&Wal<'_>>) {
         self.kept = wal.map(Wal::end);
-        self.kept_pages = wal.map_or(0, Wal::frames);
         self.kept_at = Instant::now();
         self.window_pages = wal.map_or(0, |wal| WINDOW_BYTES / wal.frame_bytes() as u32);
     }
 
     fn is_due(&self) -> bool {
         let pages = context::with(|c| c.wal_pages.get());
+        let kept_pages = self.kept.map_or(0, |kept| kept.frames);
         // With fewer pages than before, the WAL has started again.
-        let added = pages.checked_sub(self.kept_pages).unwrap_or(u32::MAX);
+        let added = pages.checked_sub(kept_pages).unwrap_or(u32::MAX);
         added >= self.window_pages || added >= SLOW_PAGES && self.kept_at.elapsed() >= SLOW_TIME
     }
 

@@ -29,7 +29,7 @@ const READER_LOCKS: (c_int, c_int) = (4, 4);
 pub(crate) struct WalPosition {
     /// It changes when the WAL starts again from its beginning.
     salt: [u32; 2],
-    frames: u32,
+    pub frames: u32,
 }
 
 /// The WAL of a connection.
