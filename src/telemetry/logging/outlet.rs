@@ -146,19 +146,22 @@ mod tests {
         assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
         let text = read_until(&mut reader, "the last words\n");
         assert!(outlet.flush(Duration::from_secs(10)));
-        let numbers: Vec<u64> = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("line ")?.split(' ').next()?.parse().ok())
-            .collect();
-        assert!(
-            numbers.iter().copied().eq(0..numbers.len() as u64),
-            "in order and without a gap up to the first that is missing"
-        );
-        let told = text
-            .lines()
-            .find(|line| line.contains("lines are missing here"))
-            .expect("the count is told");
-        assert!(told.contains(&format!(" {} lines", count - numbers.len() as u64)), "{told}");
+        // The thread may take the queue at any moment, so there can be several gaps.
+        let (mut next, mut gaps) = (0, 0);
+        for line in text.lines().take_while(|line| *line != "the last words") {
+            match line.split_once(" lines are missing here") {
+                Some((told, _)) => {
+                    let missing = told.rsplit(' ').next().and_then(|it| it.parse::<u64>().ok());
+                    (next, gaps) = (next + missing.expect("a count"), gaps + 1);
+                }
+                None => {
+                    assert!(line.starts_with(&format!("line {next} ")), "not line {next}: {line}");
+                    next += 1;
+                }
+            }
+        }
+        assert_eq!(next, count, "each line is written or counted");
+        assert!(gaps > 0, "the queue was full");
         // Later lines are written as before.
         outlet.put("and on", false);
         assert_eq!(read_until(&mut reader, "and on\n"), "and on\n");
