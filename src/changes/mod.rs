@@ -39,6 +39,11 @@ const RETRY_TIME: Duration = Duration::from_millis(100);
 const LEADER_LAG_MAX: u64 = 1 << 16;
 const REPLICA_LAG_MAX: u64 = 1 << 24;
 
+/// Whether `place` belongs to another cluster than the one whose leader has committed `commit`.
+pub(crate) fn is_foreign(place: Place, commit: Index) -> bool {
+    place.index.0 > commit.0 + LEADER_LAG_MAX
+}
+
 /// Called once when there may be something new. It must return at once.
 pub type Wake = Box<dyn FnOnce() + Send>;
 
@@ -205,13 +210,13 @@ impl Hub {
         Some(Follower { hub: Arc::clone(self), number, place })
     }
 
-    /// The applied index, if `place` is so far ahead of it that it belongs to another cluster.
-    pub(crate) fn ends_long_before(&self, place: Place) -> Option<Index> {
-        let node = self.node.get()?;
+    /// Whether `place` is so far ahead of the applied index that it may belong to another cluster.
+    pub(crate) fn ends_long_before(&self, place: Place) -> bool {
+        let Some(node) = self.node.get() else { return false };
         let applied = node.applied();
         let is_current = node.is_leader() && applied >= node.leads_from();
         let lag_max = if is_current { LEADER_LAG_MAX } else { REPLICA_LAG_MAX };
-        (place.index.0 > applied.0 + lag_max).then_some(applied)
+        place.index.0 > applied.0 + lag_max
     }
 
     /// The last entry that could change data.

@@ -219,6 +219,47 @@ fn a_recovery_with_lost_nodes_is_announced() {
     group.assert_equal_copies(&["t"]);
 }
 
+#[test]
+fn a_replica_that_lacks_the_new_history_does_not_call_its_ids_foreign() {
+    let flags = ["-changes-size=32MB"];
+    let mut group = Group::start("gaps-behind", 2, &flags);
+    group.add(&[flags[0], "-raft-non-voter"]);
+    group.node(0).execute(CREATE);
+    group.assert_equal_copies(&["t"]);
+    [2, 1, 0].into_iter().for_each(|at| group.kill(at));
+    // A day later the cluster is recovered without its second voter. The replica misses that.
+    let peers = json!([
+        {"id": "n1", "address": group.raft_address(0)},
+        {"id": "n3", "address": group.raft_address(2), "non_voter": true}
+    ]);
+    std::fs::create_dir_all(group.data(0).join("raft")).expect("writable");
+    std::fs::write(group.data(0).join("raft/peers.json"), peers.to_string()).expect("writable");
+    let mut leader = shift_clock(group.launches[0].clone(), 24 * 3600).start();
+    insert(&leader, 0..1);
+    let index = applied(&leader);
+    insert(&leader, 1..2);
+    leader.terminate();
+
+    let [valid, foreign] = [index, index + (1 << 30)].map(|at| format!("/db/changes?since={at}"));
+    group.spawn(2);
+    let port = group.node(2).port();
+    poll("the replica to say that it is behind", LIMIT, || {
+        let (status, text) = Listener::open(port, &valid, "").ok()?.err().expect("a refusal");
+        assert_eq!(status, 503, "{text}");
+        text.contains("far behind").then_some(())
+    });
+    group.restart(0);
+    let answer = |target| {
+        poll("a verdict", LIMIT, || match Listener::connect(group.node(2), target) {
+            Err((503, _)) => None,
+            verdict => Some(verdict),
+        })
+    };
+    let mut listener = answer(&valid).expect("a stream");
+    assert_eq!(listener.next().expect("an event").1["after"], json!({"n": 1}));
+    assert!(matches!(answer(&foreign), Err((410, _))));
+}
+
 /// Loses a node that has sent rows to `hook`, and gives the flags with which the directory `new`
 /// begins with its periodic backup.
 fn rebuilt(dir: &TempDir, hook: &Hook, shift_s: i64, at_start: bool) -> Vec<String> {

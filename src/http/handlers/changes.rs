@@ -7,8 +7,9 @@
 
 use super::to_request;
 use crate::auth::{Credentials, Origin, Permission, Verdict};
-use crate::changes::{Basis, Follower, Next};
+use crate::changes::{Basis, Follower, Next, is_foreign};
 use crate::command::{Request, Statement};
+use crate::coordinator::peers::NodeReport;
 use crate::coordinator::{Level, ReadOptions, ReadPurpose};
 use crate::db::changes::{INDEX_END, Place};
 use crate::http::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
@@ -37,6 +38,8 @@ const ERROR_KEY: &[u8] = b"\"error\":";
 
 const TEXT_OFF: &str = "no changes are kept: start the nodes with -changes-size 256MB";
 const TEXT_REFUSED: &str = "the users of this node have changed: you may no longer follow";
+const TEXT_BEHIND: &str =
+    "this node is far behind that id and cannot reach the leader: try again, or try another node";
 const TEXT_COMING: &str = "the list of changes is about to begin: try again in a moment";
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
@@ -56,19 +59,33 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     if rights.check() != Verdict::Permitted {
         return reply.send(reply::empty(401));
     }
-    let feed = match call.params.q.clone() {
-        Some(sql) => Ok(Answers::of(call, follower, sql)),
-        None => Changes::of(call, follower, place.is_none()),
+    if let Some(sql) = call.params.q.clone() {
+        return reply.send(stream(Answers::of(call, follower, sql), rights));
+    }
+    let (api, timeout) = (Arc::clone(&call.api), call.params.timeout);
+    let answer = match Changes::of(call, follower, place.is_none()) {
+        Ok(feed) => stream(feed, rights),
+        Err(refusal) => return reply.send(refusal),
     };
-    reply.send(match feed {
-        Ok(feed) => {
-            let feed = ResponseBody::Feed(Box::new(Guarded { feed, rights }));
-            let answer = Response { body: feed, ..reply::empty(200) };
-            let answer = reply::with(answer, headers::CONTENT_TYPE, headers::EVENTS);
-            reply::with(answer, headers::CACHE_CONTROL, "no-store")
-        }
-        Err(answer) => answer,
-    });
+    let Some(place) = place.filter(|place| api.changes.ends_long_before(*place)) else {
+        return reply.send(answer);
+    };
+    // The id is from another cluster, or this node still waits for a snapshot. The leader can tell.
+    let judge = move |leader: Result<NodeReport, _>| {
+        reply.send(match leader.map_or(0, |leader| leader.commit_index) {
+            0 => reply::text_error(503, TEXT_BEHIND),
+            end if is_foreign(place, Index(end)) => reply::text_error(410, foreign(place, end)),
+            _ => answer,
+        });
+    };
+    api.backend.leader_report(timeout, Box::new(judge));
+}
+
+fn stream(feed: Box<dyn Feed>, rights: Rights) -> Response {
+    let feed = ResponseBody::Feed(Box::new(Guarded { feed, rights }));
+    let answer = Response { body: feed, ..reply::empty(200) };
+    let answer = reply::with(answer, headers::CONTENT_TYPE, headers::EVENTS);
+    reply::with(answer, headers::CACHE_CONTROL, "no-store")
 }
 
 /// Reads `INDEX-NUMBER`: behind that change, or `INDEX`: behind all changes of that entry.
@@ -91,6 +108,13 @@ fn write_place(out: &mut Vec<u8>, place: Place) {
 fn gone(after: Index) -> String {
     format!(
         "the changes up to entry {after} are no longer kept: read the tables again, then follow with since={after} or later"
+    )
+}
+
+fn foreign(place: Place, end: u64) -> String {
+    format!(
+        "entry {} is not part of this cluster's history: read the tables again, then follow with since={end} or later",
+        place.index
     )
 }
 
@@ -181,13 +205,6 @@ impl Changes {
             Next::Gone(after) => return Err(reply::text_error(410, gone(after))),
             Next::NotReady => return Err(reply::text_error(503, "store not open")),
             Next::Changes(_) | Next::Nothing => {}
-        }
-        if let Some(end) = call.api.changes.ends_long_before(place) {
-            let text = format!(
-                "entry {} is not part of this cluster's history: read the tables again, then follow with since={end} or later",
-                place.index
-            );
-            return Err(reply::text_error(410, text));
         }
         follower.go_back_to(place);
         let values = match (call.params.row_ids_only, call.params.has(Flag::Exact)) {
