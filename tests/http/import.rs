@@ -1,7 +1,7 @@
 //! `/db/import`, and the texts of refusals at a limit.
 
-use crate::support::group::Group;
-use crate::support::{Node, TempDir};
+use crate::support::group::{Group, LIMIT, STEADY, status};
+use crate::support::{Node, TempDir, poll};
 use serde_json::{Value, json};
 
 fn import(node: &Node, query: &str, body: &str) -> (u16, Value) {
@@ -11,7 +11,7 @@ fn import(node: &Node, query: &str, body: &str) -> (u16, Value) {
 
 #[test]
 fn a_follower_imports_and_reports_its_progress() {
-    let group = Group::start("import", 2, &[]);
+    let group = Group::start("import", 2, &STEADY);
     let rows: String = (0..20_000).map(|n| format!("{n};name number {n}\n")).collect();
     let mut client = group.node(group.follower()).client();
     let text = client
@@ -23,6 +23,21 @@ fn a_follower_imports_and_reports_its_progress() {
     assert_eq!(lines.last().expect("a report")["rows"], 20_000, "{text}");
     let leader = group.node(group.leader());
     assert_eq!(leader.number("SELECT count(*) FROM t WHERE id + 1 = rowid"), 20_000);
+}
+
+#[test]
+fn an_import_waits_for_the_end_of_an_election() {
+    let mut group = Group::start("import-election", 2, &[]);
+    group.kill(1);
+    let node = group.node(0);
+    poll("no leader", LIMIT, || (status(node, "store.leader.node_id") == "").then_some(()));
+    let mut client = node.client();
+    // At this level the import begins without a leader.
+    let importing =
+        std::thread::spawn(move || client.post("/db/import?table=t&level=none", "id\n1\n2\n"));
+    group.restart(1);
+    let report = importing.join().expect("no panic").expect("an answer").json();
+    assert_eq!(report["rows"], 2, "{report}");
 }
 
 #[test]

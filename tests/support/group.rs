@@ -7,6 +7,9 @@ use std::time::Duration;
 
 /// Far above the required times, so that a slow machine does not fail a test.
 pub const LIMIT: Duration = Duration::from_secs(40);
+/// For tests that need one leader throughout: a busy machine does not make it lose its lease.
+pub const STEADY: [&str; 3] =
+    ["-raft-leader-lease-timeout=3s", "-raft-heartbeat-timeout=3s", "-raft-election-timeout=3s"];
 
 /// Nodes `n1`, `n2`, ... of one cluster.
 pub struct Group {

@@ -5,6 +5,9 @@ use crate::coordinator::{Backend, Error, ReadOptions, ReadPermit};
 use crate::tabular::{Sql, TableColumn, Target, WriteError};
 use crossbeam_channel::bounded;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const LEADER_POLL: Duration = Duration::from_millis(50);
 
 pub struct Cluster {
     backend: Arc<dyn Backend>,
@@ -34,6 +37,14 @@ impl Cluster {
             }
             Some(StatementResult::Error { text, .. }) => Err(Error::Request(text)),
             _ => Ok(Vec::new()),
+        }
+    }
+
+    /// A write that is under way outlasts an election, but a new one fails at once.
+    fn wait_for_leader(&self) {
+        let began = Instant::now();
+        while self.backend.leader().is_none() && began.elapsed() < self.options.timeout {
+            std::thread::sleep(LEADER_POLL);
         }
     }
 
@@ -71,6 +82,7 @@ impl Target for Cluster {
         request: Request,
         transaction: bool,
     ) -> Result<Vec<Result<u64, String>>, WriteError> {
+        self.wait_for_leader();
         let (done_tx, done_rx) = bounded(1);
         let done = Box::new(move |written| drop(done_tx.send(written)));
         self.backend.execute(Request { transaction, ..request }, &self.options, done);
