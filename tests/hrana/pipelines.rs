@@ -291,7 +291,13 @@ fn a_batch_that_has_written_is_not_told_that_a_step_was_too_large() {
     assert_eq!(errors(&["BEGIN", "CREATE TABLE u(a)", LARGE, "COMMIT"]), "");
     assert_eq!(errors(&["BEGIN", "INSERT INTO u VALUES(1)"]), "");
     assert_eq!(errors(&[LARGE, "COMMIT"]), "");
-    assert_eq!(server.node.number("SELECT count(*) FROM u"), 1);
+    let steps = ["BEGIN", "INSERT INTO u VALUES(2) RETURNING zeroblob(200000)", "COMMIT"];
+    let steps = steps.map(|sql| json!({"stmt": {"sql": sql}}));
+    let batch = json!({"type": "batch", "batch": {"steps": steps}});
+    let results = stream.send(json!([batch, batch]));
+    assert_eq!(results[0]["response"]["result"]["step_errors"], json!([null, null, null]));
+    assert_eq!(results[1]["error"]["code"], "RESPONSE_TOO_LARGE");
+    assert_eq!(server.node.number("SELECT sum(a) FROM u"), 1 + 2);
 }
 
 #[test]

@@ -134,7 +134,7 @@ impl Encoder<'_> {
         };
         // An error in a step would tell the client that the COMMIT after it was skipped. The
         // session has limited the rows.
-        if has_written && steps.len() > 1 && self.out.len() <= self.bytes_max {
+        if has_written && steps.len() > 1 {
             self.bytes_max = usize::MAX;
         }
         match shape {

@@ -222,7 +222,16 @@ impl Pipeline {
                 self.record(|_| Err(Fault::protocol("the stream is closed")));
                 continue;
             };
+            let bytes_max = self.streams.result_bytes_max;
             match action {
+                // A batch that writes is answered in full, so none begins above the limit.
+                Action::Task(Task::Run(Shape::Batch, _)) if self.results.len() > bytes_max => {
+                    let text = format!(
+                        "the batch has not run: the answer is already larger than {bytes_max} bytes \
+                         (-db-max-result-size)"
+                    );
+                    self.record(|_| Err(Fault::new(Code::TOO_LARGE.name(), text)));
+                }
                 Action::Task(task) => {
                     match task.start(session, self.next_options()) {
                         (shape, Progress::Done(session, answer)) => {
