@@ -62,11 +62,17 @@ struct Watch {
 
 impl Coordinator {
     /// Starts the thread, which ends with the node. Call it before the node writes anything.
-    pub(crate) fn watch_clock(&self, node: NodeHandle, net: NetHandle) -> io::Result<()> {
+    /// `last_write_us` is from before the node started: by now it may have entries of other clocks.
+    pub(crate) fn watch_clock(
+        &self,
+        node: NodeHandle,
+        net: NetHandle,
+        last_write_us: i64,
+    ) -> io::Result<()> {
         let (own_id, asked) = (self.settings.node_id.clone(), HashMap::new());
         let mut watch = Watch { node, net, own_id, booted_us: booted_us(), jump: None, asked };
         if let Some(idle_us) =
-            watch.idle_us().filter(|us| !(-SMOOTHED_US..365 * DAY_US).contains(us))
+            since_us(last_write_us).filter(|us| !(-SMOOTHED_US..365 * DAY_US).contains(us))
         {
             watch.note_jump(format!(
                 "at the start, the clock was {} the last write",
@@ -86,11 +92,15 @@ impl Coordinator {
     }
 }
 
+/// `None`: nothing was written yet.
+fn since_us(write_us: i64) -> Option<i64> {
+    (write_us > 0).then(|| now_us() - write_us)
+}
+
 impl Watch {
     /// The time since the last entry.
     fn idle_us(&self) -> Option<i64> {
-        let last_us = self.node.state().applier.last_entry_time_us.load(Ordering::Relaxed);
-        (last_us > 0).then(|| now_us() - last_us)
+        since_us(self.node.state().applier.last_entry_time_us.load(Ordering::Relaxed))
     }
 
     fn note_jump(&mut self, text: String) {

@@ -255,6 +255,11 @@ impl Store {
         self.found.last
     }
 
+    /// The time of the last applied entry; 0: there is none.
+    pub(crate) fn last_write_us(&self) -> i64 {
+        self.writer.applied().time_us
+    }
+
     /// Makes `members` the members of the cluster, because an operator says so: the cluster has
     /// lost its quorum for good. On the node with the longest log, everything in the log counts as
     /// committed, and a new log begins after it, in a later term. On the others (`is_furthest` is

@@ -111,8 +111,11 @@ impl Opening<'_> {
         self.share_origin(store.cluster());
         let upgrade =
             Upgrade::introduce(&store, self.net.handle(), added.level_max).map_err(failed)?;
+        let last_write_us = store.last_write_us();
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
-        self.coordinator.watch_clock(node.handle(), self.net.handle()).map_err(failed)?;
+        self.coordinator
+            .watch_clock(node.handle(), self.net.handle(), last_write_us)
+            .map_err(failed)?;
         if let Some(changes) = changes {
             node.handle().require_changes(changes);
         }
