@@ -18,11 +18,13 @@ use std::time::Duration;
 const LOG: &str = "/raft-wal/";
 /// The database file and its `-wal` file.
 const DATABASE: &str = "/db.sqlite";
+const DATABASE_ALONE: &str = "/db.sqlite$";
 const DATABASE_WAL: &str = "/db.sqlite-wal";
 
 const WRITERS: u64 = 8;
-/// Rows of this size cause a database checkpoint and a new log segment within a second of load.
 const FILLER_BYTES: usize = 2000;
+/// Rows of this size soon cause a checkpoint.
+const LARGE_FILLER_BYTES: usize = 40_000;
 
 const SYNC_EIO: Fault =
     Fault { call: "sync", path: LOG, errno: libc::EIO, sticky: false, short: false };
@@ -99,12 +101,10 @@ fn a_full_disk_is_fatal_even_if_a_table_has_no_rowids_left() {
 
 #[test]
 fn database_checkpoint_faults_stop_the_node_and_lose_nothing() {
-    let checkpoint = |fault: Fault| Fault { path: DATABASE, ..fault };
-    // These counts are higher than the writes to the WAL alone, so that the copy of pages into the
-    // main file fails as well.
-    under_load(checkpoint(WRITE_EIO), &[8200]);
-    under_load(checkpoint(WRITE_ENOSPC), &[8900]);
-    under_load(checkpoint(SYNC_EIO), &[1, 2]);
+    let checkpoint = |fault: Fault| Fault { path: DATABASE_ALONE, ..fault };
+    under_load(checkpoint(WRITE_EIO), &[1, 200]);
+    under_load(checkpoint(WRITE_ENOSPC), &[900]);
+    under_load(checkpoint(SYNC_EIO), &[1]);
 }
 
 /// The same faults can happen during the first start and during recovery. A later start on a
@@ -180,6 +180,9 @@ fn under_load(fault: Fault, counts: &[u64]) {
 /// Like the function above, but runs `before` first.
 fn under_load_beside(before: &str, fault: Fault, counts: &[u64]) {
     let mut rng = Rng::new(crate::support::seed(5));
+    let needs_checkpoint =
+        fault.path == DATABASE_ALONE || fault.path == DATABASE_WAL && fault.call == "sync";
+    let filler_bytes = if needs_checkpoint { LARGE_FILLER_BYTES } else { FILLER_BYTES };
     for &at in counts {
         let scratch = TempDir::new("fault");
         let plain = Launch::new(&scratch.path().join("data"), &[]);
@@ -187,7 +190,7 @@ fn under_load_beside(before: &str, fault: Fault, counts: &[u64]) {
         let mut node = faulty.start();
         node.execute(SCHEMA);
         node.execute(before);
-        let load = Load::start(node.port(), 0, WRITERS, FILLER_BYTES, &mut rng);
+        let load = Load::start(node.port(), 0, WRITERS, filler_bytes, &mut rng);
         poll("some writes", EXIT_LIMIT, || {
             (load.acknowledged.load(Ordering::Relaxed) > 20).then_some(())
         });

@@ -2,7 +2,7 @@
  *
  * The environment says which:
  *   IOFAULT_CALL    write (any of write, pwrite, writev, pwritev), sync (fsync, fdatasync), or allocate (ftruncate, fallocate)
- *   IOFAULT_PATH    a piece of the file's path
+ *   IOFAULT_PATH    a piece of the file's path; a final $ stands for the end of the path
  *   IOFAULT_AT      the Nth such call fails, counted from 1
  *   IOFAULT_ERRNO   with this errno
  *   IOFAULT_STICKY  1: so do all that follow; 0: only that one
@@ -79,13 +79,14 @@ static enum verdict judge(enum call call, int fd) {
         }
         armed = 1;
     }
-    char link[64], path[PATH_MAX];
+    char link[64], path[PATH_MAX + 1];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    ssize_t n = readlink(link, path, sizeof path - 1);
+    ssize_t n = readlink(link, path, sizeof path - 2);
     errno = kept;
     if (n < 0) return PASS;
-    path[n] = 0;
+    strcpy(path + n, "$");
     if (!strstr(path, path_piece)) return PASS;
+    path[n] = 0;
     long count = atomic_fetch_add(&calls, 1) + 1;
     if (count < fail_at || (count > fail_at && !sticky)) return PASS;
     if (count == fail_at) report(path);
