@@ -147,7 +147,7 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
     });
     let (head, body) = (server.url("/"), server.url("/b"));
     let began = Instant::now();
-    let short = Duration::from_millis(300);
+    let short = Duration::from_secs(2);
     assert_eq!(kind(client().get(&head).timeout(short).send()), ErrorKind::Timeout);
     let answer = client().get(&body).timeout(short).send().expect("a head");
     assert_eq!(answer.bytes().expect_err("no end").kind(), ErrorKind::Timeout);
@@ -164,6 +164,7 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
         move || kind(stopped.get(&head).send())
     });
     while server.seen().len() < 6 {
+        assert!(began.elapsed() < Duration::from_secs(20), "{} requests", server.seen().len());
         std::thread::sleep(Duration::from_millis(5));
     }
     cancel.cancel();
@@ -179,7 +180,7 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
 fn a_server_learns_at_once_that_nobody_waits_any_more() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("http://{}/", listener.local_addr().expect("bound"));
-    let short = Duration::from_millis(300);
+    let short = Duration::from_secs(2);
     let waiting = std::thread::spawn(move || kind(client().get(&url).timeout(short).send()));
     let (mut socket, _) = listener.accept().expect("a client");
     let error = io::copy(&mut socket, &mut io::sink()).expect_err("no usual end");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn soon() -> Instant {
-    Instant::now() + Duration::from_millis(300)
+    Instant::now() + Duration::from_secs(2)
 }
 
 fn request(id: &str, address: &str, incarnation: u64) -> JoinRequest {

@@ -91,10 +91,7 @@ mod tests {
 
     #[test]
     fn only_http_is_found() {
-        let closed = {
-            let unused = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-            unused.local_addr().expect("bound").to_string()
-        };
+        let closed = format!("127.0.0.1:{}", crate::client::testing::dead_port());
         let (other, http) = (
             listener(b"\x01\x02\x03\x04\x05\x06\x07"),
             listener(b"HTTP/1.0 404 Not Found\r\n\r\n"),

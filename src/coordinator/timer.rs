@@ -154,9 +154,13 @@ mod tests {
             let tx = tx.clone();
             move || tx.send(n).expect("the test listens")
         };
-        timer.handle().after(Duration::from_millis(30), job(2));
-        timer.handle().after(Duration::from_millis(5), job(1));
+        // The thread is held until all jobs are there.
+        let ((release, held), now) = (bounded::<()>(0), Instant::now());
+        timer.handle().at(now, move || held.recv().unwrap_or_default());
+        timer.handle().at(now + Duration::from_millis(30), job(2));
+        timer.handle().at(now + Duration::from_millis(5), job(1));
         timer.handle().after(Duration::from_secs(3600), job(3));
+        drop(release);
         assert_eq!(rx.recv(), Ok(1));
         assert_eq!(rx.recv(), Ok(2));
         let handle = timer.handle();

@@ -5,16 +5,44 @@ use crate::client::testing::{Reply, Seen, Server as Fake, dead_port, reply};
 use crate::tls::testing::Pki;
 use crate::tls::{ClientSettings, HttpsServer};
 use serde_json::Value;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::thread::sleep;
 use std::time::Duration;
 
 /// Runs the command with these flags. Returns its JSON.
 fn bench(line: &str) -> Result<Value, String> {
+    bench_until(line, &AtomicBool::new(false))
+}
+
+fn bench_until(line: &str, stop: &AtomicBool) -> Result<Value, String> {
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let options = Options::parse(&words).expect(line).expect("no help");
-    let text = measure(&Options { is_json: true, ..options }, &AtomicBool::new(false))?;
+    let text = measure(&Options { is_json: true, ..options }, stop)?;
     Ok(serde_json::from_str(&text).expect("JSON"))
+}
+
+/// Ends a measurement when its server has got enough requests, however slow the machine is.
+#[derive(Clone, Default)]
+struct Ending(Arc<AtomicBool>);
+
+impl Ending {
+    /// Wraps the answers of a server. The request with the number `last` ends the measurement.
+    fn at<F: Fn(usize, &Seen) -> Reply>(
+        &self,
+        last: usize,
+        answer: F,
+    ) -> impl Fn(usize, &Seen) -> Reply + use<F> {
+        let stop = Arc::clone(&self.0);
+        move |number, seen| {
+            stop.fetch_or(number == last, Ordering::Relaxed);
+            answer(number, seen)
+        }
+    }
+
+    fn bench(&self, line: &str) -> Result<Value, String> {
+        bench_until(&format!("{line} -duration 1m"), &self.0)
+    }
 }
 
 fn good() -> Reply {
@@ -27,23 +55,23 @@ fn number(value: &Value) -> f64 {
 
 #[test]
 fn a_stall_delays_all_requests_that_were_due_meanwhile() {
-    const STALL: Duration = Duration::from_millis(500);
-    let stalls_once = || {
-        Fake::start(|number, _| {
-            if number == 20 {
-                sleep(STALL);
-            }
-            good()
-        })
-    };
+    const STALL: Duration = Duration::from_secs(2);
+    fn stalls_once(number: usize, _: &Seen) -> Reply {
+        if number == 20 {
+            sleep(STALL);
+        }
+        good()
+    }
     // One in a few hundred: patient clients hardly notice.
-    let flags = "-get / -connections 1 -duration 1s";
-    let closed = bench(&format!("{} {flags}", stalls_once().url(""))).expect("answers");
-    assert!(number(&closed["all"]["p90_ms"]) < 250.0, "{closed}");
-    assert!(number(&closed["all"]["max_ms"]) >= 500.0, "{closed}");
+    let (flags, ending) = ("-get / -connections 1", Ending::default());
+    let server = Fake::start(ending.at(300, stalls_once));
+    let closed = ending.bench(&format!("{} {flags}", server.url(""))).expect("answers");
+    assert!(number(&closed["all"]["p90_ms"]) < 1000.0, "{closed}");
+    assert!(number(&closed["all"]["max_ms"]) >= 2000.0, "{closed}");
     // Half of the requests were due during the stall, and the first of them waited longest.
-    let open = bench(&format!("{} {flags} -rate 100", stalls_once().url(""))).expect("answers");
-    assert!(number(&open["all"]["p90_ms"]) > 250.0, "{open}");
+    let line = format!("{} {flags} -duration 4s -rate 25", Fake::start(stalls_once).url(""));
+    let open = bench(&line).expect("answers");
+    assert!(number(&open["all"]["p90_ms"]) > 1000.0, "{open}");
     let all = number(&open["all"]["requests"]) + number(&open["unsent"]);
     assert!((95.0..=101.0).contains(&all), "{open}");
 }
@@ -51,19 +79,19 @@ fn a_stall_delays_all_requests_that_were_due_meanwhile() {
 #[test]
 fn requests_that_could_not_be_sent_are_counted_with_their_waiting_time() {
     let slow = Fake::start(|_, _| {
-        sleep(Duration::from_millis(50));
+        sleep(Duration::from_millis(300));
         good()
     });
-    let line = format!("{} -get / -connections 2 -duration 500ms -rate 1000", slow.url(""));
+    let line = format!("{} -get / -connections 2 -duration 3s -rate 167", slow.url(""));
     let result = bench(&line).expect("answers");
     assert!(number(&result["unsent"]) > 400.0, "{result}");
-    assert!(number(&result["all"]["p50_ms"]) > 150.0, "{result}");
+    assert!(number(&result["all"]["p50_ms"]) > 900.0, "{result}");
 }
 
 #[test]
 fn reads_and_writes_are_mixed_and_the_table_goes_away() {
     let server = Fake::start(|_, _| good());
-    let flags = "-reads 75 -level none -queue -batch 2 -connections 2 -duration 200ms";
+    let flags = "-reads 75 -level none -queue -batch 2 -connections 2 -duration 1s";
     let result = bench(&format!("{} {flags}", server.url(""))).expect("answers");
     let [reads, writes] = ["reads", "writes"].map(|kind| number(&result[kind]["requests"]));
     assert!((reads - 3.0 * writes).abs() <= 4.0 && writes > 0.0, "{result}");
@@ -94,13 +122,13 @@ fn a_follower_is_measured_when_it_has_the_table() {
 
 #[test]
 fn statements_of_the_user_need_no_table_and_may_change() {
-    let server = Fake::start(|_, _| good());
-    let words =
-        ["-read", "SELECT {n}", "-write", "DELETE FROM t WHERE id={n}", "-duration", "99ms"];
+    let ending = Ending::default();
+    let server = Fake::start(ending.at(500, |_, _| good()));
+    let words = ["-read", "SELECT {n}", "-write", "DELETE FROM t WHERE id={n}", "-duration", "1m"];
     let words = words.map(str::to_owned);
     let options = Options::parse(&[vec![server.url("")], words.to_vec()].concat());
     let options = options.expect("valid").expect("no help");
-    measure(&options, &AtomicBool::new(false)).expect("answers");
+    measure(&options, &ending.0).expect("answers");
     let seen = server.seen();
     let bodies: std::collections::BTreeSet<_> = seen.iter().map(|seen| &seen.body[..]).collect();
     assert!(bodies.len() > seen.len().min(900) / 2, "{} of {}", bodies.len(), seen.len());
@@ -117,8 +145,7 @@ fn connections_are_kept_or_not() {
             true => reply("200 OK", "Connection: close\r\n", ""),
             false => good(),
         });
-        let line =
-            format!("{} -get /x -connections 3 -duration 100ms {flags}", server.url("/base"));
+        let line = format!("{} -get /x -connections 3 -duration 1s {flags}", server.url("/base"));
         bench(&line).expect("answers");
         let seen = server.seen();
         let connections: std::collections::BTreeSet<_> =
@@ -131,17 +158,18 @@ fn connections_are_kept_or_not() {
 #[test]
 fn an_encrypted_server_is_measured_with_its_authority_and_a_password() {
     let pki = Pki::create();
-    let tls = HttpsServer::new(pki.issue("localhost"), None).expect("valid");
-    let server = Fake::start_https(tls, |_, seen| {
+    fn answer(_: usize, seen: &Seen) -> Reply {
         // The base64 of `bob:secret`.
         match seen.head.contains("Authorization: Basic Ym9iOnNlY3JldA==\r\n") {
             true => good(),
             false => reply("401 Unauthorized", "", "no"),
         }
-    });
+    }
     let line = |flags: &str| {
-        let url = format!("https://localhost:{}", server.port);
-        bench(&format!("{url} -get / -duration 100ms -user bob:secret {flags}"))
+        let tls = HttpsServer::new(pki.issue("localhost"), None).expect("valid");
+        let ending = Ending::default();
+        let server = Fake::start_https(tls, ending.at(40, answer));
+        ending.bench(&format!("https://localhost:{} -get / -user bob:secret {flags}", server.port))
     };
     let authority = format!("-ca-cert {}", pki.authority().display());
     for flags in [authority.as_str(), "-insecure", "-insecure -new-connections"] {
@@ -168,8 +196,8 @@ fn two_servers_are_measured_in_turns() {
             good()
         })
     };
-    let (fast, slow) = (server(1, 2), server(2, 20));
-    let flags = "-get / -connections 1 -duration 200ms -rounds 2";
+    let (fast, slow) = (server(1, 2), server(2, 100));
+    let flags = "-get / -connections 1 -duration 1s -rounds 2";
     let result = bench(&format!("{} -compare {} {flags}", fast.url(""), slow.url("")));
     let result = result.expect("both answer");
     assert_eq!(TURNS.load(Ordering::SeqCst), 0b01_10_01_10);
@@ -192,7 +220,7 @@ fn what_is_wrong_is_said_before_anything_is_measured() {
         (place(&other), "is this the address of a node?"),
         (place(&fails), "read-only"),
         (
-            format!("{} -get / -duration 50ms", place(&refuses)),
+            format!("{} -get / -duration 1s", place(&refuses)),
             "no request was successful: HTTP status 401",
         ),
     ] {
@@ -203,14 +231,15 @@ fn what_is_wrong_is_said_before_anything_is_measured() {
 
 #[test]
 fn a_server_that_falls_silent_or_closes_gives_errors() {
-    for (is_silent, expected) in [(true, "no answer in 100ms"), (false, "closed the connection")] {
-        let server = Fake::start(move |number, _| match number {
+    for (is_silent, expected) in [(true, "no answer in 2s"), (false, "closed the connection")] {
+        let ending = Ending::default();
+        let server = Fake::start(ending.at(7, move |number, _| match number {
             0..5 => good(),
             _ if is_silent => Reply::Hang(""),
             _ => Reply::Close,
-        });
-        let flags = "-get / -connections 1 -duration 300ms -timeout 100ms";
-        let result = bench(&format!("{} {flags}", server.url(""))).expect("some answers");
+        }));
+        let flags = "-get / -connections 1 -timeout 2s";
+        let result = ending.bench(&format!("{} {flags}", server.url(""))).expect("some answers");
         assert_eq!(number(&result["all"]["requests"]), 5.0);
         assert!(number(&result["all"]["errors"]) >= 2.0, "{result}");
         let error = result["first_error"].as_str().expect("a text");

@@ -68,7 +68,17 @@ mod tests {
         let (release, held) = bounded::<()>(0);
         let began = Instant::now();
         let short = Duration::from_millis(20);
-        assert_eq!(aside.run(&cancel, short, move || held.recv().is_err()), None);
+        // Until the thread is back from the first question, it takes no other.
+        let (begun_tx, begun) = bounded(1);
+        loop {
+            let (begun_tx, held) = (begun_tx.clone(), held.clone());
+            let hangs = move || begun_tx.send(()).is_ok() && held.recv().is_err();
+            assert_eq!(aside.run(&cancel, short, hangs), None);
+            if begun.try_recv().is_ok() {
+                break;
+            }
+            assert!(began.elapsed() < long / 2);
+        }
         assert_eq!(aside.run(&cancel, short, || 2), None, "the thread is busy");
         drop(release);
         assert_eq!(aside.run(&cancel, long, || 3), Some(3));

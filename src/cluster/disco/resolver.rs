@@ -297,9 +297,12 @@ mod tests {
 
     /// A name server for `queries` packets. Answers over UDP are cut off if there are many records.
     fn server(count: u16, queries: usize) -> (SocketAddr, std::thread::JoinHandle<()>) {
-        let tcp = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let address = tcp.local_addr().expect("it is bound");
-        let udp = UdpSocket::bind(address).expect("the same port is free");
+        let both = |_| {
+            let tcp = TcpListener::bind("127.0.0.1:0").ok()?;
+            let address = tcp.local_addr().ok()?;
+            Some((tcp, UdpSocket::bind(address).ok()?, address))
+        };
+        let (tcp, udp, address) = (0..100).find_map(both).expect("a port is free for both");
         let serve = move || {
             for _ in 0..queries {
                 let mut query = [0; UDP_BYTES_MAX];
@@ -323,7 +326,7 @@ mod tests {
     }
 
     fn asking(servers: Vec<SocketAddr>) -> Resolver {
-        let timeout = Duration::from_millis(500);
+        let timeout = Duration::from_secs(2);
         Resolver { servers, timeout, ..Resolver::parse("search found\noptions attempts:1") }
     }
 
