@@ -49,5 +49,5 @@ fn a_missing_socket_is_only_a_warning() {
         .start();
     assert_eq!(node.number("SELECT 1"), 1);
     node.terminate();
-    assert!(node.log().contains("cannot notify systemd at NOTIFY_SOCKET="));
+    node.wait_for_log("cannot notify systemd at NOTIFY_SOCKET=");
 }

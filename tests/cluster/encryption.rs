@@ -295,7 +295,7 @@ fn certificates_of_a_running_cluster_are_changed_without_a_failed_request() {
     });
     assert!(written > 0);
     let line = format!("reloading certificate at {} and key at ", pki.path("n0.pem"));
-    assert!(group.node(0).log().contains(&line), "{}", group.node(0).log());
+    group.node(0).wait_for_log(&line);
     // A file that cannot be used changes nothing, and is reported.
     std::fs::write(pki.path("n0.pem"), "no certificate").expect("writable");
     group.node(0).signal(libc::SIGHUP);

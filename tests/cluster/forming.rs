@@ -35,13 +35,13 @@ fn three_nodes_bootstrap_one_cluster_and_a_fourth_joins_it() {
         "reached expected bootstrap count of 3, starting cluster bootstrap",
         "cluster bootstrap successful, servers: [",
     ] {
-        let told = group.nodes.iter().flatten().filter(|node| node.log().contains(line));
-        assert_eq!(told.count(), 1, "{line}");
+        let told = || group.nodes.iter().flatten().filter(|node| node.log().contains(line)).count();
+        assert_eq!(poll(line, LIMIT, || Some(told()).filter(|count| *count > 0)), 1, "{line}");
     }
     group.restart(3);
     group.wait_voters(4);
     let line = "succeeded directly joining cluster via node at 127.0.0.1:";
-    assert!(group.node(3).log().contains(line), "{}", group.node(3).log());
+    group.node(3).wait_for_log(line);
     group.assert_equal_copies(&["t"]);
     // The same flags stay on the command line at every later start.
     for at in 0..4 {

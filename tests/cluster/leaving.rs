@@ -39,8 +39,8 @@ fn a_join_is_logged_and_counted_and_a_second_one_is_ignored() {
     let mut group = Group::start("cluster-joins", 2, &[]);
     let address = group.raft_address(1);
     let line = format!("node with ID n2, at {address}, joined successfully as voter");
-    assert!(group.node(0).log().contains(&line), "{}", group.node(0).log());
-    assert!(group.node(1).log().contains("successfully joined cluster at 127.0.0.1:"));
+    group.node(0).wait_for_log(&line);
+    group.node(1).wait_for_log("successfully joined cluster at 127.0.0.1:");
     assert_eq!(group.node(0).counter("store", "num_joins"), 1);
     group.kill(1);
     group.restart(1);

@@ -166,5 +166,5 @@ fn a_node_joins_over_a_round_trip_of_more_than_a_second() {
     relay.link.delay_ms.store(600, SeqCst);
     let flags = ["-node-id=far", "-raft-non-voter", "-join", &relay.address];
     let replica = Node::start(&dir.path().join("far"), &flags);
-    assert!(replica.log().contains("successfully joined"), "{}", replica.log());
+    replica.wait_for_log("successfully joined");
 }

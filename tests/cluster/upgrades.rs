@@ -97,8 +97,8 @@ fn the_level_rises_when_no_member_holds_it_or_is_away() {
     group.add(&[]);
     let replica = group.add(&["-raft-non-voter"]);
     group.wait_voters(3);
+    wait_status(group.node(1), "upgrade.nodes.n4.version", json!(env!("CARGO_PKG_VERSION")));
     wait_status(group.node(1), "upgrade.held_by", json!(["node n1 has -feature-level-max 1"]));
-    assert_eq!(status(group.node(1), "upgrade.nodes.n4.version"), env!("CARGO_PKG_VERSION"));
     let metrics = get(group.node(1), "/metrics");
     assert!(metrics.contains("\nferrolite_feature_level 1\n"), "{metrics}");
     assert!(metrics.contains("_held{reason=\"node n1 has -feature-level-max 1\"} 1"), "{metrics}");

@@ -26,5 +26,5 @@ fn a_large_index_is_sorted_in_the_data_directory() {
         })
     });
     assert_eq!(found.parent(), data.canonicalize().ok().as_deref());
-    assert!(node.log().contains("TMPDIR is ignored"), "{}", node.log());
+    node.wait_for_log("TMPDIR is ignored");
 }

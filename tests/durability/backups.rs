@@ -133,7 +133,7 @@ fn each_change_is_backed_up_once_and_tried_out() {
     copy.kill9();
     let copy = launch.start();
     assert_eq!(copy.number("SELECT count(*) FROM t"), 0);
-    assert!(copy.log().contains("but data already exists in"), "{}", copy.log());
+    copy.wait_for_log("but data already exists in");
 }
 
 /// Scripts for rqlite open every file of the directory, apart from `METADATA.json`.
@@ -269,8 +269,7 @@ fn a_node_without_its_data_does_not_look_healthy() {
     fails_to_start(&launch, "is not a valid SQLite file");
     let flag = place.configure("auto-restore", &json!({"continue_on_failure": true}));
     let node = place.launch("n2", &[&flag]).start();
-    let has_told = || node.log().contains("continuing with node startup anyway");
-    poll("the line in the log", LIMIT, || has_told().then_some(()));
+    node.wait_for_log("continuing with node startup anyway");
     assert_eq!(node.counter("store", "num_auto_restores_failed"), 1);
     // The backup arrives, and the first node can be started as before.
     std::fs::write(&backup, databases::made(CONTENT)).expect("a file");

@@ -6,7 +6,7 @@
 //! directory.
 
 use crate::support::ledger::{Load, Round, SCHEMA};
-use crate::support::{Launch, Node, Rng, TempDir, poll};
+use crate::support::{Launch, Node, Rng, TempDir, cores, poll};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ const READY_MAX: Duration = Duration::from_secs(1);
 
 #[test]
 fn acknowledged_writes_survive_kill_at_random_moments() {
+    cores::alone();
     let mut rng = Rng::new(crate::support::seed(1));
     let dir = TempDir::new("crash");
     let launch = Launch::new(&dir.path().join("data"), &[]);
@@ -133,6 +134,7 @@ fn a_second_process_on_the_same_directory_fails_at_once() {
 
 #[test]
 fn sigterm_finishes_requests_and_flushes_queued_writes() {
+    cores::alone();
     let mut rng = Rng::new(crate::support::seed(3));
     let dir = TempDir::new("sigterm");
     // Queued writes stay in memory until the stop, because neither the size nor the time limit of
@@ -334,6 +336,7 @@ fn an_endless_write_does_not_delay_a_stop_and_can_be_skipped() {
     let skipped = |line: &str| {
         line.contains(&format!("entry {entry}@")) && line.contains("was not applied but failed")
     };
+    node.wait_for_log("was not applied but failed");
     assert!(node.log().lines().any(skipped), "{}", node.log());
     assert_eq!(node.terminate().code, Some(0));
     assert_eq!(launch.start().number("SELECT count(*) FROM t"), 1);

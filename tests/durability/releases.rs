@@ -179,7 +179,7 @@ fn configuration_and_undelivered_changes_of_3bd25ad_carry_over() {
             .map(|(flag, file)| frozen.flag(flag, file));
     let node = frozen.launch("backlog", &flags.each_ref().map(String::as_str)).start();
     poll("the waiting change", LIMIT, || node.log().contains("waiting row").then_some(()));
-    assert!(node.log().contains(r#""service_id":"frozen""#));
+    node.wait_for_log(r#""service_id":"frozen""#);
     assert!(!node.log().contains("delivered row"));
     // app:frozen and app:wrong
     for (credentials, status) in [("Basic YXBwOmZyb3plbg==", 200), ("Basic YXBwOndyb25n", 401)] {

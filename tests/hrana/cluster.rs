@@ -1,13 +1,13 @@
 //! Transactions behind a load balancer, and when nodes die.
 
 use crate::kit::{LIMIT, Socket, Stream, create_table, execute, integer};
-use crate::support::group::Group;
+use crate::support::group::{Group, STEADY};
 use crate::support::poll;
 use crate::transactions::{begin, post};
 use serde_json::json;
 
 fn three(name: &str) -> (Group, Vec<u16>) {
-    let group = Group::start(name, 3, &[]);
+    let group = Group::start(name, 3, &STEADY);
     create_table(group.node(0));
     let ports = (0..3).map(|at| group.node(at).port()).collect();
     (group, ports)
@@ -57,7 +57,10 @@ fn a_stream_whose_node_dies_goes_on_only_if_it_had_nothing_to_lose() {
     moved.run("INSERT INTO t VALUES(3)");
     moved.baton = open.baton;
     for sql in ["INSERT INTO t VALUES(4)", "COMMIT"] {
-        let reply = moved.attempt(json!([execute(sql)]));
+        // 502 while the link to the dead node is not yet known to be broken.
+        let reply = poll("a verdict", LIMIT, || {
+            Some(moved.attempt(json!([execute(sql)]))).filter(|reply| reply.status != 502)
+        });
         assert_eq!((reply.status, &reply.json()["code"]), (400, &json!("STREAM_EXPIRED")));
     }
     moved.run("ROLLBACK");

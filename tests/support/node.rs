@@ -238,6 +238,13 @@ impl Node {
         String::from_utf8_lossy(&all[from..]).into_owned()
     }
 
+    /// Waits for this text in the log, which a thread of its own writes.
+    pub fn wait_for_log(&self, text: &str) {
+        poll(&format!("{text:?} in the log"), READY_LIMIT, || {
+            self.log().contains(text).then_some(())
+        });
+    }
+
     /// Runs statements (a JSON array) through `/db/execute` and returns `results`.
     ///
     /// # Panics

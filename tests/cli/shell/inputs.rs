@@ -132,8 +132,11 @@ fn no_escape_reaches_the_terminal_or_the_log() {
     assert!(place.shell(&["SELECT * FROM \"\x1b\""], "").errors.contains("table: \\x1b"));
     let slow = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200000)
                 SELECT sum(i + x) FROM n, \"a\x1b[32mb\"";
-    place.print(&[slow], "");
-    let is_logged = || place.node.log().contains("SCAN a\\x1b[32mb").then_some(());
+    // The slow query log drops lines when there are many.
+    let is_logged = || {
+        place.print(&[slow], "");
+        place.node.log().contains("SCAN a\\x1b[32mb").then_some(())
+    };
     poll("the plan in the log", Duration::from_secs(60), is_logged);
     assert!(!place.node.log().contains('\x1b'));
 }

@@ -53,7 +53,7 @@ fn a_single_file_works_in_reads_and_writes_and_after_a_restart() {
     assert_eq!(status(&node, "store.sqlite3.extensions"), path);
     assert_eq!(status(&node, "store.db_conf.extensions"), path);
     assert!(status(&node, "extensions.since_index").as_u64() > Some(0));
-    assert!(node.log().contains("loaded extensions: sample.so"));
+    node.wait_for_log("loaded extensions: sample.so");
     node.terminate();
     let node = node.launch().start();
     assert_works(&node, &["sample.so"]);

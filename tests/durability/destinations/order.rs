@@ -105,6 +105,7 @@ fn unrelated_clusters_leave_the_choice_to_the_operator() {
 
 #[test]
 fn a_restored_node_that_stops_at_once_has_sent_its_writes() {
+    crate::support::cores::alone();
     let site = Site::new(&continuous());
     back_up(&site.launch("old").start(), 1);
     site.restore_as("new", &[]).expect("a backup");

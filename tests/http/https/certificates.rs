@@ -115,7 +115,7 @@ fn an_old_certificate_is_served_with_an_alarm() {
         let server = Server::start(&pair.flags(), &trusting());
         let answer = curl(&["--cacert", &pki.path("ca.pem"), &server.url("/readyz")]);
         assert_eq!(answer.0, code, "{answer:?}");
-        assert!(server.node.log().contains(line), "{}", server.node.log());
+        server.node.wait_for_log(line);
         let status = get(&trusting(), &server.url("/status?key=http.tls"));
         let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
         let left = status["cert_days_left"].as_i64().expect("a number");
@@ -217,7 +217,7 @@ fn changed_files_are_used_without_a_failed_request() {
             text.contains("does not belong to the certificate").then_some(text)
         });
         assert!(problem.contains("used.key"), "{problem}");
-        assert!(server.node.log().contains("does not belong to the certificate"));
+        server.node.wait_for_log("does not belong to the certificate");
         assert_eq!(serial(), before);
         // The other half is found without a signal.
         std::fs::copy(&next.key, &used.key).expect("writable");
@@ -231,5 +231,5 @@ fn changed_files_are_used_without_a_failed_request() {
         load.join().expect("no request failed")
     });
     assert!(count > 10, "{count}");
-    assert!(server.node.log().contains("reloading certificate at"));
+    server.node.wait_for_log("reloading certificate at");
 }

@@ -55,6 +55,8 @@ class Cluster:
         raft = [f"127.0.0.1:{free_port()}" for _ in range(count)]
         if count > 1:
             flags += ["-bootstrap-expect", str(count), "-join", ",".join(raft)]
+            # A leader that loses its lease on a busy machine would make transactions conflict.
+            flags += [f"-raft-{name}-timeout=3s" for name in ("leader-lease", "heartbeat", "election")]
         self.nodes = [Node(server, "serve", str(folder / f"n{at}"), ["-node-id", f"n{at}", "-raft-addr", address, *flags], tls)
                       for at, address in enumerate(raft)]
         with concurrent.futures.ThreadPoolExecutor() as pool:
