@@ -479,7 +479,7 @@ impl ApplierThread {
         }
         // Some file systems need room to overwrite, and a failure in the middle would stop reads.
         let has_room = || self.state.space.level() == space::Level::Ample;
-        let squashed = self.writer.squash_wal(|| has_room() && self.note.may_set_back(last.index));
+        let squashed = self.writer.squash_wal(|| has_room() && self.note.may_set_back(last));
         let is_pinned = self.state.copy.pins.is_any();
         if let Err(fatal) = squashed.and_then(|()| self.writer.tidy_up(is_pinned)) {
             self.stop(&fatal);

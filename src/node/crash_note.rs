@@ -64,6 +64,8 @@ enum State {
     Damaged = 3,
     /// The same was the last end. Now no entry is being applied.
     RunningDamaged = 4,
+    /// The entry was applied, and the end of the process may have set the database back from it.
+    Squashed = 5,
 }
 
 /// An entry at which this process has ended before. It is not applied again before the other nodes
@@ -167,8 +169,10 @@ impl CrashNote {
 
     /// The end of this process may set the database back from `applied`, as a power cut would.
     /// False: that could not be noted.
-    pub(crate) fn may_set_back(&mut self, applied: Index) -> bool {
-        self.note.acknowledged = self.note.acknowledged.max(applied);
+    pub(crate) fn may_set_back(&mut self, applied: LogId) -> bool {
+        let acknowledged = self.note.acknowledged.max(applied.index);
+        self.note =
+            Note { state: State::Squashed, entry: applied, ends: 0, acknowledged, ..self.note };
         self.write().is_ok()
     }
 
@@ -191,6 +195,19 @@ impl CrashNote {
             log::warn!(target: "store", "{} cannot be removed: {error}", self.path.display());
         }
     }
+}
+
+/// An entry that the last process had applied, and that the database may lack: see
+/// [`CrashNote::may_set_back`]. It is told once, so that no start fails twice over it. After a power
+/// cut there is none, because far more may be missing.
+pub(super) fn take_set_back(data_dir: &Path) -> Option<LogId> {
+    let file = OpenOptions::new().read(true).write(true).open(data_dir.join(FILE)).ok()?;
+    let note = Note::read(&file);
+    if note.state != State::Squashed || note.boot != boot() {
+        return None;
+    }
+    file.write_all_at(&Note { state: State::Running, ..note }.encode(), 0).ok()?;
+    Some(note.entry)
 }
 
 /// The process ends because of the machine or an operator: notes that the current entry is not to
@@ -239,6 +256,7 @@ impl Note {
             2 => State::MachineFailed,
             3 => State::Damaged,
             4 => State::RunningDamaged,
+            5 => State::Squashed,
             _ => return None,
         };
         let entry = LogId { index: Index(number(8)), term: Term(number(16)) };

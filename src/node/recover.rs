@@ -131,7 +131,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`OpenError`]. Then nothing was changed, except that a torn end of the log was
-    /// cut off.
+    /// cut off, and that commits which the last process lost as it ended were applied again.
     pub fn open(lock: Lock, options: NodeOptions, origin: Origin) -> Result<Store, OpenError> {
         let path = options.data_dir.join(DATABASE_FILE);
         let (mut wal, found) = open_wal(lock, &options, &origin, path.exists())?;
@@ -150,7 +150,23 @@ impl Store {
             );
         }
         let writer = Database::new(writer, writer_options);
-        Ok(Store { wal, found, writer, options, origin, skip, skips: Skips::default() })
+        let mut store =
+            Store { wal, found, writer, options, origin, skip, skips: Skips::default() };
+        store.undo_set_back()?;
+        Ok(store)
+    }
+
+    /// A process that ends while it squashes SQLite's WAL loses commits that clients may have read.
+    /// Without a leader nobody would say that they are committed, and reads would show the past.
+    fn undo_set_back(&mut self) -> Result<(), OpenError> {
+        let Some(goal) = crash_note::take_set_back(&self.options.data_dir) else { return Ok(()) };
+        let applied = self.writer.applied().id.index;
+        let is_lost = goal.index > applied && self.wal.id_at(goal.index)? == Some(goal);
+        if is_lost && self.writer.lack().is_none() {
+            log::info!(target: "store", "applying the entries after {applied} up to {goal} again");
+            self.apply_up_to(goal.index)?;
+        }
+        Ok(())
     }
 
     pub fn cluster(&self) -> ClusterId {
@@ -226,6 +242,11 @@ impl Store {
     }
 
     fn apply_all(&mut self) -> Result<(), OpenError> {
+        self.apply_up_to(self.found.last.index)
+    }
+
+    /// Treats the log up to `commit` as committed.
+    fn apply_up_to(&mut self, commit: Index) -> Result<(), OpenError> {
         let Store { wal, found, writer, .. } = self;
         let applied = writer.applied().id.index;
         // A later entry may say that an earlier one must fail.
@@ -234,9 +255,12 @@ impl Store {
             skips.scan(entry);
             Ok(())
         })?;
-        let mut skipped = skips.decided(found.last.index, applied);
+        let mut skipped = skips.decided(commit, applied);
         skipped.extend(self.skip);
         each_entry_after(wal, found, applied, |entry| {
+            if entry.id.index > commit {
+                return Ok(());
+            }
             if skipped.contains(&entry.id) {
                 let command = Command::decode(&entry.payload).ok();
                 writer.skip(entry.id, command.as_ref())?;

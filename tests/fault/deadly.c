@@ -3,6 +3,8 @@
  *
  *   DEADLY_TEXT  the text
  *   DEADLY_PATH  a piece of the file's path
+ *
+ * Without a text, it ends the process in the middle of the first write that goes back into the file.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -14,15 +16,24 @@
 #include <sys/types.h>
 #include <unistd.h>
 
-static void look(int fd, const void *data, size_t size) {
+static void look(int fd, const void *data, size_t size, off64_t at) {
+    static off64_t end;
     const char *text = getenv("DEADLY_TEXT"), *piece = getenv("DEADLY_PATH");
-    if (!text || !piece || !memmem(data, size, text, strlen(text))) return;
+    if (!piece || (text && !memmem(data, size, text, strlen(text)))) return;
     char link[64], path[PATH_MAX];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t n = readlink(link, path, sizeof path - 1);
     if (n < 0) return;
     path[n] = 0;
-    if (strstr(path, piece)) raise(SIGKILL);
+    if (!strstr(path, piece)) return;
+    if (!text) {
+        if (at == 0 || at >= end) {
+            end = at + size;
+            return;
+        }
+        if (lseek(fd, at, SEEK_SET) < 0 || write(fd, data, size / 2) < 0) abort();
+    }
+    raise(SIGKILL);
 }
 
 #define REAL(name) \
@@ -31,12 +42,12 @@ static void look(int fd, const void *data, size_t size) {
 
 ssize_t pwrite(int fd, const void *data, size_t size, off_t at) {
     REAL(pwrite);
-    look(fd, data, size);
+    look(fd, data, size, at);
     return real(fd, data, size, at);
 }
 
 ssize_t pwrite64(int fd, const void *data, size_t size, off64_t at) {
     REAL(pwrite64);
-    look(fd, data, size);
+    look(fd, data, size, at);
     return real(fd, data, size, at);
 }

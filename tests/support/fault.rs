@@ -86,12 +86,14 @@ pub fn shift_clock(launch: Launch, seconds: i64) -> Launch {
 
 /// Makes a launch kill its process at the moment when it writes `text` to its database.
 pub fn make_deadly(launch: Launch, text: &str) -> Launch {
+    kill_while_squashing(launch).env("DEADLY_TEXT", text)
+}
+
+/// Makes a launch kill its process while it first rewrites a part of SQLite's WAL.
+pub fn kill_while_squashing(launch: Launch) -> Launch {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     let shim = SHIM.get_or_init(|| compiled("deadly"));
-    launch
-        .env("LD_PRELOAD", shim.as_os_str())
-        .env("DEADLY_TEXT", text)
-        .env("DEADLY_PATH", "/db.sqlite-wal")
+    launch.env("LD_PRELOAD", shim.as_os_str()).env("DEADLY_PATH", "/db.sqlite-wal")
 }
 
 fn shim() -> &'static Path {
