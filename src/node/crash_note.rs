@@ -198,8 +198,8 @@ impl CrashNote {
 }
 
 /// An entry that the last process had applied, and that the database may lack: see
-/// [`CrashNote::may_set_back`]. It is told once, so that no start fails twice over it. After a power
-/// cut there is none, because far more may be missing.
+/// [`CrashNote::may_set_back`]. It is told once, so that no start fails twice over it. After a
+/// power cut there is none, because far more may be missing.
 pub(super) fn take_set_back(data_dir: &Path) -> Option<LogId> {
     let file = OpenOptions::new().read(true).write(true).open(data_dir.join(FILE)).ok()?;
     let note = Note::read(&file);

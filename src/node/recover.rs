@@ -67,7 +67,11 @@ impl fmt::Display for OpenError {
 impl OpenError {
     /// Whether this node's files are the cause. Then the other nodes can give it new ones.
     pub fn is_damage(&self) -> bool {
-        !matches!(self, OpenError::Io(_) | OpenError::Setup(_))
+        match self {
+            OpenError::Io(_) | OpenError::Setup(_) => false,
+            OpenError::Database(error) => !error.is_of_full_disk(),
+            OpenError::Wal(_) | OpenError::Mismatch(_) => true,
+        }
     }
 }
 
@@ -159,10 +163,12 @@ impl Store {
     /// A process that ends while it squashes SQLite's WAL loses commits that clients may have read.
     /// Without a leader nobody would say that they are committed, and reads would show the past.
     fn undo_set_back(&mut self) -> Result<(), OpenError> {
+        if self.writer.lack().is_some() {
+            return Ok(());
+        }
         let Some(goal) = crash_note::take_set_back(&self.options.data_dir) else { return Ok(()) };
         let applied = self.writer.applied().id.index;
-        let is_lost = goal.index > applied && self.wal.id_at(goal.index)? == Some(goal);
-        if is_lost && self.writer.lack().is_none() {
+        if goal.index > applied && self.wal.id_at(goal.index)? == Some(goal) {
             log::info!(target: "store", "applying the entries after {applied} up to {goal} again");
             self.apply_up_to(goal.index)?;
         }
