@@ -10,7 +10,7 @@ use super::raft_thread::RaftThread;
 use crate::command::codec;
 use crate::sys::busy_poll::Polling;
 use parking_lot::{Condvar, Mutex};
-use raft::{Append, EntryKind};
+use raft::{Append, EntryKind, Index};
 use std::time::Instant;
 
 /// Where the applier waits for the log. The raft thread closes it, and the WAL thread opens it.
@@ -80,5 +80,12 @@ impl RaftThread {
             since,
         });
         Some(ApplierInput::Committed(entries.collect()))
+    }
+
+    /// What a read on any node must see, if the replica says `commit`. When a second voter is added
+    /// during the sync, the replica waits for it, but the entries are applied and acknowledged.
+    /// They are safe, because that voter cannot lead without this one.
+    pub(super) fn readable(&self, commit: Index) -> Index {
+        commit.max(self.state.applier.applied.get())
     }
 }

@@ -30,6 +30,8 @@ mod raft_admin;
 pub mod raft_peers;
 mod raft_proposals;
 pub mod raft_thread;
+#[cfg(test)]
+mod raft_thread_tests;
 mod raft_turns;
 pub mod recover;
 pub mod replay;
@@ -40,8 +42,6 @@ pub mod space;
 pub mod spawn;
 pub mod state;
 pub mod status;
-#[cfg(test)]
-mod stop_tests;
 pub mod suspect;
 pub(crate) mod upgrade;
 pub mod verify;

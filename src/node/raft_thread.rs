@@ -472,7 +472,7 @@ impl RaftThread {
 
     fn answer_reads(&mut self, effects: &Effects) {
         for (token, index) in &effects.readable {
-            (self.take_read(*token).done)(Ok(*index));
+            (self.take_read(*token).done)(Ok(self.readable(*index)));
         }
         for token in &effects.failed_reads {
             (self.take_read(*token).done)(Err(NodeError::NotLeader));

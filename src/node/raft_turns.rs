@@ -68,7 +68,7 @@ impl RaftThread {
     /// `done` gets the index that the transaction's snapshot must have.
     pub(super) fn ask_for_turn(&mut self, id: u64, done: ReadDone) {
         if self.turns.queue.len() >= QUEUE_MAX {
-            return done(Ok(self.replica.commit()));
+            return done(Ok(self.readable(self.replica.commit())));
         }
         self.turns.queue.push_back(Asked { id, since: Instant::now(), done });
         if self.turns.current.is_none() {
@@ -80,7 +80,7 @@ impl RaftThread {
     pub(super) fn end_turn(&mut self, id: u64) {
         while let Some(at) = self.turns.queue.iter().position(|asked| asked.id == id) {
             let asked = self.turns.queue.remove(at).expect("just found");
-            (asked.done)(Ok(self.replica.commit()));
+            (asked.done)(Ok(self.readable(self.replica.commit())));
         }
         if self.turns.is_of(id) {
             self.next_turn();
@@ -90,7 +90,7 @@ impl RaftThread {
     /// The writes that have waited go first. So none waits for more than one turn.
     fn next_turn(&mut self) {
         if let Some(done) = self.turns.current.take().and_then(|turn| turn.done) {
-            done(Ok(self.replica.commit()));
+            done(Ok(self.readable(self.replica.commit())));
         }
         self.proposals.release();
         self.turns.current = self.turns.queue.pop_front().map(|Asked { id, done, .. }| {
@@ -108,7 +108,7 @@ impl RaftThread {
         let now = Instant::now();
         while self.turns.queue.front().is_some_and(|asked| now >= asked.since + TURN_WAIT_MAX) {
             let asked = self.turns.queue.pop_front().expect("just looked at");
-            (asked.done)(Ok(self.replica.commit()));
+            (asked.done)(Ok(self.readable(self.replica.commit())));
         }
         if now >= ends {
             self.next_turn();

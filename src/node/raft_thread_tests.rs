@@ -1,5 +1,5 @@
-//! The raft thread's end, with every inbox full. Prevents: a stop that waits for ever, a client
-//! that never gets an answer.
+//! The raft thread alone: the tests play the other threads. Prevents: a stop that waits for ever, a
+//! client that never gets an answer, a read that misses an acknowledged write.
 
 use super::applier_thread::{ApplierInput, Committed};
 use super::clock::EntryClock;
@@ -18,7 +18,7 @@ use raft::{
 use std::io;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -114,4 +114,42 @@ fn a_stop_with_full_inboxes_ends_and_answers_everybody() {
     for _ in 0..PROPOSALS {
         assert_eq!(answer_rx.recv_timeout(LIMIT).expect("an answer"), Err(NodeError::Stopped));
     }
+}
+
+#[test]
+fn a_read_index_covers_what_was_applied_before_the_replica_counts_it_as_committed() {
+    let ((raft_tx, raft_rx), (wal_tx, wal_rx)) = (inbox(8), inbox(8));
+    let (applier_tx, _applier_rx) = inbox(8);
+    let state = Arc::new(NodeState::default());
+    let raft = RaftThread::new(
+        replica(),
+        raft_rx,
+        Outbox::new(wal_tx, applier_tx),
+        Arc::clone(&state),
+        EntryClock::new(0, 0),
+        bounds(),
+        PeerNotes::new(Box::new(NoPeers), false),
+    );
+    thread::spawn(move || raft.run());
+    let durable_tx = raft_tx.clone();
+    thread::spawn(move || {
+        while let Some(WalInput::Append(raft::Append { seq, last, .. })) = wal_rx.recv() {
+            let _ = durable_tx.send(RaftInput::Durable { seq, last, log_bytes: 0 });
+        }
+    });
+    let read_index = || {
+        let (done_tx, done_rx) = bounded(1);
+        raft_tx.send(RaftInput::ReadIndex(Box::new(move |it| drop(done_tx.send(it))))).unwrap();
+        done_rx.recv_timeout(LIMIT).expect("an answer")
+    };
+    let began = Instant::now();
+    let commit = loop {
+        match read_index() {
+            Ok(commit) => break commit,
+            Err(error) => assert!(began.elapsed() < LIMIT, "{error:?}"),
+        }
+    };
+    state.applier.applied.publish(commit.next());
+    assert_eq!(read_index(), Ok(commit.next()));
+    raft_tx.send(RaftInput::Stop).unwrap();
 }
