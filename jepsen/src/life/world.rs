@@ -75,6 +75,8 @@ struct World<'a> {
     ledger: Ledger,
     /// The kind of the last backup that was reported, while the bucket has it.
     saved: Option<Backup>,
+    /// Since that report, the nodes have run with the other destination.
+    has_switched: bool,
     webhook: Webhook,
     /// Whether the webhook has read the table and relies on getting all changes since.
     is_subscribed: bool,
@@ -103,6 +105,7 @@ impl<'a> World<'a> {
             index: 0,
             ledger: Ledger::default(),
             saved: None,
+            has_switched: false,
             webhook: Webhook::start(),
             is_subscribed: false,
             follower: None,
@@ -146,7 +149,8 @@ impl<'a> World<'a> {
         self.cluster.members[self.writes as usize % self.cluster.members.len()].http_port
     }
 
-    /// Writes the configuration file for a kind of backup. All kinds share one bucket.
+    /// Writes the configuration file for a kind of backup. The bucket holds two destinations: that
+    /// of the periodic kinds, and that of the continuous ones.
     fn configuration(&self, backup: Backup) -> PathBuf {
         let mut keys = match backup {
             Backup::Single => json!({"verify": true}),
@@ -173,6 +177,9 @@ impl<'a> World<'a> {
     fn configure(&mut self) {
         self.running = self.wanted;
         let Settings { backup, cdc, changes } = self.running;
+        self.has_switched |= backup
+            .zip(self.saved)
+            .is_some_and(|(now, saved)| now.is_continuous() != saved.is_continuous());
         let mut flags = self.setting.flags.clone();
         flags.extend(
             backup.map(|backup| format!("-auto-backup={}", self.configuration(backup).display())),
@@ -292,7 +299,7 @@ impl<'a> World<'a> {
         let Some(backup) = self.running.backup else { return 0 };
         let index = operator::backed_up(&self.cluster, backup.is_continuous());
         if self.ledger.reported(index) {
-            self.saved = Some(backup);
+            (self.saved, self.has_switched) = (Some(backup), false);
         }
         index
     }
@@ -360,8 +367,12 @@ impl<'a> World<'a> {
             identity.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap_or_default();
         let moment = index.map(|index| [format!("-cluster={id}"), format!("-to-index={index}")]);
         (0..self.cluster.members.len()).for_each(|at| self.cluster.wipe(at));
+        let saved = self.saved.expect("a backup was reported");
+        if std::mem::take(&mut self.has_switched) {
+            self.clear_other_destination(saved);
+        }
         self.configure();
-        let source = self.configuration(self.saved.expect("a backup was reported"));
+        let source = self.configuration(saved);
         self.cluster.has_founder = !at_start;
         if at_start {
             self.cluster.plan.flags.push(format!("-auto-restore={}", source.display()));
@@ -386,6 +397,19 @@ impl<'a> World<'a> {
         // A new cluster without the flag cannot know of the receiver.
         self.is_subscribed &= self.running.cdc == Some(Cdc::On);
         Ok(())
+    }
+
+    /// It may hold a backup that no node lived to report. A cluster that is restored without
+    /// knowing it would rightly be asked later which of the two is wanted.
+    fn clear_other_destination(&self, saved: Backup) {
+        for entry in fs::read_dir(self.path("bucket")).into_iter().flatten().flatten() {
+            let removed = match (entry.path().is_dir(), saved.is_continuous()) {
+                (true, false) => fs::remove_dir_all(entry.path()),
+                (false, true) => fs::remove_file(entry.path()),
+                _ => Ok(()),
+            };
+            removed.expect("the directory of the run is writable");
+        }
     }
 
     /// Empties the bucket under an idle cluster, which must fill it again.
