@@ -27,23 +27,24 @@ pub fn name(cluster: ClusterId) -> String {
 }
 
 /// The record of a cluster that has run since `since_us` at least. `empty_at`: nobody had written
-/// up to this index.
+/// up to this index. Also tells whether the record is pending: the cluster has no base backup yet.
 pub fn record(
     place: &Place,
     cluster: ClusterId,
     origin: Option<&Origin>,
     since_us: i64,
     empty_at: Option<Index>,
-) -> Result<String, Error> {
+) -> Result<(String, bool), Error> {
     let (all, cluster) = (read(place, &[])?, cluster.to_string());
-    let began_us = all.iter().find(|it| it.cluster == cluster).map_or(since_us, |it| it.began_us);
+    let own = all.iter().find(|it| it.cluster == cluster);
     let record = json!({
         "format": FORMAT,
         "replaces": lineage::replaced_by(&cluster, origin, &all),
-        "began_us": began_us,
+        "began_us": own.map_or(since_us, |it| it.began_us),
         "empty_at": empty_at.map(|index| index.0),
+        "pending": own.is_none(),
     });
-    Ok(record.to_string())
+    Ok((record.to_string(), own.is_none()))
 }
 
 /// What is read of one cluster. Names stand with the times when they were stored.
@@ -99,11 +100,16 @@ fn find(place: &Place) -> Result<BTreeMap<ClusterId, Found>, Error> {
     for entry in list(TIMELINES)? {
         let cluster = entry.name.strip_prefix(TIMELINES).and_then(|it| it.strip_suffix(".json"));
         let Some(cluster) = cluster.and_then(parse_cluster) else { continue };
-        // A cluster that has lost its base backups must not silently give way to its ancestor.
-        if clusters.contains_key(&cluster) || !list(&format!("{PAGES}{cluster}/"))?.is_empty() {
+        // A cluster that has lost its base backups must not silently give way to its ancestor. One
+        // that never completed its first must.
+        let has_base = clusters.contains_key(&cluster);
+        if has_base || !list(&format!("{PAGES}{cluster}/"))?.is_empty() {
             let record = place.read_if_permitted(&entry.name, RECORD_BYTES_MAX)?;
-            let record = record.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-            clusters.entry(cluster).or_default().record = record.unwrap_or_default();
+            let record: Value =
+                record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+            if has_base || record["pending"] != true {
+                clusters.entry(cluster).or_default().record = record;
+            }
         }
     }
     Ok(clusters)

@@ -1,6 +1,7 @@
 //! A restore gives the newest data, or lists the choices.
 
 use super::*;
+use crate::support::fault::Fault;
 use crate::support::group::Group;
 use std::time::UNIX_EPOCH;
 
@@ -47,6 +48,29 @@ fn rescued_rows_are_newer_than_the_abandoned_history() {
     back_up(&old, 2);
     assert_eq!(choices(&site), [2, 3]);
     wait_for_alarms(&old, "a restore would not choose this cluster");
+}
+
+#[test]
+fn a_cluster_gives_way_to_its_ancestor_only_if_it_never_completed_a_backup() {
+    let site = Site::new(&continuous());
+    back_up(&site.launch("old").start(), 3);
+    let old_bases = site.files("nas/db/bases");
+    site.restore_as("new", &[]).expect("a backup");
+    let fault =
+        Fault { call: "write", path: "/bases/", errno: libc::EIO, sticky: true, short: false };
+    let (faulty, armed) = fault.add_to(site.launch("new"), site.dir.path(), 1, true);
+    let node = faulty.start();
+    poll("the first base backup to fail", LIMIT, || armed.fired());
+    drop(node);
+    assert_eq!(site.restore(&[]), Ok(3));
+
+    back_up(&site.launch("new").start(), 5);
+    assert_eq!(site.restore(&[]), Ok(5));
+    for base in site.files("nas/db/bases").iter().filter(|it| !old_bases.contains(it)) {
+        std::fs::remove_file(site.path(base)).expect("it is there");
+    }
+    let said = site.restore(&[]).expect_err("the newest data are lost");
+    assert!(said.contains("there is no complete backup of cluster"), "{said}");
 }
 
 /// The rows of each backup that a refused restore offers.

@@ -145,8 +145,11 @@ impl Archivist {
         }
         // The next leader goes on after the newest base. So nothing before it may be missing.
         self.send_log(known)?;
-        self.send_timeline(&sending.name)?;
+        let is_pending = self.send_timeline(&sending.name)?;
         self.calls.put(&sending.name.text(), &sending.description())?;
+        if is_pending {
+            self.send_timeline(&sending.name)?;
+        }
         counters::NUM_BASES.add(1);
         let applied = sending.name.applied;
         log::info!(
@@ -176,14 +179,16 @@ impl Archivist {
     }
 
     /// Comes before the description, so that no base backup is ever without its ancestry.
-    fn send_timeline(&mut self, base: &BaseName) -> Result<(), Failure> {
+    /// True: the record is pending, and must be sent again after the description.
+    fn send_timeline(&mut self, base: &BaseName) -> Result<bool, Failure> {
         let (place, origin) = (self.archive.place(), Origin::read(&self.dir, base.cluster));
         let is_empty = self.node.state().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());
         let record = || timeline::record(&place, base.cluster, origin.as_ref(), since_us, empty_at);
-        let record = self.calls.report.watched(record)?;
-        Ok(self.calls.put(&timeline::name(base.cluster), record.as_bytes())?)
+        let (record, is_pending) = self.calls.report.watched(record)?;
+        self.calls.put(&timeline::name(base.cluster), record.as_bytes())?;
+        Ok(is_pending)
     }
 
     /// What is left of `base_interval`, counted from the last write in this base backup.
