@@ -7,6 +7,16 @@ use ferrolite::backup::continuous::catalog::Catalog;
 use raft::Index;
 use serde_json::json;
 
+/// Call it after the first write. A base backup from before that is soon replaced, and segments are
+/// never merged across a base backup.
+fn wait_for_lasting_base(group: &Group) -> Index {
+    let written = status(group.node(0), "store.db_applied_index").as_u64().expect("a number");
+    poll("a copy with the table", LIMIT, || {
+        let copied = status(group.node(0), "continuous_backups.copy_index").as_u64()?;
+        (copied >= written).then_some(Index(copied))
+    })
+}
+
 /// A year of small objects could not be listed.
 #[test]
 fn small_objects_of_the_log_become_one() {
@@ -14,8 +24,7 @@ fn small_objects_of_the_log_become_one() {
     let (flag, dir) = configure(scratch.path(), &json!({"lag": "100ms"}));
     let group = Group::start("any-moment-joined-nodes", 1, &[flag.as_str()]);
     group.node(0).execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
-    let oldest = applied(&group);
-    wait_until_sent(&group, oldest);
+    let oldest = wait_for_lasting_base(&group);
     let text = "x".repeat(1_000_000);
     let mut seen = Seen::new();
     for _ in 0..12 {
@@ -39,10 +48,7 @@ fn a_place_that_refuses_to_delete_raises_an_alarm() {
     let (flag, dir) = configure(scratch.path(), &json!({"lag": "100ms"}));
     let group = Group::start("undeleted-nodes", 1, &[flag.as_str()]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
-    poll("a copy with the table", LIMIT, || {
-        let copied = status(group.node(0), "continuous_backups.copy_index");
-        (copied.as_u64()? >= applied(&group).0).then_some(())
-    });
+    wait_for_lasting_base(&group);
     group.node(0).execute(r#"["INSERT INTO t VALUES(1)"]"#);
     wait_until_sent(&group, applied(&group));
     let catalog = Catalog::read(&*place(&dir).storage).expect("the place answers");
