@@ -1,6 +1,7 @@
 //! Small files in the data directory that decide how a node starts. A file is written completely or
 //! not at all, and it survives a power failure.
 
+use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
@@ -10,6 +11,9 @@ use std::path::Path;
 /// # Errors
 /// Any I/O error. `dir` then holds the old file or the new one.
 pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    // Two threads that replace the same file would share the temporary one.
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock();
     let fresh = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&fresh)?;
     file.write_all(bytes)?;
@@ -44,5 +48,24 @@ pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>
             Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large"))
         }
         Ok(_) => std::fs::read_to_string(&path).map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_may_replace_the_same_file() {
+        let scratch = crate::db::tests::Scratch::new();
+        let dir = scratch.dir();
+        std::thread::scope(|scope| {
+            for text in ["a", "bb", "ccc"] {
+                scope.spawn(move || {
+                    (0..50).for_each(|_| replace(dir, "f", text.as_bytes()).unwrap())
+                });
+            }
+        });
+        assert!(matches!(read(dir, "f", 9).unwrap().as_deref(), Some("a" | "bb" | "ccc")));
     }
 }
