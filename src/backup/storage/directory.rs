@@ -1,10 +1,11 @@
 //! Objects as files in a directory, which may lie on a file server.
 //!
 //! An object is written to a file `.upload-*`, synced and renamed, so that nobody sees half of it.
-//! Its metadata lies beside it in `.NAME.meta`. That file is removed before the object is replaced
-//! and written after it: after a crash the metadata may be missing, but it never belongs to another
-//! object. Objects without metadata have no such file. Those of the newest backup may stand in
-//! `METADATA.json` instead, which scripts for rqlite read.
+//! Its metadata lies beside it in `.NAME.meta`. That file is removed before the object is replaced,
+//! so that it never belongs to another object. The new one waits as `.NAME.next` until the object
+//! is there, and counts after a crash if it names the object's time. Objects without metadata have
+//! no such file. Those of the newest backup may stand in `METADATA.json` instead, which scripts for
+//! rqlite read.
 
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
 use crate::sys::cancel::Cancel;
@@ -110,7 +111,14 @@ impl Storage for Directory {
             .map_err(|error| failure(dir, &error))?;
         let temporary = Temporary::new(dir)?;
         let written = self.write(&temporary.0, content, bytes, until)?;
-        let beside = metadata_path(&path);
+        let (beside, next) = (metadata_path(&path, "meta"), metadata_path(&path, "next"));
+        if !metadata.is_empty() {
+            let modified = modified_ns(&temporary.0);
+            let text = json!({ "bytes": written, "metadata": metadata, "modified": modified });
+            let temporary = Temporary::new(dir)?;
+            self.write(&temporary.0, &mut text.to_string().as_bytes(), None, None)?;
+            std::fs::rename(&temporary.0, &next).map_err(|error| failure(&next, &error))?;
+        }
         let publish = || {
             remove(&beside)?;
             std::fs::rename(&temporary.0, &path)?;
@@ -118,10 +126,7 @@ impl Storage for Directory {
         };
         publish().map_err(|error| failure(&path, &error))?;
         if !metadata.is_empty() {
-            let text = json!({ "bytes": written, "metadata": metadata }).to_string();
-            let temporary = Temporary::new(dir)?;
-            self.write(&temporary.0, &mut text.as_bytes(), None, None)?;
-            std::fs::rename(&temporary.0, &beside)
+            std::fs::rename(&next, &beside)
                 .and_then(|()| sync_directory(dir))
                 .map_err(|error| failure(&beside, &error))?;
         }
@@ -191,7 +196,8 @@ impl Storage for Directory {
     fn delete(&self, name: &str, _timeout: Duration) -> Result<(), Error> {
         let path = self.path(name)?;
         remove(&path)
-            .and_then(|()| remove(&metadata_path(&path)))
+            .and_then(|()| remove(&metadata_path(&path, "meta")))
+            .and_then(|()| remove(&metadata_path(&path, "next")))
             .map_err(|error| failure(&path, &error))
     }
 
@@ -253,14 +259,23 @@ fn parent(path: &Path) -> &Path {
     path.parent().expect("an object lies in the directory of its place")
 }
 
-fn metadata_path(path: &Path) -> PathBuf {
+fn metadata_path(path: &Path, extension: &str) -> PathBuf {
     let name = path.file_name().expect("an object has a name").to_string_lossy();
-    path.with_file_name(format!(".{name}.meta"))
+    path.with_file_name(format!(".{name}.{extension}"))
+}
+
+fn modified_ns(path: &Path) -> Option<u64> {
+    let modified = std::fs::metadata(path).ok()?.modified().ok()?;
+    modified.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }
 
 /// The metadata of an object of this size. `None` if somebody else has written the object.
 fn read_metadata(path: &Path, bytes: u64) -> Option<Metadata> {
-    let mut found = read_json(&metadata_path(path)).or_else(|| {
+    let next = || {
+        let (next, modified) = (read_json(&metadata_path(path, "next"))?, modified_ns(path)?);
+        (next["modified"] == modified).then_some(next)
+    };
+    let mut found = read_json(&metadata_path(path, "meta")).or_else(next).or_else(|| {
         let described = read_json(&path.with_file_name(DESCRIPTION))?;
         let (name, earlier) = (path.file_name()?.to_str(), described["earlier"].as_array());
         let mut all = std::iter::once(&described).chain(earlier.into_iter().flatten());
@@ -492,5 +507,20 @@ mod tests {
         std::fs::write(scratch.0.join("file"), "").expect("a file");
         let error = storage.probe("file/a", LIMIT).expect_err("a file is no directory");
         assert_eq!(error.kind(), ErrorKind::Refused, "{error}");
+    }
+
+    #[test]
+    fn an_object_keeps_its_metadata_if_the_upload_ends_between_the_two_renames() {
+        let scratch = crate::db::tests::Scratch::new();
+        let (dir, limit) = (scratch.dir(), Duration::from_secs(60));
+        let storage = Directory::new(dir.to_owned(), Cancel::default());
+        let metadata = Metadata::from([("index".to_owned(), "7".to_owned())]);
+        storage.put("db", &mut &b"data"[..], None, &metadata, limit).unwrap();
+        std::fs::rename(dir.join(".db.meta"), dir.join(".db.next")).unwrap();
+        let found = || storage.head("db", limit).unwrap().unwrap().metadata;
+        assert_eq!(found(), metadata);
+        // Before the first rename, an older object of the same size is there.
+        File::open(dir.join("db")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(found(), Metadata::new());
     }
 }
