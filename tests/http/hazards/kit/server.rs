@@ -203,6 +203,8 @@ impl Server {
             // By default, glibc keeps large freed blocks in the arena of every thread. The tests
             // measure only the memory that the engine uses.
             .envs([("MALLOC_ARENA_MAX", "2"), ("MALLOC_MMAP_THRESHOLD_", "1048576")])
+            // A backtrace would load the debug information of the whole test program.
+            .env("RUST_BACKTRACE", "0")
             .env(ASKED, format!("on=1 {settings}"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
