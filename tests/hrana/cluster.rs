@@ -68,6 +68,19 @@ fn a_stream_whose_node_dies_goes_on_only_if_it_had_nothing_to_lose() {
 }
 
 #[test]
+fn a_begin_whose_response_was_lost_does_not_stop_its_stream() {
+    let (_group, ports) = three("lost-begin");
+    let mut stream = Stream::over(&ports);
+    stream.run("SELECT 1");
+    assert_eq!(stream.attempt(json!([execute("BEGIN")])).status, 200);
+    // The third of them reaches the node that holds the orphaned transaction.
+    for value in 1..=3 {
+        stream.run(&format!("INSERT INTO t VALUES({value})"));
+    }
+    assert_eq!(integer(&stream.run("SELECT count(*) FROM t")), 3);
+}
+
+#[test]
 fn a_commit_can_be_repeated_on_any_node_after_its_node_has_died() {
     let (mut group, _) = three("repeated-commits");
     let holder = group.leader();

@@ -1,7 +1,7 @@
 //! Hrana over HTTP on one node: the forms of answers, and batons.
 
 use crate::kit::{LIMIT, Server, Stream, execute, integer, open_transactions};
-use crate::support::{Node, poll};
+use crate::support::{Node, Reply, poll};
 use serde_json::{Value, json};
 
 #[test]
@@ -215,6 +215,33 @@ fn a_wrong_or_used_baton_is_refused_and_harms_no_stream() {
     assert_eq!(server.count(), 1);
     other.baton = current;
     assert_eq!(other.attempt(json!([execute("COMMIT")])).text(), is_used);
+}
+
+#[test]
+fn a_client_that_has_missed_a_response_rolls_back_and_goes_on() {
+    let server = Server::start(&[]);
+    let (mut stream, mut other) = (Stream::of(&server.node), Stream::of(&server.node));
+    let describe = |sql| json!([{"type": "describe", "sql": sql}]);
+    let is_refused = |reply: Reply| reply.text() == "Received a baton that has already been used";
+    stream.run("PRAGMA foreign_keys = off");
+    for (missed, count) in [("INSERT INTO t VALUES(2)", 0), ("COMMIT", 1)] {
+        stream.run("BEGIN");
+        other.baton = stream.baton.clone();
+        stream.run("INSERT INTO t VALUES(1)");
+        assert_eq!(stream.attempt(json!([execute(missed)])).status, 200);
+        assert!(is_refused(other.attempt(json!([execute("ROLLBACK")]))), "an older baton");
+        for sql in ["INSERT INTO t VALUES(3)", "COMMIT", "ROLLBACK TO s"] {
+            assert!(is_refused(stream.attempt(describe(sql))), "{sql}");
+            assert!(is_refused(stream.attempt(json!([execute(sql)]))), "{sql}");
+        }
+        stream.send(describe("ROLLBACK"));
+        stream.run("ROLLBACK");
+        assert_eq!((server.count(), open_transactions(&server.node)), (count, 0));
+    }
+    assert_eq!(stream.attempt(json!([execute("INSERT INTO t VALUES(4)")])).status, 200);
+    assert!(is_refused(stream.attempt(json!([execute("INSERT INTO t VALUES(5)")]))));
+    stream.send(describe("PRAGMA foreign_keys"));
+    assert_eq!((integer(&stream.run("PRAGMA foreign_keys")), server.count()), (0, 2));
 }
 
 #[test]

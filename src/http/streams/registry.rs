@@ -81,7 +81,7 @@ impl Registry {
     /// This node remembers that it was used.
     pub fn spend(self: &Arc<Self>, ticket: &Ticket) -> Result<(), Refusal> {
         let mut state = self.state.lock();
-        if state.is_spent(ticket) || state.held.contains_key(&ticket.id) {
+        if state.is_spent(ticket) {
             return Err(Refusal::Used);
         }
         state.spend(ticket);
@@ -116,6 +116,21 @@ impl Registry {
         Ok((stream, Lease { registry: Some(Arc::clone(self)), id: ticket.id }))
     }
 
+    /// Ends the stream if `ticket` is the last one that it has used, and says whether it is. A
+    /// request that still runs is not interrupted.
+    pub fn abandon(&self, ticket: &Ticket, user: &Credentials) -> bool {
+        let mut state = self.state.lock();
+        let last_used = match state.held.get(&ticket.id) {
+            Some(entry) if entry.user != *user => None,
+            Some(entry) => entry.sequence.checked_sub(entry.stream.is_some().into()),
+            None => state.last_spent(&ticket.id),
+        };
+        let is_last = last_used == Some(ticket.sequence);
+        let ended = is_last.then(|| state.held.remove(&ticket.id));
+        drop(state);
+        ended.is_some()
+    }
+
     /// Keeps a stream until `ticket` comes. A new stream has no lease.
     ///
     /// # Errors
@@ -129,9 +144,11 @@ impl Registry {
     ) -> Result<(), Full> {
         let is_known = lease.is_some_and(|mut lease| lease.registry.take().is_some());
         let mut state = self.state.lock();
-        // The id is taken if a client has used one baton on two requests at once.
-        if !is_known && (state.held.len() >= STREAMS_MAX || state.held.contains_key(&ticket.id)) {
-            drop(state);
+        // It was abandoned while its request ran.
+        if is_known && !state.held.contains_key(&ticket.id) {
+            return Ok(());
+        }
+        if !is_known && state.held.len() >= STREAMS_MAX {
             return Err(Full);
         }
         let (user, sequence, since) = (user.clone(), ticket.sequence, Instant::now());
@@ -171,11 +188,12 @@ impl Registry {
 }
 
 impl State {
+    fn last_spent(&self, id: &StreamId) -> Option<u32> {
+        self.spent.iter().filter_map(|spent| spent.get(id).copied()).max()
+    }
+
     fn is_spent(&self, ticket: &Ticket) -> bool {
-        self.spent
-            .iter()
-            .filter_map(|spent| spent.get(&ticket.id))
-            .any(|last| ticket.sequence <= *last)
+        self.last_spent(&ticket.id).is_some_and(|last| ticket.sequence <= last)
     }
 
     fn spend(&mut self, ticket: &Ticket) {

@@ -14,10 +14,12 @@ class Balancer(socketserver.ThreadingTCPServer):
     def __init__(self, ports):
         super().__init__(("127.0.0.1", 0), Relay)
         self.ports, self.turns, self.port = ports, itertools.count(), self.server_address[1]
+        # The turns whose HTTP request reaches a node, but whose response is lost.
+        self.losses = range(0)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
-    def connect(self):
-        first = next(self.turns) % len(self.ports)
+    def connect(self, turn):
+        first = turn % len(self.ports)
         for port in self.ports[first:] + self.ports[:first]:
             with contextlib.suppress(ConnectionError):
                 return socket.create_connection(("127.0.0.1", port))
@@ -35,19 +37,25 @@ class Relay(socketserver.BaseRequestHandler):
             head, body = head.split(b"\r\n\r\n", 1)
             lines = head.split(b"\r\n")
             # The node closes the connection after its response, so the next request is balanced again.
-            if b"upgrade: websocket" not in head.lower():
+            if is_http := b"upgrade: websocket" not in head.lower():
                 lines = [line for line in lines if not line.lower().startswith(b"connection:")] + [b"Connection: close"]
-            with self.server.connect() as node:
+            turn = next(self.server.turns)
+            with self.server.connect(turn) as node:
                 node.sendall(b"\r\n".join(lines) + b"\r\n\r\n" + body)
-                copy({self.request: node, node: self.request})
+                copy({self.request: node, node: None if is_http and turn in self.server.losses else self.request})
 
 
 def copy(peers):
-    """Copies bytes in both directions until both sides have closed. Closing earlier could reset the connection and lose a response."""
+    """Copies bytes in both directions until both sides have closed. Closing earlier could reset the connection and lose a response.
+
+    A side without a peer ends the copying with its first byte.
+    """
     for side in peers:
         side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     while peers:
         for side in select.select(list(peers), [], [])[0]:
+            if peers[side] is None:
+                return
             if data := side.recv(65536):
                 peers[side].sendall(data)
             else:

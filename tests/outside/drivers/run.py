@@ -61,7 +61,8 @@ class Cluster:
                       for at, address in enumerate(raft)]
         with concurrent.futures.ThreadPoolExecutor() as pool:
             list(pool.map(Node.start, self.nodes))
-        self.port = Balancer([node.port for node in self.nodes]).port if count > 1 else self.nodes[0].port
+        self.balancer = Balancer([node.port for node in self.nodes]) if count > 1 else None
+        self.port = (self.balancer or self.nodes[0]).port
 
     def url(self, transport, port=None):
         return f"{self.scheme.replace('http', transport)}://localhost:{port or self.port}"
@@ -170,6 +171,17 @@ def python(project, _):
     project.run("checks.py")
 
 
+def lost_responses(project, cluster):
+    """Python's driver goes on with the baton that it has used. Its user must see the network error, and nothing after it."""
+    balancer = cluster.balancer
+    with depositing(cluster, [(project, example) for example in PYTHON], NETWORK) as progress:
+        first = next(balancer.turns)
+        # A prime, so that each request of a transaction has its turn.
+        balancer.losses = range(first, first + 20 * 37, 37)
+        while next(balancer.turns) < balancer.losses.stop:
+            progress()
+
+
 def failover_at_follower(project, cluster):
     """The clients' own node survives, so `retry` hides everything but a commit that was under way."""
     leader = wait("a leader", cluster.leader)
@@ -198,10 +210,11 @@ DRIVERS = [(javascript, "http"), (javascript, "ws"), (python, "http")]
 MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.alembic, "http"), (migrations.alembic_with_a_lost_pragma, "http")]
 # drizzle-kit's dialect sqlite sends no token, so these run without users.
 PUSHES = [(migrations.drizzle_push, "http"), (migrations.drizzle_push_as_sqlite, "http")]
+FAULTS = [(lost_responses, "http"), (failover_at_follower, "http"), (failover_at_balancer, "http")]
 SETUPS = {
     "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), *DRIVERS, *PUSHES, *MIGRATIONS]),
     "HTTPS and users": ({"count": 1, "users": True, "https": True}, DRIVERS),
-    "three nodes": ({"count": 3, "users": True}, [*DRIVERS, *MIGRATIONS, (failover_at_follower, "http"), (failover_at_balancer, "http")]),
+    "three nodes": ({"count": 3, "users": True}, [*DRIVERS, *MIGRATIONS, *FAULTS]),
 }
 
 

@@ -177,14 +177,39 @@ impl Pipeline {
                 let text = "The stream has expired due to inactivity, or its node has restarted";
                 self.continue_lost(requests, text.to_owned(), back);
             }
+            Err(Refusal::Used) => self.continue_used(requests, back),
             Err(refusal) => back.send(refused(refusal)),
         }
     }
 
+    /// A client that has missed a response has only the baton that it has used, and some drivers go
+    /// on with it. They get a new stream through requests that are harmless if they are repeated.
+    fn continue_used(mut self, requests: Vec<Request>, back: Back) {
+        let actions = actions(requests, &mut self.texts).unwrap_or_default();
+        match self.ticket {
+            Some(Ticket { kind: Kind::Free, .. })
+                if matches!(actions[..], [Action::Task(Task::Describe(_))]) =>
+            {
+                self.start_anew(actions, back);
+            }
+            Some(ticket @ Ticket { kind: Kind::Held, .. })
+                if only_rolls_back(&actions)
+                    && self.streams.registry.abandon(&ticket, &self.caller) =>
+            {
+                self.give_up(actions, refused(Refusal::Used), back);
+            }
+            _ => back.send(refused(Refusal::Used)),
+        }
+    }
+
+    fn continue_lost(mut self, requests: Vec<Request>, why: String, back: Back) {
+        let actions = actions(requests, &mut self.texts).unwrap_or_default();
+        self.give_up(actions, Fault::new("STREAM_EXPIRED", why).response(400), back);
+    }
+
     /// The rest of a lost transaction must not run in autocommit mode. But some drivers send the
     /// same baton for ever, so that a client that gives the transaction up gets a new stream.
-    fn continue_lost(mut self, requests: Vec<Request>, why: String, back: Back) {
-        let mut actions = actions(requests, &mut self.texts).unwrap_or_default();
+    fn give_up(mut self, mut actions: Vec<Action>, refusal: Response, back: Back) {
         // Some drivers describe each statement first. The baton stays that of a lost stream.
         if let ([Action::Task(Task::Describe(sql))], Some(ticket)) = (&actions[..], self.ticket)
             && is_whole_rollback(sql)
@@ -200,10 +225,15 @@ impl Pipeline {
                 Action::Task(Task::Run(shape, steps)) if is_rollback(steps) => {
                     *action = Action::Forget(*shape, steps.len());
                 }
-                _ => return back.send(Fault::new("STREAM_EXPIRED", why).response(400)),
+                _ => return back.send(refusal),
             },
-            None => return back.send(Fault::new("STREAM_EXPIRED", why).response(400)),
+            None => return back.send(refusal),
         }
+        self.start_anew(actions, back);
+    }
+
+    /// Runs the actions on a new stream that has the settings of the old one.
+    fn start_anew(mut self, actions: Vec<Action>, back: Back) {
         let state = self.ticket.take().map_or_else(first_state, |ticket| ticket.state);
         let session = self.streams.session(state);
         self.start(session, actions, back);
@@ -325,12 +355,15 @@ impl Pipeline {
             let text = format!("{why}: the stream is closed and rolled back (outcome unknown)");
             Fault::new(Code::OUTCOME_UNKNOWN.name(), text)
         };
-        let next = self.ticket.and_then(|last| Some((last.id, last.sequence.checked_add(1)?)));
+        let is_free = session.is_autocommit() && self.texts.is_empty();
+        // After a lost response, another node may go on with a free baton. So a stream that is
+        // held from now on needs an id of its own.
+        let last = self.ticket.filter(|last| is_free || last.kind == Kind::Held);
+        let next = last.and_then(|last| Some((last.id, last.sequence.checked_add(1)?)));
         let (id, sequence, lease) = match next {
             Some((id, sequence)) => (id, sequence, self.lease),
             None => (random::bytes().map_err(|error| failed(&error.to_string()))?, 0, None),
         };
-        let is_free = session.is_autocommit() && self.texts.is_empty();
         let kind = if is_free { Kind::Free } else { Kind::Held };
         let (holder, state) = (self.streams.own, session.state());
         let ticket = Ticket { kind, holder, id, sequence, state, began_after: Index(0) };
@@ -340,6 +373,16 @@ impl Pipeline {
             held.map_err(|_| failed("this node has too many open streams"))?;
         }
         Ok(ticket.encode(&self.caller))
+    }
+}
+
+/// Whether the actions only describe or run a ROLLBACK, and leave the stream open.
+fn only_rolls_back(actions: &[Action]) -> bool {
+    match actions {
+        [Action::Task(Task::Describe(sql))] => is_whole_rollback(sql),
+        [Action::Task(Task::Run(_, steps))]
+        | [Action::Task(Task::Run(_, steps)), Action::GetAutocommit] => is_rollback(steps),
+        _ => false,
     }
 }
 
