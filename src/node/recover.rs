@@ -19,6 +19,7 @@ use raft::{
 };
 use std::fmt;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -239,7 +240,7 @@ impl Store {
         let Store { wal, found, writer, .. } = self;
         let mut is_blank = writer.applied().changed == Index(0);
         if is_blank {
-            each_entry_after(wal, found, writer.applied().id.index, |entry| {
+            each_entry(wal, writer.applied().id.index.next()..=found.last.index, |entry| {
                 is_blank &= Item::decode(entry).is_ok_and(|it| !it.has_sql() && !it.may_exchange());
                 Ok(())
             })?;
@@ -257,16 +258,13 @@ impl Store {
         let applied = writer.applied().id.index;
         // A later entry may say that an earlier one must fail.
         let mut skips = Skips::default();
-        each_entry_after(wal, found, applied, |entry| {
+        each_entry(wal, applied.next()..=found.last.index, |entry| {
             skips.scan(entry);
             Ok(())
         })?;
         let mut skipped = skips.decided(commit, applied);
         skipped.extend(self.skip);
-        each_entry_after(wal, found, applied, |entry| {
-            if entry.id.index > commit {
-                return Ok(());
-            }
+        each_entry(wal, applied.next()..=commit.min(found.last.index), |entry| {
             if skipped.contains(&entry.id) {
                 let command = Command::decode(&entry.payload).ok();
                 writer.skip(entry.id, command.as_ref())?;
@@ -397,16 +395,15 @@ pub fn known_incarnation(recovered: &RecoveredState, id: &NodeId) -> Option<Inca
     newest.get(id).map(|member| member.incarnation)
 }
 
-/// Reads the log from the entry after `index` to its end.
-fn each_entry_after(
+/// Reads a part of the log, a few entries at a time.
+fn each_entry(
     wal: &mut Wal,
-    found: &raft::wal::RecoveredLog,
-    index: Index,
+    indexes: RangeInclusive<Index>,
     mut take: impl FnMut(&Entry) -> Result<(), OpenError>,
 ) -> Result<(), OpenError> {
-    let mut next = index.next();
-    while next <= found.last.index {
-        let entries = wal.read(next..found.last.index.next(), SCAN_BYTES_MAX)?;
+    let (mut next, last) = indexes.into_inner();
+    while next <= last {
+        let entries = wal.read(next..last.next(), SCAN_BYTES_MAX)?;
         entries.iter().try_for_each(&mut take)?;
         next =
             entries.last().expect("the log answers for every index that it holds").id.index.next();
@@ -431,7 +428,7 @@ fn recovered(
         };
         memberships.push((index, decode_membership(&in_force)?));
     }
-    each_entry_after(wal, found, applied.index, |entry| {
+    each_entry(wal, applied.index.next()..=found.last.index, |entry| {
         if entry.kind == EntryKind::Membership {
             memberships.push((entry.id.index, decode_membership(&entry.payload)?));
         }
