@@ -173,9 +173,7 @@ fn joining_needs_the_permission_for_the_role_of_the_node() {
     assert!(exit.code == Some(1) && exit.log.contains(": unauthorized\n"), "{}", exit.log);
     // A member that restarts reports its address with the same credentials as before.
     group.restart(1);
-    poll("its announcement", LIMIT, || {
-        group.node(1).log().contains("successfully joined cluster at").then_some(())
-    });
+    group.node(1).wait_for_log("successfully joined cluster at");
 }
 
 #[test]

@@ -49,9 +49,7 @@ fn assert_kept_out(group: &Group, dir: &Path, flags: &[&str], advice: &str) {
     assert!(exit.log.contains(advice), "{flags:?}: no {advice:?} in\n{}", exit.log);
     let nodes = status(group.node(0), "store.nodes");
     assert_eq!(nodes.as_array().map(Vec::len), Some(group.nodes.len()), "{flags:?}");
-    poll("the log of the called node", LIMIT, || {
-        group.node(0).log().contains("127.0.0.1: connection refused").then_some(())
-    });
+    group.node(0).wait_for_log("127.0.0.1: connection refused");
 }
 
 #[test]
@@ -194,7 +192,7 @@ fn a_node_warns_if_a_certificate_of_any_public_authority_lets_callers_in() {
     flags.extend(https.iter().map(String::as_str));
     let node = Launch::new(&dir.path().join("data"), &flags).spawn();
     for line in ["with -node-ca-cert", "with -http-ca-cert"] {
-        poll(line, LIMIT, || node.log().contains(line).then_some(()));
+        node.wait_for_log(line);
     }
 }
 

@@ -230,9 +230,7 @@ fn content(database: &Connection) -> Vec<String> {
 
 /// Waits until a node that has just been started has got a copy of the leader's database.
 fn wait_for_copy(group: &Group, at: usize) {
-    poll("a copy of the leader's database", LIMIT, || {
-        group.node(at).log().contains("took over a copy").then_some(())
-    });
+    group.node(at).wait_for_log("took over a copy");
 }
 
 /// The numbers of the files of a node's log, oldest first.

@@ -30,9 +30,7 @@ fn empty_nodes_wait_for_the_survivors_and_get_their_data() {
         lose_volumes(&mut group, lost);
         for at in lost {
             group.spawn(*at);
-            poll("it to wait", LIMIT, || {
-                group.node(*at).log().contains("has no data").then_some(())
-            });
+            group.node(*at).wait_for_log("has no data");
         }
         (0..3).filter(|at| !lost.contains(at)).for_each(|at| group.spawn(at));
         group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());

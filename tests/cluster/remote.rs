@@ -76,7 +76,7 @@ impl Pair {
         meanwhile(self);
         self.replica = self.replica.launch().spawn();
         let bytes = self.bytes_until_caught_up();
-        poll("a snapshot", LIMIT, || self.leader.log().contains("taken over a copy").then_some(()));
+        self.leader.wait_for_log("taken over a copy");
         let all = |node| query(node, "level=none", "SELECT id, hex(substr(v, -8)) FROM t");
         assert!(all(&self.replica)["results"] == all(&self.leader)["results"]);
         bytes

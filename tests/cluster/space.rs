@@ -155,8 +155,7 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     let body = serde_json::json!([large]).to_string();
     // Its outcome is not known: the log holds it, and there is no room for the rows.
     let _ = group.node(0).client().with_timeout(Duration::from_secs(1)).post("/db/execute", &body);
-    let log_has = |group: &Group, text: &str| group.node(0).log().contains(text).then_some(());
-    poll("the disk to be full", LIMIT, || log_has(&group, "this node starts again by itself"));
+    group.node(0).wait_for_log("this node starts again by itself");
     let count = |group: &Group| {
         let reply =
             group.node(0).client().post("/db/query?level=none", r#"["SELECT count(*) FROM t"]"#);
@@ -165,7 +164,7 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     assert_eq!(count(&group), Some(1), "it still answers reads");
     disk.resize(1 << 30);
     poll("the write after a start", LIMIT, || (count(&group)? == ROWS + 1).then_some(()));
-    log_has(&group, "the disk has room again: starting again").expect("a line for it");
+    group.node(0).wait_for_log("the disk has room again: starting again");
     assert!(
         group.nodes[0].as_mut().expect("it runs").try_exit().is_none(),
         "it is the same process"
@@ -213,8 +212,7 @@ fn temporary_files_that_fill_a_disk_do_not_end_the_process() {
     );
     let body = serde_json::json!([sorted]).to_string();
     let _ = node.client().with_timeout(Duration::from_secs(1)).post("/db/execute", &body);
-    let log_has = |node: &Node, text: &str| node.log().contains(text).then_some(());
-    poll("the full disk", LIMIT, || log_has(&node, "with temporary files"));
+    node.wait_for_log("with temporary files");
     let count = |node: &Node| {
         let reply = node.client().post("/db/query?level=none", r#"["SELECT x FROM t"]"#);
         Some(reply.ok()?.json()["results"][0]["values"].clone())

@@ -1,7 +1,7 @@
 //! Copies of a data directory that are started with the node ID of the original.
 
-use crate::support::group::{Group, LIMIT, execute_until_done, status};
-use crate::support::{Launch, poll};
+use crate::support::Launch;
+use crate::support::group::{Group, execute_until_done, status};
 use std::path::Path;
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -55,10 +55,8 @@ fn a_copy_of_a_running_node_is_refused_and_an_older_copy_cannot_replace_it() {
     let launch = elsewhere(&group, victim, &copied);
     let mut copy = launch.spawn();
     let words = "two processes run as node";
-    poll("the copy to be refused", LIMIT, || copy.log().contains(words).then_some(()));
-    poll("the leader to report it", LIMIT, || {
-        group.node(leader).log().contains(words).then_some(())
-    });
+    copy.wait_for_log(words);
+    group.node(leader).wait_for_log(words);
     execute_until_done(
         group.node(leader),
         "INSERT INTO t SELECT 30 WHERE NOT EXISTS (SELECT 1 FROM t WHERE x = 30)",
@@ -70,9 +68,7 @@ fn a_copy_of_a_running_node_is_refused_and_an_older_copy_cannot_replace_it() {
     // The original is stopped. The copy lacks writes that the original had acknowledged.
     group.kill(victim);
     let mut copy = launch.spawn();
-    poll("the copy to be refused", LIMIT, || {
-        copy.log().contains("it is an older copy").then_some(())
-    });
+    copy.wait_for_log("it is an older copy");
     assert_eq!(address(&group), before);
     copy.kill9();
     // The original can return as usual.

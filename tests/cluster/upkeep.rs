@@ -300,9 +300,7 @@ fn a_node_without_a_quorum_names_the_missing_members() {
         why.as_str().filter(|why| why.contains("1 of 2 voters")).map(str::to_owned)
     });
     assert!(told.contains("node n1 (") && told.contains(&group.raft_address(0)), "{told}");
-    poll("the log message", LIMIT, || {
-        group.node(1).log().contains("no leader: a majority is missing").then_some(())
-    });
+    group.node(1).wait_for_log("no leader: a majority is missing");
 }
 
 #[test]

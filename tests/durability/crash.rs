@@ -348,7 +348,7 @@ fn an_endless_write_does_not_delay_a_stop_and_can_be_skipped() {
         let flag = format!("-skip-entry={index}");
         let mut node = Launch::new(&data, &[&flag, flags[0], flags[1]]).spawn();
         if index == 1 {
-            poll(why, Duration::from_secs(20), || node.log().contains(why).then_some(()));
+            node.wait_for_log(why);
             node.kill9();
         } else {
             let exit = node.wait_exit();

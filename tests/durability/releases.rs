@@ -178,7 +178,7 @@ fn configuration_and_undelivered_changes_of_3bd25ad_carry_over() {
         [("-cdc-config", "cdc.json"), ("-auth", "users.json"), ("-cluster-key", "cluster.key")]
             .map(|(flag, file)| frozen.flag(flag, file));
     let node = frozen.launch("backlog", &flags.each_ref().map(String::as_str)).start();
-    poll("the waiting change", LIMIT, || node.log().contains("waiting row").then_some(()));
+    node.wait_for_log("waiting row");
     node.wait_for_log(r#""service_id":"frozen""#);
     assert!(!node.log().contains("delivered row"));
     // app:frozen and app:wrong

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 /// The longest time from start to ready before a test gives up. It is far above the required time
 /// (1 s), which the tests check themselves.
 pub const READY_LIMIT: Duration = Duration::from_secs(20);
+const LOG_LIMIT: Duration = Duration::from_secs(60);
 /// The longest time for a process to end after a signal or a fault.
 pub const EXIT_LIMIT: Duration = Duration::from_secs(20);
 
@@ -240,7 +241,7 @@ impl Node {
 
     /// Waits for this text in the log, which a thread of its own writes.
     pub fn wait_for_log(&self, text: &str) {
-        poll(&format!("{text:?} in the log"), READY_LIMIT, || {
+        poll(&format!("{text:?} in the log"), LOG_LIMIT, || {
             self.log().contains(text).then_some(())
         });
     }

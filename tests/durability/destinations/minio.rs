@@ -163,7 +163,7 @@ fn a_role_with_a_wrong_clock_keeps_backups_in_a_versioned_bucket() {
     back_up(&shift_clock(launch.clone(), 3650 * 24 * 3600).start(), 1);
     let node = launch.start();
     back_up(&node, 2);
-    poll("a warning", LIMIT, || node.log().contains("is versioned").then_some(()));
+    node.wait_for_log("is versioned");
     assert_eq!(site.restore(&[]), Ok(2));
 }
 

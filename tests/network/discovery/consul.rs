@@ -2,8 +2,7 @@
 //! refuses whatever that does not allow.
 
 use super::registry::{Service, forms_and_follows_its_leader};
-use super::tool::wait_for_line;
-use crate::support::{Launch, TempDir, poll};
+use crate::support::{Launch, TempDir};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
@@ -163,14 +162,12 @@ fn a_node_recognises_its_own_record_after_a_lost_answer() {
     let dir = TempDir::new("consul-lost");
     let flags = ["-disco-mode=consul-kv", &format!("-disco-config={}", config(&consul))];
     let mut node = Launch::new(&dir.path().join("n1"), &flags).spawn();
-    poll("the failure", crate::support::group::LIMIT, || {
-        node.log().contains("failed to initialize as Leader: ").then_some(())
-    });
+    node.wait_for_log("failed to initialize as Leader: ");
     // It also recognises its record when its process has ended meanwhile.
     node.kill9();
     let mut node = node.launch().spawn();
     node.wait_ready();
-    wait_for_line(&node, "node registered as leader using discovery service");
+    node.wait_for_log("node registered as leader using discovery service");
     let log = node.log();
     assert!(!log.contains(TOKEN), "{log}");
     assert_eq!(consul.store.lock().expect("no thread panics").keys.len(), 1);
@@ -186,7 +183,7 @@ fn a_member_needs_no_service_and_reports_later() {
     consul.store.lock().expect("no thread panics").is_down = true;
     let node = node.launch().start();
     node.execute(r#"["CREATE TABLE t(x)"]"#);
-    wait_for_line(&node, "failed to update discovery service with Leader details: ");
+    node.wait_for_log("failed to update discovery service with Leader details: ");
     consul.store.lock().expect("no thread panics").is_down = false;
-    wait_for_line(&node, "updated Leader API address to http://127.0.0.1:");
+    node.wait_for_log("updated Leader API address to http://127.0.0.1:");
 }

@@ -1,6 +1,6 @@
 //! `-disco-mode=dns` and `dns-srv`, with a real name server.
 
-use super::tool::{Tool, wait_for_line};
+use super::tool::Tool;
 use crate::support::group::{Group, LIMIT, query, status};
 use crate::support::tools::ROOT;
 use crate::support::{Launch, TempDir, needs, poll};
@@ -117,9 +117,9 @@ fn nodes_form_a_cluster_from_the_addresses_of_a_name_that_change() {
     let disco = status(group.node(3), "disco");
     assert_eq!((&disco["mode"], &disco["name"]), (&json!("dns"), &json!("cluster")));
     assert_eq!(disco["last_addresses"][2], format!("127.9.0.3:{port}"));
-    wait_for_line(group.node(3), "succeeded directly joining cluster via node at 127.9.0.");
+    group.node(3).wait_for_log("succeeded directly joining cluster via node at 127.9.0.");
     let line = format!("resolved addresses: [127.9.0.1:{port} 127.9.0.2:{port} ");
-    wait_for_line(group.node(3), &line);
+    group.node(3).wait_for_log(&line);
 
     // The flags stay, and the name server may be gone.
     for at in 0..4 {

@@ -1,7 +1,7 @@
 //! `-disco-mode=etcd-kv`, with a real etcd.
 
 use super::registry::{Service, forms_and_follows_its_leader};
-use super::tool::{Tool, wait_for_alarm, wait_for_line};
+use super::tool::{Tool, wait_for_alarm};
 use crate::support::group::LIMIT;
 use crate::support::pki::Pki;
 use crate::support::{Client, Launch, TempDir, needs, poll};
@@ -106,7 +106,7 @@ fn a_user_with_a_password_is_logged_in() {
         crate::support::Launch::new(&data, &["-disco-mode=etcd-kv", config(password).as_str()])
     };
     let mut node = launch("wrong").spawn();
-    poll("the refusal", LIMIT, || node.log().contains("failed to get leader: ").then_some(()));
+    node.wait_for_log("failed to get leader: ");
     assert!(!node.log().contains("wrong"), "{}", node.log());
     let exit = node.terminate();
     assert_eq!(exit.code, Some(1));
@@ -173,7 +173,7 @@ fn a_gateway_that_is_off_is_named() {
     let etcd = Etcd::run("http", &["--enable-grpc-gateway=false".to_owned()]);
     let dir = TempDir::new("etcd-gateway");
     let node = launch(&dir, &json!({"endpoints": [format!("127.0.0.1:{}", etcd.port)]})).spawn();
-    wait_for_line(&node, "--enable-grpc-gateway=true");
+    node.wait_for_log("--enable-grpc-gateway=true");
 }
 
 #[test]
@@ -194,5 +194,5 @@ fn a_common_name_that_the_gateway_refuses_is_named() {
         "ca_file": pki.path("ca.pem"), "cert_file": client.certificate, "key_file": client.key,
     });
     let node = launch(&dir, &json!({"endpoints": [url], "tls_config": tls})).spawn();
-    wait_for_line(&node, "refuses a client certificate that has a common name");
+    node.wait_for_log("refuses a client certificate that has a common name");
 }

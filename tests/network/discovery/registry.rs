@@ -1,6 +1,5 @@
 //! What both key-value services must give.
 
-use super::tool::wait_for_line;
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::{Launch, TempDir, poll};
 use serde_json::{Value, json};
@@ -48,9 +47,9 @@ pub fn forms_and_follows_its_leader(service: &dyn Service, mode: &str, config: &
         leader
     };
     let first = named(&group);
-    wait_for_line(group.node(first), "[disco] ");
-    wait_for_line(group.node(first), "no preexisting nodes, registering with discovery service");
-    wait_for_line(group.node(first), "updated Leader API address to http://127.0.0.1:");
+    group.node(first).wait_for_log("[disco] ");
+    group.node(first).wait_for_log("no preexisting nodes, registering with discovery service");
+    group.node(first).wait_for_log("updated Leader API address to http://127.0.0.1:");
     let disco = status(group.node(first), "disco");
     assert_eq!(disco["mode"], mode);
     assert_eq!(disco["register_interval"], json!(3_000_000_000u64));
@@ -60,13 +59,13 @@ pub fn forms_and_follows_its_leader(service: &dyn Service, mode: &str, config: &
     group.kill(first);
     assert_ne!(named(&group), first);
     group.restart(first);
-    wait_for_line(group.node(first), "preexisting node configuration detected, not registering");
+    group.node(first).wait_for_log("preexisting node configuration detected, not registering");
     for at in 3..5 {
         group.restart(at);
     }
     group.wait_voters(4);
     group.assert_equal_copies(&["t"]);
-    wait_for_line(group.node(4), "discovery service returned 127.0.0.1:");
+    group.node(4).wait_for_log("discovery service returned 127.0.0.1:");
 }
 
 #[test]

@@ -20,11 +20,6 @@ impl Tool {
     }
 }
 
-/// The log may be written a moment after what it tells.
-pub fn wait_for_line(node: &Node, part: &str) {
-    poll(&format!("the log line {part:?}"), LIMIT, || node.log().contains(part).then_some(()));
-}
-
 /// Waits until `/readyz?alarms` has this text.
 pub fn wait_for_alarm(node: &Node, part: &str) {
     poll(&format!("{part:?} among the alarms"), LIMIT, || {
