@@ -242,6 +242,14 @@ fn a_client_that_has_missed_a_response_rolls_back_and_goes_on() {
     assert!(is_refused(stream.attempt(json!([execute("INSERT INTO t VALUES(5)")]))));
     stream.send(describe("PRAGMA foreign_keys"));
     assert_eq!((integer(&stream.run("PRAGMA foreign_keys")), server.count()), (0, 2));
+
+    stream.run("BEGIN");
+    assert_eq!(stream.attempt(json!([execute("DELETE FROM t")])).status, 200);
+    // What `rollback()` of Python's driver sends.
+    let rollback = json!({"type": "batch", "batch": {"steps": [{"stmt": {"sql": "ROLLBACK;"}}]}});
+    let results = stream.send(json!([rollback, {"type": "get_autocommit"}, {"type": "close"}]));
+    assert_eq!(results[1]["response"]["is_autocommit"], true);
+    assert_eq!((server.count(), open_transactions(&server.node)), (2, 0));
 }
 
 #[test]

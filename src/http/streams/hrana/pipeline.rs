@@ -376,12 +376,16 @@ impl Pipeline {
     }
 }
 
-/// Whether the actions only describe or run a ROLLBACK, and leave the stream open.
+/// Whether the actions are a ROLLBACK as libSQL's Rust driver sends it. Other drivers drop their
+/// stream after an error.
 fn only_rolls_back(actions: &[Action]) -> bool {
     match actions {
         [Action::Task(Task::Describe(sql))] => is_whole_rollback(sql),
         [Action::Task(Task::Run(_, steps))]
-        | [Action::Task(Task::Run(_, steps)), Action::GetAutocommit] => is_rollback(steps),
+        | [Action::Task(Task::Run(_, steps)), Action::GetAutocommit]
+        | [Action::Task(Task::Run(_, steps)), Action::GetAutocommit, Action::Close] => {
+            is_rollback(steps)
+        }
         _ => false,
     }
 }
