@@ -3,6 +3,8 @@
 Standard library only; loopback only. A node is always killed at the end of the program.
 """
 import atexit
+import fcntl
+import functools
 import http.client
 import json
 import os
@@ -12,6 +14,7 @@ import signal
 import socket
 import ssl
 import subprocess
+import tempfile
 import threading
 import time
 
@@ -183,6 +186,12 @@ def bench(program, node, *flags):
 _handed_out, _ports = set(), threading.Lock()
 
 
+@functools.cache
+def _reservations():
+    """A lock on byte N reserves port N, also while its node is down. jepsen/src/ports.rs uses the same file."""
+    return open(os.path.join(tempfile.gettempdir(), f"ferrolite-test-ports-{os.getuid()}"), "ab")
+
+
 def free_port():
     """Returns a free loopback port below the ephemeral range, and never the same one twice. Any thread may call it."""
     with _ports:
@@ -193,6 +202,7 @@ def free_port():
             with socket.socket() as s:
                 s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 try:
+                    fcntl.lockf(_reservations(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
                     s.bind(("127.0.0.1", port))
                 except OSError:
                     continue
