@@ -16,11 +16,15 @@ class Balancer(socketserver.ThreadingTCPServer):
         self.ports, self.turns, self.port = ports, itertools.count(), self.server_address[1]
         # The turns whose HTTP request reaches a node, but whose response is lost.
         self.losses = range(0)
+        # The port of a node that is starting. A real balancer learns that from `/readyz`.
+        self.unready = None
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def connect(self, turn):
         first = turn % len(self.ports)
         for port in self.ports[first:] + self.ports[:first]:
+            if port == self.unready:
+                continue
             with contextlib.suppress(ConnectionError):
                 return socket.create_connection(("127.0.0.1", port))
         raise ConnectionError("no node is running")

@@ -203,7 +203,9 @@ def failover(project, cluster, port, allowed, leaders):
             try:
                 progress()
             finally:
+                cluster.balancer.unready = leader.port
                 leader.start()
+                cluster.balancer.unready = None
 
 
 DRIVERS = [(javascript, "http"), (javascript, "ws"), (python, "http")]
