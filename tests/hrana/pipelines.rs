@@ -243,11 +243,14 @@ fn a_client_that_has_missed_a_response_rolls_back_and_goes_on() {
     stream.send(describe("PRAGMA foreign_keys"));
     assert_eq!((integer(&stream.run("PRAGMA foreign_keys")), server.count()), (0, 2));
 
-    stream.run("BEGIN");
+    // What Python's driver sends before a write, and for `rollback()`.
+    let batch = |sql| json!({"type": "batch", "batch": {"steps": [{"stmt": {"sql": sql}}]}});
+    let ask = json!({"type": "get_autocommit"});
+    assert_eq!(stream.attempt(json!([execute("SELECT 1")])).status, 200);
+    assert!(is_refused(stream.attempt(json!([batch("DELETE FROM t"), ask]))));
+    stream.send(json!([batch("BEGIN;"), ask]));
     assert_eq!(stream.attempt(json!([execute("DELETE FROM t")])).status, 200);
-    // What `rollback()` of Python's driver sends.
-    let rollback = json!({"type": "batch", "batch": {"steps": [{"stmt": {"sql": "ROLLBACK;"}}]}});
-    let results = stream.send(json!([rollback, {"type": "get_autocommit"}, {"type": "close"}]));
+    let results = stream.send(json!([batch("ROLLBACK;"), ask, {"type": "close"}]));
     assert_eq!(results[1]["response"]["is_autocommit"], true);
     assert_eq!((server.count(), open_transactions(&server.node)), (2, 0));
 }

@@ -1,12 +1,13 @@
 //! Hrana over HTTP: `/v2/pipeline`, `/v3/pipeline`, `/v3/cursor`, `/v1/execute` and `/v1/batch`.
 
+mod recovery;
+
 use super::decode::{self, Request};
 use super::encode::{Encoder, JSON, write_optional};
 use super::{Fault, Shape, Task, Texts, first_state};
 use crate::auth::Credentials;
-use crate::command::{Code, Description, Step, StepRows};
+use crate::command::{Code, StepRows};
 use crate::coordinator::{Answer, Progress, ReadOptions, Session};
-use crate::db::tokens::Tokens;
 use crate::http::engine::Response;
 use crate::http::reply;
 use crate::http::streams::registry::{Lease, Refusal, Stream};
@@ -182,63 +183,6 @@ impl Pipeline {
         }
     }
 
-    /// A client that has missed a response has only the baton that it has used, and some drivers go
-    /// on with it. They get a new stream through requests that are harmless if they are repeated.
-    fn continue_used(mut self, requests: Vec<Request>, back: Back) {
-        let actions = actions(requests, &mut self.texts).unwrap_or_default();
-        match self.ticket {
-            Some(Ticket { kind: Kind::Free, .. })
-                if matches!(actions[..], [Action::Task(Task::Describe(_))]) =>
-            {
-                self.start_anew(actions, back);
-            }
-            Some(ticket @ Ticket { kind: Kind::Held, .. })
-                if only_rolls_back(&actions)
-                    && self.streams.registry.abandon(&ticket, &self.caller) =>
-            {
-                self.give_up(actions, refused(Refusal::Used), back);
-            }
-            _ => back.send(refused(Refusal::Used)),
-        }
-    }
-
-    fn continue_lost(mut self, requests: Vec<Request>, why: String, back: Back) {
-        let actions = actions(requests, &mut self.texts).unwrap_or_default();
-        self.give_up(actions, Fault::new("STREAM_EXPIRED", why).response(400), back);
-    }
-
-    /// The rest of a lost transaction must not run in autocommit mode. But some drivers send the
-    /// same baton for ever, so that a client that gives the transaction up gets a new stream.
-    fn give_up(mut self, mut actions: Vec<Action>, refusal: Response, back: Back) {
-        // Some drivers describe each statement first. The baton stays that of a lost stream.
-        if let ([Action::Task(Task::Describe(sql))], Some(ticket)) = (&actions[..], self.ticket)
-            && is_whole_rollback(sql)
-        {
-            let description = Description { is_readonly: true, ..Description::default() };
-            self.record_answer(Shape::Describe, Answer::Described(Ok(description)));
-            return back
-                .send(self.form.envelope(Some(&ticket.encode(&self.caller)), &self.results));
-        }
-        match actions.iter_mut().find(|action| !matches!(action, Action::Settled(_))) {
-            Some(Action::Close) => {}
-            Some(action) => match action {
-                Action::Task(Task::Run(shape, steps)) if is_rollback(steps) => {
-                    *action = Action::Forget(*shape, steps.len());
-                }
-                _ => return back.send(refusal),
-            },
-            None => return back.send(refusal),
-        }
-        self.start_anew(actions, back);
-    }
-
-    /// Runs the actions on a new stream that has the settings of the old one.
-    fn start_anew(mut self, actions: Vec<Action>, back: Back) {
-        let state = self.ticket.take().map_or_else(first_state, |ticket| ticket.state);
-        let session = self.streams.session(state);
-        self.start(session, actions, back);
-    }
-
     fn start(mut self, mut session: Session, actions: Vec<Action>, back: Back) {
         session.keep_alive();
         self.actions = actions.into_iter();
@@ -374,33 +318,6 @@ impl Pipeline {
         }
         Ok(ticket.encode(&self.caller))
     }
-}
-
-/// Whether the actions are a ROLLBACK as libSQL's Rust driver sends it. Other drivers drop their
-/// stream after an error.
-fn only_rolls_back(actions: &[Action]) -> bool {
-    match actions {
-        [Action::Task(Task::Describe(sql))] => is_whole_rollback(sql),
-        [Action::Task(Task::Run(_, steps))]
-        | [Action::Task(Task::Run(_, steps)), Action::GetAutocommit]
-        | [Action::Task(Task::Run(_, steps)), Action::GetAutocommit, Action::Close] => {
-            is_rollback(steps)
-        }
-        _ => false,
-    }
-}
-
-/// Whether the steps are one ROLLBACK of the whole transaction, and perhaps the `SELECT 1` by which
-/// some drivers ask whether a transaction is open.
-fn is_rollback(steps: &[Step]) -> bool {
-    let [first, rest @ ..] = steps else { return false };
-    is_whole_rollback(&first.statement.sql)
-        && rest.iter().all(|step| step.statement.sql == "SELECT 1")
-}
-
-fn is_whole_rollback(sql: &str) -> bool {
-    let mut tokens = Tokens::new(sql);
-    tokens.next().is_some_and(|token| token.is("rollback")) && !tokens.any(|token| token.is("to"))
 }
 
 fn refused(refusal: Refusal) -> Response {
