@@ -5,11 +5,11 @@
 //! There are two threads: `hash` reads a snapshot of this node's database; `verify` (in this file)
 //! asks the other nodes when this one leads.
 
-use super::NodeHandle;
 use super::pins::Pin;
 use super::quarantine::Hash;
 use super::state::NodeState;
 use super::upgrade::{Roster, Transition};
+use super::{NodeError, NodeHandle};
 use crate::command::{Action, Level};
 use crate::db::HashSource;
 use crate::net::call::{Call, CallAnswer, FailureKind};
@@ -197,7 +197,7 @@ impl Report {
 /// the report.
 ///
 /// # Errors
-/// This node does not lead, or did not get an answer to its own entry.
+/// This node does not lead or no longer leads, or did not get an answer to its own entry.
 fn check(
     node: &NodeHandle,
     net: &NetHandle,
@@ -217,6 +217,10 @@ fn check(
     let index = propose(node, Action::Hash, deadline)?.index;
     let own = node.state().copy.hashes.wait(index, deadline, node.state());
     let mut hashes = ask_others(node, net, own_id, index, deadline);
+    // The others were not awaited, so the report would call them missing.
+    if !node.is_leader() && hashes.values().any(Option::is_none) {
+        return Err(NodeError::LeadershipLost.to_string());
+    }
     hashes.insert(own_id.to_owned(), own);
     let majority = majority(hashes.values().flatten());
     let mut report = Report { index, hashes, majority };
