@@ -3,7 +3,7 @@
 
 use crate::check::Verdict;
 use crate::cluster::{Cluster, wait};
-use crate::http::Client;
+use crate::http::{Client, Reply};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,7 +13,10 @@ use std::time::Duration;
 const VERIFY_LIMIT: Duration = Duration::from_secs(180);
 /// Errors of the server that pass: its own check is running, as after each snapshot, or the leader
 /// has changed.
-const PASSING: [&str; 3] = ["another check is under way", "not leader", "leadership lost"];
+const PASSING: [&str; 4] =
+    ["another check is under way", "not leader", "leader not found", "leadership lost"];
+/// How long an election may keep a node from being ready.
+const ELECTION_LIMIT: Duration = Duration::from_secs(20);
 /// Log texts that no fault of a run may cause: a database that differs, two leaders, a log that was
 /// rolled back.
 const ALARMS: [&str; 3] = [DIFFERS, "claims to lead term", "had acknowledged the log up to"];
@@ -37,7 +40,13 @@ pub(super) fn check_allowing(cluster: &Cluster, repairs: bool) -> Verdict {
             Err(text) => verdict.violation(format!("POST /verify through {id}: {text}")),
         }
         for path in ["/status", "/readyz"] {
-            match Client::new(cluster.members[at].http_port).get(path) {
+            let get = || Client::new(cluster.members[at].http_port).get(path);
+            let is_electing =
+                |reply: &Reply| reply.status == 503 && !reply.text().contains("quarantine");
+            let settled = wait(ELECTION_LIMIT, || {
+                Some(get()).filter(|reply| !reply.as_ref().is_ok_and(is_electing))
+            });
+            match settled.unwrap_or_else(get) {
                 Ok(reply) if reply.status == 200 && !reply.text().contains("quarantine") => {}
                 Ok(reply) => verdict.violation(format!(
                     "{path} of {id}: {} {:.2000}",
