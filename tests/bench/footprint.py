@@ -16,7 +16,7 @@ import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import READY_LIMIT_S, Failed, Node, certificate, cluster_key  # noqa: E402
+from pynode import READY_LIMIT_S, STEADY, Failed, Node, certificate, cluster_key  # noqa: E402
 
 IDLE_MB_MAX = 20
 PROGRAM_MB_MAX = 25
@@ -31,7 +31,7 @@ def three_nodes(server, folder):
     for name, kind in (("n1", "EC"), ("n2", "RSA"), ("n3", "EC")):
         flags, tls = certificates[kind]
         join = ["-join", "127.0.0.1:%d" % nodes[0].raft_port] if nodes else []
-        nodes.append(Node(server, "serve", os.path.join(folder, name), ["-node-id", name, *key, *flags, *join], tls))
+        nodes.append(Node(server, "serve", os.path.join(folder, name), ["-node-id", name, *key, *flags, *join, *STEADY], tls))
     return nodes
 
 
@@ -88,8 +88,9 @@ def main():
         start(node)
         print("as cached    %.1f MB, of which %.1f MB are data" % (*idle_mb([node]), node.data_bytes() / 1e6))
         node.kill()
-    with tempfile.TemporaryDirectory() as folder:
-        nodes = three_nodes(uncached_copy(server, folder), folder)
+    # The temporary directory may be in memory, where nothing can be evicted.
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory(dir=os.path.dirname(os.path.abspath(server))) as on_disk:
+        nodes = three_nodes(uncached_copy(server, on_disk), folder)
         start(nodes[0])
         [alone] = idle_mb(nodes[:1])
         print("one node     %.1f MB (limit %d)" % (alone, IDLE_MB_MAX))

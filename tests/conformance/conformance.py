@@ -15,11 +15,10 @@ import shutil, signal, sqlite3, subprocess, sys, tempfile, threading, time, urll
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "support"))
-from pynode import Failed, free_port  # noqa: E402
+from pynode import STEADY, Failed, free_port  # noqa: E402
 BINARY = os.path.join(os.path.dirname(os.path.dirname(HERE)), "target", "release", "ferrolite")
 # Short election timeouts make a start take ~0.2 s instead of ~2 s; nothing else depends on them.
 FAST_SINGLE = "-raft-heartbeat-timeout=150ms -raft-election-timeout=150ms -raft-leader-lease-timeout=150ms"
-FAST_CLUSTER = "-raft-heartbeat-timeout=400ms -raft-election-timeout=400ms -raft-leader-lease-timeout=400ms"
 GIVE_UP = 3     # requests of one group that may run into their timeout before the rest of it is skipped
 
 
@@ -444,7 +443,7 @@ class World:
         self.blobs = {}
         self.timeouts = 0
         count = plain(group.get("nodes", 1))
-        fast = opts.base_flags if opts.base_flags is not None else (FAST_SINGLE if count == 1 else FAST_CLUSTER)
+        fast = opts.base_flags if opts.base_flags is not None else (FAST_SINGLE if count == 1 else " ".join(STEADY))
         for name, content in group.get("files", {}).items():
             with open(os.path.join(self.dir, name), "w", encoding="utf-8") as f:
                 f.write(content if isinstance(content, str) else to_json(content))
@@ -476,7 +475,7 @@ class World:
                 try:
                     r = http_request(node.http, "GET", "/nodes?nonvoters&ver=2", headers, timeout=5)
                     last = r.body
-                    if r.status == 200 and sum(1 for n in json.loads(r.body)["nodes"] if n.get("reachable")) == count:
+                    if r.status == 200 and sum(1 for n in json.loads(r.body)["nodes"] if n.get("reachable") and n.get("voter")) == count:
                         good += 1
                 except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):
                     pass

@@ -166,7 +166,7 @@ def a_row_is_added_changed_and_deleted(page, node):
         page.get_by_text("it's fiona").click()
         page.locator("#field-" + field).fill(value)
         page.get_by_role("button", name="Save").click()
-        expect(page.locator("dialog")).to_have_count(0)
+        expect(page.locator("dialog, .rows[aria-busy]")).to_have_count(0)
         assert node.client().query("SELECT age, lower(note) FROM pets") == [[8, "one\r\ntwo"]], field
     # Somebody else changes the row meanwhile.
     page.get_by_text("it's fiona").click()

@@ -21,6 +21,8 @@ import time
 READY_LIMIT_S = 60
 POLL_PAUSE_S = 0.002
 KEYS = {"EC": "ec -pkeyopt ec_paramgen_curve:prime256v1", "RSA": "rsa:2048"}
+# For a cluster whose leader must not lose its lease on a busy machine.
+STEADY = [f"-raft-{name}-timeout=3s" for name in ("leader-lease", "heartbeat", "election")]
 
 
 class Failed(Exception):

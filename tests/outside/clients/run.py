@@ -24,7 +24,7 @@ import tempfile
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(HERE)))
 sys.path.insert(0, os.path.join(ROOT, "tests", "support"))
-from pynode import Node, free_port  # noqa: E402
+from pynode import STEADY, Node, free_port  # noqa: E402
 
 RQDB = "rqdb==1.6.5"
 PYTHON = [RQDB, "pyrqlite==2.2.3", "sqlalchemy==2.0.30", "sqlalchemy-rqlite==2.0", "pytest==8.3.4"]
@@ -66,7 +66,7 @@ def start(server, serve_args, folder, count):
     for number, address in enumerate(raft, 1):
         flags = ["-node-id", "n%d" % number, "-raft-addr", address]
         if count > 1:
-            flags += ["-bootstrap-expect", str(count), "-join", ",".join(raft)]
+            flags += ["-bootstrap-expect", str(count), "-join", ",".join(raft), *STEADY]
         nodes.append(Node(server, serve_args, os.path.join(folder, "n%d" % number), flags))
     with concurrent.futures.ThreadPoolExecutor(count) as pool:
         list(pool.map(Node.start, nodes))

@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 import migrations
 from balancer import Balancer
 from project import ROOT, Project, expect, install, token
-from pynode import KEYS, Failed, Node, free_port
+from pynode import KEYS, STEADY, Failed, Node, free_port
 
 JAVASCRIPT = ["with-client.mjs", "with-drizzle.mjs", "with-kysely.mjs", "with-prisma-adapter.mjs"]
 PYTHON = ["with_libsql.py", "with_sqlalchemy.py"]
@@ -54,9 +54,7 @@ class Cluster:
             self.environment.update(NODE_EXTRA_CA_CERTS=cert, SSL_CERT_FILE=cert)
         raft = [f"127.0.0.1:{free_port()}" for _ in range(count)]
         if count > 1:
-            flags += ["-bootstrap-expect", str(count), "-join", ",".join(raft)]
-            # A leader that loses its lease on a busy machine would make transactions conflict.
-            flags += [f"-raft-{name}-timeout=3s" for name in ("leader-lease", "heartbeat", "election")]
+            flags += ["-bootstrap-expect", str(count), "-join", ",".join(raft), *STEADY]
         self.nodes = [Node(server, "serve", str(folder / f"n{at}"), ["-node-id", f"n{at}", "-raft-addr", address, *flags], tls)
                       for at, address in enumerate(raft)]
         with concurrent.futures.ThreadPoolExecutor() as pool:
