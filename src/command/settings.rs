@@ -16,8 +16,10 @@ impl Level {
     pub const SECOND: Level = Level(2);
     /// Sessions: interactive transactions and conditional batches.
     pub const THIRD: Level = Level(3);
+    /// The leader alone decides whether a transaction commits.
+    pub const FOURTH: Level = Level(4);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: Level = Level::THIRD;
+    pub const NEWEST: Level = Level::FOURTH;
 }
 
 impl Default for Level {

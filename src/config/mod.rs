@@ -61,6 +61,10 @@ pub(crate) struct AddedConfig {
     pub level_max: Option<u64>,
     /// `-busy-poll`.
     pub busy_poll: Duration,
+    /// `-idempotency-keys-max`. `None`: the default.
+    pub idempotency_keys_max: Option<u64>,
+    /// `-write-lock-idle` and `-write-lock-wait`. `None`: the defaults.
+    pub write_lock_times: Option<(Duration, Duration)>,
 }
 
 impl AddedConfig {
@@ -70,6 +74,11 @@ impl AddedConfig {
             metered_link: raw.bool("metered-link"),
             level_max: unless_zero(raw.uint("feature-level-max")),
             busy_poll: duration(raw.duration_ns("busy-poll")),
+            idempotency_keys_max: Some(raw.uint("idempotency-keys-max")),
+            write_lock_times: Some((
+                duration(raw.duration_ns("write-lock-idle")),
+                duration(raw.duration_ns("write-lock-wait")),
+            )),
         }
     }
 }

@@ -355,6 +355,7 @@ fn number_ranges(raw: &RawFlags) -> Check {
         ("db-max-result-size", raw.uint("db-max-result-size"), 1 << 10, 1 << 34),
         ("db-max-ro-conns", raw.int("db-max-ro-conns") as u64, 0, 1 << 20),
         ("raft-wal-segment-size", raw.uint("raft-wal-segment-size"), 1 << 16, 1 << 30),
+        ("idempotency-keys-max", raw.uint("idempotency-keys-max"), 1000, 1 << 32),
         ("join-attempts", raw.int("join-attempts") as u64, 0, 1 << 20),
         ("bootstrap-expect", raw.int("bootstrap-expect") as u64, 0, BOOTSTRAP_EXPECT_MAX),
         ("write-queue-capacity", raw.int("write-queue-capacity") as u64, 0, 1 << 24),
@@ -363,6 +364,10 @@ fn number_ranges(raw: &RawFlags) -> Check {
         refuse_if(value < min || value > max, format!("-{name} must be between {min} and {max}"))?;
     }
     refuse_if(raw.duration_ns("busy-poll") > 10_000_000, "-busy-poll must be at most 10ms")?;
+    for name in ["write-lock-idle", "write-lock-wait"] {
+        let is_valid = (100_000_000..=3_600_000_000_000).contains(&raw.duration_ns(name));
+        refuse_if(!is_valid, format!("-{name} must be between 100ms and 1h"))?;
+    }
     let free = raw.uint("disk-min-free");
     refuse_if(
         free != 0 && !(DISK_FREE_LEAST..=1 << 50).contains(&free),
