@@ -14,6 +14,8 @@ const OUTCOME: [u8; 8] = [1, 0, 0, 1, 0, 0, 0, 4];
 
 fuzz_target!(|bytes: &[u8]| {
     check(&[&ENTRY, bytes].concat());
+    // The commit of a transaction is kind 17.
+    check(&[&[2, 17], &ENTRY[2..], bytes].concat());
     let encoded = [&OUTCOME, bytes].concat();
     if let Ok(outcome) = Outcome::decode(&encoded) {
         assert_eq!(outcome.encode(), encoded);

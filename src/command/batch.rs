@@ -180,7 +180,7 @@ pub struct Batch {
     pub state: SessionState,
     /// As in [`super::Request`].
     pub vm_steps_max: u64,
-    /// Set if the steps are an interactive transaction, from BEGIN to COMMIT.
+    /// Set if the steps are an interactive transaction of feature level 3, from BEGIN to COMMIT.
     pub told: Option<Told>,
 }
 

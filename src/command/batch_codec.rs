@@ -72,7 +72,7 @@ impl Batch {
     }
 }
 
-fn decode_state(input: &mut Input<'_>) -> Result<SessionState, DecodeError> {
+pub(super) fn decode_state(input: &mut Input<'_>) -> Result<SessionState, DecodeError> {
     let bytes = input.array()?;
     let state = SessionState::decode(bytes);
     let unknown_flags = DecodeError::Tag(bytes[SessionState::BYTES - 1]);

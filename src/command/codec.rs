@@ -18,6 +18,10 @@
 //!   changes sent: index u64; use extensions: see [`Extensions`]
 //! - since feature level 2, configure: level u8, foreign keys u8
 //! - since feature level 3, batch: see `batch_codec`
+//! - since feature level 4, commit: see `commit`
+//!
+//! Until the leader stamps a command, the place of its time holds how long it may wait for the write
+//! lock, in microseconds; 0: as long as the leader allows.
 //!
 //! Version 1 has no flags and no request ids. It is still read, but never written.
 
@@ -25,11 +29,12 @@ use super::bytes::{
     Input, KIND_NAMED, decode_value, encode_bytes, encode_length, encode_value, kind_of,
 };
 use super::{
-    Action, Batch, Command, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit,
-    Parameter, Request, RequestId, Settings, Statement, Value,
+    Action, Batch, Command, Commit, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk,
+    LoadCommit, Parameter, Request, RequestId, Settings, Statement, Value,
 };
 use raft::{Index, LogId, Term};
 use std::fmt;
+use std::time::Duration;
 
 const VERSION: u8 = 2;
 const VERSION_WITHOUT_IDS: u8 = 1;
@@ -50,6 +55,7 @@ const ACTION_CHANGES_SENT: u8 = 13;
 const ACTION_USE_EXTENSIONS: u8 = 14;
 const ACTION_CONFIGURE: u8 = 15;
 const ACTION_BATCH: u8 = 16;
+const ACTION_COMMIT: u8 = 17;
 
 /// A request id follows.
 const FLAG_ID: u8 = 1;
@@ -111,6 +117,17 @@ pub fn stamp(bytes: &mut [u8], unix_time_us: i64, seed: u64) {
     bytes[SEED_RANGE].copy_from_slice(&seed.to_le_bytes());
 }
 
+/// Says in a command that is not stamped yet how long it may wait for the write lock.
+pub(crate) fn limit_wait(bytes: &mut [u8], wait_max: Duration) {
+    stamp(bytes, i64::try_from(wait_max.as_micros()).unwrap_or(i64::MAX).max(1), 0);
+}
+
+/// What [`limit_wait`] has said.
+pub(crate) fn wait_max(bytes: &[u8]) -> Option<Duration> {
+    let micros = u64::try_from(unix_time_us(bytes)?).ok()?;
+    (micros > 0).then(|| Duration::from_micros(micros))
+}
+
 /// The time in an encoded command. `None`: it has none, or the bytes are too short for a command.
 pub fn unix_time_us(bytes: &[u8]) -> Option<i64> {
     if is_configure(bytes) {
@@ -121,17 +138,37 @@ pub fn unix_time_us(bytes: &[u8]) -> Option<i64> {
 
 /// Whether the bytes are a command with SQL. Only the tag is checked.
 pub fn has_sql(bytes: &[u8]) -> bool {
-    matches!(bytes, [_, ACTION_EXECUTE | ACTION_REQUEST | ACTION_SCRIPT | ACTION_BATCH, ..])
+    is_commit(bytes)
+        || matches!(bytes, [_, ACTION_EXECUTE | ACTION_REQUEST | ACTION_SCRIPT | ACTION_BATCH, ..])
+}
+
+/// Whether the command may change what a transaction reads or how it runs. Every kind does, unless
+/// it is listed here. Only the tag is checked.
+pub(crate) fn is_write(bytes: &[u8]) -> bool {
+    const HARMLESS: [u8; 6] = [
+        ACTION_BARRIER,
+        ACTION_HASH,
+        ACTION_VERDICT,
+        ACTION_LOAD_CHUNK,
+        ACTION_KEEP_CHANGES,
+        ACTION_CHANGES_SENT,
+    ];
+    bytes.get(1).is_none_or(|tag| !HARMLESS.contains(tag))
+}
+
+/// Whether the bytes are an [`Action::Commit`]. Only the tag is checked.
+pub(crate) fn is_commit(bytes: &[u8]) -> bool {
+    matches!(bytes, [_, ACTION_COMMIT, ..])
 }
 
 /// If the bytes are the COMMIT of an interactive transaction: the name of its turn.
 pub(crate) fn turn(bytes: &[u8]) -> Option<u64> {
-    let [_, ACTION_BATCH, ..] = bytes else { return None };
+    let [_, ACTION_BATCH | ACTION_COMMIT, ..] = bytes else { return None };
     let mut input = Input::new(bytes.get(SEED_RANGE.end..)?);
     if input.u8().ok()? == FLAG_ID {
         RequestId::decode(&mut input).ok()?;
     }
-    Batch::decode_seed(&mut input).ok()?
+    if is_commit(bytes) { input.u64().ok() } else { Batch::decode_seed(&mut input).ok()? }
 }
 
 /// Whether the bytes are an [`Action::Configure`]. Only the tag is checked.
@@ -227,6 +264,10 @@ fn action_bytes_guess(action: &Action) -> usize {
             return 64
                 + batch.steps.iter().map(|step| 64 + step.statement.sql.len()).sum::<usize>();
         }
+        Action::Commit(commit) => {
+            return 72
+                + commit.steps.iter().map(|step| 64 + step.statement.sql.len()).sum::<usize>();
+        }
         Action::LoadChunk(chunk) => return 21 + chunk.bytes.len(),
         _ => return 61,
     };
@@ -259,6 +300,7 @@ fn tag(action: &Action) -> u8 {
         Action::UseExtensions(_) => ACTION_USE_EXTENSIONS,
         Action::Configure(_) => ACTION_CONFIGURE,
         Action::Batch(_) => ACTION_BATCH,
+        Action::Commit(_) => ACTION_COMMIT,
     }
 }
 
@@ -280,6 +322,7 @@ fn encode_action(out: &mut Vec<u8>, action: &Action) {
         Action::ChangesSent(index) => out.extend_from_slice(&index.0.to_le_bytes()),
         Action::UseExtensions(extensions) => extensions.encode_into(out),
         Action::Batch(batch) => batch.encode(out),
+        Action::Commit(commit) => commit.encode(out),
         Action::Configure(settings) => out.extend_from_slice(&settings.encode()),
         Action::KeepChanges(KeepChanges { bytes_max, age_max }) => {
             out.extend_from_slice(&bytes_max.to_le_bytes());
@@ -314,6 +357,7 @@ fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> 
         ACTION_CHANGES_SENT => Action::ChangesSent(Index(input.u64()?)),
         ACTION_USE_EXTENSIONS => Action::UseExtensions(Extensions::decode_from(input)?),
         ACTION_BATCH => Action::Batch(Batch::decode(input)?),
+        ACTION_COMMIT => Action::Commit(Commit::decode(input)?),
         ACTION_CONFIGURE => Action::Configure(Settings::decode(input.rest())?),
         ACTION_KEEP_CHANGES => {
             Action::KeepChanges(KeepChanges { bytes_max: input.u64()?, age_max: input.u32()? })
@@ -424,8 +468,24 @@ mod tests {
             vm_steps_max: 12345,
         };
         let other = Request { qualify_columns: true, ..Request::default() };
+        let step = |(statement, number): (&Statement, u32)| crate::command::CommitStep {
+            statement: statement.clone(),
+            number,
+            digest: u128::MAX - 1,
+            is_read: number == 7,
+            has_failed: number == 8,
+        };
+        let commit = Commit {
+            seed: 3,
+            base: Index(9),
+            follows: Some(Index(11)),
+            is_resent: true,
+            steps: request.statements.iter().zip(7..).map(step).collect(),
+            ..Commit::default()
+        };
         [
             Action::Execute(request.clone()),
+            Action::Commit(commit),
             Action::Request(request),
             Action::Request(other),
             Action::Barrier,

@@ -4,13 +4,14 @@
 //! Reading order: [`Value`] and [`Statement`] (what a client sends), [`Request`] and [`Command`]
 //! (the content of an entry; `codec` has its bytes), [`RequestId`] (recognises a repeated request),
 //! [`StatementResult`], [`Outcome`] and [`ResultSink`] (the results), [`Step`] and [`Batch`] (the
-//! same for sessions).
+//! same for sessions), `Commit` (an interactive transaction).
 
 mod batch;
 mod batch_codec;
 mod bytes;
 pub mod change;
 pub mod codec;
+mod commit;
 pub mod extensions;
 pub mod outcome;
 pub mod request_id;
@@ -25,6 +26,7 @@ pub use batch::{
     Batch, BatchResult, Condition, Description, SessionState, Step, StepResult, StepRows, Told,
 };
 pub use codec::DecodeError;
+pub(crate) use commit::{Commit, CommitStep};
 pub use extensions::{Extension, Extensions};
 pub use outcome::{Outcome, Repeat};
 pub use request_id::{KeyError, RequestId};

@@ -1,6 +1,6 @@
 //! SQL statements with their parameters, and the actions that log entries contain.
 
-use super::{Batch, Extensions, RequestId, Settings, Value};
+use super::{Batch, Commit, Extensions, RequestId, Settings, Value};
 use raft::{Index, LogId};
 
 /// A value for a placeholder in SQL. With a name, it is for `:name`, `@name` and `$name`. Without a
@@ -97,6 +97,9 @@ pub enum Action {
     Configure(Settings),
     /// Steps of a session. Its outcome has one result, a [`super::BatchResult`].
     Batch(Batch),
+    /// An interactive transaction that the leader has decided to commit. Its outcome is like that
+    /// of a batch, with the result of the COMMIT alone.
+    Commit(Commit),
 }
 
 impl Action {

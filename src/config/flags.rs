@@ -277,7 +277,7 @@ pub const FLAGS: &[Flag] = &[
         "Time between divergence checks, in which the leader compares all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
     ours("write-lock-idle", Duration(5 * SECOND), Sqlite,
-        "How long a transaction keeps the write lock while its client is silent. The leader's value counts."),
+        "How long a transaction keeps the write lock while its client is silent; at most 10s. The value of the transaction's node counts."),
     ours("write-lock-wait", Duration(25 * SECOND), Sqlite,
         "How long a write waits for the write lock at most. Then the holder goes on without the lock. The leader's value counts."),
     row("write-queue-batch-size", Int(128), Queue, Active, "Number of queued writes in one batch."),

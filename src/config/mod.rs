@@ -63,8 +63,29 @@ pub(crate) struct AddedConfig {
     pub busy_poll: Duration,
     /// `-idempotency-keys-max`. `None`: the default.
     pub idempotency_keys_max: Option<u64>,
-    /// `-write-lock-idle` and `-write-lock-wait`. `None`: the defaults.
-    pub write_lock_times: Option<(Duration, Duration)>,
+    pub write_lock_times: WriteLockTimes,
+}
+
+/// How long a transaction may keep the write lock from others.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WriteLockTimes {
+    /// `-write-lock-idle`.
+    pub idle: Duration,
+    /// `-write-lock-wait`.
+    pub wait: Duration,
+}
+
+impl WriteLockTimes {
+    fn from_flags(raw: &RawFlags) -> WriteLockTimes {
+        let time = |name| duration(raw.duration_ns(name));
+        WriteLockTimes { idle: time("write-lock-idle"), wait: time("write-lock-wait") }
+    }
+}
+
+impl Default for WriteLockTimes {
+    fn default() -> WriteLockTimes {
+        WriteLockTimes::from_flags(&RawFlags::default())
+    }
 }
 
 impl AddedConfig {
@@ -75,10 +96,7 @@ impl AddedConfig {
             level_max: unless_zero(raw.uint("feature-level-max")),
             busy_poll: duration(raw.duration_ns("busy-poll")),
             idempotency_keys_max: Some(raw.uint("idempotency-keys-max")),
-            write_lock_times: Some((
-                duration(raw.duration_ns("write-lock-idle")),
-                duration(raw.duration_ns("write-lock-wait")),
-            )),
+            write_lock_times: WriteLockTimes::from_flags(raw),
         }
     }
 }

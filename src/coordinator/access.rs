@@ -63,6 +63,10 @@ pub(super) fn of_action(action: &Action) -> Option<Operation> {
         Action::Execute(_) => Some(Operation::Execute),
         Action::Request(_) => Some(Operation::Request),
         Action::Batch(batch) => Some(of_steps(&batch.steps)),
+        Action::Commit(commit) => {
+            let reads = commit.steps.iter().any(|step| step.is_read);
+            Some(if reads { Operation::Request } else { Operation::Execute })
+        }
         Action::Script(_) | Action::LoadChunk(_) | Action::LoadCommit(_) => Some(Operation::Load),
         Action::Barrier
         | Action::Vacuum

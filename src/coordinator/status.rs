@@ -188,6 +188,8 @@ impl ReportStatus for Coordinator {
         let changes = self.node.get().filter(is_stuck).map(|_| TEXT_CHANGES_STUCK.to_owned());
         let of_store = quarantine.into_iter().chain(extensions).chain(changes);
         let mut alarms: Vec<String> = of_store.map(|why| format!("store: {why}")).collect();
+        let deviation = state.and_then(|state| state.added().deviation.alarm());
+        alarms.extend(deviation.map(|why| format!("store: {why}")));
         for service in self.services.lock().iter() {
             let name = service.name();
             alarms.extend(service.alarms().into_iter().map(|alarm| format!("{name}: {alarm}")));

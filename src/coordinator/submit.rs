@@ -10,7 +10,7 @@ use super::leader::{Leader, Place};
 use super::write::{WriteDone, Written, written};
 use super::{Coordinator, Error, access};
 use crate::auth::Callers;
-use crate::command::{Action, Command, Outcome, Repeat, RequestId};
+use crate::command::{Action, Command, Outcome, Repeat, RequestId, codec};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, FailureKind, WriteCall};
 use crate::node::NodeError;
@@ -25,6 +25,16 @@ use std::time::{Duration, Instant};
 /// date is corrected much sooner.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// What a write needs after it has waited for the write lock.
+const LOG_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// How long a request that may take `timeout` waits for the write lock. The rest of its time is for
+/// the log. A `timeout` of zero is no limit.
+pub(super) fn lock_wait_max(timeout: Duration) -> Duration {
+    let for_log = (timeout / 6).max(LOG_TIME_MIN).min(timeout / 2);
+    if timeout.is_zero() { Duration::from_secs(3600) } else { timeout - for_log }
+}
+
 /// See the module.
 pub struct Submission {
     coordinator: Arc<Coordinator>,
@@ -33,6 +43,8 @@ pub struct Submission {
     /// The leader must permit the action to them.
     callers: Callers,
     deadline: Instant,
+    /// Then the holder of the write lock must give way.
+    needs_lock_at: Instant,
     attempts: u32,
     /// Since when no leader is known.
     lost_at: Option<Instant>,
@@ -55,13 +67,14 @@ impl Submission {
         timeout: Duration,
         done: WriteDone,
     ) -> Box<Submission> {
-        let began_at = coordinator.applied_index();
+        let (began_at, now) = (coordinator.applied_index(), Instant::now());
         Box::new(Submission {
             coordinator,
             action,
             request,
             callers,
-            deadline: Instant::now() + timeout,
+            deadline: now + timeout,
+            needs_lock_at: now + lock_wait_max(timeout),
             attempts: 0,
             lost_at: None,
             is_remote: false,
@@ -69,6 +82,12 @@ impl Submission {
             began_at,
             done,
         })
+    }
+
+    /// For a write whose clients give up before it does.
+    pub fn awaited_for(mut self: Box<Self>, time: Duration) -> Box<Self> {
+        self.needs_lock_at = self.needs_lock_at.min(Instant::now() + lock_wait_max(time));
+        self
     }
 
     /// Makes one attempt, here or on the leader.
@@ -102,7 +121,10 @@ impl Submission {
     }
 
     fn payload(&self) -> Vec<u8> {
-        Command::encode_unstamped(&self.action, Some(&self.request))
+        let mut payload = Command::encode_unstamped(&self.action, Some(&self.request));
+        let wait_max = self.needs_lock_at.saturating_duration_since(Instant::now());
+        codec::limit_wait(&mut payload, wait_max);
+        payload
     }
 
     fn ask(mut self: Box<Self>, leader: Leader<'_>) {
@@ -200,6 +222,9 @@ impl Submission {
             // attempt must be refused, not applied. What the client did with its key before this
             // request is not known here.
             self.request.issued_after = self.began_at.max(Index(1));
+        }
+        if let Action::Commit(commit) = &mut self.action {
+            commit.is_resent = self.open;
         }
         if Instant::now() + RETRY_INTERVAL >= self.deadline {
             return self.fail(why);

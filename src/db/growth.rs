@@ -22,6 +22,10 @@ pub fn may_grow(action: &Action) -> bool {
             .steps
             .iter()
             .any(|step| statements_may_grow(std::slice::from_ref(&step.statement))),
+        Action::Commit(commit) => commit
+            .steps
+            .iter()
+            .any(|step| statements_may_grow(std::slice::from_ref(&step.statement))),
         Action::Vacuum | Action::Optimize { .. } | Action::LoadChunk(_) | Action::LoadCommit(_) => {
             true
         }

@@ -468,6 +468,9 @@ impl ApplierThread {
         if item.reconnects() {
             self.show_setup();
         }
+        if let Some(index) = self.writer.take_deviation() {
+            self.state.added().deviation.note(index);
+        }
         self.publish(last);
         metrics::APPLY_ENTRIES.record(items.len() as u64);
         vars::store::FSM_APPLY_DURATION_US.set(started.elapsed().as_micros() as u64);

@@ -4,7 +4,8 @@ use super::inbox::InboxSender;
 use super::raft_peers::ArrivedCopy;
 use super::raft_thread::RaftInput;
 use super::state::NodeState;
-use crate::command::{Action, Command};
+use crate::command::{Action, Command, codec};
+use crate::config::WriteLockTimes;
 use crate::db::{self, Outcome, Readers};
 use crossbeam_channel::SendTimeoutError;
 use raft::{Change, Envelope, Incarnation, Index, LogId, Member, NodeId, Term};
@@ -23,6 +24,8 @@ const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 const SMALL_PAYLOAD_BYTES: usize = 4 * 1024;
 /// Bytes that larger payloads may have together, from the proposal to the answer.
 const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
+/// While payloads of more bytes than this wait, there may be no room for the largest commit.
+pub(super) const CROWDED_BYTES: usize = PROPOSED_BYTES_MAX / 3;
 
 /// Why the node did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,11 +133,18 @@ impl NodeHandle {
     /// the reason why that is not known. Blocks the caller only while the inbox is full, for
     /// `-raft-apply-timeout` at most.
     pub fn propose(&self, action: Action, done: ApplyDone) {
+        self.propose_within(action, Duration::MAX, done);
+    }
+
+    /// The same for a write that may wait for the write lock for `wait_max` at most.
+    pub(crate) fn propose_within(&self, action: Action, wait_max: Duration, done: ApplyDone) {
         if let Some(why) = self.state.space.refusal().filter(|_| db::may_grow(&action)) {
             return done(Err(NodeError::NoSpace(why)));
         }
         // The raft thread stamps it when its place in the log is known.
-        self.propose_payload(Command::encode_unstamped(&action, None), done);
+        let mut payload = Command::encode_unstamped(&action, None);
+        codec::limit_wait(&mut payload, wait_max);
+        self.propose_payload(payload, done);
     }
 
     /// The same with the encoded command. Every node must be able to decode it.
@@ -209,6 +219,10 @@ impl NodeHandle {
             Ok(_) => node.send(RaftInput::TakeTurn(id, done)),
             Err(error) => done(Err(error)),
         }));
+    }
+
+    pub(crate) fn write_lock_times(&self) -> WriteLockTimes {
+        *self.state.added().write_lock_times.lock()
     }
 
     /// Renews a turn, or gives it back. Never blocks.

@@ -240,6 +240,9 @@ fn start(
     let mut raft =
         RaftThread::new(replica, raft_rx, outbox, Arc::clone(&state), clock, bounds, notes);
     raft.set_skips(skips);
+    let (group_tx, groups) = crossbeam_channel::bounded(1);
+    raft.commits.validate_with(group_tx);
+    let for_validator = (raft_tx.clone(), Arc::clone(&readers), Arc::clone(&state));
     let wal = WalThread { wal, inbox: wal_rx, raft_tx: raft_tx.clone() };
     let policy = CompactionPolicy {
         entries: options.snapshot.entries,
@@ -265,6 +268,10 @@ fn start(
         spawn_critical("wal", move || wal.run_with(&for_wal.added().gate))?,
         spawn_critical("applier", move || applier.run())?,
         spawn_critical("raft", move || raft.run())?,
+        spawn_critical("validate", move || {
+            let (raft_tx, readers, state) = for_validator;
+            super::validator::run(&groups, &raft_tx, &readers, state);
+        })?,
     ];
     let handle = NodeHandle { raft_tx, state, readers, apply_timeout: options.apply_timeout };
     if let Some(suspect) = suspect {

@@ -8,7 +8,7 @@
 //! load that is most of the cost of a write. A client that writes alone never waits, and no client
 //! waits longer than `GATHER_MAX`.
 
-use super::handle::{ApplyDone, NodeError};
+use super::handle::{ApplyDone, CROWDED_BYTES, NodeError};
 use super::raft_thread::RaftThread;
 use crate::command::codec;
 use crate::telemetry::metrics;
@@ -31,23 +31,56 @@ const RETURN_PERCENT: u32 = 70;
 /// comes from one client that writes alone, or takes turns with another.
 const TOGETHER_MIN: usize = 2;
 
+/// How long writes wait for the write lock if they take the room of others, who wait for
+/// `-raft-apply-timeout` only.
+const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Belongs to the raft thread.
 #[derive(Default)]
 pub struct Proposals {
     /// In order of arrival.
     held: VecDeque<Held>,
-    /// Writes that wait for the end of a turn (`raft_turns`).
-    behind_turn: VecDeque<Held>,
+    behind_turn: BehindTurn,
+    /// Writes that wait while transactions are validated (`raft_commits`).
+    behind_window: VecDeque<Held>,
     batch: Option<Batch>,
     /// The last time when the thread wanted to propose, it decided to wait until then.
     waits_until: Option<Instant>,
 }
 
 /// A proposal that has no place in the log yet.
-struct Held {
-    payload: Vec<u8>,
-    done: ApplyDone,
-    since: Instant,
+pub(super) struct Held {
+    pub payload: Vec<u8>,
+    pub done: ApplyDone,
+    pub since: Instant,
+}
+
+/// Why a proposal did not get into the log.
+pub(super) enum Unproposed {
+    /// The replica has no room now.
+    NoRoom(Held),
+    /// Its client has the answer.
+    Refused,
+}
+
+/// Writes that wait for the write lock (`raft_turns`).
+#[derive(Default)]
+struct BehindTurn {
+    writes: VecDeque<Held>,
+    bytes: usize,
+    /// When one of them cannot wait any longer.
+    until: Option<Instant>,
+}
+
+impl BehindTurn {
+    fn push(&mut self, held: Held, wait_max: Duration) {
+        self.bytes += held.payload.len();
+        let crowded = (self.bytes > CROWDED_BYTES).then_some(CROWDED_WAIT_MAX);
+        let waits = codec::wait_max(&held.payload).into_iter().chain(crowded);
+        let until = held.since + waits.fold(wait_max, Duration::min);
+        self.until = Some(self.until.map_or(until, |earlier| earlier.min(until)));
+        self.writes.push_back(held);
+    }
 }
 
 /// The batch that was proposed last.
@@ -91,12 +124,27 @@ impl Proposals {
         gathers_until.or(is_kept_back.then_some(now))
     }
 
-    /// A turn has ended.
-    pub(super) fn release(&mut self) {
-        self.held.append(&mut self.behind_turn);
+    /// When the holder of the write lock must give way to the writes that wait.
+    pub(super) fn needs_lock_at(&self) -> Option<Instant> {
+        self.behind_turn.until
+    }
+
+    pub(super) fn release_from_turn(&mut self) {
+        self.held.append(&mut self.behind_turn.writes);
+        (self.behind_turn.bytes, self.behind_turn.until) = (0, None);
+    }
+
+    /// They are older than all that are held.
+    pub(super) fn release_from_window(&mut self) {
+        self.behind_window.drain(..).rev().for_each(|held| self.held.push_front(held));
+    }
+
+    fn len(&self) -> usize {
+        self.held.len() + self.behind_turn.writes.len() + self.behind_window.len()
     }
 
     pub(super) fn refuse_all(&mut self, error: &NodeError) {
+        self.release_from_window();
         for held in self.held.drain(..) {
             (held.done)(Err(error.clone()));
         }
@@ -106,7 +154,7 @@ impl Proposals {
 impl RaftThread {
     /// Keeps a proposal until `propose_held` proposes it.
     pub(super) fn hold(&mut self, payload: Vec<u8>, done: ApplyDone) {
-        if self.proposals.held.len() + self.proposals.behind_turn.len() >= HELD_MAX {
+        if self.proposals.len() + self.commits.len() >= HELD_MAX {
             return done(Err(NodeError::EnqueueTimeout));
         }
         let goes_first = codec::skipped(&payload).is_some()
@@ -115,8 +163,9 @@ impl RaftThread {
         let turn = codec::turn(&held.payload);
         let has_turn = turn.is_some_and(|id| self.turns.is_of(id));
         match goes_first {
-            false if !has_turn && self.turns.holds_back(&held.payload) => {
-                self.proposals.behind_turn.push_back(held)
+            false if self.turns.is_taken() && !has_turn && codec::is_write(&held.payload) => {
+                let wait_max = self.lock_times().wait;
+                self.proposals.behind_turn.push(held, wait_max);
             }
             true => self.proposals.held.push_front(held),
             false => self.proposals.held.push_back(held),
@@ -147,15 +196,23 @@ impl RaftThread {
             .filter(|until| now < *until)
     }
 
-    /// Proposes what is held, in order. Does nothing while proposals wait for the next batch, and
-    /// stops when too much is uncommitted.
+    /// Proposes what can be proposed now.
     pub(super) fn propose_held(&mut self) {
-        let sent = Instant::now();
-        self.proposals.waits_until = self.gathers_until(sent);
+        let now = Instant::now();
+        self.finish_validation(now);
+        self.propose_in_order(now);
+        self.begin_validation();
+    }
+
+    /// Does nothing while proposals wait for the next batch, and stops when too much is
+    /// uncommitted.
+    fn propose_in_order(&mut self, sent: Instant) {
+        // The winners of a validation have just begun a batch, and the writes behind them join it.
+        let is_begun = self.proposals.batch.as_ref().is_some_and(|batch| batch.sent == sent);
+        self.proposals.waits_until = self.gathers_until(sent).filter(|_| !is_begun);
         if self.proposals.is_empty() || self.proposals.waits_until.is_some() {
             return;
         }
-        let mut entries = 0;
         while let Some(held) = self.proposals.held.pop_front() {
             // While an entry is withheld, the replica soon has no room for more. The entry that
             // decides about the withheld one must still find room.
@@ -169,23 +226,23 @@ impl RaftThread {
                 self.proposals.held.push_front(held);
                 break;
             }
-            match self.try_propose(held, sent) {
-                Ok(last) => {
-                    entries += 1;
-                    self.proposals.batch = Some(Batch { last, entries, sent, return_until: None });
-                }
-                Err(Some(back)) => {
-                    self.proposals.held.push_front(back);
-                    break;
-                }
-                Err(None) => {}
+            let Err(held) = self.take_commit(held, sent) else { continue };
+            // An entry that is withheld would keep the window open until it is skipped.
+            if self.commits.is_window_open()
+                && self.replica.is_leader()
+                && codec::is_write(&held.payload)
+                && codec::skipped(&held.payload).is_none()
+            {
+                self.proposals.behind_window.push_back(held);
+            } else if let Err(Unproposed::NoRoom(back)) = self.try_propose(held, sent) {
+                self.proposals.held.push_front(back);
+                break;
             }
         }
     }
 
-    /// Returns the index of the entry. `Err(Some)`: the replica has no room now, and the proposal
-    /// comes back. `Err(None)`: the proposal was refused.
-    fn try_propose(&mut self, held: Held, now: Instant) -> Result<Index, Option<Held>> {
+    /// Returns the index of the entry. Entries with the same `now` are one batch.
+    pub(super) fn try_propose(&mut self, held: Held, now: Instant) -> Result<Index, Unproposed> {
         let Held { mut payload, done, since } = held;
         if self.replica.is_leader() {
             let time_us = self.clock.next_time_at(self.state.added().upgrade.level());
@@ -195,9 +252,18 @@ impl RaftThread {
             Ok(id) => {
                 metrics::WRITE_WAIT.took(now.saturating_duration_since(since));
                 self.pending.push(id, done, now);
+                if codec::is_write(&payload) {
+                    self.commits.note_write(id);
+                }
+                let batch = self.proposals.batch.take().filter(|batch| batch.sent == now);
+                let entries = 1 + batch.map_or(0, |batch| batch.entries);
+                self.proposals.batch =
+                    Some(Batch { last: id.index, entries, sent: now, return_until: None });
                 return Ok(id.index);
             }
-            Err(ProposeError::Busy) => return Err(Some(Held { payload, done, since })),
+            Err(ProposeError::Busy) => {
+                return Err(Unproposed::NoRoom(Held { payload, done, since }));
+            }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring { .. }) => {
                 done(Err(NodeError::NotLeader))
             }
@@ -208,7 +274,7 @@ impl RaftThread {
                 }));
             }
         }
-        Err(None)
+        Err(Unproposed::Refused)
     }
 }
 
@@ -220,12 +286,8 @@ mod tests {
     fn a_pause_that_ends_before_the_thread_sleeps_does_not_keep_proposals_back() {
         let now = Instant::now();
         let held = Held { payload: Vec::new(), done: Box::new(|_| {}), since: now };
-        let mut proposals = Proposals {
-            behind_turn: VecDeque::new(),
-            held: [held].into(),
-            batch: None,
-            waits_until: Some(now),
-        };
+        let mut proposals =
+            Proposals { held: [held].into(), waits_until: Some(now), ..Proposals::default() };
         assert_eq!(proposals.look_again(None, now), Some(now));
         let later = now + GATHER_MAX;
         assert_eq!(proposals.look_again(Some(later), now), Some(later));

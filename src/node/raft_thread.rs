@@ -15,6 +15,7 @@ use super::log_read::LogReadDone;
 use super::outbox::Outbox;
 use super::pending::Pending;
 use super::raft_admin::Transferring;
+use super::raft_commits::Commits;
 use super::raft_peers::{ArrivedCopy, PeerNotes};
 use super::raft_proposals::Proposals;
 use super::raft_turns::Turns;
@@ -23,6 +24,7 @@ use super::skips::Skips;
 use super::space::Level;
 use super::state::NodeState;
 use super::wal_thread::{LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, WalInput};
+use crate::command::SqlError;
 use raft::{
     Change, Effects, Entry, Envelope, Incarnation, Index, LogId, LogRange, NodeId, ReadToken,
     Replica, RoleChange, RoleKind, SnapshotMeta, Standing, Suffrage, Term,
@@ -61,6 +63,8 @@ pub enum RaftInput {
     TakeTurn(u64, ReadDone),
     RenewTurn(u64),
     EndTurn(u64),
+    /// From the thread `validate`: whether each of the first transactions of its group commits.
+    Validated(Vec<Result<(), SqlError>>),
     ChangeMembership {
         change: Change,
         done: ChangeDone,
@@ -194,6 +198,7 @@ pub struct RaftThread {
     pub(super) notes: PeerNotes,
     pub(super) proposals: Proposals,
     pub(super) turns: Turns,
+    pub(super) commits: Commits,
     reads: VecDeque<WaitingRead>,
     read_token_last: u64,
     /// Keeps the order of what goes to the applier.
@@ -233,6 +238,7 @@ impl RaftThread {
             notes,
             proposals: Proposals::default(),
             turns: Turns::default(),
+            commits: Commits::default(),
             reads: VecDeque::new(),
             read_token_last: 0,
             replay: Replay::default(),
@@ -293,7 +299,8 @@ impl RaftThread {
             let gathers = self.append_last > self.durable_last || look_at.is_some();
             self.inbox.set_busy(&self.state.raft.gathers, gathers);
             let sleep_end = Instant::now() + self.sleep();
-            let wakes = [look_at, self.tail_until, self.turns.look_at()];
+            let wakes =
+                [look_at, self.tail_until, self.turns.look_at(), self.proposals.needs_lock_at()];
             wake = wakes.into_iter().flatten().fold(sleep_end, Instant::min);
         }
     }
@@ -310,6 +317,7 @@ impl RaftThread {
     fn ask_for_applied(&mut self) {
         let blocked = !self.proposals.is_empty() && self.gathers_until(Instant::now()).is_none();
         let waits = blocked
+            || self.commits.waits_for_applied()
             || self.tail_until.is_some()
             || !self.outbox.is_empty()
             || self.replay.waits_for_applied()
@@ -341,6 +349,7 @@ impl RaftThread {
             RaftInput::TakeTurn(id, done) => self.ask_for_turn(id, done),
             RaftInput::RenewTurn(id) => self.turns.renew(id),
             RaftInput::EndTurn(id) => self.end_turn(id),
+            RaftInput::Validated(verdicts) => self.commits.take_verdicts(verdicts),
             RaftInput::ChangeMembership { change, done } => self.change_membership(change, done),
             RaftInput::Transfer { target, done } => self.transfer(target, done),
             RaftInput::Message(envelope, address) => self.message(envelope, &address),
@@ -607,6 +616,7 @@ impl RaftThread {
         // Others may have these entries, and will apply them.
         self.pending.fail_all(&NodeError::LeadershipLost);
         self.refuse_turns(&NodeError::Stopped);
+        self.commits.refuse_all(&NodeError::Stopped);
         self.proposals.refuse_all(&NodeError::Stopped);
         if let Some(waiting) = self.transferring.take() {
             (waiting.done)(Err(AdminError::Unknown));

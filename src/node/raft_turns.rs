@@ -1,21 +1,24 @@
-//! Turns: the leader lets one transaction at a time work on the newest data, and holds other writes
-//! back meanwhile. Part of `raft_thread`.
+//! The write lock: the leader lets one transaction at a time have its turn on the newest data, and
+//! holds other writes back meanwhile. Part of `raft_thread`.
 //!
-//! A turn only prevents conflicts. A transaction that gets none, or loses it, goes on and is
-//! validated like any other. So nothing here is stored or replicated.
+//! The lock only prevents conflicts. A transaction that does not get it, or loses it, goes on and is
+//! validated (`raft_commits`). So nothing here is stored or replicated.
+//!
+//! Only the node of a transaction knows whether its client is silent or waits for us. That node
+//! renews a lease, and gives the lock back. The leader takes it away for two reasons: the lease has
+//! run out, or a write cannot wait any longer.
 
 use super::handle::{NodeError, ReadDone};
 use super::raft_thread::RaftThread;
-use crate::command::codec;
+use crate::command::Level;
+use crate::config::WriteLockTimes;
 use raft::Index;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// A turn ends if it is not renewed for this time, and after this time in all.
-const SILENCE_MAX: Duration = Duration::from_millis(1200);
-const TURN_MAX: Duration = Duration::from_secs(5);
-/// After this time in the queue, or if the queue is full, a transaction goes on without a turn.
-pub const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A transaction whose node has not been heard for this time is taken to be gone.
+const LEASE: Duration = Duration::from_secs(3);
+/// If the queue is full, a transaction goes on without the lock.
 const QUEUE_MAX: usize = 4096;
 
 /// Belongs to the raft thread.
@@ -27,7 +30,9 @@ pub struct Turns {
 
 struct Asked {
     id: u64,
-    since: Instant,
+    /// Then the transaction goes on without the lock.
+    waits_until: Instant,
+    lease_ends: Instant,
     done: ReadDone,
 }
 
@@ -37,14 +42,13 @@ struct Turn {
     done: Option<ReadDone>,
     /// The last of them, once all are proposed.
     after: Option<Index>,
-    ends: Instant,
-    ends_at_the_latest: Instant,
+    /// `None` until the lock is granted.
+    lease_ends: Option<Instant>,
 }
 
 impl Turns {
-    /// Whether a proposal must wait for the end of the turn.
-    pub(super) fn holds_back(&self, payload: &[u8]) -> bool {
-        self.current.is_some() && codec::has_sql(payload)
+    pub(super) fn is_taken(&self) -> bool {
+        self.current.is_some()
     }
 
     pub(super) fn is_of(&self, id: u64) -> bool {
@@ -52,65 +56,88 @@ impl Turns {
     }
 
     pub(super) fn renew(&mut self, id: u64) {
-        if let Some(turn) = self.current.as_mut().filter(|turn| turn.id == id) {
-            turn.ends = turn.ends_at_the_latest.min(Instant::now() + SILENCE_MAX);
+        let lease = match &mut self.current {
+            Some(turn) if turn.id == id => turn.lease_ends.as_mut(),
+            _ => self.queue.iter_mut().find(|it| it.id == id).map(|it| &mut it.lease_ends),
+        };
+        if let Some(ends) = lease {
+            *ends = Instant::now() + LEASE;
         }
     }
 
-    /// When the thread must look at the turns again.
+    /// When the thread must look at the lock again.
     pub(super) fn look_at(&self) -> Option<Instant> {
-        let waited = self.queue.front().map(|asked| asked.since + TURN_WAIT_MAX);
-        self.current.iter().map(|turn| turn.ends).chain(waited).min()
+        let waited = self.queue.front().map(|asked| asked.waits_until);
+        self.current.iter().filter_map(|turn| turn.lease_ends).chain(waited).min()
     }
 }
 
 impl RaftThread {
+    pub(super) fn lock_times(&self) -> WriteLockTimes {
+        *self.state.added().write_lock_times.lock()
+    }
+
     /// `done` gets the index that the transaction's snapshot must have.
     pub(super) fn ask_for_turn(&mut self, id: u64, done: ReadDone) {
+        // It asks again if the answer was lost.
+        self.end_turn(id);
         if self.turns.queue.len() >= QUEUE_MAX {
-            return done(Ok(self.readable(self.replica.commit())));
+            return self.let_go_on(done);
         }
-        self.turns.queue.push_back(Asked { id, since: Instant::now(), done });
+        let now = Instant::now();
+        let (waits_until, lease_ends) = (now + self.lock_times().wait, now + LEASE);
+        self.turns.queue.push_back(Asked { id, waits_until, lease_ends, done });
         if self.turns.current.is_none() {
             self.next_turn();
         }
     }
 
-    /// The transaction is over. It may have gone on without waiting for its turn.
+    /// Lets a transaction begin without the lock.
+    fn let_go_on(&self, done: ReadDone) {
+        done(Ok(self.readable(self.replica.commit())));
+    }
+
+    /// The transaction is over, or does not wait for the lock any longer.
     pub(super) fn end_turn(&mut self, id: u64) {
-        while let Some(at) = self.turns.queue.iter().position(|asked| asked.id == id) {
+        if let Some(at) = self.turns.queue.iter().position(|asked| asked.id == id) {
             let asked = self.turns.queue.remove(at).expect("just found");
-            (asked.done)(Ok(self.readable(self.replica.commit())));
+            self.let_go_on(asked.done);
         }
         if self.turns.is_of(id) {
             self.next_turn();
         }
     }
 
-    /// The writes that have waited go first. So none waits for more than one turn.
+    /// The writes that have waited go first. So none waits for more than one holder.
     fn next_turn(&mut self) {
         if let Some(done) = self.turns.current.take().and_then(|turn| turn.done) {
-            done(Ok(self.readable(self.replica.commit())));
+            self.let_go_on(done);
         }
-        self.proposals.release();
-        self.turns.current = self.turns.queue.pop_front().map(|Asked { id, done, .. }| {
-            let ends = Instant::now() + TURN_MAX;
-            Turn { id, done: Some(done), after: None, ends, ends_at_the_latest: ends }
-        });
+        self.proposals.release_from_turn();
+        while let Some(Asked { id, lease_ends, done, .. }) = self.turns.queue.pop_front() {
+            // Below level 4, a node may have a build that renews nothing while it waits.
+            if Instant::now() >= lease_ends && self.state.added().upgrade.level() >= Level::FOURTH {
+                self.let_go_on(done);
+                continue;
+            }
+            self.turns.current = Some(Turn { id, done: Some(done), after: None, lease_ends: None });
+            return;
+        }
     }
 
     /// Ends what has taken too long. Call it before proposing.
     pub(super) fn expire_turns(&mut self) {
-        let Some(ends) = self.turns.current.as_ref().map(|turn| turn.ends) else { return };
+        let Some(lease_ends) = self.turns.current.as_ref().map(|turn| turn.lease_ends) else {
+            return;
+        };
         if !self.replica.is_leader() {
             return self.refuse_turns(&NodeError::NotLeader);
         }
         let now = Instant::now();
-        while self.turns.queue.front().is_some_and(|asked| now >= asked.since + TURN_WAIT_MAX) {
-            let asked = self.turns.queue.pop_front().expect("just looked at");
-            (asked.done)(Ok(self.readable(self.replica.commit())));
+        while let Some(asked) = self.turns.queue.pop_front_if(|asked| now >= asked.waits_until) {
+            self.let_go_on(asked.done);
         }
-        if now >= ends {
+        if [lease_ends, self.proposals.needs_lock_at()].into_iter().flatten().any(|at| now >= at) {
             self.next_turn();
         }
     }
@@ -118,12 +145,12 @@ impl RaftThread {
     /// Tells the transaction whose turn it is when it can begin. Call it after proposing.
     pub(super) fn grant_turn(&mut self) {
         let Some(turn) = &mut self.turns.current else { return };
-        if turn.after.is_none() && self.proposals.is_empty() {
+        if turn.after.is_none() && self.proposals.is_empty() && self.commits.is_empty() {
             turn.after = Some(self.replica.last().index);
         }
         let commit = self.replica.commit();
         if let Some(done) = turn.done.take_if(|_| turn.after.is_some_and(|last| last <= commit)) {
-            turn.ends = turn.ends_at_the_latest.min(Instant::now() + SILENCE_MAX);
+            turn.lease_ends = Some(Instant::now() + LEASE);
             done(Ok(commit));
         }
     }
@@ -134,6 +161,6 @@ impl RaftThread {
         for done in current.and_then(|turn| turn.done).into_iter().chain(waiting) {
             done(Err(error.clone()));
         }
-        self.proposals.release();
+        self.proposals.release_from_turn();
     }
 }

@@ -50,6 +50,9 @@ pub(crate) struct Added {
     /// The last entry that was made durable in the database file, and the bytes of the file then.
     pub database_size: Mutex<(Index, u64)>,
     pub gate: super::early::Gate,
+    /// From the flags, at the start.
+    pub write_lock_times: Mutex<crate::config::WriteLockTimes>,
+    pub deviation: super::deviation::Deviation,
 }
 
 /// Known at the start, and the same until the end.

@@ -113,6 +113,7 @@ impl Opening<'_> {
             Upgrade::introduce(&store, self.net.handle(), added.level_max).map_err(failed)?;
         let last_write_us = store.last_write_us();
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
+        *node.handle().state().added().write_lock_times.lock() = added.write_lock_times;
         self.coordinator
             .watch_clock(node.handle(), self.net.handle(), last_write_us)
             .map_err(failed)?;

@@ -3,7 +3,7 @@
 use super::{QueueOptions, Queued, Waiter};
 use crate::auth::Callers;
 use crate::command::Request;
-use crate::coordinator::{Coordinator, Error, ReadOptions, ServeWrites, Written};
+use crate::coordinator::{Coordinator, Error, Written};
 use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
 use std::sync::Arc;
@@ -132,8 +132,12 @@ impl QueueThread {
             Stage::Retry { at } => Some(at),
             _ => None,
         };
-        let waiters = self.batch.iter().filter_map(|q| q.waiter.as_ref().map(|w| w.deadline)).min();
-        [stage, waiters, self.stop_by].into_iter().flatten().min()
+        [stage, self.first_deadline(), self.stop_by].into_iter().flatten().min()
+    }
+
+    /// When the first client that waits for the batch gives up.
+    fn first_deadline(&self) -> Option<Instant> {
+        self.batch.iter().filter_map(|q| q.waiter.as_ref().map(|w| w.deadline)).min()
     }
 
     fn flush_if_due(&mut self) {
@@ -187,9 +191,9 @@ impl QueueThread {
             // This never blocks: the channel has room for one answer, and one batch is written.
             let _ = answer_tx.send(answer);
         });
-        let options =
-            ReadOptions { timeout: WRITE_TIME_MAX, once: true, callers, ..ReadOptions::default() };
-        self.coordinator.execute(request, &options, done);
+        let awaited = self.first_deadline().map(|at| at.saturating_duration_since(Instant::now()));
+        let times = (WRITE_TIME_MAX, awaited.unwrap_or(WRITE_TIME_MAX));
+        self.coordinator.write_queued(request, callers, times, done);
     }
 
     fn settle(&mut self, answer: Result<Written, Error>) {

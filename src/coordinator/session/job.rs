@@ -3,6 +3,7 @@
 
 use super::progress::{Answer, Mailbox, Progress, Waiting};
 use super::transaction::{self, Transaction};
+use super::turn::Turn;
 use super::{Session, Stage};
 use crate::auth::Operation;
 use crate::command::outcome::VALUES_BYTES_MAX;
@@ -11,6 +12,7 @@ use crate::command::{
     self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId, SqlError,
     StatementResult, Step, StepResult, StepRows,
 };
+use crate::coordinator::submit::lock_wait_max;
 use crate::coordinator::{Coordinator, Error, Level, ReadOptions, ServeReads, Written, access};
 use crate::db::session::kind::{Control, Kind, Mode};
 use crate::db::session::statement::no_transaction;
@@ -133,6 +135,7 @@ impl Job {
             lost_at: None,
             began: Instant::now(),
         });
+        job.turn_of_request().inspect(|turn| turn.begin_request());
         let depth = Condition::DEPTH_MAX;
         if !job.steps.iter().flat_map(|step| &step.condition).all(|it| it.is_within(depth)) {
             let text = format!("a condition is nested more than {depth} levels deep");
@@ -158,7 +161,10 @@ impl Job {
                         None => {}
                     }
                     match self.work() {
-                        Ok(answer) => return Progress::Done(self.session, answer),
+                        Ok(answer) => {
+                            self.turn_of_request().inspect(|turn| turn.end_request());
+                            return Progress::Done(self.session, answer);
+                        }
                         Err(need) => self.need = need,
                     }
                     self.ask(&mailbox);
@@ -193,6 +199,13 @@ impl Job {
         }
     }
 
+    /// The write lock of the open transaction. A call that only keeps the transaction alive does not
+    /// end the silence of its client.
+    fn turn_of_request(&self) -> Option<&Turn> {
+        let Stage::Open(transaction) = &self.session.stage else { return None };
+        transaction.turn.as_ref().filter(|_| !self.steps.is_empty() || self.to_describe.is_some())
+    }
+
     // ---- what the cluster is asked, and what it answers
 
     fn ask(&mut self, mailbox: &Mailbox) {
@@ -210,15 +223,20 @@ impl Job {
             }
             Need::Turn => {
                 let timeout = self.options.timeout;
+                let waits_until = Instant::now() + lock_wait_max(timeout);
+                let done = Box::new(move |taken: Result<_, _>| answered(taken.map(|()| None)));
                 let turn = self.transaction().turn.as_ref().expect("it has queued");
-                return turn.take(timeout, Box::new(move |taken| answered(taken.map(|()| None))));
+                return turn.take(waits_until, timeout, done);
             }
             Need::Entry { end } => Action::Batch(self.entry(end)),
             Need::Vacuum => {
                 let statements = vec![self.steps[self.results.len()].statement.clone()];
                 Action::Execute(Request { statements, ..Request::default() })
             }
-            Need::Commit => Action::Batch(self.transaction().entry()),
+            Need::Commit => {
+                let level = self.session.coordinator.node().map(NodeHandle::level);
+                self.transaction().commit(level.unwrap_or_default())
+            }
             Need::Question => Action::Batch(Batch::question()),
         };
         let done = Box::new(move |written: Result<_, _>| answered(written.map(Some)));
@@ -262,8 +280,8 @@ impl Job {
         match (self.need, answer) {
             (Need::Permit, answer) => self.permit = Some(answer.map(drop).map_err(unavailable)),
             (Need::Snapshot, Err(error)) => self.abort(unavailable(error)),
-            // Without a turn the transaction goes on too.
-            (Need::Snapshot | Need::Turn, answer) => self.transaction().is_fresh = answer.is_ok(),
+            (Need::Snapshot | Need::Turn, Ok(_)) => self.transaction().is_fresh = true,
+            (Need::Turn, Err(_)) => self.transaction().turn.iter().for_each(Turn::give_back),
             (Need::Entry { end }, answer) => match self.batch_result(answer) {
                 Ok(BatchResult { steps, state }) => {
                     // Without results, a transaction was left open: it needs a layer.
@@ -287,10 +305,10 @@ impl Job {
                 self.push(Some(result));
             }
             (Need::Commit, answer) => {
-                let was_proposed = answer.is_ok();
+                if let (Ok(_), Some(turn)) = (&answer, &self.transaction().turn) {
+                    turn.stop_renewing();
+                }
                 let result = self.only_result(answer);
-                let transaction = self.transaction();
-                transaction.turn.iter_mut().for_each(|turn| turn.is_over = was_proposed);
                 self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
                 self.session.state.has_failed_commit = result.is_err();
                 self.has_written |= result.is_ok();

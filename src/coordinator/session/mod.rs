@@ -2,9 +2,9 @@
 //!
 //! - Outside of a transaction, a read is a read like any other, and steps that write are one log
 //!   entry together, with their conditions (`job`).
-//! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT is a log
-//!   entry with all its steps and the digests of their results (`transaction`).
-//! - A transaction that writes takes a turn, so that it does not conflict with others (`turn`).
+//! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT sends all
+//!   its steps and the digests of their results to the leader, which decides (`transaction`).
+//! - A transaction that writes takes the write lock, so that it does not conflict (`turn`).
 //!
 //! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
 

@@ -1,17 +1,19 @@
 //! An open transaction: its steps so far, what its client was told, and the layer that they run on.
 //!
-//! It gets its layer only at the first statement after BEGIN. If it takes its turn later than that,
-//! it moves to a new snapshot and runs its steps again. So what it writes cannot conflict.
+//! It gets its layer only at the first statement after BEGIN. If it takes the write lock later than
+//! that, it moves to a new snapshot, and runs its reads again if anything was written in between. So
+//! what it writes cannot conflict.
 
 use super::turn::Turn;
 use crate::auth::Callers;
 use crate::command::{
-    Batch, Code, SessionState, SqlError, Statement, Step, StepResult, StepRows, Told,
+    Action, Batch, Code, Commit, CommitStep, Level, SessionState, SqlError, Statement, Step,
+    StepResult, StepRows, Told,
 };
 use crate::coordinator::Coordinator;
 use crate::db::session::kind::Mode;
-use crate::db::session::layers::{OpenLayer, Start};
-use crate::db::session::statement::{conflict, digest, is_as_told};
+use crate::db::session::layers::{Base, OpenLayer, Start};
+use crate::db::session::statement::conflict;
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
 use crate::sys::random;
@@ -36,8 +38,11 @@ static VALIDATES: LazyLock<bool> = LazyLock::new(|| {
 pub struct Transaction {
     pub mode: Mode,
     start: Start,
-    steps: Vec<Step>,
-    digests: Vec<u128>,
+    steps: Vec<CommitStep>,
+    /// The snapshot against which their results hold.
+    base: Base,
+    /// The key of the next step's random numbers.
+    number: u32,
     /// Without a layer, the transaction counts itself as open.
     layer: Result<OpenLayer, OpenTransaction>,
     pub turn: Option<Turn>,
@@ -59,8 +64,15 @@ impl Transaction {
         Box::new(Transaction {
             mode,
             start,
-            steps: vec![Step::new(opener)],
-            digests: vec![Told::digest(&Ok(StepRows::default()))],
+            steps: vec![CommitStep {
+                statement: opener,
+                number: 0,
+                digest: Told::digest(&Ok(StepRows::default())),
+                is_read: false,
+                has_failed: false,
+            }],
+            base: Base::default(),
+            number: 0,
             layer: Err(OpenTransaction::new()),
             turn: None,
             is_fresh: false,
@@ -99,11 +111,12 @@ impl Transaction {
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
-        self.turn.iter_mut().for_each(Turn::renew);
-        let result = layer.run(&statement)?;
-        self.turn.iter_mut().for_each(Turn::renew);
-        self.digests.push(if *VALIDATES { digest(&statement.sql, &result) } else { Told::ANY });
-        self.steps.push(Step::new(statement));
+        let (result, mut step) = layer.record(statement)?;
+        if !*VALIDATES {
+            step.digest = Told::ANY;
+        }
+        self.number = layer.number;
+        self.steps.push(step);
         Ok((result, layer))
     }
 
@@ -118,21 +131,35 @@ impl Transaction {
         }
         let mut layer = coordinator.open_layer(callers, self.start)?;
         (self.start.time_us, self.start.is_new) = (layer.time_us, false);
-        for (Step { statement, .. }, told) in self.steps.iter().zip(&self.digests) {
-            let result = layer.run(statement)?;
-            if !is_as_told(&statement.sql, &result, *told) || layer.is_autocommit {
+        let reads_hold = layer.base.reads_like(&self.base);
+        for step in self.steps.iter().filter(|step| !(step.is_read && reads_hold)) {
+            if !layer.repeat(step)? || layer.is_autocommit {
                 return Err(conflict());
             }
-            self.turn.iter_mut().for_each(Turn::renew);
         }
+        (self.base, layer.number) = (layer.base, self.number);
         Ok(layer)
     }
 
-    /// The log entry, after its COMMIT has run on the layer.
-    pub fn entry(&self) -> Batch {
+    /// What is sent to the leader, after the COMMIT has run on the layer.
+    pub fn commit(&self, level: Level) -> Action {
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
-        let told = Told { time_us, seed, digests: self.digests.clone() };
-        Batch { steps: self.steps.clone(), state, vm_steps_max, told: Some(told) }
+        if level < Level::FOURTH {
+            let digests = self.steps.iter().map(|step| step.digest).collect();
+            let steps = self.steps.iter().map(|step| Step::new(step.statement.clone())).collect();
+            let told = Some(Told { time_us, seed, digests });
+            return Action::Batch(Batch { steps, state, vm_steps_max, told });
+        }
+        Action::Commit(Commit {
+            seed,
+            time_us,
+            base: self.base.index,
+            has_asked_for_lock: self.turn.is_some(),
+            state,
+            vm_steps_max,
+            steps: self.steps.clone(),
+            ..Commit::default()
+        })
     }
 }
 

@@ -42,6 +42,8 @@ pub struct Applier {
     pub record: Record,
     pub pragmas: Pragmas,
     pub extensions: ExtensionsInUse,
+    /// See [`Writer::take_deviation`](crate::db::Writer::take_deviation).
+    pub deviation: Option<Index>,
     /// Foreign keys of a client's table point to our own table; see
     /// [`Applier::with_foreign_keys_off`].
     own_table_is_parent: bool,
@@ -225,6 +227,7 @@ impl Applier {
             record,
             pragmas: Pragmas::new(foreign_keys),
             extensions,
+            deviation: None,
             own_table_is_parent: connection
                 .query_integer(names_own_table.as_str())
                 .map_err(failed)?

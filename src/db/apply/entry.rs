@@ -1,6 +1,8 @@
 //! Applies one entry: inside the transaction of its batch, or alone in transactions of its own.
 
-use crate::command::{Action, Batch, Command, KeepChanges, Outcome, Repeat, StatementResult, time};
+use crate::command::{
+    Action, Batch, Command, Commit, KeepChanges, Outcome, Repeat, StatementResult, time,
+};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
@@ -20,6 +22,7 @@ use crate::db::session::kind::{self, Agreed};
 use crate::db::slow;
 use raft::{Index, LogId};
 
+const TEXT_IS_ALONE: &str = "an entry that is alone needs nothing more";
 const TEXT_SKIPPED: &str = "the request was not applied: it had ended the nodes that tried";
 
 impl Applier {
@@ -114,6 +117,13 @@ impl Applier {
                 self.record.changed = id.index;
                 self.apply_steps(id.index, command.seed, batch, false)
             }
+            Action::Commit(commit) => {
+                let Some(outcome) = self.apply_commit(id.index, commit, false)? else {
+                    return Ok(None);
+                };
+                self.note_change(id, Some(command), &outcome);
+                Ok(Some(outcome))
+            }
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 let mut run = Run::new(id, command, request, false);
                 let Some(outcome) = self.run_request_in_batch(&mut run)? else { return Ok(None) };
@@ -121,6 +131,15 @@ impl Applier {
                 self.record.changed = id.index;
                 Ok(Some(outcome))
             }
+        }
+    }
+
+    /// Records that the entry may have changed data. A commit counts only if it has taken effect,
+    /// because that is how the next one of its group knows.
+    fn note_change(&mut self, id: LogId, command: Option<&Command>, outcome: &Outcome) {
+        let is_commit = command.is_some_and(|it| matches!(it.action, Action::Commit(_)));
+        if !is_commit || (outcome.repeat == Repeat::First && Commit::has_succeeded(outcome)) {
+            self.record.changed = id.index;
         }
     }
 
@@ -320,7 +339,14 @@ impl Applier {
                 self.end_run(&run)?;
                 outcome
             }
-            Action::Batch(batch) => self.apply_steps_alone(id.index, command.seed, batch)?,
+            Action::Batch(batch) => {
+                self.begin_steps_alone(batch.steps.iter().map(|step| &step.statement))?;
+                self.apply_steps(id.index, command.seed, batch, true)?.expect(TEXT_IS_ALONE)
+            }
+            Action::Commit(commit) => {
+                self.begin_steps_alone(commit.steps.iter().map(|step| &step.statement))?;
+                self.apply_commit(id.index, commit, true)?.expect(TEXT_IS_ALONE)
+            }
             Action::Vacuum => {
                 let request_error = self.vacuum()?;
                 self.observers.changes.add_schema("VACUUM");
@@ -350,8 +376,10 @@ impl Applier {
             }
         };
         let how = How::Applied(self.observers.trail.lost());
+        let changed = self.record.changed;
         if let Some(text) = self.commit_alone(id, command, &outcome, how)? {
             // Virtual tables write some of their data only now, and that has failed.
+            self.record.changed = changed;
             outcome = Outcome::error(text, Repeat::First);
             self.begin()?;
             let how = How::Applied(Lost::Nothing);
@@ -375,7 +403,7 @@ impl Applier {
         let before = self.save_counters();
         self.with_foreign_keys_off(|applier| applier.observers.trail.remove_rows())?;
         self.restore_counters(&before);
-        self.record.changed = id.index;
+        self.note_change(id, Some(command), outcome);
         self.end_entry(id, Some(command), outcome, how)?;
         self.record.progress = EntryProgress::default();
         self.try_commit("committing an entry")
@@ -392,7 +420,7 @@ impl Applier {
         }
         let outcome = outcome.unwrap_or_else(|| Outcome::error(TEXT_SKIPPED, Repeat::First));
         let is_begun = self.record.progress.statements > 0;
-        self.record.changed = id.index;
+        self.note_change(id, command, &outcome);
         self.with_foreign_keys_off(|applier| {
             if is_begun {
                 applier.observers.trail.remove_all_rows()?;
@@ -446,7 +474,7 @@ impl Applier {
     ) -> Result<(), Fatal> {
         self.note_time(command.unix_time_us);
         // A session puts its own in force.
-        if !matches!(command.action, Action::Batch(_)) {
+        if !matches!(command.action, Action::Batch(_) | Action::Commit(_)) {
             self.switch_settings(progress.settings)?;
         }
         context::with(|c| c.now_us.set(Some(self.record.time_us)));

@@ -61,7 +61,11 @@ impl Item {
             Item::Command(command) => {
                 matches!(
                     command.action,
-                    Action::Execute(_) | Action::Request(_) | Action::Script(_) | Action::Batch(_)
+                    Action::Execute(_)
+                        | Action::Request(_)
+                        | Action::Script(_)
+                        | Action::Batch(_)
+                        | Action::Commit(_)
                 )
             }
             Item::Encoded(_) => true,

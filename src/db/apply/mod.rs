@@ -13,7 +13,7 @@
 //! 3. `strings` walks through the SQL strings of the entry. It knows what is no ordinary statement:
 //!    `transactions` handles BEGIN, COMMIT and savepoints of clients, `pragmas` their settings, and
 //!    `restored` what `.dump` writes into the catalogue.
-//!    The steps of a session go through `session_entry` and `session` instead.
+//!    The steps of a session go through `session_entry` or `commit_entry`, and `session`, instead.
 //! 4. `statement` runs one statement, and undoes it where it must be undone.
 //! 5. `applier` has the connection to SQLite. It begins and ends all transactions.
 //!
@@ -45,6 +45,7 @@ mod batch;
 mod changed_tables;
 pub mod changes;
 pub mod checkpoints;
+mod commit_entry;
 mod counters;
 mod entry;
 mod entry_changes;

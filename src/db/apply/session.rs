@@ -37,7 +37,7 @@ pub struct SessionRun {
     /// Has no statements, only the limit.
     request: Request,
     pub used: Used,
-    statements: u64,
+    pub statements: u64,
     total_changes: i64,
     /// The open savepoints by name. One without a name stands for BEGIN.
     savepoints: Vec<Option<String>>,

@@ -1,8 +1,9 @@
-//! Applies a [`Batch`]: steps that were sent together, or an interactive transaction, which commits
-//! only if its steps give the results that its client was told.
+//! Applies a [`Batch`]: steps that were sent together, or an interactive transaction of feature
+//! level 3, which commits only if its steps give the results that its client was told.
 
 use crate::command::{
-    Batch, BatchResult, Code, Outcome, SqlError, StatementResult, Step, StepResult, StepRows, Told,
+    Batch, BatchResult, Code, Level, Outcome, SqlError, Statement, StatementResult, StepResult,
+    StepRows, Told,
 };
 use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
@@ -17,21 +18,23 @@ const TEXT_NOT_COMMITTED: &str =
     "no transaction was committed with this idempotency key, and none will be";
 
 impl Applier {
-    /// Applies the entry in transactions of its own. Leaves the last one open.
-    pub fn apply_steps_alone(
+    /// Begins the transaction for an entry with these steps that is applied alone.
+    pub fn begin_steps_alone<'a>(
         &mut self,
-        index: Index,
-        seed: u64,
-        batch: &Batch,
-    ) -> Result<Outcome, Fatal> {
+        mut steps: impl Iterator<Item = &'a Statement>,
+    ) -> Result<(), Fatal> {
         let gathers = |sql| tokens::mentions(sql, "analyze") || tokens::mentions(sql, "optimize");
-        if batch.steps.iter().any(|step| gathers(&step.statement.sql)) {
+        if steps.any(|step| gathers(&step.sql)) {
             // See `SchemaMemory::reload`, which cannot run inside the transaction.
             self.observers.schema.reload(&self.connection)?;
         }
-        self.begin()?;
-        let outcome = self.apply_steps(index, seed, batch, true)?;
-        Ok(outcome.expect("an entry that is alone needs nothing more"))
+        self.begin()
+    }
+
+    /// Call it before [`Applier::enter_session`].
+    pub fn notice_changes_function<'a>(&mut self, mut steps: impl Iterator<Item = &'a Statement>) {
+        self.observers.counters.uses_changes |=
+            steps.any(|step| tokens::mentions(&step.sql, "changes"));
     }
 
     /// Applies the entry inside the open transaction. `None`: it must be applied alone, and the
@@ -43,8 +46,7 @@ impl Applier {
         batch: &Batch,
         is_alone: bool,
     ) -> Result<Option<Outcome>, Fatal> {
-        let mentions_changes = |step: &Step| tokens::mentions(&step.statement.sql, "changes");
-        self.observers.counters.uses_changes |= batch.steps.iter().any(mentions_changes);
+        self.notice_changes_function(batch.steps.iter().map(|step| &step.statement));
         let new =
             |index, seed| SessionRun::new(batch.state, index, seed, batch.vm_steps_max, is_alone);
         let result = match &batch.told {
@@ -70,6 +72,10 @@ impl Applier {
     ) -> Result<Option<StepResult>, Fatal> {
         if batch.is_question() {
             return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));
+        }
+        if self.record.level >= Level::FOURTH {
+            // Its node had not heard of the new level yet, at which no replica decides.
+            return Ok(Some(Err(conflict())));
         }
         context::with(|c| c.now_us.set(Some(told.time_us)));
         for (number, (step, digest)) in batch.steps.iter().zip(&told.digests).enumerate() {
@@ -147,7 +153,7 @@ impl Applier {
 
     /// Rolls back the client's transaction, if it has one. False: ours was lost, and a new one is
     /// open.
-    fn undo_transaction(&mut self, session: &mut SessionRun) -> Result<bool, Fatal> {
+    pub fn undo_transaction(&mut self, session: &mut SessionRun) -> Result<bool, Fatal> {
         if !session.is_autocommit() {
             self.run_control(session, Control::Rollback)?;
         }

@@ -3,7 +3,7 @@
 //!
 //! Runs on the applier thread. Nothing depends on it.
 
-use crate::command::{Action, Command, Repeat, StatementResult};
+use crate::command::{Action, Command, Commit, Repeat, StatementResult};
 use crate::db::Outcome;
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
@@ -40,6 +40,12 @@ impl Tally {
                     self.errors +=
                         result.steps.iter().flatten().filter(|step| step.is_err()).count() as u64;
                 }
+                return;
+            }
+            Action::Commit(commit) => {
+                self.requests += commit.steps.len() as u64;
+                self.request_transactions += 1;
+                self.errors += u64::from(!Commit::has_succeeded(outcome));
                 return;
             }
             Action::Barrier

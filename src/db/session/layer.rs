@@ -155,6 +155,28 @@ impl Layer {
         SqlError::new(Code::UNAVAILABLE, text)
     }
 
+    /// Begins another transaction on the effects of the last one, which has ended. False: the
+    /// applier would commit or reload something between the two.
+    pub fn begin_next(&mut self, start: Start) -> bool {
+        let schema = &self.applier.observers.schema;
+        if schema.is_changed() || schema.has_temporary || self.applier.connection.is_autocommit() {
+            return false;
+        }
+        let last = std::mem::replace(&mut self.session, session_of(start));
+        self.time_us = start.time_us;
+        let next = &self.session;
+        let switch = |applier: &mut Applier| {
+            applier.leave_session(&last)?;
+            applier.enter_session(next)
+        };
+        self.applier.in_context(switch).is_ok()
+    }
+
+    /// What the snapshot holds.
+    pub fn record(&self) -> &Record {
+        &self.applier.record
+    }
+
     pub fn changed_bytes(&self) -> usize {
         self.overlay.changed_bytes()
     }

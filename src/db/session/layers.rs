@@ -3,15 +3,21 @@
 //! A client may never come back, so its layer can be taken away at any time: when a limit is
 //! reached, or before the database is replaced.
 
+use super::kind::Kind;
 use super::layer::Layer;
 pub use super::layer::Start;
-use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult};
+use super::statement::{digest, digest_of_data, has_digest};
+use crate::command::{
+    Code, CommitStep, Description, Level, SessionState, SqlError, Statement, StepResult,
+};
 use crate::db::fatal::Fatal;
 use crate::db::read::pool::{LongRead, Readers};
 use crate::db::sqlite::Interrupter;
+use crate::db::tokens::Tokens;
 use crate::sys::machine::memory;
 use crate::telemetry::metrics::OpenTransaction;
 use parking_lot::Mutex;
+use raft::Index;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -28,7 +34,7 @@ const NODE_BYTES_MAX: usize = 256 * 1024 * 1024;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 const LIFE_MAX: Duration = Duration::from_secs(300);
 /// A layer that nobody has used for this time is closed.
-const SPARE_TIME: Duration = Duration::from_secs(5);
+pub const SPARE_TIME: Duration = Duration::from_secs(5);
 /// An interrupt ends only one statement, so it is repeated.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -68,7 +74,7 @@ struct Held {
     statement_bytes: usize,
     /// Its part of `Layers::bytes`.
     bytes: usize,
-    _open: OpenTransaction,
+    _open: Option<OpenTransaction>,
 }
 
 fn rolled_back(code: Code, why: &str) -> SqlError {
@@ -131,9 +137,9 @@ impl Layers {
             };
             self.end(&slot, rolled_back(Code::TIMEOUT, &why), Duration::ZERO);
         }
+        self.close_spares(now);
         let mut pool = self.pool.lock();
         pool.lent.retain(|slot| slot.is_in_use());
-        pool.spare.retain(|(_, since)| now - *since < SPARE_TIME);
         pool.is_watched = !pool.lent.is_empty() || !pool.spare.is_empty();
         let is_watched = pool.is_watched;
         drop(pool);
@@ -143,10 +149,17 @@ impl Layers {
         is_watched
     }
 
-    /// Counts a new transaction, and gives it a spare layer if there is one.
-    fn admit(&self, user: &str) -> Result<(Arc<Slot>, Option<Layer>), SqlError> {
+    /// Closes the layers that have been spare for too long.
+    pub fn close_spares(&self, now: Instant) {
+        self.pool.lock().spare.retain(|(_, since)| now - *since < SPARE_TIME);
+    }
+
+    /// Counts a new transaction, and gives it a spare layer if there is one. A validation has no
+    /// user, and always finds room.
+    fn admit(&self, user: Option<&str>) -> Result<(Arc<Slot>, Option<Layer>), SqlError> {
         let mut pool = self.pool.lock();
-        if pool.lent.len() >= OPEN_MAX {
+        let (is_limited, user) = (user.is_some(), user.unwrap_or_default());
+        if is_limited && pool.lent.len() >= OPEN_MAX {
             let why = format!("this node has {OPEN_MAX} open transactions");
             return Err(rolled_back(Code::LIMIT, &why));
         }
@@ -174,12 +187,34 @@ impl Slot {
     }
 }
 
+/// The state of the database below a layer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Base {
+    /// The last entry that it holds in whole.
+    pub index: Index,
+    level: Level,
+    /// The last change, and the generation of the layers. `None`: an entry is applied in part.
+    version: Option<(Index, u64)>,
+}
+
+impl Base {
+    /// Whether no write lies between the two, so that what was read on one holds on the other.
+    pub fn reads_like(&self, other: &Base) -> bool {
+        self.version.is_some() && (self.version, self.level) == (other.version, other.level)
+    }
+}
+
 /// The layer of an open transaction. Dropping it rolls the transaction back.
 pub struct OpenLayer {
     readers: Arc<Readers>,
     slot: Arc<Slot>,
     /// The time that its SQL sees.
     pub time_us: i64,
+    pub base: Base,
+    /// The key of the next step's random numbers.
+    pub number: u32,
+    /// The last step may have changed data.
+    has_just_written: bool,
     /// These three are as after the last step.
     pub state: SessionState,
     pub is_autocommit: bool,
@@ -189,6 +224,19 @@ pub struct OpenLayer {
 impl OpenLayer {
     /// Begins a transaction on the newest state of the database. `user` is empty if there is none.
     pub fn begin(readers: &Arc<Readers>, user: &str, start: Start) -> Result<OpenLayer, SqlError> {
+        OpenLayer::begin_for(readers, Some(user), start)
+    }
+
+    /// The same for transactions that are validated.
+    pub fn begin_validation(readers: &Arc<Readers>, start: Start) -> Result<OpenLayer, SqlError> {
+        OpenLayer::begin_for(readers, None, start)
+    }
+
+    fn begin_for(
+        readers: &Arc<Readers>,
+        user: Option<&str>,
+        start: Start,
+    ) -> Result<OpenLayer, SqlError> {
         let unavailable = |why: &str| rolled_back(Code::UNAVAILABLE, why);
         let opened = readers.as_read(|foreign_keys| {
             let (slot, spare) = readers.layers().admit(user)?;
@@ -196,6 +244,9 @@ impl OpenLayer {
                 readers: Arc::clone(readers),
                 slot,
                 time_us: 0,
+                base: Base::default(),
+                number: 0,
+                has_just_written: false,
                 state: start.state,
                 is_autocommit: true,
                 has_written: false,
@@ -206,6 +257,10 @@ impl OpenLayer {
             };
             let layer = begin().map_err(|fatal| unavailable(&fatal.text))?;
             open.time_us = layer.time_us;
+            let record = layer.record();
+            let version = (record.changed, open.slot.generation);
+            let version = (record.progress.statements == 0).then_some(version);
+            open.base = Base { index: record.applied.index, level: record.level, version };
             let _ = open.slot.interrupter.set(layer.interrupter());
             *open.slot.held.lock() = Some(Held {
                 layer,
@@ -214,11 +269,38 @@ impl OpenLayer {
                 statements: 0,
                 statement_bytes: 0,
                 bytes: 0,
-                _open: OpenTransaction::new(),
+                _open: user.map(|_| OpenTransaction::new()),
             });
             Ok(open)
         });
         opened.map_err(|error| unavailable(&error.to_string()))?
+    }
+
+    /// See [`Layer::begin_next`].
+    pub fn begin_next(&mut self, start: Start) -> bool {
+        let begun = self.with(|held| {
+            (held.statements, held.statement_bytes) = (0, 0);
+            Ok(held.layer.begin_next(start))
+        });
+        begun == Ok(true)
+    }
+
+    /// Runs a step, and gives what its commit must know of it. After the outer error the
+    /// transaction is rolled back.
+    pub fn record(&mut self, statement: Statement) -> Result<(StepResult, CommitStep), SqlError> {
+        let number = self.number;
+        let result = self.run(&statement)?;
+        let digest = if self.base.level >= Level::FOURTH { digest_of_data } else { digest };
+        let (digest, has_failed) = (digest(&statement.sql, &result), result.is_err());
+        let is_read = !self.has_just_written && only_reads(&statement.sql);
+        Ok((result, CommitStep { statement, number, digest, is_read, has_failed }))
+    }
+
+    /// Runs a recorded step again, and says whether its result is the same.
+    pub fn repeat(&mut self, step: &CommitStep) -> Result<bool, SqlError> {
+        self.number = step.number;
+        let result = self.run(&step.statement)?;
+        Ok(has_digest(&step.statement.sql, &result, step.digest))
     }
 
     /// Runs a step. After the outer error the transaction is rolled back.
@@ -233,6 +315,8 @@ impl OpenLayer {
                     format!("it has more than {STATEMENTS_MAX} statements, or {mib} MiB of them");
                 return Err(SqlError::new(Code::FULL, why));
             }
+            let session = &mut held.layer.session;
+            (session.statements, session.has_written) = (self.number.into(), false);
             let result = held.layer.run(step)?;
             let more =
                 (held.statement_bytes + held.layer.changed_bytes()).saturating_sub(held.bytes);
@@ -243,9 +327,11 @@ impl OpenLayer {
                 return Err(SqlError::new(Code::LIMIT, why));
             }
             let session = &held.layer.session;
-            Ok((result, (session.state, session.is_autocommit(), session.has_written)))
+            let number = u32::try_from(session.statements).expect("their number is limited");
+            Ok((result, (session.state, session.is_autocommit(), session.has_written, number)))
         })?;
-        (self.state, self.is_autocommit, self.has_written) = after;
+        (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
+        self.has_written |= self.has_just_written;
         Ok(result)
     }
 
@@ -295,7 +381,16 @@ impl Drop for OpenLayer {
     }
 }
 
-/// At least the bytes of a step in a log entry.
+/// Whether the statement neither writes nor sets anything of the session, as far as its text tells.
+fn only_reads(sql: &str) -> bool {
+    match Kind::of(sql) {
+        Kind::Read => true,
+        Kind::OfSession => !Tokens::new(sql).any(|token| token.is("pragma")),
+        _ => false,
+    }
+}
+
+/// About the bytes of a step in a log entry.
 fn entry_bytes(step: &Statement) -> usize {
     let name = |name: &Option<String>| name.as_ref().map_or(0, String::len);
     let parameters = step.parameters.iter().map(|p| 9 + name(&p.name) + p.value.bytes());

@@ -7,6 +7,7 @@
 //! | `layer` | a private, writable view of a snapshot, on which an open transaction runs |
 //! | `pin` | the connection that holds that snapshot |
 //! | `layers` | the layers of a node, and their limits |
+//! | `validation` | runs transactions again on the leader, to decide whether they commit |
 //!
 //! `apply::session` runs the steps, on a layer and in the applier alike.
 
@@ -17,3 +18,4 @@ mod pin;
 pub mod statement;
 #[cfg(test)]
 mod tests;
+pub mod validation;

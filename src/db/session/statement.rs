@@ -115,8 +115,7 @@ pub fn describe(statement: &PreparedStatement) -> Description {
     }
 }
 
-/// The digest of a result. It covers only what is the same on all nodes: otherwise they would not
-/// agree on whether a transaction commits.
+/// The digest of a result at feature level 3. It leaves out what describes the node.
 pub fn digest(sql: &str, result: &StepResult) -> u128 {
     match (kind::agreed(sql), result) {
         (Agreed::Nothing, _) => Told::ANY,
@@ -136,6 +135,29 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
 /// Whether a step has given the result that its client was told.
 pub fn is_as_told(sql: &str, result: &StepResult, told: u128) -> bool {
     told == Told::ANY || told == digest(sql, result)
+}
+
+/// The digest of a result from feature level 4 on. It also leaves out the numbers with which SQLite
+/// tells equal column names apart: from the sixth on they are random.
+pub fn digest_of_data(sql: &str, result: &StepResult) -> u128 {
+    fn stem(name: &str) -> Option<&str> {
+        name.rsplit_once(':').filter(|(_, number)| number.parse::<u32>().is_ok()).map(|it| it.0)
+    }
+    match result {
+        Ok(rows) if rows.columns.iter().any(|column| stem(&column.name).is_some()) => {
+            let mut rows = rows.clone();
+            for Column { name, .. } in &mut rows.columns {
+                name.truncate(stem(name).map_or(name.len(), str::len));
+            }
+            digest(sql, &Ok(rows))
+        }
+        _ => digest(sql, result),
+    }
+}
+
+/// As [`is_as_told`], for a digest of either level.
+pub fn has_digest(sql: &str, result: &StepResult, told: u128) -> bool {
+    told == Told::ANY || told == digest_of_data(sql, result) || told == digest(sql, result)
 }
 
 pub fn conflict() -> SqlError {

@@ -1,0 +1,129 @@
+//! The commit of an interactive transaction (feature level 4), and its bytes. Pure functions.
+//!
+//! The node that holds the transaction sends all its steps to the leader. The leader decides
+//! whether it commits, and logs it without its reads.
+//!
+//! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `batch_codec`):
+//! seed u64, time i64, base u64, follows u64 (0: nothing), flags u8 (1 resent, 2 asked for the
+//! lock), state 21 bytes, vm_steps_max u64, steps len, each: flags u8 (1 read, 2 failed), number
+//! u32, digest u128, statement.
+
+use super::batch_codec::decode_state;
+use super::bytes::{Input, encode_length};
+use super::codec::{decode_statement, encode_statement};
+use super::{
+    BatchResult, DecodeError, Outcome, SessionState, SqlError, Statement, StatementResult, StepRows,
+};
+use raft::Index;
+
+const STEP_BYTES_MIN: usize = 29;
+
+/// An interactive transaction from its BEGIN to its COMMIT. Without steps, it records under its
+/// request id that the transaction was not committed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Commit {
+    /// The seed of its random numbers. It also names the transaction at the write lock.
+    pub(crate) seed: u64,
+    /// The time that its SQL sees, in microseconds since the Unix epoch.
+    pub(crate) time_us: i64,
+    /// The log index against which its results are known to hold.
+    pub(crate) base: Index,
+    /// It was validated on the effects of this entry, and fails if that entry has none.
+    pub(crate) follows: Option<Index>,
+    /// An earlier attempt may be in the log.
+    pub(crate) is_resent: bool,
+    /// It has asked for the write lock, so it cannot be told to do that.
+    pub(crate) has_asked_for_lock: bool,
+    /// Before the first step.
+    pub(crate) state: SessionState,
+    /// As in [`super::Request`].
+    pub(crate) vm_steps_max: u64,
+    pub(crate) steps: Vec<CommitStep>,
+}
+
+/// A statement of a transaction, and what its client was told.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct CommitStep {
+    pub statement: Statement,
+    /// With the seed, the key of its random numbers. It stays when reads are left out.
+    pub number: u32,
+    /// Of its result, or [`super::Told::ANY`].
+    pub digest: u128,
+    /// No later step depends on whether it runs.
+    pub is_read: bool,
+    pub has_failed: bool,
+}
+
+impl Commit {
+    /// The log entry of a transaction that commits.
+    pub(crate) fn without_reads(&self, follows: Option<Index>) -> Commit {
+        let steps = self.steps.iter().filter(|step| !step.is_read).cloned().collect();
+        Commit { follows, steps, ..*self }
+    }
+
+    /// The outcome of a commit: the result of its last step.
+    pub(crate) fn outcome(verdict: Result<(), SqlError>) -> Outcome {
+        let steps = vec![Some(verdict.map(|()| StepRows::default()))];
+        let result = BatchResult { steps, state: SessionState::default() };
+        Outcome { results: vec![StatementResult::Batch(Box::new(result))], ..Outcome::default() }
+    }
+
+    /// Whether this outcome says that the transaction has taken effect.
+    pub(crate) fn has_succeeded(outcome: &Outcome) -> bool {
+        matches!(&outcome.results[..], [StatementResult::Batch(result)]
+            if matches!(result.steps[..], [Some(Ok(_))]))
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.seed.to_le_bytes());
+        out.extend_from_slice(&self.time_us.to_le_bytes());
+        out.extend_from_slice(&self.base.0.to_le_bytes());
+        out.extend_from_slice(&self.follows.unwrap_or_default().0.to_le_bytes());
+        out.push(encode_flags(self.is_resent, self.has_asked_for_lock));
+        out.extend_from_slice(&self.state.encode());
+        out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
+        encode_length(out, self.steps.len());
+        for step in &self.steps {
+            out.push(encode_flags(step.is_read, step.has_failed));
+            out.extend_from_slice(&step.number.to_le_bytes());
+            out.extend_from_slice(&step.digest.to_le_bytes());
+            encode_statement(out, &step.statement);
+        }
+    }
+
+    pub(super) fn decode(input: &mut Input<'_>) -> Result<Commit, DecodeError> {
+        let (seed, time_us, base) = (input.u64()?, input.i64()?, Index(input.u64()?));
+        let follows = Some(Index(input.u64()?)).filter(|index| *index > Index(0));
+        let (is_resent, has_asked_for_lock) = decode_flags(input)?;
+        let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
+        let mut steps = Vec::new();
+        for _ in 0..input.count(STEP_BYTES_MIN)? {
+            let (is_read, has_failed) = decode_flags(input)?;
+            let (number, digest) = (input.u32()?, u128::from_le_bytes(input.array()?));
+            let statement = decode_statement(input)?;
+            steps.push(CommitStep { statement, number, digest, is_read, has_failed });
+        }
+        Ok(Commit {
+            seed,
+            time_us,
+            base,
+            follows,
+            is_resent,
+            has_asked_for_lock,
+            state,
+            vm_steps_max,
+            steps,
+        })
+    }
+}
+
+fn encode_flags(first: bool, second: bool) -> u8 {
+    u8::from(first) | u8::from(second) << 1
+}
+
+fn decode_flags(input: &mut Input<'_>) -> Result<(bool, bool), DecodeError> {
+    match input.u8()? {
+        flags @ 0..=3 => Ok((flags & 1 != 0, flags & 2 != 0)),
+        flags => Err(DecodeError::Tag(flags)),
+    }
+}

@@ -1,0 +1,77 @@
+//! Validates transactions on the leader: runs them in turn on one layer over the newest snapshot,
+//! each on the effects of the winners before it. Nothing of it is stored. One thread at a time.
+
+use super::layers::{OpenLayer, Start};
+use super::statement::conflict;
+use crate::command::{Code, Commit, SqlError, Statement};
+use crate::db::read::pool::Readers;
+use crate::sys::cancel;
+use std::sync::Arc;
+
+/// The validation of one group of transactions. No write may be applied meanwhile.
+pub struct Validation<'a> {
+    readers: &'a Arc<Readers>,
+    stage: Stage,
+}
+
+enum Stage {
+    New,
+    Open(OpenLayer),
+    /// The layer does not hold what the next transaction would find in the log.
+    Closed,
+}
+
+impl<'a> Validation<'a> {
+    pub fn new(readers: &'a Arc<Readers>) -> Validation<'a> {
+        Validation { readers, stage: Stage::New }
+    }
+
+    /// Whether the transaction commits after the winners so far. `None`: it must wait for another
+    /// group, which the first one never has to. It stops when [`cancel::is_work_unwanted`].
+    pub fn judge(&mut self, commit: &Commit) -> Option<Result<(), SqlError>> {
+        let Commit { state, seed, time_us, .. } = *commit;
+        // Only a statement that has a limit can be stopped.
+        let vm_steps_max = if commit.vm_steps_max == 0 { u64::MAX } else { commit.vm_steps_max };
+        let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
+        let (mut layer, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {
+            Stage::New => match OpenLayer::begin_validation(self.readers, start) {
+                Ok(layer) => (layer, true),
+                Err(error) => return Some(Err(error)),
+            },
+            Stage::Open(mut layer) => (layer.begin_next(start).then_some(layer)?, false),
+            Stage::Closed => return None,
+        };
+        let (verdict, is_sound) = match repeats(&mut layer, commit) {
+            // If it turns out to be in the log already, it has no effects at this index.
+            Ok(true) => (Ok(()), !commit.is_resent),
+            Ok(false) => (Err(conflict()), undo(&mut layer)),
+            // The winners share the room of the layer.
+            Err(error) if !is_first && error.code != Code::INTERRUPT => return None,
+            Err(error) => (Err(error), false),
+        };
+        if is_sound {
+            self.stage = Stage::Open(layer);
+        }
+        Some(verdict)
+    }
+}
+
+/// Whether all steps give the results that the client was told.
+fn repeats(layer: &mut OpenLayer, commit: &Commit) -> Result<bool, SqlError> {
+    for (at, step) in commit.steps.iter().enumerate() {
+        if cancel::is_work_unwanted() {
+            return Err(SqlError::new(Code::INTERRUPT, "the validation was stopped"));
+        }
+        if !layer.repeat(step)? || layer.is_autocommit != (at + 1 == commit.steps.len()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Rolls a loser back. False: it has ended by itself, so its effects or those of the winners are in
+/// doubt.
+fn undo(layer: &mut OpenLayer) -> bool {
+    let rollback = Statement { sql: "ROLLBACK".to_owned(), parameters: Vec::new() };
+    !layer.is_autocommit && matches!(layer.run(&rollback), Ok(Ok(_)))
+}

@@ -1,0 +1,237 @@
+//! The one place that decides whether an interactive transaction commits. Part of `raft_thread`.
+//!
+//! A commit names its base: the index against which its results are known to hold. If no write lies
+//! behind that index in the log, it is proposed at once. All others are validated in groups:
+//!
+//! 1. A window opens, and other writes wait.
+//! 2. When all proposed writes are applied, the thread `validate` runs the waiting transactions.
+//! 3. The winners are proposed in that order, each naming the one before. The window closes.
+//!
+//! A loser gets no entry, unless an earlier attempt of it may be in the log. Then only the log can
+//! say that it is not committed, so it gets an entry without steps under its request id.
+
+use super::handle::{AppliedEntry, ApplyDone, NodeError};
+use super::raft_proposals::{Held, Unproposed};
+use super::raft_thread::RaftThread;
+use super::validator::Group;
+use crate::command::{Action, Command, Commit, RequestId, SqlError, codec};
+use crossbeam_channel::Sender;
+use raft::{Index, LogId};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Belongs to the raft thread.
+#[derive(Default)]
+pub(super) struct Commits {
+    validator: Option<Sender<Group>>,
+    /// The last write that this node has proposed.
+    last_write: LogId,
+    /// In order of arrival.
+    waiting: VecDeque<Candidate>,
+    window: Window,
+}
+
+/// A transaction that has no place in the log yet.
+pub(super) struct Candidate {
+    commit: Arc<Commit>,
+    request: Option<RequestId>,
+    done: ApplyDone,
+    since: Instant,
+}
+
+#[derive(Default)]
+enum Window {
+    #[default]
+    Closed,
+    /// Proposed writes are not applied yet.
+    Draining,
+    /// The validator has this group, on a snapshot whose last write is `base`.
+    Validating { base: LogId, group: Vec<Candidate> },
+    /// The verdicts hold while `base` is the last write. `follows` is the last winner in the log.
+    Proposing { base: LogId, follows: Option<Index>, judged: VecDeque<(Candidate, Verdict)> },
+}
+
+type Verdict = Result<(), SqlError>;
+
+impl Commits {
+    pub(super) fn validate_with(&mut self, validator: Sender<Group>) {
+        self.validator = Some(validator);
+    }
+
+    pub(super) fn note_write(&mut self, id: LogId) {
+        self.last_write = id;
+    }
+
+    /// No transaction waits for its verdict or its place.
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && !self.is_window_open()
+    }
+
+    pub(super) fn is_window_open(&self) -> bool {
+        !matches!(self.window, Window::Closed)
+    }
+
+    pub(super) fn waits_for_applied(&self) -> bool {
+        matches!(self.window, Window::Draining | Window::Proposing { .. })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Nothing of them is proposed. The validator may still answer, so its window stays.
+    pub(super) fn refuse_all(&mut self, error: &NodeError) {
+        let mut refused: Vec<_> = self.waiting.drain(..).collect();
+        match std::mem::take(&mut self.window) {
+            Window::Closed | Window::Draining => {}
+            Window::Validating { base, group } => {
+                refused.extend(group);
+                self.window = Window::Validating { base, group: Vec::new() };
+            }
+            Window::Proposing { judged, .. } => refused.extend(judged.into_iter().map(|it| it.0)),
+        }
+        refused.into_iter().for_each(|candidate| (candidate.done)(Err(error.clone())));
+    }
+
+    /// The validator has judged the first transactions of its group.
+    pub(super) fn take_verdicts(&mut self, verdicts: Vec<Verdict>) {
+        let Window::Validating { base, mut group } = std::mem::take(&mut self.window) else {
+            unreachable!("verdicts come only when asked for");
+        };
+        self.wait_again(group.drain(verdicts.len().min(group.len())..));
+        let judged = group.into_iter().zip(verdicts).collect();
+        self.window = Window::Proposing { base, follows: None, judged };
+    }
+
+    fn wait_again(&mut self, candidates: impl DoubleEndedIterator<Item = Candidate>) {
+        candidates.rev().for_each(|candidate| self.waiting.push_front(candidate));
+    }
+}
+
+impl Candidate {
+    /// Gives the proposal back if it is no commit.
+    fn of(held: Held) -> Result<Candidate, Held> {
+        match codec::is_commit(&held.payload).then(|| Command::decode(&held.payload)) {
+            Some(Ok(Command { action: Action::Commit(commit), request, .. })) => Ok(Candidate {
+                commit: Arc::new(commit),
+                request,
+                done: held.done,
+                since: held.since,
+            }),
+            _ => Err(held),
+        }
+    }
+}
+
+impl RaftThread {
+    /// The last entry of the log that may change what a transaction reads. A new leader counts its
+    /// whole log as written.
+    fn last_write(&self) -> LogId {
+        let (term, own) = (self.replica.term(), self.commits.last_write);
+        let first = LogId { term, index: self.replica.term_start().unwrap_or_default() };
+        if own.term == term { own } else { first }
+    }
+
+    /// Takes a proposal if it is a commit, and otherwise gives it back.
+    pub(super) fn take_commit(&mut self, held: Held, now: Instant) -> Result<(), Held> {
+        if !self.replica.is_leader() {
+            return Err(held);
+        }
+        let candidate = Candidate::of(held)?;
+        let current = self.last_write().index..=self.replica.last().index;
+        let waiting =
+            match !self.commits.is_window_open() && current.contains(&candidate.commit.base) {
+                true => self.propose_commit(candidate, Some(None), now).err().flatten(),
+                false => Some(candidate),
+            };
+        self.commits.waiting.extend(waiting);
+        Ok(())
+    }
+
+    /// Proposes what is validated. Call it before other proposals.
+    pub(super) fn finish_validation(&mut self, now: Instant) {
+        if !self.replica.is_leader() && !self.commits.is_empty() {
+            self.commits.refuse_all(&NodeError::NotLeader);
+            self.proposals.release_from_window();
+        }
+        if !matches!(self.commits.window, Window::Proposing { .. }) {
+            return;
+        }
+        let Window::Proposing { mut base, mut follows, mut judged } =
+            std::mem::take(&mut self.commits.window)
+        else {
+            unreachable!("just looked at");
+        };
+        while base == self.last_write()
+            && let Some((candidate, verdict)) = judged.pop_front()
+        {
+            if verdict.is_err() && !candidate.commit.is_resent {
+                (candidate.done)(Ok(AppliedEntry { id: base, outcome: Commit::outcome(verdict) }));
+                continue;
+            }
+            match self.propose_commit(candidate, verdict.is_ok().then_some(follows), now) {
+                Ok(index) => {
+                    base = self.last_write();
+                    follows = if verdict.is_ok() { Some(index) } else { follows };
+                }
+                Err(Some(candidate)) => {
+                    judged.push_front((candidate, verdict));
+                    self.commits.window = Window::Proposing { base, follows, judged };
+                    return;
+                }
+                Err(None) => break,
+            }
+        }
+        // Their verdicts rest on a log that has not come about.
+        self.commits.wait_again(judged.into_iter().map(|(candidate, _)| candidate));
+        self.proposals.release_from_window();
+    }
+
+    /// Opens a window for the transactions that wait, and has them validated when it is time. Call
+    /// it after other proposals, so that none of them waits for more than one window.
+    pub(super) fn begin_validation(&mut self) {
+        let base = self.last_write();
+        let commits = &mut self.commits;
+        if commits.waiting.is_empty()
+            || !matches!(commits.window, Window::Closed | Window::Draining)
+        {
+            return;
+        }
+        commits.window = Window::Draining;
+        if self.state.applier.applied.get() < base.index {
+            return;
+        }
+        let group = commits.waiting.iter().map(|it| Arc::clone(&it.commit)).collect();
+        // The verdicts of a database that has diverged would be worthless.
+        let validator = commits.validator.as_ref().filter(|_| !self.state.copy.quarantine.is_on());
+        if validator.is_some_and(|validator| validator.try_send(group).is_ok()) {
+            commits.window =
+                Window::Validating { base, group: commits.waiting.drain(..).collect() };
+        } else {
+            commits.refuse_all(&NodeError::NotLeader);
+            self.proposals.release_from_window();
+        }
+    }
+
+    /// Proposes a winner with the entry that it follows, or with `None` that it is not committed.
+    /// `Err(Some)`: the replica has no room now. `Err(None)`: the proposal was refused.
+    fn propose_commit(
+        &mut self,
+        candidate: Candidate,
+        winner: Option<Option<Index>>,
+        now: Instant,
+    ) -> Result<Index, Option<Candidate>> {
+        let Candidate { commit, request, done, since } = candidate;
+        let entry = winner.map(|follows| commit.without_reads(follows));
+        let entry = Action::Commit(entry.unwrap_or_default());
+        let payload = Command::encode_unstamped(&entry, request.as_ref());
+        match self.try_propose(Held { payload, done, since }, now) {
+            Ok(index) => Ok(index),
+            Err(Unproposed::NoRoom(Held { done, .. })) => {
+                Err(Some(Candidate { commit, request, done, since }))
+            }
+            Err(Unproposed::Refused) => Err(None),
+        }
+    }
+}
