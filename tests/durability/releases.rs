@@ -19,6 +19,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
+/// The releases that have automatic backups and a change stream.
+const WITH_SERVICES: [&str; 2] = ["3bd25ad", "5a7f6da"];
 
 /// An unpacked archive.
 struct Frozen {
@@ -137,9 +139,19 @@ fn data_directories_of_3bd25ad_open() {
 }
 
 #[test]
-fn backups_of_3bd25ad_verify_and_restore() {
-    for backup in BACKUPS {
-        let frozen = Frozen::unpack("3bd25ad");
+fn data_directories_of_5a7f6da_open() {
+    assert_directories_open("5a7f6da");
+}
+
+/// Each kind of backup of each release that has them.
+fn backups() -> impl Iterator<Item = (Frozen, &'static str)> {
+    let of = |release| BACKUPS.into_iter().map(move |backup| (Frozen::unpack(release), backup));
+    WITH_SERVICES.into_iter().flat_map(of)
+}
+
+#[test]
+fn backups_of_releases_verify_and_restore() {
+    for (frozen, backup) in backups() {
         frozen.succeed(&["verify", backup]);
         frozen.succeed(&["restore", backup, "restored"]);
         frozen.assert_content(&frozen.launch("restored", &[]).start(), backup);
@@ -149,9 +161,8 @@ fn backups_of_3bd25ad_verify_and_restore() {
 }
 
 #[test]
-fn a_cluster_restored_from_3bd25ad_continues_its_backups() {
-    for backup in BACKUPS {
-        let frozen = Frozen::unpack("3bd25ad");
+fn a_cluster_restored_from_a_release_continues_its_backups() {
+    for (frozen, backup) in backups() {
         frozen.succeed(&["restore", backup, "restored"]);
         let node = frozen.launch("restored", &[&frozen.flag("-auto-backup", backup)]).start();
         let write = r#"["INSERT INTO seen VALUES ('upgraded', 1)"]"#;
@@ -172,8 +183,12 @@ fn a_cluster_restored_from_3bd25ad_continues_its_backups() {
 }
 
 #[test]
-fn configuration_and_undelivered_changes_of_3bd25ad_carry_over() {
-    let frozen = Frozen::unpack("3bd25ad");
+fn configuration_and_undelivered_changes_of_releases_carry_over() {
+    WITH_SERVICES.into_iter().for_each(assert_configuration_carries_over);
+}
+
+fn assert_configuration_carries_over(release: &str) {
+    let frozen = Frozen::unpack(release);
     let flags =
         [("-cdc-config", "cdc.json"), ("-auth", "users.json"), ("-cluster-key", "cluster.key")]
             .map(|(flag, file)| frozen.flag(flag, file));
@@ -229,4 +244,5 @@ fn level_2_applies_its_recorded_log_unchanged() {
 #[test]
 fn level_3_applies_its_recorded_log_unchanged() {
     assert_log_gives_its_hashes("level-3");
+    assert_log_gives_its_hashes("5a7f6da");
 }

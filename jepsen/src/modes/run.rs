@@ -45,8 +45,8 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     nemesis.heal();
     nemesis.failures.drain(..).for_each(|text| report.fail(text));
     let history = crowd.finish(FINISH_LIMIT);
-    if transactions && history.tallies.get("commit").is_none_or(|tally| tally.ok == 0) {
-        report.fail("no transaction was committed, so the run proves nothing");
+    if transactions {
+        history.require_commits(report);
     }
     report.figure("elections (terms)", cluster.term() - first_term);
     report_events(&events, &history, seconds, report);

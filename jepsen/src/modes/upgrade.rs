@@ -63,6 +63,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let length = Duration::from_secs(setup.option(args, "seconds", 60)?);
     setup.repairs_expected = setup.option(args, "other-sqlite", false)?;
     let with = setup.option(args, "with", String::new())?;
+    let transactions = setup.option(args, "transactions", false)?;
     let load = setup
         .load(args, Load { clients: 8, think_ms: 200, seed: u64::from(std::process::id()) })?;
     let new = std::mem::replace(&mut setup.plan.server, old.clone());
@@ -73,7 +74,8 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     services.begin(&mut cluster)?;
     cluster.awake().into_iter().for_each(|at| context.set_active(at, true));
 
-    let crowd = Clients::start(&context, load.clients, &mut rng);
+    let start = if transactions { Clients::start_transactions } else { Clients::start };
+    let crowd = start(&context, load.clients, &mut rng);
     let mut upgrade = Upgrade {
         level: cluster.status(0, "upgrade.level").and_then(|level| level.as_u64()).unwrap_or(1),
         builds: vec![Build::Old; cluster.members.len()],
@@ -93,6 +95,9 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     played.err().into_iter().chain(failures).for_each(|text| report.fail(text));
 
     let history = crowd.finish(Duration::from_secs(30));
+    if transactions {
+        history.require_commits(report);
+    }
     let keyed = || history.rows.iter().chain(&history.transfers).filter(|op| op.keyed);
     report.figure("requests with a key", keyed().count());
     for op in keyed().filter(|op| op.verdict != Outcome::Ok) {

@@ -138,6 +138,13 @@ pub struct History {
 }
 
 impl History {
+    /// For a run with interactive transactions.
+    pub(crate) fn require_commits(&self, report: &mut crate::report::Report) {
+        if self.tallies.get("commit").is_none_or(|tally| tally.ok == 0) {
+            report.fail("no transaction was committed, so the run proves nothing");
+        }
+    }
+
     fn add(&mut self, other: History) {
         self.rows.extend(other.rows);
         self.transfers.extend(other.transfers);
