@@ -1,5 +1,6 @@
 //! Small clients of Hrana.
 
+use crate::support::extension::compile;
 use crate::support::{Client, Node, Reply, TempDir, poll};
 use serde_json::{Value, json};
 use std::net::TcpStream;
@@ -168,4 +169,18 @@ pub fn open_transactions(node: &Node) -> u64 {
     let metrics = node.client().get("/metrics").expect("the node answers").text();
     let value = metrics.lines().find_map(|line| line.strip_prefix("ferrolite_transactions_open "));
     value.and_then(|value| value.parse().ok()).expect("a gauge")
+}
+
+/// The flags for an extension with `unstable()`, `unstable_calls()` and `pause(ms)`.
+pub fn unstable_extension(dir: &TempDir) -> [String; 2] {
+    let library = compile(&dir.path().join("extension"), "sample.so", &["UNSTABLE"]);
+    [
+        format!("-extensions-path={}", library.display()),
+        "-extensions-trust=unstable,pause".to_owned(),
+    ]
+}
+
+pub fn alarms(node: &Node) -> Option<String> {
+    let reply = node.client().get("/readyz?alarms").expect("the node answers");
+    (reply.status != 200).then(|| reply.text())
 }

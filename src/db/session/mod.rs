@@ -19,3 +19,5 @@ pub mod statement;
 #[cfg(test)]
 mod tests;
 pub mod validation;
+#[cfg(test)]
+mod validation_tests;

@@ -36,6 +36,31 @@ static void place(sqlite3_context *context, int count, sqlite3_value **values) {
     sqlite3_result_int64(context, (sqlite3_int64)(unsigned long)context);
 }
 
+#ifdef UNSTABLE
+#include <stdatomic.h>
+#include <unistd.h>
+
+static atomic_int calls;
+
+// Gives another value in every process and on every call.
+static void unstable(sqlite3_context *context, int count, sqlite3_value **values) {
+    (void)count, (void)values;
+    sqlite3_result_int64(context, (sqlite3_int64)getpid() * 1000000 + ++calls);
+}
+
+static void unstable_calls(sqlite3_context *context, int count, sqlite3_value **values) {
+    (void)count, (void)values;
+    sqlite3_result_int(context, calls);
+}
+
+// Makes a statement take so many milliseconds on any machine.
+static void pause_for(sqlite3_context *context, int count, sqlite3_value **values) {
+    (void)count;
+    sqlite3_sleep(sqlite3_value_int(values[0]));
+    sqlite3_result_value(context, values[0]);
+}
+#endif
+
 #ifdef NOCASE
 static int compare_lengths(void *data, int a_bytes, const void *a, int b_bytes, const void *b) {
     (void)data, (void)a, (void)b;
@@ -51,6 +76,11 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
     sqlite3_create_function(db, "edition", 0, same, 0, edition, 0, 0);
 #ifdef BORROWS
     sqlite3_create_function(db, "borrowed", 0, same, 0, edition, 0, 0);
+#endif
+#ifdef UNSTABLE
+    sqlite3_create_function(db, "unstable", 0, SQLITE_UTF8, 0, unstable, 0, 0);
+    sqlite3_create_function(db, "unstable_calls", 0, SQLITE_UTF8, 0, unstable_calls, 0, 0);
+    sqlite3_create_function(db, "pause", 1, SQLITE_UTF8, 0, pause_for, 0, 0);
 #endif
 #ifdef ENDS
     exit(0);

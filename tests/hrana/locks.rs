@@ -1,0 +1,195 @@
+//! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed.
+
+use crate::kit::{
+    LIMIT, Server, Socket, Stream, create_table, execute, integer, unstable_extension,
+};
+use crate::support::group::{Group, STEADY, status};
+use crate::support::{Node, TempDir, poll};
+use serde_json::{Value, json};
+use std::thread::{scope, sleep};
+use std::time::Duration;
+
+/// Three nodes with the function `pause(ms)`, and the table `t`.
+fn three(dir: &TempDir, flags: &[&str]) -> Group {
+    let extension = unstable_extension(dir);
+    let extension = extension.iter().map(String::as_str);
+    let flags: Vec<_> = STEADY.iter().chain(flags).copied().chain(extension).collect();
+    let group = Group::start("locks", 3, &flags);
+    create_table(group.node(0));
+    group
+}
+
+/// Begins a transaction that has been told rowid 1.
+fn hold(node: &Node) -> Stream {
+    let mut stream = Stream::of(node);
+    stream.run("BEGIN IMMEDIATE");
+    assert_eq!(stream.run("INSERT INTO t VALUES('held')")["result"]["last_insert_rowid"], "1");
+    stream
+}
+
+/// The response to a plain write that succeeds.
+fn write(node: &Node, query: &str, sql: &str) -> Value {
+    let mut client = node.client().with_timeout(LIMIT);
+    let reply = client.post(&format!("/db/execute?{query}"), &json!([sql]).to_string()).unwrap();
+    assert!(reply.status == 200 && !reply.text().contains("error"), "{}", reply.text());
+    reply.json()
+}
+
+fn insert(node: &Node, query: &str) -> Value {
+    write(node, query, "INSERT INTO t VALUES('plain')")["results"][0]["last_insert_id"].take()
+}
+
+#[test]
+fn the_lock_outlasts_a_silence_and_a_long_statement() {
+    let dir = TempDir::new("locks-silence");
+    let group = three(&dir, &["-write-lock-idle=10s"]);
+    let mut holder = hold(group.node(group.follower()));
+    scope(|scope| {
+        let plain = scope.spawn(|| insert(group.node(group.leader()), ""));
+        // Each is longer than the lease, and both are longer than any turn at level 3.
+        sleep(Duration::from_millis(3500));
+        holder.run("SELECT pause(3500)");
+        holder.run("COMMIT");
+        assert_eq!(plain.join().unwrap(), 2);
+    });
+}
+
+#[test]
+fn a_statement_that_runs_longer_than_the_allowed_silence_keeps_the_lock() {
+    let dir = TempDir::new("locks-statement");
+    let [path, trust] = unstable_extension(&dir);
+    let server = Server::start(&[&path, &trust, "-write-lock-idle=3s"]);
+    let mut holder = hold(&server.node);
+    scope(|scope| {
+        let plain = scope.spawn(|| insert(&server.node, ""));
+        holder.send(json!([execute("SELECT pause(4000)")]));
+        holder.run("COMMIT");
+        assert_eq!(plain.join().unwrap(), 2);
+    });
+}
+
+#[test]
+fn workers_that_queue_behind_a_long_write_get_different_jobs() {
+    let dir = TempDir::new("locks-jobs");
+    let group = three(&dir, &["-write-lock-idle=3s"]);
+    let leader = group.node(group.leader());
+    leader
+        .execute(r#"["INSERT INTO t VALUES(1), (2), (3), (4), (5), (6)", "CREATE TABLE slow(a)"]"#);
+    let last = || status(leader, "store.raft.last_log_index").as_u64();
+    let before = last();
+    scope(|scope| {
+        scope.spawn(|| write(leader, "", "INSERT INTO slow VALUES(pause(4000))"));
+        poll("the long write", LIMIT, || (last() > before).then_some(()));
+        let work = |worker: usize| {
+            let mut stream = Stream::of(group.node(worker % 3));
+            scope.spawn(move || {
+                stream.run("BEGIN IMMEDIATE");
+                let job = integer(&stream.run("SELECT min(a) FROM t"));
+                stream.run(&format!("DELETE FROM t WHERE a = {job}"));
+                stream.run("COMMIT");
+                job
+            })
+        };
+        let workers: Vec<_> = (0..6).map(work).collect();
+        let mut jobs: Vec<_> = workers.into_iter().map(|it| it.join().unwrap()).collect();
+        jobs.sort_unstable();
+        assert_eq!(jobs, [1, 2, 3, 4, 5, 6]);
+    });
+}
+
+/// Keeps the holder active until `wait` has returned. Then the holder is validated.
+fn assert_holder_gives_way(node: &Node, wait: impl FnOnce() + Send) {
+    let mut holder = Stream::of(node);
+    holder.run("BEGIN IMMEDIATE");
+    holder.run("UPDATE mine SET a = a + 1");
+    scope(|scope| {
+        let waiter = scope.spawn(wait);
+        poll("the other write", LIMIT, || {
+            holder.run("SELECT a FROM mine");
+            waiter.is_finished().then_some(())
+        });
+    });
+    holder.run("COMMIT");
+}
+
+#[test]
+fn the_holder_gives_way_before_a_waiting_write_times_out() {
+    let dir = TempDir::new("locks-timeouts");
+    let group = three(&dir, &["-write-lock-wait=5m"]);
+    let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
+    leader.execute(r#"["CREATE TABLE mine AS SELECT 0 AS a"]"#);
+    for query in ["timeout=6s", "timeout=6s&queue&wait"] {
+        let sql = "INSERT INTO t VALUES(random())";
+        assert_holder_gives_way(leader, || drop(write(follower, query, sql)));
+    }
+    assert_eq!(leader.number("SELECT a FROM mine"), 2);
+}
+
+#[test]
+fn a_flag_limits_how_long_writes_and_transactions_wait() {
+    let server = Server::start(&["-write-lock-wait=300ms"]);
+    server.node.execute(r#"["CREATE TABLE mine AS SELECT 0 AS a"]"#);
+    assert_holder_gives_way(&server.node, || drop(insert(&server.node, "timeout=1h")));
+    assert_holder_gives_way(&server.node, || {
+        let mut second = Stream::of(&server.node);
+        for sql in ["BEGIN IMMEDIATE", "DELETE FROM t", "COMMIT"] {
+            second.run(sql);
+        }
+    });
+    assert_eq!((server.node.number("SELECT a FROM mine"), server.count()), (2, 0));
+}
+
+#[test]
+fn a_vacuum_waits_for_the_lock_and_a_strong_read_does_not() {
+    let server = Server::start(&["-write-lock-idle=10s", "-auto-vacuum-int=1s"]);
+    server.node.execute(
+        r#"["CREATE TABLE u(a)", "INSERT INTO u VALUES(1), (2)", "DELETE FROM u WHERE a = 1"]"#,
+    );
+    let mut holder = Stream::of(&server.node);
+    holder.run("BEGIN IMMEDIATE");
+    let rowid = integer(&holder.run("SELECT rowid FROM u"));
+    let changed = || status(&server.node, "store.db_applied_index");
+    let before = changed();
+    assert!(before.is_u64());
+    for _ in 0..5 {
+        sleep(Duration::from_millis(500));
+        let read =
+            crate::support::group::query(&server.node, "level=strong", "SELECT rowid FROM u");
+        assert_eq!(read["results"][0]["values"], json!([[rowid]]));
+        holder.run("SELECT 1");
+    }
+    assert_eq!(changed(), before);
+    holder.run(&format!("UPDATE u SET a = 3 WHERE rowid = {rowid}"));
+    holder.run("COMMIT");
+    assert_eq!(server.node.number("SELECT a FROM u"), 3);
+}
+
+#[test]
+fn a_closed_websocket_frees_the_lock_whether_it_holds_it_or_waits_for_it() {
+    let dir = TempDir::new("locks-socket");
+    let group = three(&dir, &["-write-lock-idle=10s", "-write-lock-wait=5m"]);
+    let node = group.node(group.follower());
+    let (mut holder, mut waiter) = (Socket::open(node.port()), Socket::open(node.port()));
+    holder.ask(0, execute("BEGIN IMMEDIATE"));
+    holder.ask(0, execute("INSERT INTO t VALUES('held')"));
+    waiter.ask(0, execute("BEGIN IMMEDIATE"));
+    waiter.request(1, 0, execute("INSERT INTO t VALUES('waiting')"));
+    // It falls silent after the holder. So it is rolled back if the lock is only freed by silence.
+    let mut witness = Stream::of(node);
+    witness.run("BEGIN");
+    witness.run("SELECT 1");
+    drop((waiter, holder));
+    hold(node).run("COMMIT");
+    sleep(Duration::from_millis(1500));
+    witness.run("COMMIT");
+}
+
+#[test]
+fn the_lock_of_a_node_that_has_died_is_freed() {
+    let dir = TempDir::new("locks-dead");
+    let mut group = three(&dir, &["-write-lock-wait=5m"]);
+    let (leader, follower) = (group.leader(), group.follower());
+    let _holder = hold(group.node(follower));
+    group.kill(follower);
+    assert_eq!(insert(group.node(leader), "timeout=1h"), 1);
+}

@@ -1,0 +1,241 @@
+//! Only the leader decides whether a transaction commits, whatever its reads return elsewhere.
+
+use crate::kit::{LIMIT, Stream, alarms, integer, unstable_extension};
+use crate::support::group::{Group, STEADY, applied, local_rows, query, status};
+use crate::support::{Node, TempDir, poll};
+use serde_json::json;
+use std::process::Command;
+
+/// Three nodes with the functions of [`unstable_extension`], and the table `orders`.
+fn three(dir: &TempDir, flags: &[&str]) -> Group {
+    let extension = unstable_extension(dir);
+    let extension = extension.iter().map(String::as_str);
+    let flags: Vec<_> = STEADY.iter().chain(flags).copied().chain(extension).collect();
+    let group = Group::start("verdicts", 3, &flags);
+    crate::kit::create_table(group.node(0));
+    group.node(0).execute(r#"["CREATE TABLE orders(n)", "INSERT INTO t VALUES(0)"]"#);
+    group
+}
+
+fn restart_followers(group: &mut Group) {
+    let leader = group.leader();
+    for at in (0..3).filter(|at| *at != leader) {
+        group.stop(at);
+        group.restart(at);
+    }
+}
+
+/// All replicas hold exactly these orders, and none has raised an alarm.
+fn assert_orders(group: &Group, orders: &[i64]) {
+    group.assert_equal_copies(&["orders"]);
+    let expected: Vec<_> = orders.iter().map(|n| [n]).collect();
+    assert_eq!(local_rows(group.node(0), "orders"), json!(expected));
+    let report = group.node(group.leader()).client().post("/verify", "").unwrap().json();
+    assert_eq!(report["equal"], true, "{report}");
+    (0..3).for_each(|at| assert_eq!(alarms(group.node(at)), None));
+}
+
+fn calls(node: &Node) -> u64 {
+    query(node, "level=none", "SELECT unstable_calls()")["results"][0]["values"][0][0]
+        .as_u64()
+        .unwrap()
+}
+
+#[test]
+fn a_read_of_the_hidden_column_of_fts5_commits_on_restarted_followers_too() {
+    let dir = TempDir::new("verdicts-fts");
+    let mut group = three(&dir, &[]);
+    group.node(0).execute(
+        r#"["CREATE VIRTUAL TABLE docs USING fts5(body)", "INSERT INTO docs VALUES('hello')"]"#,
+    );
+    let mut stream = Stream::of(group.node(group.leader()));
+    for order in 1..=4 {
+        if order == 2 {
+            restart_followers(&mut group);
+        }
+        stream.run(if order < 4 { "BEGIN IMMEDIATE" } else { "BEGIN" });
+        stream.run("SELECT body, docs FROM docs WHERE docs MATCH 'hello'");
+        stream.run(&format!("INSERT INTO orders VALUES({order})"));
+        stream.run("COMMIT");
+    }
+    assert_orders(&group, &[1, 2, 3, 4]);
+}
+
+#[test]
+fn a_read_that_differs_on_every_call_commits_or_conflicts_on_all_replicas_and_in_a_restore() {
+    let dir = TempDir::new("verdicts-unstable");
+    let settings = dir.path().join("backup.json");
+    let backup = json!({"version": 1, "type": "file", "continuous": true, "lag": "100ms",
+        "sub": {"dir": dir.path().join("backup")}});
+    std::fs::write(&settings, backup.to_string()).unwrap();
+    let mut group = three(&dir, &[&format!("-auto-backup={}", settings.display())]);
+    let backed_up = |group: &Group, key: &str| {
+        status(group.node(group.leader()), &format!("continuous_backups.{key}")).as_u64()
+    };
+    poll("a base backup", LIMIT, || backed_up(&group, "copy_index"));
+    let (mut acknowledged, mut order) = (Vec::new(), 0);
+    for at in 0..3 {
+        for (begin, is_overtaken) in [
+            ("BEGIN IMMEDIATE", false),
+            ("BEGIN", false),
+            ("BEGIN CONCURRENT", false),
+            ("BEGIN CONCURRENT", true),
+        ] {
+            order += 1;
+            let mut stream = Stream::of(group.node(at));
+            stream.run(begin);
+            stream.run("SELECT unstable()");
+            stream.run(&format!("INSERT INTO orders VALUES({order})"));
+            if is_overtaken {
+                group.node(at).execute(r#"["UPDATE t SET a = a + 1"]"#);
+                assert_eq!(stream.error("COMMIT")["code"], "SQLITE_BUSY");
+            } else {
+                stream.run("COMMIT");
+                acknowledged.push(order);
+            }
+        }
+        restart_followers(&mut group);
+    }
+    assert_orders(&group, &acknowledged);
+
+    let last = applied(group.node(group.leader()));
+    poll("the log", LIMIT, || backed_up(&group, "sent_index").filter(|sent| *sent >= last));
+    let (restored, extension) = (dir.path().join("restored"), unstable_extension(&dir));
+    let mut restore = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+    let output = restore.arg("restore").args(&extension).arg(&settings).arg(&restored).output();
+    assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+    let node = Node::start(&restored, &extension.each_ref().map(String::as_str));
+    assert_eq!(local_rows(&node, "orders"), local_rows(group.node(0), "orders"));
+}
+
+#[test]
+fn followers_never_run_a_read_and_the_leader_only_after_another_write() {
+    let dir = TempDir::new("verdicts-reads");
+    let group = three(&dir, &[]);
+    let (leader, holder) = (group.leader(), group.follower());
+    let all_calls = || [leader, holder, 3 - leader - holder].map(|at| calls(group.node(at)));
+    let mut stream = Stream::of(group.node(holder));
+    for (begin, order, expected) in
+        [("BEGIN IMMEDIATE", 1, [0, 1, 0]), ("BEGIN CONCURRENT", 2, [1, 2, 0])]
+    {
+        stream.run(begin);
+        stream.run("SELECT unstable() > 0");
+        stream.run(&format!("INSERT INTO orders VALUES({order})"));
+        if order == 2 {
+            group.node(leader).execute(r#"["UPDATE t SET a = 1"]"#);
+        }
+        stream.run("COMMIT");
+        group.assert_equal_copies(&["orders"]);
+        assert_eq!(all_calls(), expected, "{begin}");
+    }
+    assert_orders(&group, &[1, 2]);
+}
+
+#[test]
+fn a_transaction_that_conflicts_leaves_no_log_entry() {
+    let server = crate::kit::Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    stream.run("BEGIN CONCURRENT");
+    stream.run("INSERT INTO t VALUES(1)");
+    server.node.execute(r#"["INSERT INTO t VALUES(2)"]"#);
+    let last = || status(&server.node, "store.raft.last_log_index");
+    let before = last();
+    assert_eq!(stream.error("COMMIT")["code"], "SQLITE_BUSY");
+    assert_eq!(last(), before);
+}
+
+#[test]
+fn a_write_with_another_result_commits_everywhere_and_raises_an_alarm() {
+    let dir = TempDir::new("verdicts-deviation");
+    let group = three(&dir, &[]);
+    let mut stream = Stream::of(group.node(group.follower()));
+    for sql in ["BEGIN IMMEDIATE", "INSERT INTO orders VALUES(1) RETURNING unstable()", "COMMIT"] {
+        stream.run(sql);
+    }
+    group.assert_equal_copies(&["orders"]);
+    for at in 0..3 {
+        assert_eq!(local_rows(group.node(at), "orders"), json!([[1]]));
+        let alarm = alarms(group.node(at)).expect("an alarm");
+        assert!(alarm.contains("had another result here") && alarm.contains("/verify"), "{alarm}");
+    }
+}
+
+#[test]
+fn concurrent_transactions_are_validated_on_each_other() {
+    const ROUNDS: i64 = 6;
+    let dir = TempDir::new("verdicts-groups");
+    let group = three(&dir, &[]);
+    group.node(0).execute(r#"["CREATE TABLE hot AS SELECT 0 AS n"]"#);
+    std::thread::scope(|scope| {
+        for client in 0..12 {
+            let mut stream = Stream::of(group.node(client % 3));
+            scope.spawn(move || {
+                let mut attempt = || {
+                    stream.run("BEGIN CONCURRENT");
+                    stream.run("UPDATE hot SET n = n + 1");
+                    if client % 2 == 0 {
+                        // It reads nothing, so it never conflicts.
+                        return Some(drop(stream.run("COMMIT")));
+                    }
+                    let seen = integer(&stream.run("SELECT a FROM t"));
+                    stream.run(&format!("UPDATE t SET a = {}", seen + 1));
+                    let result = stream.send(json!([crate::kit::execute("COMMIT")]))[0].take();
+                    assert!(result["type"] == "ok" || result["error"]["code"] == "SQLITE_BUSY");
+                    (result["type"] == "ok").then_some(())
+                };
+                (0..ROUNDS).for_each(|_| poll("a commit", LIMIT, &mut attempt));
+            });
+        }
+    });
+    assert_eq!(group.node(1).number("SELECT n FROM hot"), 12 * ROUNDS);
+    assert_eq!(group.node(1).number("SELECT a FROM t"), 6 * ROUNDS);
+    group.assert_equal_copies(&["t", "hot"]);
+    (0..3).for_each(|at| assert_eq!(alarms(group.node(at)), None));
+}
+
+#[test]
+fn a_transaction_that_takes_too_long_to_validate_is_told_to_take_the_lock() {
+    let dir = TempDir::new("verdicts-slow");
+    let extension = unstable_extension(&dir);
+    let server = crate::kit::Server::start(&extension.each_ref().map(String::as_str));
+    let mut stream = Stream::of(&server.node);
+    stream.run("BEGIN CONCURRENT");
+    stream.run("SELECT pause(2100)");
+    stream.run("CREATE TABLE slow(a)");
+    server.node.execute(r#"["INSERT INTO t VALUES(1)"]"#);
+    let error = stream.error("COMMIT");
+    assert_eq!(error["code"], "SQLITE_BUSY");
+    assert!(error["message"].as_str().unwrap().contains("BEGIN IMMEDIATE"), "{error}");
+}
+
+#[test]
+fn six_columns_of_one_name_cause_no_conflict() {
+    let server = crate::kit::Server::start(&[]);
+    server.node.execute(r#"["CREATE TABLE u(id)", "INSERT INTO u VALUES(1)"]"#);
+    let mut stream = Stream::of(&server.node);
+    for (value, begin) in (1..).zip(["BEGIN IMMEDIATE", "BEGIN", "BEGIN CONCURRENT"]) {
+        stream.run(begin);
+        stream.run("SELECT * FROM (SELECT id, id, id, id, id, id FROM u)");
+        if value > 1 {
+            // Then the read runs again, and SQLite draws other names.
+            server.node.execute(&json!([format!("CREATE TABLE other{value}(a)")]).to_string());
+        }
+        stream.run(&format!("INSERT INTO t VALUES({value})"));
+        stream.run("COMMIT");
+    }
+    assert_eq!(server.count(), 3);
+}
+
+#[test]
+fn at_level_3_every_replica_still_validates() {
+    let dir = TempDir::new("verdicts-level-3");
+    let group = three(&dir, &["-feature-level-max=3"]);
+    let mut stream = Stream::of(group.node(group.follower()));
+    for sql in
+        ["BEGIN IMMEDIATE", "SELECT unstable() > 0", "INSERT INTO orders VALUES(1)", "COMMIT"]
+    {
+        stream.run(sql);
+    }
+    assert_orders(&group, &[1]);
+    assert_eq!((0..3).map(|at| calls(group.node(at))).sum::<u64>(), 1 + 3);
+}
