@@ -1,7 +1,7 @@
 //! Snapshots of the database for nodes that are far behind or whose copy has diverged.
 
 use crate::support::fault::Fault;
-use crate::support::group::{Group, LIMIT, status};
+use crate::support::group::{Group, LIMIT, STEADY, status};
 use crate::support::poll;
 use serde_json::{Value, json};
 
@@ -188,4 +188,40 @@ fn a_leader_with_a_diverged_copy_acknowledges_nothing_and_transfers_leadership()
         (rows[7][1].as_str(), rows.as_array().map(Vec::len)),
         (Some("value-number-0007"), Some(40))
     );
+}
+
+#[test]
+fn a_check_whose_leader_steps_down_fails_and_calls_nobody_missing() {
+    let mut group = Group::start("cluster-verify-deposed", 3, &STEADY);
+    // This node does not get its hash to the disk, so the check waits for it.
+    let slow = group.follower();
+    let scratch = group.data(slow).with_extension("fault");
+    std::fs::create_dir_all(&scratch).expect("it can be made");
+    let hold = scratch.join("hold");
+    std::fs::write(&hold, "").expect("it can be written");
+    let path = "/database-hash";
+    let fault = Fault { call: "write", path, errno: libc::EIO, sticky: false, short: false };
+    let (faulty, armed) = fault.add_to(group.launches[slow].clone(), &scratch, 1, true);
+    group.stop(slow);
+    group.launches[slow] = faulty.env("IOFAULT_HOLD", &hold);
+    group.restart(slow);
+    let leader = group.leader();
+    let successor = (0..3).find(|at| ![leader, slow].contains(at)).expect("there are three");
+
+    let mut client = group.node(leader).client().with_timeout(2 * LIMIT);
+    let check = std::thread::spawn(move || client.post("/verify?timeout=60s", ""));
+    poll("the slow node to hash", LIMIT, || armed.fired());
+    // The leader has applied the entry of the check, so only the wait for hashes can fail.
+    group.node(leader).wait_for_log("database hash at index");
+    let to_successor = json!({ "id": format!("n{}", successor + 1) }).to_string();
+    poll("another leader", LIMIT, || {
+        let _ = group.node(leader).client().post("/leader?wait", &to_successor).ok()?;
+        (group.leader() == successor).then_some(())
+    });
+    let reply = check.join().expect("it does not panic").expect("an answer");
+    assert!(reply.status != 200 && reply.text().contains("leadership lost"), "{}", reply.text());
+
+    std::fs::remove_file(&hold).expect("it was made above");
+    let report = verify(&group, leader);
+    assert_eq!((&report["equal"], &report["missing"]), (&json!(true), &json!([])), "{report}");
 }
