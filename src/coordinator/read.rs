@@ -389,6 +389,9 @@ pub(super) fn check_ready(node: &NodeHandle) -> Result<(), Error> {
 
 /// A read of level none may set a limit to the age of the copy.
 fn check_fresh(node: &NodeHandle, options: &ReadOptions) -> Result<(), Error> {
+    if node.state().added().is_set_back.load(Ordering::Relaxed) {
+        check_ready(node)?;
+    }
     if options.freshness.is_zero() || node.is_leader() {
         return Ok(());
     }

@@ -198,16 +198,12 @@ impl CrashNote {
 }
 
 /// An entry that the last process had applied, and that the database may lack: see
-/// [`CrashNote::may_set_back`]. It is told once, so that no start fails twice over it. After a
-/// power cut there is none, because far more may be missing.
-pub(super) fn take_set_back(data_dir: &Path) -> Option<LogId> {
-    let file = OpenOptions::new().read(true).write(true).open(data_dir.join(FILE)).ok()?;
-    let note = Note::read(&file);
-    if note.state != State::Squashed || note.boot != boot() {
-        return None;
-    }
-    file.write_all_at(&Note { state: State::Running, ..note }.encode(), 0).ok()?;
-    Some(note.entry)
+/// [`CrashNote::may_set_back`]. The note stays until [`CrashNote::open`], so each start tells it
+/// again until one has replayed the log. The entry is committed, so it also holds after a restart
+/// of the machine, although more may be missing then.
+pub(super) fn set_back_from(data_dir: &Path) -> Option<LogId> {
+    let note = Note::read(&File::open(data_dir.join(FILE)).ok()?);
+    (note.state == State::Squashed).then_some(note.entry)
 }
 
 /// The process ends because of the machine or an operator: notes that the current entry is not to

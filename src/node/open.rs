@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use raft::disk::FsDisk;
 use raft::{
     ClusterId, Config, Incarnation, Index, Member, Membership, NodeId, RecoveredState, Replica,
-    Timing,
+    Suffrage, Timing,
 };
 use std::fmt;
 use std::io;
@@ -188,6 +188,8 @@ fn start(
     let path = path.as_path();
     let replica = replica(&options, incarnation, recovered, &origin)?;
     let members = replica.membership().map_or_else(Vec::new, |(_, m)| m.members().to_vec());
+    let voters = members.iter().filter(|member| member.suffrage == Suffrage::Voter);
+    let is_sole_voter = voters.map(|voter| &*voter.id.0).eq([options.node_id.as_str()]);
     log::info!(
         target: "store",
         "raft log is {} bytes, first index is {}, last index is {}, database holds index {}",
@@ -229,6 +231,8 @@ fn start(
         last_at_start: found.last.index,
         is_whole: note.is_whole(writer.applied().id.index),
     };
+    let is_set_back = is_sole_voter && !bounds.is_whole;
+    state.added().is_set_back.store(is_set_back, Ordering::Relaxed);
     let clock = EntryClock::new(writer.applied().time_us, random::u64()?);
     net.identify(NetIdentity { cluster: found.cluster_id, incarnation });
     let peers = NetPeers::new(net.clone(), path.to_owned(), raft_tx.clone(), Arc::clone(&state));

@@ -167,11 +167,13 @@ impl Store {
         if self.writer.lack().is_some() {
             return Ok(());
         }
-        let Some(goal) = crash_note::take_set_back(&self.options.data_dir) else { return Ok(()) };
+        let Some(goal) = crash_note::set_back_from(&self.options.data_dir) else { return Ok(()) };
         let applied = self.writer.applied().id.index;
         if goal.index > applied && self.wal.id_at(goal.index)? == Some(goal) {
             log::info!(target: "store", "applying the entries after {applied} up to {goal} again");
             self.apply_up_to(goal.index)?;
+            // The note is overwritten next, and a power cut must not find both gone.
+            self.writer.commit_full()?;
         }
         Ok(())
     }

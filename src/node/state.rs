@@ -45,6 +45,9 @@ pub struct NodeState {
 pub(crate) struct Added {
     pub upgrade: UpgradeState,
     pub change_list: ChangeList,
+    /// The only voter has started with a database that may lack what it had shown, as after a power
+    /// cut. It needs nobody to catch up, so no read is served before. The start writes it.
+    pub is_set_back: AtomicBool,
     /// The peers that lack entries and do not advance. The raft thread writes it.
     pub stalled: Mutex<Vec<raft::NodeId>>,
     /// The last entry that was made durable in the database file, and the bytes of the file then.

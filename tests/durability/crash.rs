@@ -5,7 +5,6 @@
 //! start after a crash, queued writes that an orderly stop drops, and two processes on one
 //! directory.
 
-use crate::support::fault::kill_while_squashing;
 use crate::support::ledger::{Load, Round, SCHEMA};
 use crate::support::{Launch, Node, Rng, TempDir, cores, poll};
 use std::sync::atomic::Ordering;
@@ -55,30 +54,6 @@ fn acknowledged_writes_survive_kill_at_random_moments() {
         "too few writes to prove anything: {acknowledged}"
     );
     assert!(slowest < READY_MAX, "start to ready took {slowest:?}");
-}
-
-#[test]
-fn reads_do_not_go_back_after_a_kill_in_the_middle_of_a_squash() {
-    let dir = TempDir::new("squash");
-    let mut leader = Node::start(&dir.path().join("n1"), &[]);
-    leader.execute(r#"["CREATE TABLE t(x)"]"#);
-    let join = format!("-join=127.0.0.1:{}", leader.launch().raft_port);
-    let launch = Launch::new(&dir.path().join("n2"), &["-node-id=n2", "-raft-non-voter", &join]);
-    let count = |node: &Node| {
-        let reply = node.client().post("/db/query?level=none", r#"["SELECT count(*) FROM t"]"#);
-        reply.ok().filter(|it| it.status == 200)?.json()["results"][0]["values"][0][0].as_u64()
-    };
-    let (mut replica, mut seen) = (kill_while_squashing(launch.clone()).start(), 0);
-    poll("the replica to be killed", Duration::from_secs(60), || {
-        leader.execute(r#"["INSERT INTO t VALUES(1)"]"#);
-        seen = count(&replica).unwrap_or(seen);
-        replica.try_exit()
-    });
-    leader.kill9();
-    let replica = launch.spawn();
-    let first = poll("a read", Duration::from_secs(60), || count(&replica));
-    assert!(first >= seen && seen > 0, "{first} rows after {seen}");
-    replica.wait_for_log("applying the entries after");
 }
 
 /// A client without an answer looks for its write after the restart. If the write came only later,

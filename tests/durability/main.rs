@@ -10,3 +10,4 @@ mod disk_faults;
 mod loads;
 mod releases;
 mod restore;
+mod set_back;
