@@ -186,7 +186,8 @@ impl ReportStatus for Coordinator {
             node.is_leader() && node.state().changes_stuck.load(Ordering::Relaxed)
         };
         let changes = self.node.get().filter(is_stuck).map(|_| TEXT_CHANGES_STUCK.to_owned());
-        let of_store = quarantine.into_iter().chain(extensions).chain(changes);
+        let repairs = crate::node::diverged::alarms(&self.settings.data_dir);
+        let of_store = quarantine.into_iter().chain(repairs).chain(extensions).chain(changes);
         let mut alarms: Vec<String> = of_store.map(|why| format!("store: {why}")).collect();
         let deviation = state.and_then(|state| state.added().deviation.alarm());
         alarms.extend(deviation.map(|why| format!("store: {why}")));

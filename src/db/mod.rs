@@ -26,7 +26,7 @@ pub mod build;
 pub mod changes;
 #[cfg(test)]
 mod changes_tests;
-mod copy;
+pub(crate) mod copy;
 mod disk;
 pub mod dump;
 pub mod extensions;

@@ -1,5 +1,9 @@
 //! The applier's database: a writer that can be replaced by a writer on another file.
 
+use super::diverged::Repair;
+use super::quarantine::Quarantine;
+use super::space::Disk;
+use crate::db::copy::swap::dir_of;
 use crate::db::{Fatal, Incoming, Item, Writer, WriterOptions};
 use raft::LogId;
 use std::ops::{Deref, DerefMut};
@@ -8,21 +12,48 @@ use std::ops::{Deref, DerefMut};
 pub struct Database {
     writer: Option<Writer>,
     options: WriterOptions,
+    disk: Disk,
 }
 
 impl Database {
     pub fn new(writer: Writer, options: WriterOptions) -> Self {
-        Database { writer: Some(writer), options }
+        Database { writer: Some(writer), options, disk: Disk::default() }
     }
 
-    /// See [`Writer::replace_with`].
+    /// What is set aside must leave this disk its free space.
+    pub(super) fn on_disk(self, disk: Disk) -> Self {
+        Database { disk, ..self }
+    }
+
+    /// See [`Writer::replace_with`]. A database that is in quarantine is set aside first.
     ///
     /// # Errors
     /// The process must stop.
     pub fn replace_with(&mut self, incoming: Incoming) -> Result<(), Fatal> {
+        let mut repair = self.repair();
         let writer = self.writer.take().expect("an exchange that failed was the last");
-        self.writer = Some(writer.replace_with(incoming, &self.options)?);
+        let keep = || repair.iter_mut().for_each(|repair| repair.keep(&self.disk));
+        self.writer = Some(writer.replace_after(incoming, &self.options, keep)?);
+        if let Some(repair) = repair {
+            repair.finish();
+        }
         Ok(())
+    }
+
+    /// `None`: nothing is lost if this database is replaced. It goes by the mark on disk, so that
+    /// it also holds for a load that a start replays.
+    fn repair(&self) -> Option<Repair> {
+        let dir = dir_of(self.path());
+        let why = match Quarantine::open(dir) {
+            Ok(quarantine) => quarantine.why()?,
+            Err(error) => format!("it may have diverged: {error}"),
+        };
+        let repair = Repair::new(dir, &why);
+        // A crash just after a repair leaves the mark on the good database.
+        let is_fresh = self.installed_snapshot() == Ok(Some(self.applied().id));
+        // So does `-rejoin` on the empty one.
+        let is_empty = self.applied().id == LogId::default();
+        (!(is_empty || is_fresh && repair.repeats_last())).then_some(repair)
     }
 
     pub fn options(&self) -> &WriterOptions {

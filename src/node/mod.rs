@@ -13,6 +13,7 @@ pub mod clock;
 pub mod crash_note;
 pub mod database;
 mod deviation;
+pub(crate) mod diverged;
 mod early;
 pub mod extensions;
 pub mod foreign;

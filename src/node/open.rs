@@ -107,6 +107,7 @@ impl Node {
         // Do this only with the lock: another process may use these files.
         crate::db::backup::discard(data_dir)?;
         crate::db::load::discard(data_dir)?;
+        super::diverged::discard_interrupted(data_dir)?;
         Ok(Lock { disk })
     }
 

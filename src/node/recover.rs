@@ -8,6 +8,7 @@ use super::crash_note;
 use super::database::Database;
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::skips::Skips;
+use super::space::Disk;
 use crate::command::{Command, Level};
 use crate::db::changes::Wanted;
 use crate::db::{Fatal, Item, Writer, WriterOptions};
@@ -154,7 +155,8 @@ impl Store {
                 torn.file, torn.offset, torn.reason
             );
         }
-        let writer = Database::new(writer, writer_options);
+        let disk = Disk::new(&options.data_dir, options.disk_free_min);
+        let writer = Database::new(writer, writer_options).on_disk(disk);
         let mut store =
             Store { wal, found, writer, options, origin, skip, skips: Skips::default() };
         store.undo_set_back()?;

@@ -42,14 +42,14 @@ fn a_node_too_far_behind_for_the_log_gets_a_snapshot() {
     group.assert_equal_copies(&["t"]);
 }
 
-fn verify(group: &Group, at: usize) -> Value {
+pub(super) fn verify(group: &Group, at: usize) -> Value {
     let reply = group.node(at).client().post("/verify", "").expect("an answer");
     assert_eq!(reply.status, 200, "{}", reply.text());
     reply.json()
 }
 
 /// Stops a node and changes a row directly in its database file.
-fn falsify(group: &mut Group, victim: usize) {
+pub(super) fn falsify(group: &mut Group, victim: usize) {
     group.assert_equal_copies(&["t"]);
     group.stop(victim);
     // A clean stop has moved all changes from the WAL into the database file.

@@ -25,6 +25,7 @@ mod places;
 mod rebuilt;
 mod recovery;
 mod remote;
+mod repairs;
 mod serving;
 mod space;
 mod successors;

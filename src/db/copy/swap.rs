@@ -34,9 +34,20 @@ impl Writer {
         incoming: Incoming,
         options: &WriterOptions,
     ) -> Result<Writer, Fatal> {
+        self.replace_after(incoming, options, || ())
+    }
+
+    /// The same. `closed` is called when the old database is one complete file that nobody has
+    /// open. Names that it makes in the directory are durable before the file loses its own.
+    pub(crate) fn replace_after(
+        self,
+        incoming: Incoming,
+        options: &WriterOptions,
+        closed: impl FnOnce(),
+    ) -> Result<Writer, Fatal> {
         let path = self.path().to_owned();
         let readers = self.readers();
-        replace(self, &incoming, &path).map_err(|fatal| fatal.within(&path))?;
+        replace(self, &incoming, &path, closed).map_err(|fatal| fatal.within(&path))?;
         let mut writer = Writer::open(&path, options)?;
         if writer.applied().id != incoming.applied() {
             return Err(Fatal::new("the copy changed while it was put in place").within(&path));
@@ -50,7 +61,12 @@ impl Writer {
     }
 }
 
-fn replace(writer: Writer, incoming: &Incoming, path: &Path) -> Result<(), Fatal> {
+fn replace(
+    writer: Writer,
+    incoming: &Incoming,
+    path: &Path,
+    closed: impl FnOnce(),
+) -> Result<(), Fatal> {
     let dir = dir_of(path);
     // Moves everything into the database file, so that it is complete without its WAL. A WAL that
     // stayed would be used for the new database. FULL syncs the file before the WAL is truncated.
@@ -73,6 +89,8 @@ fn replace(writer: Writer, incoming: &Incoming, path: &Path) -> Result<(), Fatal
         remove_if_there(&name).map_err(on_disk)?;
         step(dir);
     }
+    closed();
+    step(dir);
     // The removal of the WAL must be durable before the new database appears.
     sync_dir(dir).map_err(on_disk)?;
     std::fs::rename(&incoming.path, path).map_err(on_disk)?;

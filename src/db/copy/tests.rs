@@ -8,6 +8,8 @@ use crate::db::tests::{Node, Scratch, execute, open_with, request_of};
 use crate::db::*;
 use raft::{ClusterId, Index, LogId, Term};
 use std::cell::RefCell;
+use std::collections::HashMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -73,7 +75,7 @@ fn copy_all(source: &mut CopySource, target: &mut CopyTarget) {
     }
 }
 
-fn copied(node: &Node, dir: &Path) -> Incoming {
+pub(crate) fn copied(node: &Node, dir: &Path) -> Incoming {
     let mut source = CopySource::open(&node.scratch.file()).unwrap();
     let mut target = CopyTarget::create(dir, source.meta()).unwrap();
     copy_all(&mut source, &mut target);
@@ -294,9 +296,23 @@ fn a_copy_taken_within_an_entry_continues_the_entry() {
 }
 
 fn copy_dir(from: &Path, to: &Path) {
+    copy_tree(from, to, &mut HashMap::new());
+}
+
+/// Hard links stay links. `copies` has the copy of each inode.
+fn copy_tree(from: &Path, to: &Path, copies: &mut HashMap<u64, PathBuf>) {
     std::fs::create_dir_all(to).unwrap();
     for name in names(from) {
-        std::fs::copy(from.join(&name), to.join(&name)).unwrap();
+        let (from, to) = (from.join(&name), to.join(&name));
+        let file = std::fs::metadata(&from).unwrap();
+        if file.is_dir() {
+            copy_tree(&from, &to, copies);
+        } else if let Some(copy) = copies.get(&file.ino()) {
+            std::fs::hard_link(copy, &to).unwrap();
+        } else {
+            std::fs::copy(&from, &to).unwrap();
+            copies.insert(file.ino(), to);
+        }
     }
 }
 
