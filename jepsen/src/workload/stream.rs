@@ -47,7 +47,7 @@ impl<'a> Stream<'a> {
     /// Ends the transaction. If its `work` has succeeded, that is mostly a commit.
     pub(super) fn end(mut self, work: Result<(), String>) -> Outcome {
         let close = json!({"type": "close"});
-        // A client that vanishes with a turn stops all writers for a second.
+        // A client that vanishes with the write lock stops all writers for 5 s.
         let vanishes = self.worker.session.rng.below(if self.has_turn { 300 } else { 100 }) == 0;
         if work.is_err() || vanishes || self.worker.session.chance(5) {
             if self.is_open() && !vanishes {

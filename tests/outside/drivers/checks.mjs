@@ -157,30 +157,15 @@ test("a conflict is SQLITE_BUSY, and a retry succeeds", async () => {
   assert.deepEqual(await values("SELECT visits FROM owners"), [[14]]);
 });
 
-/** 64 increments, over sixteen clients and then over one. Returns the errors, and the longest time without a commit. */
-async function contend() {
+test("sixteen writers of one row need no retry", async () => {
   const errors = [];
-  let [lastMs, pauseMs] = [performance.now(), 0];
-  const write = async (client) => {
-    await transaction("write", increment, client).catch((error) => errors.push(error));
-    [lastMs, pauseMs] = [performance.now(), Math.max(pauseMs, performance.now() - lastMs)];
-  };
+  const write = (client) => transaction("write", increment, client).catch((error) => errors.push(error));
   await times(16, async () => {
     const client = createClient(config);
     for (let round = 0; round < 3; round++) await write(client);
     client.close();
   });
   await times(16, () => write(db));
-  return { errors, pauseMs };
-}
-
-test("sixteen writers of one row need no retry", async () => {
-  let { errors, pauseMs } = await contend();
-  // A writer loses its turn after 1.2 s of silence. If the machine has stalled that long, the conflict is right.
-  if (errors.length > 0 && errors.every((error) => error.code === "SQLITE_BUSY") && pauseMs > 1200) {
-    await db.execute("UPDATE owners SET visits = 0");
-    ({ errors } = await contend());
-  }
   assert.deepEqual(errors, []);
   assert.deepEqual(await values("SELECT visits FROM owners"), [[64]]);
 });
