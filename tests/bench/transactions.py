@@ -2,11 +2,14 @@
 """What Hrana costs beside the other API, transactions beside PostgreSQL, and the memory of idle connections.
 
     transactions.py --server target/release/ferrolite [--seconds 2] [--rounds 3] [--scale 16] [--idle 200] [--postgres BIN_DIR]
+    transactions.py --server target/release/ferrolite --baseline OLD/ferrolite
 
 Needs `wrk` and PostgreSQL 14 or newer (Debian: wrk postgresql). Both servers are single nodes with default settings on loopback, and sync
 every commit to the same disk. The contenders take turns; figures are medians of the rounds. The load generators share the cores, so the
 processor time that they use is printed too.
 """
+import functools
+import itertools
 import json
 import os
 import re
@@ -74,7 +77,7 @@ def single_statements(node, folder, options):
             compare(f"{statement[0].split()[0]}, {clients} client(s)", loads, options)
 
 
-def tpcb(node, pgbench, folder, options):
+def fill(node, options):
     client = node.client()
     client.execute(["CREATE TABLE history (tid INT, bid INT, aid INT, delta INT, mtime TEXT, filler TEXT)"])
     for table, (rows, values) in TABLES.items():
@@ -82,6 +85,36 @@ def tpcb(node, pgbench, folder, options):
         for branch in range(options.scale):
             numbers = f"WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {rows})"
             client.execute([[f"{numbers} INSERT INTO {table.split()[0]} SELECT ?1 * {rows} + i, {values} FROM n", branch]])
+
+
+def transactions_per_second(node, clients, mode, options):
+    text = wrk(node, "/v2/pipeline", os.path.join(HERE, "transactions.lua"), clients, clients, options.seconds + 1,
+               mode, options.scale, options.seconds)
+    return int(re.search(r"committed: (\d+)", text)[1]) / options.seconds
+
+
+def against_baseline(folder, options):
+    """Interactive transactions on this program and on another one, on one node and on three."""
+    for count in (1, 3):
+        clusters = {}
+        for name, program in {"baseline": options.baseline, "this program": options.server}.items():
+            nodes = clusters[name] = []
+            for number in range(count):
+                join = ["-join", f"127.0.0.1:{nodes[0].raft_port}"] if nodes else []
+                nodes.append(Node(program, "serve", os.path.join(folder, f"{name} {count} {number}"), join))
+                nodes[-1].start()
+            fill(nodes[0], options)
+        os.sync()
+        for clients in CLIENTS:
+            loads = {name: functools.partial(transactions_per_second, nodes[0], clients, "interactive", options)
+                     for name, nodes in clusters.items()}
+            compare(f"{count} node(s), {clients} client(s)", loads, options)
+        for node in itertools.chain(*clusters.values()):
+            node.kill()
+
+
+def tpcb(node, pgbench, folder, options):
+    fill(node, options)
     # The same transaction in one round trip.
     builtin = subprocess.run([pgbench[0], "--show-script=tpcb-like"], capture_output=True, text=True, check=True).stderr
     pipelined = os.path.join(folder, "pipelined.sql")
@@ -94,9 +127,7 @@ def tpcb(node, pgbench, folder, options):
         return float(re.search(r"tps = ([\d.]+)", text)[1])
 
     def ours(clients, mode):
-        text = wrk(node, "/v2/pipeline", os.path.join(HERE, "transactions.lua"), clients, clients, options.seconds + 1,
-                   mode, options.scale, options.seconds)
-        return int(re.search(r"committed: (\d+)", text)[1]) / options.seconds
+        return transactions_per_second(node, clients, mode, options)
 
     for clients in CLIENTS:
         compare(f"TPC-B, {clients} client(s)", {
@@ -160,9 +191,14 @@ def main():
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=int, default=16)
     parser.add_argument("--idle", type=int, default=200)
+    parser.add_argument("--baseline", help="compare interactive transactions with this program, and measure nothing else")
     pgserver.add_argument(parser)
     options = parser.parse_args()
     rig.need("wrk", "wrk")
+    if options.baseline:
+        with tempfile.TemporaryDirectory() as folder:
+            against_baseline(folder, options)
+        return
     version = pgserver.version(options.postgres)
     with tempfile.TemporaryDirectory() as folder:
         idle_memory(folder, options)
