@@ -9,7 +9,7 @@ use crate::db::copy::swap::{dir_of, remove_database, settle, step};
 use crate::db::copy::target::Incoming;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record::{self, EntryProgress, Record};
-use crate::db::sqlite::{Access, Connection};
+use crate::db::sqlite::{self, Access, Connection};
 use crate::db::{Item, Writer, own_table};
 use raft::LogId;
 use std::fs::OpenOptions;
@@ -101,7 +101,10 @@ impl Writer {
     /// replaced data.
     fn add_own_table(&mut self, path: &Path, id: LogId, command: &Command) -> Result<(), Fatal> {
         let failed = |error| Fatal::sqlite("opening the loaded database", &error);
-        let connection = Connection::open(path, Access::ReadWrite, None).map_err(failed)?;
+        // Our VFS writes in portions. The keys of clients may take a gigabyte, and one sync of that
+        // would hold up the Raft log.
+        let connection =
+            Connection::open(path, Access::ReadWrite, Some(sqlite::vfs_name())).map_err(failed)?;
         // Nothing else opens this file, so its WAL needs no index file. It is synced once at the
         // end, and made again after a crash.
         let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY; \
