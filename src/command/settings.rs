@@ -3,6 +3,7 @@
 use super::DecodeError;
 use super::bytes::Input;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 /// A feature level: one set of entry kinds, formats and apply behaviour. A released level never
 /// changes. `docs/formats.md` says what each one brings.
@@ -40,12 +41,28 @@ pub struct Settings {
     pub(crate) level: Level,
     /// `-fk`.
     pub(crate) foreign_keys: bool,
+    /// `-idempotency-keys-max`. 0 below level 4, where it is not a setting.
+    pub(crate) keys_max: u64,
 }
 
 impl Settings {
-    /// Level u8, foreign keys u8. The level says what follows it.
-    pub(crate) fn encode(self) -> [u8; 2] {
-        [self.level.0, u8::from(self.foreign_keys)]
+    pub(crate) const KEYS_DEFAULT: u64 = 10_000_000;
+    /// The values of `keys_max`. The index of keys tells their records apart by 32 bits.
+    pub(crate) const KEYS_ALLOWED: RangeInclusive<u64> = 1000..=1_000_000_000;
+
+    /// With the defaults of everything else.
+    pub(crate) fn new(level: Level, foreign_keys: bool) -> Settings {
+        let keys_max = if level >= Level::FOURTH { Settings::KEYS_DEFAULT } else { 0 };
+        Settings { level, foreign_keys, keys_max }
+    }
+
+    /// Level u8, foreign keys u8. The level says what follows it: from level 4 on, `keys_max` u64.
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let mut bytes = vec![self.level.0, u8::from(self.foreign_keys)];
+        if self.level >= Level::FOURTH {
+            bytes.extend_from_slice(&self.keys_max.to_le_bytes());
+        }
+        bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Settings, DecodeError> {
@@ -58,8 +75,15 @@ impl Settings {
             flag @ 0..=1 => flag == 1,
             other => return Err(DecodeError::Tag(other)),
         };
+        let mut settings = Settings::new(level, foreign_keys);
+        if level >= Level::FOURTH {
+            settings.keys_max = input.u64()?;
+            if !Settings::KEYS_ALLOWED.contains(&settings.keys_max) {
+                return Err(DecodeError::Length(settings.keys_max as usize));
+            }
+        }
         input.end()?;
-        Ok(Settings { level, foreign_keys })
+        Ok(settings)
     }
 }
 
@@ -69,11 +93,23 @@ mod tests {
 
     #[test]
     fn only_settings_of_a_known_level_are_read() {
-        let settings = Settings { level: Level::SECOND, foreign_keys: true };
+        let settings = Settings::new(Level::SECOND, true);
         assert_eq!(settings.encode(), [2, 1]);
         assert_eq!(Settings::decode(&[2, 1]), Ok(settings));
         for bytes in [&[1, 0][..], &[Level::NEWEST.0 + 1, 0], &[2, 2], &[2], &[2, 0, 0]] {
             assert!(Settings::decode(bytes).is_err(), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn the_budget_of_keys_is_encoded_from_level_4_on() {
+        assert_eq!(Settings::new(Level::THIRD, false).encode(), [3, 0]);
+        let settings = Settings { keys_max: 1024, ..Settings::new(Level::FOURTH, false) };
+        assert_eq!(settings.encode(), [4, 0, 0, 4, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(Settings::decode(&settings.encode()), Ok(settings));
+        assert!(Settings::decode(&[4, 0]).is_err());
+        for keys_max in [0, 999, 1_000_000_001] {
+            assert!(Settings::decode(&Settings { keys_max, ..settings }.encode()).is_err());
         }
     }
 }

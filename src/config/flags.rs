@@ -201,7 +201,7 @@ pub const FLAGS: &[Flag] = &[
         "Common name that an HTTPS client's certificate must carry. Needs -http-verify-client."),
     ours("http-workers", Int(64), Http, "Largest number of threads that handle requests."),
     ours("idempotency-keys-max", Uint(10_000_000), Sqlite,
-        "Most idempotency keys of clients that the cluster keeps. Beyond it, the oldest go before their 24 hours are over."),
+        "Most idempotency keys that the cluster keeps; beyond it, the oldest last less than 24 hours. It changes when all nodes run with the new value."),
     row("join", List, Cluster, Active,
         "Comma-separated Raft addresses (host:port) of nodes through which to join a cluster."),
     row("join-as", Text(""), Cluster, Active,

@@ -355,7 +355,7 @@ fn number_ranges(raw: &RawFlags) -> Check {
         ("db-max-result-size", raw.uint("db-max-result-size"), 1 << 10, 1 << 34),
         ("db-max-ro-conns", raw.int("db-max-ro-conns") as u64, 0, 1 << 20),
         ("raft-wal-segment-size", raw.uint("raft-wal-segment-size"), 1 << 16, 1 << 30),
-        ("idempotency-keys-max", raw.uint("idempotency-keys-max"), 1000, 1 << 32),
+        ("idempotency-keys-max", raw.uint("idempotency-keys-max"), 1000, 1_000_000_000),
         ("join-attempts", raw.int("join-attempts") as u64, 0, 1 << 20),
         ("bootstrap-expect", raw.int("bootstrap-expect") as u64, 0, BOOTSTRAP_EXPECT_MAX),
         ("write-queue-capacity", raw.int("write-queue-capacity") as u64, 0, 1 << 24),

@@ -120,7 +120,8 @@ impl Coordinator {
         let unfit = |text: String| Error::UnfitDatabase(text);
         let source = source.unpacked(&self.settings.data_dir).map_err(unfit)?;
         let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
-        upload.check_room(&self.settings.data_dir).map_err(unfit)?;
+        let keys_bytes = self.node()?.state().added().key_retention.lock().bytes;
+        upload.check_room_with(&self.settings.data_dir, keys_bytes).map_err(unfit)?;
         let load = random::u128()
             .map_err(|error| Error::Request(format!("no random numbers: {error}")))?;
         let with_place = |error| match error {

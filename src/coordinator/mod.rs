@@ -13,6 +13,7 @@ pub mod admin;
 pub mod backup;
 mod clock;
 pub mod error;
+pub(crate) mod idempotency;
 pub mod inbound;
 mod leader;
 mod leaderless;

@@ -46,9 +46,9 @@ impl Service for UpgradeReport {
 
     fn alarms(&self) -> Vec<String> {
         let state = &self.node.state().added().upgrade;
-        let flags = Roster::read(&self.node, &self.net, &self.own_id).flag_warning();
+        let flags = Roster::read(&self.node, &self.net, &self.own_id).flag_warnings();
         // The warning may rest on an old profile.
-        state.is_watched.fetch_or(flags.is_some(), Ordering::AcqRel);
+        state.is_watched.fetch_or(!flags.is_empty(), Ordering::AcqRel);
         let finding = state.finding.lock().clone().filter(|(_, at)| at.elapsed() < FINDING_AGE_MAX);
         flags.into_iter().chain(finding.map(|(text, _)| text)).collect()
     }

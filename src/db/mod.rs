@@ -53,6 +53,7 @@ pub mod version;
 mod writer;
 
 pub use crate::command::Outcome;
+pub(crate) use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
 pub(crate) use copy::delta;
 pub use copy::source::{CopyMeta, CopySource};

@@ -6,6 +6,7 @@
 use crate::command::{Command, Outcome, Settings};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
+use crate::db::apply::client_keys::KeyRetention;
 use crate::db::apply::item::Item;
 use crate::db::apply::squashing::Squashing;
 use crate::db::extensions;
@@ -221,8 +222,14 @@ impl Writer {
 
     /// The settings by which the next entry is applied.
     pub(crate) fn settings(&self) -> Settings {
-        let Applier { record, pragmas, .. } = &self.applier;
-        Settings { level: record.level, foreign_keys: pragmas.foreign_keys_usually }
+        let Applier { record, pragmas, observers, .. } = &self.applier;
+        let keys_max = observers.request_ids.keys_max();
+        Settings { level: record.level, foreign_keys: pragmas.foreign_keys_usually, keys_max }
+    }
+
+    /// How many keys of clients are kept, and for how long.
+    pub(crate) fn key_retention(&self) -> KeyRetention {
+        self.applier.observers.request_ids.retention()
     }
 
     /// The extensions of SQLite that are in force.

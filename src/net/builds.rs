@@ -5,7 +5,7 @@
 //! the sender, and a welcome has a [`Profile`] as a second line of its fingerprint.
 
 use super::handshake::{Hello, Welcome, printable};
-use crate::command::Level;
+use crate::command::{Level, Settings};
 use parking_lot::Mutex;
 use raft::{ClusterId, NodeId};
 use serde_json::{Value, json};
@@ -28,6 +28,8 @@ pub(crate) struct Profile {
     pub level_allowed: Level,
     /// `-fk`. Release 0.1.0 does not tell it.
     pub foreign_keys: Option<bool>,
+    /// `-idempotency-keys-max`. Builds below feature level 4 do not tell it.
+    pub keys_max: Option<u64>,
     /// Another engine has applied a part of the log that may still be replayed or compared.
     pub has_new_engine: bool,
     /// `-skip-entry`, which the other nodes may lack.
@@ -48,6 +50,7 @@ impl Profile {
             "level_newest": self.level_newest.0,
             "level_allowed": self.level_allowed.0,
             "foreign_keys": self.foreign_keys,
+            "idempotency_keys_max": self.keys_max,
             "new_engine": self.has_new_engine,
             "skips_entry": self.skips_entry,
         })
@@ -70,6 +73,9 @@ impl Profile {
             level_newest,
             level_allowed: Level(told["level_allowed"].as_u64()?.try_into().ok()?),
             foreign_keys: told["foreign_keys"].as_bool(),
+            keys_max: told["idempotency_keys_max"]
+                .as_u64()
+                .filter(|keys| Settings::KEYS_ALLOWED.contains(keys)),
             has_new_engine: told["new_engine"] == true,
             skips_entry: told["skips_entry"] == true,
             clock: told["clock_us"].as_i64().map(|clock_us| (clock_us, Instant::now())),
@@ -200,7 +206,8 @@ mod tests {
     fn profiles_of_both_releases_are_read() {
         let old = heard(0, "ferrolite v10 sqlite 3.1 ab 64-bit".to_owned()).unwrap();
         assert_eq!((old.engine.as_str(), old.level_allowed), ("sqlite 3.1 ab 64-bit", Level(1)));
-        let new = Profile { level_newest: Level::NEWEST, foreign_keys: Some(true), ..old };
+        let (foreign_keys, keys_max) = (Some(true), Some(5000));
+        let new = Profile { level_newest: Level::NEWEST, foreign_keys, keys_max, ..old };
         assert_eq!(heard(LEVEL_BITS, format!("x\n{}", new.to_json())), Some(new));
         for starting_or_broken in ["x", "x\n[1]", "x\n{"] {
             assert_eq!(heard(LEVEL_BITS, starting_or_broken.to_owned()), None);

@@ -322,7 +322,7 @@ impl ApplierThread {
     /// other value, the results may be wrong. Call it before the settings are applied.
     fn hear_settings(&self, agreed: Settings, batch: &[(LogId, Item)]) {
         let (own, raft) = (self.writer.settings(), &self.state.raft);
-        let Settings { level, foreign_keys } = agreed;
+        let Settings { level, foreign_keys, .. } = agreed;
         log::info!(target: "store", "the cluster is at feature level {level}, with -fk={foreign_keys}");
         let has_data = self.writer.applied().changed > Index(0)
             || batch.iter().any(|(_, item)| item.has_sql());
@@ -507,6 +507,7 @@ impl ApplierThread {
         state.applier.applied_time_us.store(now_us(), Ordering::Relaxed);
         state.applier.applied_term.store(last.term.0, Ordering::Relaxed);
         *state.added().change_list.delivery.lock() = self.writer.delivery();
+        *state.added().key_retention.lock() = self.writer.key_retention();
         state.applier.applied.publish(last.index);
         self.tell_raft();
     }

@@ -351,6 +351,7 @@ fn node_state(
     let mut applied_index = AppliedIndex::new(applied.id.index);
     applied_index.added.upgrade = UpgradeState::new(writer.settings());
     applied_index.added.change_list = ChangeList::new(writer.delivery());
+    applied_index.added.key_retention = writer.key_retention().into();
     Ok(NodeState {
         facts: Facts {
             cluster: found.cluster_id,

@@ -13,7 +13,7 @@ use super::space::Space;
 use super::status::{PeerContact, RaftStatus};
 use super::upgrade::UpgradeState;
 use super::verify::Hashes;
-use crate::db::InForce;
+use crate::db::{InForce, KeyRetention};
 use crate::sys::admission::Room;
 use parking_lot::{Condvar, Mutex};
 use raft::{ClusterId, Index, LogId, Member};
@@ -48,6 +48,8 @@ pub(crate) struct Added {
     /// The only voter has started with a database that may lack what it had shown, as after a power
     /// cut. It needs nobody to catch up, so no read is served before. The start writes it.
     pub is_set_back: AtomicBool,
+    /// The applier writes it.
+    pub key_retention: Mutex<KeyRetention>,
     /// The peers that lack entries and do not advance. The raft thread writes it.
     pub stalled: Mutex<Vec<raft::NodeId>>,
     /// The last entry that was made durable in the database file, and the bytes of the file then.

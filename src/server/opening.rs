@@ -12,6 +12,7 @@ use crate::cluster::{
 };
 use crate::config::{AddedConfig, Config};
 use crate::coordinator::Coordinator;
+use crate::coordinator::idempotency::IdempotencyReport;
 use crate::coordinator::upgrade::UpgradeReport;
 use crate::db::sqlite::keep_temporary_files_in;
 use crate::net::{Claimant, Net};
@@ -109,8 +110,7 @@ impl Opening<'_> {
             formation.origin = Origin::Existing;
         }
         self.share_origin(store.cluster());
-        let upgrade =
-            Upgrade::introduce(&store, self.net.handle(), added.level_max).map_err(failed)?;
+        let upgrade = Upgrade::introduce(&store, self.net.handle(), added).map_err(failed)?;
         let last_write_us = store.last_write_us();
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
         *node.handle().state().added().write_lock_times.lock() = added.write_lock_times;
@@ -127,6 +127,7 @@ impl Opening<'_> {
             net: self.net.handle(),
             own_id: self.config.node_id.clone(),
         }));
+        self.coordinator.attach_service(Arc::new(IdempotencyReport(node.handle())));
         extensions::agree(node.handle(), self.net.handle(), self.config.node_id.clone())
             .map_err(failed)?;
         // Do this before anybody can write: the imported data replace everything that is there.

@@ -17,6 +17,7 @@ mod encryption;
 mod forming;
 mod frozen;
 mod gaps;
+mod idempotency;
 mod leaving;
 mod loads;
 mod monitoring;

@@ -106,9 +106,9 @@ fn the_level_rises_when_no_member_holds_it_or_is_away() {
     restart_with(&mut group, 0, &[]);
     wait_status(group.node(group.leader()), "upgrade.held_by", json!(["node n4 has not answered"]));
     group.restart(replica);
-    wait_status(group.node(0), "upgrade.level", json!(3));
+    wait_status(group.node(0), "upgrade.level", json!(4));
     restart_with(&mut group, 0, &[HOLD]);
-    assert_eq!(status(group.node(0), "upgrade.level"), 3);
+    assert_eq!(status(group.node(0), "upgrade.level"), 4);
 }
 
 #[test]

@@ -29,7 +29,7 @@
 //! | `counters` | what `changes()`, `total_changes()` and `last_insert_rowid()` say |
 //! | `rowids` | the tables in which SQLite would choose random rowids |
 //! | `trail` | how far an entry has come that is applied alone |
-//! | `request_ids` | the requests that were applied, so that a repeat is not applied again |
+//! | `request_ids` | the requests that were applied, so that a repeat is not applied again; those of clients in `client_keys` |
 //! | `load_parts` | the parts of a database file that is being loaded |
 //! | `restored_tables` | virtual tables of a script, until its COMMIT |
 //! | `tally` | the numbers for `/debug/vars` |
@@ -45,6 +45,7 @@ mod batch;
 mod changed_tables;
 pub mod changes;
 pub mod checkpoints;
+pub(super) mod client_keys;
 mod commit_entry;
 mod counters;
 mod entry;

@@ -11,19 +11,25 @@
 //!   [`SERVER_IDS_MAX`] of them. The id tells up to which index it cannot have been applied. If ids
 //!   after that index were already removed, the request is refused.
 //! - Ids that clients have chosen are kept for [`CLIENT_IDS_KEPT_US`] of entry time. There are at
-//!   most [`CLIENT_IDS_MAX`] of them. If a client does not say since when its key exists
-//!   (`issued_after` 0), it is protected for that time only.
+//!   most [`CLIENT_IDS_MAX`] of them; from feature level 4 on, as many as the settings of the
+//!   cluster say. If a client does not say since when its key exists (`issued_after` 0), it is
+//!   protected for that time only.
 //! - From feature level 2 on, an age that may come from a clock jump does not count. Such an id is
 //!   kept for [`SERVER_IDS_KEPT_ENTRIES`] entries.
 //!
+//! From feature level 4 on, new ids of clients go to `client_keys`, which has its index on disk.
+//! Earlier ones stay here until their time is over, outside of the budget. The ids here have their
+//! index in memory.
+//!
 //! Rows of the reserved table: the rowid is the index of the entry plus [`ROW_FIRST`], and below
-//! [`ROW_CHUNK_FIRST`]. The value is: version u8, outcome kept u8, key length u16 and bytes,
+//! those of `client_keys`. The value is: version u8, outcome kept u8, key length u16 and bytes,
 //! fingerprint u64, term u64, entry time i64, and the bytes of the outcome until the end (integers
 //! little-endian). One more row, [`ROW_TRIMMED`], tells up to which index ids of either kind were
 //! removed.
 
 use crate::command::request_id::TEXT_EXPIRED;
 use crate::command::{Level, Outcome, Repeat, RequestId, ValueRef, time};
+use crate::db::apply::client_keys::{self, ClientKeys, KeyRetention};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
@@ -46,25 +52,23 @@ pub const SERVER_IDS_KEPT_US: i64 = 30 * 1_000_000;
 pub const SERVER_IDS_MAX: usize = 262_144;
 /// Entry time for which a client's id is kept, microseconds: a day.
 pub const CLIENT_IDS_KEPT_US: i64 = 24 * 60 * 60 * 1_000_000;
-/// Most clients' ids that are kept.
+/// Most clients' ids that are kept below feature level 4.
 pub const CLIENT_IDS_MAX: usize = 262_144;
 /// Old ids are removed at every entry whose index is a multiple of this.
 const TRIM_INTERVAL: u64 = 256;
 /// Most ids of a kind that one entry removes: more than can be added in between, but few enough to
 /// be fast.
-const TRIM_ROWS_MAX: usize = 1024;
+pub(super) const TRIM_ROWS_MAX: usize = 1024;
 
 /// Longest outcome that is kept, encoded, in bytes.
 pub const OUTCOME_BYTES_MAX: usize = 64 * 1024;
 /// While the outcomes that are kept take more than this together, only short ones are added.
-const OUTCOMES_BYTES_MAX: u64 = 64 * 1024 * 1024;
-const SHORT_OUTCOME_BYTES_MAX: usize = 256;
+pub(super) const OUTCOMES_BYTES_MAX: u64 = 64 * 1024 * 1024;
+pub(super) const SHORT_OUTCOME_BYTES_MAX: usize = 256;
 
 /// Rowids below are those of other records.
 const ROW_FIRST: i64 = 1024;
-/// The rows that are kept. A constant for SQL: see `ROW_FIRST` and `ROW_CHUNK_FIRST`.
-const IS_KEPT: &str = "(id >= 1024 AND id < 2305843009213693952)";
-const _: () = assert!(ROW_FIRST == 1024 && ROW_CHUNK_FIRST == 2_305_843_009_213_693_952);
+const ROW_BEHIND: i64 = client_keys::ROW_FIRST;
 
 const VERSION: u8 = 1;
 /// All of a row's value but key and outcome.
@@ -76,6 +80,8 @@ pub struct RequestIds {
     select: PreparedStatement,
     delete: PreparedStatement,
     known: Known,
+    /// `None` below feature level 4. The connection is opened anew when the settings change.
+    on_disk: Option<ClientKeys>,
     /// By [`Class`]: ids of entries up to this index may have been removed.
     trimmed_to: [Index; 2],
     /// What the open transaction changed, and the state of `trimmed_to` before it.
@@ -227,10 +233,15 @@ impl<'a> Row<'a> {
 }
 
 impl RequestIds {
-    /// Reads all ids that are kept: their number is bounded.
+    /// Reads all ids that have their index in memory: their number is bounded.
     pub fn open(connection: &Connection) -> Result<RequestIds, Fatal> {
         let mut ids = RequestIds::unread(connection)?;
         ids.read_all(connection)?;
+        if let Some(settings) = own_table::settings::read(connection)?
+            && settings.level >= Level::FOURTH
+        {
+            ids.on_disk = Some(ClientKeys::open(connection, settings.keys_max)?);
+        }
         Ok(ids)
     }
 
@@ -250,6 +261,7 @@ impl RequestIds {
                 &format!("DELETE FROM {RESERVED_TABLE} WHERE id = ?1"),
             )?,
             known: Known::default(),
+            on_disk: None,
             trimmed_to: [Index(0); 2],
             undo: Vec::new(),
             trimmed_to_before: [Index(0); 2],
@@ -272,7 +284,9 @@ impl RequestIds {
         self.trimmed_to_before = self.trimmed_to;
         let mut rows = own_table::prepare(
             connection,
-            &format!("SELECT id, value FROM {RESERVED_TABLE} WHERE {IS_KEPT} ORDER BY id"),
+            &format!(
+                "SELECT id, value FROM {RESERVED_TABLE} WHERE id >= {ROW_FIRST} AND id < {ROW_BEHIND} ORDER BY id"
+            ),
         )?;
         while rows.step().map_err(failed)? == Step::Row {
             let id = rows.column_integer(0).ok_or_else(unreadable)?;
@@ -290,6 +304,29 @@ impl RequestIds {
         Ok(())
     }
 
+    /// The budget that the settings of the cluster give; 0 below feature level 4.
+    pub(crate) fn keys_max(&self) -> u64 {
+        self.on_disk.as_ref().map_or(0, ClientKeys::keys_max)
+    }
+
+    /// To be called between transactions.
+    pub(crate) fn retention(&self) -> KeyRetention {
+        let earlier = &self.known.kept[Class::Client as usize];
+        if let Some(on_disk) = &self.on_disk {
+            let retention = on_disk.retention();
+            return KeyRetention { keys: retention.keys + earlier.len() as u64, ..retention };
+        }
+        // These levels do not note what they remove. It was just older than the oldest id.
+        let is_full = earlier.len() >= CLIENT_IDS_MAX;
+        KeyRetention {
+            keys: earlier.len() as u64,
+            keys_max: CLIENT_IDS_MAX as u64,
+            is_full,
+            evicted_time_us: earlier.front().filter(|_| is_full).map(|oldest| oldest.time_us),
+            ..KeyRetention::default()
+        }
+    }
+
     /// The answer to a repeated request. `None`: the request is new.
     pub fn answer(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
         let hash = self.known.hasher.hash_one(id.key());
@@ -301,7 +338,13 @@ impl RequestIds {
                 return Ok(Some(outcome));
             }
         }
-        let trimmed_to = self.trimmed_to[Class::of(id.is_from_client()) as usize];
+        let mut trimmed_to = self.trimmed_to[Class::of(id.is_from_client()) as usize];
+        if let Some(on_disk) = self.on_disk.as_mut().filter(|_| id.is_from_client()) {
+            if let Some(outcome) = on_disk.answer(id)? {
+                return Ok(Some(outcome));
+            }
+            trimmed_to = trimmed_to.max(on_disk.trimmed_to());
+        }
         let is_dated = id.issued_after > Index(0) || !id.is_from_client();
         if is_dated && id.issued_after < trimmed_to {
             return Ok(Some(Outcome::error(TEXT_EXPIRED, Repeat::Expired)));
@@ -319,18 +362,7 @@ impl RequestIds {
         if row.key != id.key() {
             return Ok(None);
         }
-        let first = LogId { index, term: row.term };
-        if row.fingerprint != id.fingerprint && id.fingerprint != RequestId::ASKS {
-            let text = "the idempotency key was used before, for another request: this one was not applied";
-            return Ok(Some(Outcome::error(text, Repeat::OtherRequest(first))));
-        }
-        let Some(bytes) = row.outcome else {
-            let text =
-                "the request was applied before, once; its result was too large to be repeated";
-            return Ok(Some(Outcome::error(text, Repeat::ResultNotKept(first))));
-        };
-        let outcome = Outcome::decode(bytes).map_err(|_| unreadable())?;
-        Ok(Some(Outcome { repeat: Repeat::Of(first), ..outcome }))
+        repeat_of(id, LogId { index, term: row.term }, row.fingerprint, row.outcome).map(Some)
     }
 
     /// Keeps the outcome of an entry inside its transaction. `outcome` is `None` if it is known to
@@ -342,6 +374,9 @@ impl RequestIds {
         time_us: i64,
         outcome: Option<&Outcome>,
     ) -> Result<(), Fatal> {
+        if let Some(on_disk) = self.on_disk.as_mut().filter(|_| id.is_from_client()) {
+            return on_disk.keep(id, entry, time_us, outcome);
+        }
         let (row, outcome_bytes) = self.row(id, entry, time_us, outcome);
         let parameters = [ValueRef::Integer(rowid_of(entry.index)), ValueRef::Blob(&row)];
         own_table::run_with(&mut self.insert, &parameters, "keeping a request id")?;
@@ -352,7 +387,7 @@ impl RequestIds {
         Ok(())
     }
 
-    /// As [`RequestIds::keep`], in a database that will replace this one.
+    /// As [`RequestIds::keep`], in a database that will replace this one, after [`copy`].
     pub fn keep_elsewhere(
         &self,
         other: &Connection,
@@ -361,6 +396,11 @@ impl RequestIds {
         time_us: i64,
         outcome: &Outcome,
     ) -> Result<(), Fatal> {
+        if let Some(on_disk) = self.on_disk.as_ref().filter(|_| id.is_from_client()) {
+            let mut copied = ClientKeys::open(other, on_disk.keys_max())?;
+            copied.keep(id, entry, time_us, Some(outcome))?;
+            return copied.committing();
+        }
         let (row, _) = self.row(id, entry, time_us, Some(outcome));
         let mut insert =
             own_table::prepare(other, &format!("INSERT INTO {RESERVED_TABLE} VALUES(?1, ?2)"))?;
@@ -386,18 +426,16 @@ impl RequestIds {
 
     /// Removes old ids inside the entry's transaction. The connection's counters change.
     fn trim(&mut self, connection: &Connection, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
-        let (index, time_us) = (entry.id.index, entry.time_us);
-        if !index.0.is_multiple_of(TRIM_INTERVAL) {
+        if !entry.id.index.0.is_multiple_of(TRIM_INTERVAL) {
             return Ok(());
         }
-        let age_us = |kept: &Kept| time_us.saturating_sub(kept.time_us);
-        let is_far = |kept: &Kept| index.0 - kept.index.0 >= SERVER_IDS_KEPT_ENTRIES;
-        let has_lasted = |kept: &Kept, kept_us| {
-            let may_have_jumped =
-                entry.level >= Level::SECOND && time_us.abs_diff(kept.time_us) > time::JUMP_US;
-            if may_have_jumped { is_far(kept) } else { age_us(kept) >= kept_us }
-        };
-        let is_old_server = |kept: &Kept| is_far(kept) && has_lasted(kept, SERVER_IDS_KEPT_US);
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.trim(entry)?;
+        }
+        let has_lasted =
+            |kept: &Kept, kept_us| has_lasted(entry, kept.index, kept.time_us, kept_us);
+        let is_old_server =
+            |kept: &Kept| is_far(entry, kept.index) && has_lasted(kept, SERVER_IDS_KEPT_US);
         let mut any = false;
         for class in [Class::Server, Class::Client] {
             for _ in 0..TRIM_ROWS_MAX {
@@ -446,13 +484,23 @@ impl Observer for RequestIds {
         self.trim(connection, entry)
     }
 
+    fn committing(&mut self, _: &Connection) -> Result<(), Fatal> {
+        self.on_disk.as_mut().map_or(Ok(()), ClientKeys::committing)
+    }
+
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.committed();
+        }
         self.undo.clear();
         self.trimmed_to_before = self.trimmed_to;
         Ok(())
     }
 
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.rolled_back();
+        }
         while let Some(undo) = self.undo.pop() {
             match undo {
                 Undo::Added(class) => self.known.pop_back(class),
@@ -464,24 +512,61 @@ impl Observer for RequestIds {
     }
 }
 
+/// The answer to `id`, whose key the entry `first` had too. `outcome` is `None` if it is not kept.
+pub(super) fn repeat_of(
+    id: &RequestId,
+    first: LogId,
+    fingerprint: u64,
+    outcome: Option<&[u8]>,
+) -> Result<Outcome, Fatal> {
+    if fingerprint != id.fingerprint && id.fingerprint != RequestId::ASKS {
+        let text =
+            "the idempotency key was used before, for another request: this one was not applied";
+        return Ok(Outcome::error(text, Repeat::OtherRequest(first)));
+    }
+    let Some(bytes) = outcome else {
+        let text = "the request was applied before, once; its result was too large to be repeated";
+        return Ok(Outcome::error(text, Repeat::ResultNotKept(first)));
+    };
+    let outcome = Outcome::decode(bytes).map_err(|_| unreadable())?;
+    Ok(Outcome { repeat: Repeat::Of(first), ..outcome })
+}
+
+fn is_far(now: &EntryEnd<'_>, index: Index) -> bool {
+    now.id.index.0 - index.0 >= SERVER_IDS_KEPT_ENTRIES
+}
+
+/// Whether the id of the entry with this index and time has been kept for `kept_us`.
+pub(super) fn has_lasted(now: &EntryEnd<'_>, index: Index, time_us: i64, kept_us: i64) -> bool {
+    if now.level >= Level::SECOND && now.time_us.abs_diff(time_us) > time::JUMP_US {
+        return is_far(now, index);
+    }
+    now.time_us.saturating_sub(time_us) >= kept_us
+}
+
 /// Copies all rows that are kept, inside the open transaction of `to`, which has none yet.
 pub fn copy(from: &Connection, to: &Connection) -> Result<(), Fatal> {
     const DOING: &str = "copying the request ids";
-    let which = format!("{IS_KEPT} OR id = {ROW_TRIMMED}");
-    let mut rows = own_table::prepare(
-        from,
-        &format!("SELECT id, value FROM {RESERVED_TABLE} WHERE {which} ORDER BY id"),
-    )?;
     let mut put = own_table::prepare_put(to)?;
-    while rows.step().map_err(|error| Fatal::sqlite(DOING, &error))? == Step::Row {
-        own_table::run_with(&mut put, &[rows.column(0), rows.column(1)], DOING)?;
+    // With OR, SQLite might sort all rows.
+    for which in [
+        format!("id IN ({ROW_TRIMMED}, {})", client_keys::ROW_STATE),
+        format!("id >= {ROW_FIRST} AND id < {ROW_CHUNK_FIRST}"),
+    ] {
+        let mut rows = own_table::prepare(
+            from,
+            &format!("SELECT id, value FROM {RESERVED_TABLE} WHERE {which} ORDER BY id"),
+        )?;
+        while rows.step().map_err(|error| Fatal::sqlite(DOING, &error))? == Step::Row {
+            own_table::run_with(&mut put, &[rows.column(0), rows.column(1)], DOING)?;
+        }
     }
     Ok(())
 }
 
 fn rowid_of(index: Index) -> i64 {
     let rowid = i64::try_from(index.0).ok().and_then(|index| index.checked_add(ROW_FIRST));
-    rowid.filter(|rowid| *rowid < ROW_CHUNK_FIRST).expect("a log is shorter than 2^61")
+    rowid.filter(|rowid| *rowid < ROW_BEHIND).expect("a log is shorter than 2^52")
 }
 
 fn index_of(rowid: i64) -> Index {

@@ -596,6 +596,7 @@ fn the_number_of_client_ids_is_limited() {
         last = commands.into_iter().next();
     }
     let kept = node.ids_kept();
+    assert!(node.writer.key_retention().is_cut_short(TIME_US));
     assert!((CLIENT_IDS_MAX as i64..=CLIENT_IDS_MAX as i64 + 256).contains(&kept), "{kept}");
     let started = std::time::Instant::now();
     let mut node = node.restart();

@@ -4,8 +4,8 @@
 use super::*;
 use crate::command::change::Change;
 use crate::command::{
-    Action, Command, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Outcome, Repeat,
-    Request, RequestId, Statement, StatementResult,
+    Action, Command, KeepChanges, LOAD_CHUNK_BYTES, Level, LoadChunk, LoadCommit, Outcome, Repeat,
+    Request, RequestId, Settings, Statement, StatementResult,
 };
 use crate::db::apply::load_parts::{LOAD_KEPT_US, ROW_PART_FIRST, TEXT_DAMAGED, TEXT_GIVEN_UP};
 use crate::db::changes::{self, ChangesFound, Place};
@@ -195,6 +195,12 @@ fn an_exchange_is_one_change_and_the_list_of_changes_goes_on() {
 
 #[test]
 fn everything_but_the_data_survives_the_exchange() {
+    for level in [Level::FIRST, Level::FOURTH] {
+        assert_everything_but_the_data_survives(level);
+    }
+}
+
+fn assert_everything_but_the_data_survives(level: Level) {
     let mut node = Node::new();
     let membership: std::sync::Arc<[u8]> = b"a,b,c".as_slice().into();
     node.apply_item(LogId { term: Term(1), index: Index(1) }, Item::Membership(membership));
@@ -202,7 +208,14 @@ fn everything_but_the_data_survives_the_exchange() {
     let key = |key: &str, action: &Action| {
         Some(RequestId::from_client(key.as_bytes(), Index(0), action).unwrap())
     };
+    let mut settings = Settings::new(level, false);
+    settings.keys_max /= 2;
+    node.apply(Action::Configure(settings));
     node.apply_as(key("w", &write), write.clone());
+    // Enough to move the first key into the index on disk.
+    for number in 0..200 {
+        node.apply_as(key(&number.to_string(), &Action::Barrier), Action::Barrier);
+    }
     node.apply(Action::Vacuum);
     let before = node.writer().applied();
     let mut actions = entries_of(3, &file("CREATE TABLE t(y)"));
@@ -216,12 +229,13 @@ fn everything_but_the_data_survives_the_exchange() {
         assert!(after.time_us > before.time_us && after.changed == after.id.index);
         assert_eq!(node.writer().membership().unwrap(), b"a,b,c");
         assert_eq!(node.writer().membership_index(), Ok(Index(1)));
+        assert_eq!((node.writer().settings(), node.writer().key_retention().keys), (settings, 202));
         node.restart();
     }
     // A repeat of an earlier request is recognised. So is a repeat of the load, which then
     // exchanges nothing.
     let repeat = node.apply_as(key("w", &write), write.clone());
-    assert_eq!(repeat.repeat, Repeat::Of(LogId { term: Term(1), index: Index(2) }));
+    assert_eq!(repeat.repeat, Repeat::Of(LogId { term: Term(1), index: Index(3) }));
     let mut actions = entries_of(4, &file("CREATE TABLE t(y)"));
     let commit = actions.pop().unwrap();
     actions.into_iter().for_each(|action| drop(node.apply(action)));

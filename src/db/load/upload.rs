@@ -232,7 +232,13 @@ impl Upload {
     /// # Errors
     /// How much space is needed, or the free space cannot be determined.
     pub fn check_room(&self, dir: &Path) -> Result<(), String> {
-        disk::check_room(dir, self.bytes().saturating_mul(ROOM_FACTOR), "to load the database")
+        self.check_room_with(dir, 0)
+    }
+
+    /// The same, if so many bytes are carried over from the database that it replaces.
+    pub(crate) fn check_room_with(&self, dir: &Path, carried_bytes: u64) -> Result<(), String> {
+        let bytes = self.bytes().saturating_mul(ROOM_FACTOR).saturating_add(carried_bytes);
+        disk::check_room(dir, bytes, "to load the database")
     }
 
     /// The next part of the file: [`LOAD_CHUNK_BYTES`], or what is left. `None` at the end.

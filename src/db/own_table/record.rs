@@ -13,7 +13,7 @@
 //! - 5 and the rows from 1024 on: see `apply::request_ids`. 8 and the rows from 2^61 on: see
 //!   `own_table::changes`. 9: see `own_table::extensions`. 6 and the rows from 2^62 on: see `apply::load_parts`. Rows below 0: see
 //!   `apply::trail`.
-//! - 10: see `own_table::settings`.
+//! - 10: see `own_table::settings`. 11 and the rows from 2^52 on: see `apply::client_keys`.
 
 use crate::command::{Level, ValueRef};
 use crate::db::fatal::Fatal;

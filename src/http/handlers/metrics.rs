@@ -14,6 +14,7 @@ use crate::telemetry::metrics::text::{CONTENT_TYPE, Text};
 use crate::telemetry::metrics::{self, Histogram};
 use crate::telemetry::vars;
 use raft::{Member, Suffrage};
+use serde_json::Value;
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
@@ -27,7 +28,13 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     transactions(&mut text);
     services(&mut text, &call.api);
     links(&mut text, &call.api);
-    upgrade(&mut text, &call.api);
+    for (name, status) in call.api.backend.services() {
+        match name {
+            "upgrade" => upgrade(&mut text, &status),
+            "idempotency" => idempotency(&mut text, &status),
+            _ => {}
+        }
+    }
     if let Some(status) = call.api.backend.store_status() {
         raft(&mut text, &status);
         peers(&mut text, &status);
@@ -171,9 +178,27 @@ fn services(text: &mut Text, api: &Api) {
     }
 }
 
-fn upgrade(text: &mut Text, api: &Api) {
-    let services = api.backend.services();
-    let Some((_, status)) = services.iter().find(|(name, _)| *name == "upgrade") else { return };
+fn idempotency(text: &mut Text, status: &Value) {
+    let number = |key: &str| status[key].as_u64().unwrap_or(0);
+    text.gauge("ferrolite_idempotency_keys", "Idempotency keys that are kept.", number("keys"));
+    text.gauge(
+        "ferrolite_idempotency_keys_max",
+        "The cluster's budget of idempotency keys.",
+        number("keys_max"),
+    );
+    text.counter(
+        "ferrolite_idempotency_keys_evicted_total",
+        "Idempotency keys that the budget has removed before their 24 hours were over.",
+        number("evicted"),
+    );
+    text.gauge(
+        "ferrolite_idempotency_retention_seconds",
+        "Age up to which every idempotency key is known: 86400, unless the budget has shortened it.",
+        number("retention_seconds"),
+    );
+}
+
+fn upgrade(text: &mut Text, status: &Value) {
     let level = |key: &str| status[key].as_u64().unwrap_or(0);
     text.gauge("ferrolite_feature_level", "The feature level in force.", level("level"));
     text.gauge(

@@ -15,7 +15,7 @@ pub(crate) use transition::Transition;
 use super::quarantine::Quarantine;
 use super::{NodeHandle, Store, verify};
 use crate::command::{Action, Level, Settings};
-use crate::config::build_info;
+use crate::config::{AddedConfig, build_info};
 use crate::db::build;
 use crate::net::{NetHandle, Profile};
 use last_build::LastBuild;
@@ -100,12 +100,12 @@ pub(crate) struct Upgrade {
     build: LastBuild,
     on_disk: Option<LastBuild>,
     asked: HashMap<NodeId, Instant>,
-    warned: Option<String>,
+    warned: Vec<String>,
 }
 
 impl Upgrade {
     /// Gives the network this node's profile. Call it before the node starts.
-    pub fn introduce(store: &Store, net: NetHandle, level_max: Option<u64>) -> io::Result<Upgrade> {
+    pub fn introduce(store: &Store, net: NetHandle, added: &AddedConfig) -> io::Result<Upgrade> {
         let dir = store.options.data_dir.clone();
         let engine = build::engine().map_err(io::Error::other)?;
         let on_disk = LastBuild::read(&dir);
@@ -115,7 +115,7 @@ impl Upgrade {
             _ => store.writer.applied().id.index,
         };
         let hashed = Quarantine::open(&dir)?.kept_hash()?.map_or(Index(0), |(index, _)| index);
-        let held = level_max.and_then(|level| u8::try_from(level).ok());
+        let held = added.level_max.and_then(|level| u8::try_from(level).ok());
         let level_allowed = held.map_or(Level::NEWEST, Level).min(Level::NEWEST);
         let level = store.writer.settings().level;
         if level > level_allowed {
@@ -129,6 +129,7 @@ impl Upgrade {
             level_newest: Level::NEWEST,
             level_allowed,
             foreign_keys: Some(store.options.foreign_keys),
+            keys_max: Some(added.idempotency_keys_max.unwrap_or(Settings::KEYS_DEFAULT)),
             has_new_engine: engine_after > Index(0)
                 && engine_after >= hashed.min(store.found.first.index),
             skips_entry: store.skip.is_some(),
@@ -138,7 +139,7 @@ impl Upgrade {
         net.builds().require(level);
         let build = LastBuild { version, level, engine, engine_after };
         let own_id = store.options.node_id.clone();
-        Ok(Upgrade { net, own_id, dir, build, on_disk, asked: HashMap::new(), warned: None })
+        Ok(Upgrade { net, own_id, dir, build, on_disk, asked: HashMap::new(), warned: Vec::new() })
     }
 
     /// Starts the thread, which ends with the node. Call it before anybody can write. A cluster of
@@ -201,11 +202,11 @@ impl Upgrade {
         if self.on_disk.as_ref() != Some(&self.build) && self.build.write(&self.dir).is_ok() {
             self.on_disk = Some(self.build.clone());
         }
-        let warning = roster.flag_warning().filter(|_| !is_new(node));
-        if let Some(text) = warning.as_ref().filter(|_| warning != self.warned) {
+        let warnings = if is_new(node) { Vec::new() } else { roster.flag_warnings() };
+        for text in warnings.iter().filter(|text| !self.warned.contains(text)) {
             log::warn!(target: "store", "{text}");
         }
-        self.warned = warning;
+        self.warned = warnings;
     }
 
     /// Proposes the change that all members ask for. True: it is applied.

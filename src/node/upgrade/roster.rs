@@ -5,6 +5,7 @@ use crate::command::{Level, Settings};
 use crate::net::{NetHandle, Profile};
 use crate::node::NodeHandle;
 use raft::{Member, Suffrage};
+use std::fmt::Display;
 
 pub(crate) struct Seat {
     pub member: Member,
@@ -60,8 +61,22 @@ impl Roster {
         } else {
             self.seats.iter().filter(is_against).count() == self.profiles().count()
         };
-        let wanted = Settings { level, foreign_keys: current != flips };
+        let mut wanted = Settings::new(level, current != flips);
+        if level >= Level::FOURTH {
+            wanted.keys_max = self.keys_max().unwrap_or(wanted.keys_max);
+        }
         (level > Level::FIRST && wanted != self.in_force).then_some(wanted)
+    }
+
+    /// The budget of keys from level 4 on. The first is the largest that a member asks for, which
+    /// breaks no promise. It changes when all ask for the same.
+    fn keys_max(&self) -> Option<u64> {
+        let flags = || self.profiles().map(|profile| profile.keys_max);
+        let largest = flags().max().flatten();
+        if self.in_force.level < Level::FOURTH {
+            return largest;
+        }
+        largest.filter(|_| flags().all(|flag| flag == largest)).or(Some(self.in_force.keys_max))
     }
 
     /// Why the level is below the newest one of this build. `silent`: who did not confirm.
@@ -93,8 +108,18 @@ impl Roster {
         self.in_force.level == Level::FIRST && self.seats.iter().any(differs)
     }
 
-    /// What the operator of this node must know about `-fk`.
-    pub fn flag_warning(&self) -> Option<String> {
+    /// What the operator of this node must know about the flags that are settings of the cluster.
+    pub fn flag_warnings(&self) -> Vec<String> {
+        self.foreign_keys_warning().into_iter().chain(self.keys_max_warning()).collect()
+    }
+
+    fn keys_max_warning(&self) -> Option<String> {
+        let (own, in_force) = (self.own()?.keys_max?, self.in_force.keys_max);
+        (self.in_force.level >= Level::FOURTH && own != in_force)
+            .then(|| overruled("-idempotency-keys-max", own, in_force))
+    }
+
+    fn foreign_keys_warning(&self) -> Option<String> {
         if self.has_mixed_flags() {
             return Some(
                 "the nodes were started with different values of -fk, and their replicas can diverge: give all the same value. \
@@ -103,13 +128,15 @@ impl Roster {
             );
         }
         let (own, in_force) = (self.own()?.foreign_keys?, self.in_force.foreign_keys);
-        (own != in_force).then(|| {
-            format!(
-                "this node was started with -fk={own}, but follows the cluster's -fk={in_force}. The setting changes when all members \
-                 run with the new value"
-            )
-        })
+        (own != in_force).then(|| overruled("-fk", own, in_force))
     }
+}
+
+fn overruled<T: Display>(flag: &str, own: T, in_force: T) -> String {
+    format!(
+        "this node was started with {flag}={own}, but follows the cluster's {flag}={in_force}. The setting changes when all members \
+         run with the new value"
+    )
 }
 
 #[cfg(test)]
@@ -136,7 +163,7 @@ pub(super) mod tests {
             }),
         };
         let seats = members.iter().enumerate().map(seat).collect();
-        Roster { seats, in_force: Settings { level: Level(level), foreign_keys } }
+        Roster { seats, in_force: Settings::new(Level(level), foreign_keys) }
     }
 
     #[test]
@@ -160,5 +187,21 @@ pub(super) mod tests {
         assert_eq!(chosen(1, &[false, true]), Some(false));
         assert_eq!(chosen(2, &[true, true, false]), None);
         assert_eq!(chosen(2, &[true, true, true]), Some(true));
+    }
+
+    #[test]
+    fn the_first_budget_of_keys_is_the_largest_and_all_members_choose_a_later_one() {
+        let with = |level, allowed, flags: [u64; 3]| {
+            let mut roster = roster(level, false, &[(allowed, false); 3]);
+            for (seat, flag) in roster.seats.iter_mut().zip(flags) {
+                seat.profile.as_mut().unwrap().keys_max = Some(flag);
+            }
+            (roster.change().map(|settings| settings.keys_max), roster.flag_warnings().len())
+        };
+        assert_eq!(with(3, 3, [2000; 3]), (None, 0), "level 3 has no such setting");
+        assert_eq!(with(3, 4, [2000, 3000, 2000]), (Some(3000), 0));
+        assert_eq!(with(4, 4, [2000, 2000, 3000]), (None, 1));
+        assert_eq!(with(4, 4, [2000; 3]), (Some(2000), 1));
+        assert_eq!(with(4, 4, [Settings::KEYS_DEFAULT; 3]), (None, 0));
     }
 }

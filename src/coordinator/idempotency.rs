@@ -1,0 +1,47 @@
+//! The part `idempotency` of `/status`, and its alarm: how long the keys of clients are kept.
+
+use super::Service;
+use crate::command::Level;
+use crate::node::NodeHandle;
+use serde_json::{Value, json};
+use std::time::UNIX_EPOCH;
+
+pub(crate) struct IdempotencyReport(pub NodeHandle);
+
+/// Not the time of the last entry, which stands still while nobody writes.
+fn now_us() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64
+}
+
+impl Service for IdempotencyReport {
+    fn name(&self) -> &'static str {
+        "idempotency"
+    }
+
+    fn status(&self) -> Value {
+        let retention = *self.0.state().added().key_retention.lock();
+        json!({
+            "keys": retention.keys,
+            "keys_max": retention.keys_max,
+            "evicted": retention.evicted,
+            "retention_seconds": retention.at(now_us()).as_secs(),
+        })
+    }
+
+    fn alarms(&self) -> Vec<String> {
+        let (retention, now_us) = (*self.0.state().added().key_retention.lock(), now_us());
+        if !retention.is_cut_short(now_us) {
+            return Vec::new();
+        }
+        let advice = match self.0.level() >= Level::FOURTH {
+            true => "Raise -idempotency-keys-max on all nodes",
+            false => "A larger budget needs feature level 4",
+        };
+        vec![format!(
+            "keys are kept for {} s instead of 24 hours, because the budget of {} keys is used up: a later retry is applied again. \
+             {advice}",
+            retention.at(now_us).as_secs(),
+            retention.keys_max
+        )]
+    }
+}
