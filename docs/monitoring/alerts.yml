@@ -71,6 +71,12 @@ groups:
         annotations:
           summary: "The backups of {{ $labels.instance }} fail. Its /readyz?alarms says why."
 
+      - alert: FerroliteKeysExpireEarly
+        expr: ferrolite_idempotency_retention_seconds < 86400 and ferrolite_idempotency_keys >= ferrolite_idempotency_keys_max
+        labels: {severity: warning}
+        annotations:
+          summary: "Idempotency keys last {{ $value | humanizeDuration }}, so a later retry is applied again. Raise -idempotency-keys-max."
+
       - alert: FerroliteCertificateEnds
         expr: ferrolite_certificate_remaining_seconds < 14 * 86400
         labels: {severity: warning}
