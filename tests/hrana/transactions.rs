@@ -126,7 +126,7 @@ fn a_commit_whose_key_has_expired_is_called_unknown() {
     let path = server.dir.path().join("data/db.sqlite");
     let database = Connection::open(&path, Access::ReadWrite, None).expect("a database");
     let expire = format!(
-        "DELETE FROM sqlite_ferrolite WHERE id = 1024 + {index};
+        "DELETE FROM sqlite_ferrolite WHERE id = 11 OR id BETWEEN 1 << 52 AND 1 << 53;
          UPDATE sqlite_ferrolite SET value = x'{:016x}{:016x}' WHERE id = 5",
         0,
         index.swap_bytes()

@@ -54,7 +54,7 @@ const STATEMENTS: [&str; 26] = [
 
 fn replica() -> Node {
     let mut node = Node::new();
-    node.one(Action::Configure(Settings { level: Level::FOURTH, ..Settings::default() }));
+    node.one(Action::Configure(Settings::new(Level::FOURTH, false)));
     node.execute(&SCHEMA);
     node
 }
