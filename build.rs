@@ -75,12 +75,13 @@ fn compile_sqlite() {
     let usual = build.get_compiler().to_command();
     let mut compile = Command::new(usual.get_program());
     compile.args(usual.get_args().filter(|flag| !changes_results(flag)));
-    compile.args(SQLITE_OPTIONS).args(EXACT_ARITHMETIC).arg("-c").arg(&source);
+    compile.args(SQLITE_OPTIONS).args(EXACT_ARITHMETIC).arg("-include").arg(&source);
+    compile.args(["-c", "src/db/sqlite/additions.c"]);
 
     // This script runs again after each commit, and SQLite takes a minute.
     let (object, stamp) = (out.join("sqlite3.o"), out.join("sqlite3.stamp"));
     let modified = source.metadata().and_then(|source| source.modified());
-    let inputs = format!("{compile:?} {modified:?}");
+    let inputs = format!("{compile:?} {modified:?} {}", include_str!("src/db/sqlite/additions.c"));
     if std::fs::read_to_string(&stamp).ok().as_ref() != Some(&inputs) {
         std::fs::write(&stamp, "").expect("OUT_DIR is writable");
         let status = compile.arg("-o").arg(&object).status().expect("a C compiler is installed");

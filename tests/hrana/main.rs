@@ -11,6 +11,7 @@ mod locks;
 mod pipelines;
 mod sessions;
 mod sockets;
+mod temporary;
 mod transactions;
 mod users;
 mod verdicts;

@@ -14,6 +14,7 @@
 //!    `transactions` handles BEGIN, COMMIT and savepoints of clients, `pragmas` their settings, and
 //!    `restored` what `.dump` writes into the catalogue.
 //!    The steps of a session go through `session_entry` or `commit_entry`, and `session`, instead.
+//!    `temporary` judges what they leave behind.
 //! 4. `statement` runs one statement, and undoes it where it must be undone.
 //! 5. `applier` has the connection to SQLite. It begins and ends all transactions.
 //!
@@ -70,6 +71,7 @@ pub mod statement;
 mod steps;
 mod strings;
 mod tally;
+mod temporary;
 mod trail;
 pub mod transactions;
 mod written;

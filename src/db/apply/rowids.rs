@@ -17,12 +17,18 @@ use crate::db::quote::identifier;
 use crate::db::rules::context;
 use crate::db::sqlite::Connection;
 use crate::db::table_info;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A connection of this process has written the largest rowid. It is set before the commit,
+/// so that whoever can read the row also sees this.
+static IS_IN_USE: AtomicBool = AtomicBool::new(false);
 
 /// The write hook of the applier's connection.
 pub fn on_write(table: &str, rowid: i64) {
     context::with(|c| {
         let mut full = c.full_tables.borrow_mut();
         if rowid == i64::MAX {
+            IS_IN_USE.store(true, Ordering::SeqCst);
             if !full.iter().any(|t| t == table) {
                 full.push(table.to_owned());
             }
@@ -46,6 +52,14 @@ impl FullTables {
             .query_texts("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0")
             .map_err(failed)?;
         with_largest_rowid(connection, names).map(FullTables)
+    }
+
+    /// For a connection that others write below. Only between batches.
+    pub(crate) fn refresh(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        if IS_IN_USE.load(Ordering::SeqCst) || !self.0.is_empty() {
+            *self = FullTables::open(connection)?;
+        }
+        Ok(())
     }
 
     pub fn enter_context(&mut self) {

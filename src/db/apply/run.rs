@@ -13,6 +13,8 @@ pub struct Run<'a> {
     pub statements: u64,
     /// A statement that sets `changes()` has run.
     pub changes_set: bool,
+    /// From feature level 4 on: the `changes()` of the session whose step this is.
+    pub(super) session_changes: Option<i64>,
     pub used: Used,
     /// Steps of the requests before this one, if the entry holds queued writes.
     pub earlier_steps: u64,
@@ -153,6 +155,7 @@ impl<'a> Run<'a> {
             sqlite_code: None,
             statements: 0,
             changes_set: false,
+            session_changes: None,
             used: Used::nothing(),
             earlier_steps: 0,
             string: StringRun::default(),

@@ -66,6 +66,9 @@ pub struct SchemaMemory {
     is_changed: bool,
     /// The open transaction may have changed the statistics.
     has_new_statistics: bool,
+    /// The open transaction may have set an option of a full-text table. The table would remember
+    /// it after a rollback, until this node restarts.
+    pub(super) has_set_option: bool,
     /// The schema must be read again before the next entry that is applied alone.
     pub wants_reload: bool,
     /// They must use new statistics as well.
@@ -84,6 +87,7 @@ impl SchemaMemory {
             has_statistics: has_statistics(connection)?,
             is_changed: false,
             has_new_statistics: false,
+            has_set_option: false,
             wants_reload: false,
             readers: None,
         })
@@ -105,9 +109,9 @@ impl SchemaMemory {
         }
     }
 
-    /// The open transaction has changed the schema or the statistics, or has tried to.
+    /// The open transaction has changed the schema, the statistics or an option, or has tried to.
     pub fn is_changed(&self) -> bool {
-        self.is_changed || self.has_new_statistics
+        self.is_changed || self.has_new_statistics || self.has_set_option
     }
 
     pub fn enter_context(&mut self) {
@@ -169,6 +173,10 @@ impl SchemaMemory {
         self.reload(connection)
     }
 
+    fn forget_options(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        if std::mem::take(&mut self.has_set_option) { self.reload(connection) } else { Ok(()) }
+    }
+
     fn use_new_statistics(&mut self, connection: &Connection) -> Result<(), Fatal> {
         if !std::mem::take(&mut self.has_new_statistics) {
             return Ok(());
@@ -184,6 +192,8 @@ impl Observer for SchemaMemory {
     fn committed(&mut self, connection: &Connection) -> Result<(), Fatal> {
         self.is_changed = false;
         self.drop_temporary(connection)?;
+        // A savepoint may have been rolled back.
+        self.forget_options(connection)?;
         self.use_new_statistics(connection)
     }
 
@@ -191,6 +201,7 @@ impl Observer for SchemaMemory {
         self.follow_changes(connection)?;
         self.is_changed = false;
         self.drop_temporary(connection)?;
+        self.forget_options(connection)?;
         self.use_new_statistics(connection)
     }
 

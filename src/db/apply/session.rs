@@ -3,9 +3,12 @@
 //!
 //! All steps run inside one transaction of ours, so a crash leaves nothing of an entry. The
 //! client's transaction is a savepoint in it.
+//!
+//! From feature level 4 on, a read leaves nothing that a later write could notice. So the steps of
+//! a transaction give the same results with and without its reads.
 
 use crate::command::{
-    Code, Description, Request, SessionState, SqlError, Statement, StepResult, StepRows,
+    Code, Description, Level, Request, SessionState, SqlError, Statement, StepResult, StepRows,
 };
 use crate::db::apply::alter_column::AlterColumn;
 use crate::db::apply::applier::{Applier, SavepointStep};
@@ -16,13 +19,17 @@ use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::statement::{
     TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE, TEXT_WRITE_TIMEOUT,
 };
+use crate::db::apply::temporary::Ending;
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::rules::context::{self, Changes};
+use crate::db::rules::context::{self, Changes, Noticed};
 use crate::db::rules::settings::{PragmaSetting, PragmaSettings};
 use crate::db::session::kind::{self, Control, Kind};
 use crate::db::session::statement;
 use crate::db::slow;
 use crate::db::sqlite::{Cached, Script, code};
+use crate::db::tokens::Leading;
+
+const TEXT_FORM: &str = "this form of the statement is not supported";
 
 /// Each savepoint may keep a copy of every page that is changed.
 const SAVEPOINTS_MAX: usize = 256;
@@ -45,6 +52,9 @@ pub struct SessionRun {
     pub has_written: bool,
     /// Without it, a COMMIT that would succeed fails.
     pub may_commit: bool,
+    /// The steps are a batch, which has all its reads and may go on after a COMMIT. Otherwise they
+    /// are an interactive transaction.
+    pub(super) is_whole: bool,
 }
 
 /// How a step ended.
@@ -70,6 +80,7 @@ impl SessionRun {
             savepoints: Vec::new(),
             has_written: false,
             may_commit: true,
+            is_whole: false,
         }
     }
 
@@ -111,6 +122,17 @@ fn error_of(run: &Run<'_>, text: String) -> Stepped {
     failed(code, text)
 }
 
+/// How a statement runs that must have no effect. `None`: it has one.
+fn as_read(cached: &Cached<StatementInfo>) -> Option<StatementInfo> {
+    let read = StatementInfo { readonly: true, ddl: false, ..cached.meta };
+    if cached.statement.is_explain() {
+        // What was noticed is about the statement that is explained.
+        return Some(StatementInfo { noticed: Noticed::NOTHING, ..read });
+    }
+    // `PRAGMA journal_mode` is not read-only for SQLite, even without a value.
+    (cached.meta.readonly || cached.meta.leading == Leading::Pragma).then_some(read)
+}
+
 /// Makes the authorizer use the rules for sessions until it is dropped.
 struct SessionRules;
 
@@ -133,7 +155,7 @@ impl Applier {
     pub fn enter_session(&mut self, session: &SessionRun) -> Result<(), Fatal> {
         // Triggers can see SQLite's own `changes()`, which must not depend on the node. Between two
         // steps it is too late: any write makes full-text tables flush, on this node only.
-        if self.observers.counters.uses_changes {
+        if self.observers.counters.uses_changes && self.record.level < Level::FOURTH {
             self.reset_changes()?;
         }
         self.switch_session_settings(PragmaSettings::decode(session.state.pragmas))?;
@@ -163,20 +185,36 @@ impl Applier {
         let _rules = SessionRules::begin();
         let base = self.connection.total_changes() - session.total_changes;
         context::with(|c| c.total_changes_base.set(base));
-        let stepped = match Kind::of(&step.sql) {
+        let is_fourth = self.record.level >= Level::FOURTH;
+        let kind = match Kind::of(&step.sql) {
+            Kind::Write if !is_fourth && kind::optimizes_full_text(&step.sql) => Kind::Read,
+            kind => kind,
+        };
+        let only_reads = is_fourth && kind.reads();
+        let is_counted = match kind {
+            // What virtual tables write now, they have gathered for an earlier session.
+            Kind::Control(_) => !is_fourth || session.total_changes > 0,
+            _ => !only_reads || session.is_whole,
+        };
+        let stepped = match kind {
             Kind::Control(control) => self.run_control(session, control)?,
             kind => {
                 session.has_written |= kind.writes();
-                let run = || self.run_step_statement(session, step);
+                let run = || self.run_step_statement(session, step, only_reads);
                 let stepped = slow::watched(&step.sql, true, run)?;
                 if kind.writes() && session.is_autocommit() {
                     self.end_deferral(session)?;
                 }
-                stepped
+                match is_fourth && kind.writes() && !session.is_whole {
+                    true => self.flush_ahead_of_reads()?.unwrap_or(stepped),
+                    false => stepped,
+                }
             }
         };
-        let base = context::with(|c| c.total_changes_base.get());
-        session.total_changes = self.connection.total_changes() - base;
+        if is_counted {
+            let base = context::with(|c| c.total_changes_base.get());
+            session.total_changes = self.connection.total_changes() - base;
+        }
         Ok(match stepped {
             Stepped::Done(Err(error)) if self.connection.is_autocommit() => {
                 session.savepoints.clear();
@@ -185,6 +223,19 @@ impl Applier {
             }
             stepped => stepped,
         })
+    }
+
+    /// Where a read could make full-text tables flush, leaves it nothing to flush. Gives the error
+    /// if that has ended the transaction.
+    fn flush_ahead_of_reads(&mut self) -> Result<Option<Stepped>, Fatal> {
+        if !context::with(|c| c.names.borrow().reads_may_flush) || self.connection.is_autocommit() {
+            return Ok(None);
+        }
+        let refused = match self.try_set_savepoint()? {
+            None => self.try_release_savepoint()?,
+            refused => self.roll_back().map(|()| refused)?,
+        };
+        Ok(refused.map(|text| failed(Code::ERROR, text)))
     }
 
     /// Prepares a statement without running it.
@@ -233,20 +284,23 @@ impl Applier {
         &mut self,
         session: &mut SessionRun,
         step: &Statement,
+        only_reads: bool,
     ) -> Result<Stepped, Fatal> {
         if let Some(alter) = AlterColumn::parse(&step.sql) {
             return self.run_alter_column(session, step, &alter);
         }
         match DropTable::parse(&step.sql) {
             Some(drop) if self.pragmas.foreign_keys => self.run_drop_table(session, step, &drop),
-            _ => self.run_in_sqlite(session, step),
+            _ => self.run_in_sqlite(session, step, only_reads),
         }
     }
 
+    /// `only_reads`: the step may be left out of the log, so it must have no effect.
     fn run_in_sqlite(
         &mut self,
         session: &mut SessionRun,
         step: &Statement,
+        only_reads: bool,
     ) -> Result<Stepped, Fatal> {
         let mut run = session.run();
         let mut cached = match self.prepare_step(&mut run, &step.sql)? {
@@ -259,17 +313,31 @@ impl Applier {
             return Ok(Stepped::Done(Err(error)));
         }
         if meta.noticed.control.is_some() {
-            return Ok(failed(Code::ERROR, "this form of the statement is not supported"));
+            return Ok(failed(Code::ERROR, TEXT_FORM));
         }
         if let Some((setting, value)) = meta.noticed.setting {
             return self.run_session_setting(session, setting, value);
         }
+        if only_reads {
+            let Some(read) = as_read(&cached) else { return Ok(failed(Code::ERROR, TEXT_FORM)) };
+            cached.meta = read;
+        }
         self.show_counters(&session.state);
         // These are what requests without a session see of the entries before them.
         let shown = (self.record.last_insert_id, self.record.rows_affected);
+        let is_fourth = self.record.level >= Level::FOURTH;
+        if is_fourth {
+            // They stay like this if the statement fails before it runs.
+            self.record.last_insert_id = session.state.last_insert_rowid;
+            self.record.rows_affected = session.state.changes;
+            run.session_changes = Some(session.state.changes);
+        }
         let ran = self.run_statement(&mut run, &mut cached)?;
-        let (rowid, changes) = (self.record.last_insert_id, self.record.rows_affected);
+        let is_undone = matches!(ran, Ran::Failed { undo: true, .. });
+        let rowid = self.record.last_insert_id;
+        let changes = if is_undone { 0 } else { self.record.rows_affected };
         (self.record.last_insert_id, self.record.rows_affected) = shown;
+        cached.meta = meta;
         self.keep_statement(cached, run.entry);
         let stepped = match ran {
             Ran::NeedsAlone => Stepped::NeedsAlone,
@@ -283,7 +351,8 @@ impl Applier {
         };
         (session.statements, session.used) = (run.statements, run.used);
         session.has_written |= meta.dml;
-        if meta.dml && matches!(stepped, Stepped::Done(Ok(_))) {
+        // As in SQLite, a statement that fails sets them too.
+        if meta.dml && (is_fourth || matches!(stepped, Stepped::Done(Ok(_)))) {
             (session.state.last_insert_rowid, session.state.changes) = (rowid, changes);
         }
         Ok(stepped)
@@ -334,10 +403,10 @@ impl Applier {
             Ok(true) => {
                 let settings = self.pragmas.settings;
                 self.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0))?;
-                let stepped = self.run_in_sqlite(session, step)?;
+                let stepped = self.run_in_sqlite(session, step, false)?;
                 self.switch_settings(settings).map(|()| stepped)
             }
-            Ok(false) => self.run_in_sqlite(session, step),
+            Ok(false) => self.run_in_sqlite(session, step, false),
             Err(refused) => Ok(refused),
         }
     }
@@ -415,6 +484,11 @@ impl Applier {
         if steps == [Release] && at == 0 {
             if self.violates_foreign_keys() {
                 return Ok(failed(Code::FOREIGN_KEY, TEXT_FOREIGN_KEY));
+            }
+            if !session.is_whole
+                && let Some(error) = self.refuse_leftovers(&session.state, Ending::Commit)?
+            {
+                return Ok(Stepped::Done(Err(error)));
             }
             if !session.may_commit {
                 return Ok(Stepped::Done(Err(statement::conflict())));

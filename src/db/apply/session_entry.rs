@@ -7,6 +7,7 @@ use crate::command::{
 };
 use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
+use crate::db::apply::temporary::Ending;
 use crate::db::fatal::Fatal;
 use crate::db::rules::context;
 use crate::db::session::kind::Control;
@@ -106,6 +107,7 @@ impl Applier {
         let mut steps = &batch.steps[..];
         'again: loop {
             let mut session = new();
+            session.is_whole = true;
             self.enter_session(&session)?;
             let mut results = Vec::with_capacity(steps.len());
             // At the last moment outside of a transaction.
@@ -140,6 +142,13 @@ impl Applier {
             }
             let is_intact = self.undo_transaction(&mut session)?;
             self.leave_session(&session)?;
+            if is_intact && let Some(error) = self.refuse_leftovers(&state, Ending::Batch)? {
+                // If only the step that made it failed, those after it would get the other table.
+                self.roll_back()?;
+                self.begin()?;
+                let steps = vec![Some(Err(error)); batch.steps.len()];
+                return Ok(Some(BatchResult { steps, state: batch.state }));
+            }
             if is_intact {
                 results.truncate(settled);
                 return Ok(Some(BatchResult { steps: results, state }));

@@ -4,7 +4,7 @@
 //! A client's SQL error is a result. A failure of the machine is fatal. Only [`Applier::sql_error`]
 //! decides between the two.
 
-use crate::command::{Column, VALUE_BYTES, ValueRef};
+use crate::command::{Column, Level, VALUE_BYTES, ValueRef};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::Run;
@@ -100,12 +100,7 @@ impl Applier {
             self.reset_changes()?;
         }
         let copies = cached.meta.noticed.creates_table && cached.meta.noticed.selects;
-        // Inside a transaction, each savepoint would make virtual tables write the data that they
-        // have gathered. A savepoint is only needed there for the second run below, and that only
-        // happens with a full table.
-        let full = self.observers.full_tables.is_any();
-        let undoable =
-            full || !run.in_transaction() || !cached.meta.noticed.writes_virtual || cached.meta.ddl;
+        let undoable = self.needs_savepoint(run, cached);
         let before = self.save_counters();
         if undoable {
             if let Some(text) = self.try_set_savepoint()? {
@@ -159,6 +154,23 @@ impl Applier {
             self.roll_back()?;
         }
         Ok(ran)
+    }
+
+    /// Each savepoint makes virtual tables write the data that they have gathered, which moves the
+    /// counters. So a statement inside a transaction gets one only if we may have to undo it: for
+    /// a second run with a full table, after a change of the schema, or for too large a result.
+    fn needs_savepoint(&self, run: &Run<'_>, cached: &Cached<StatementInfo>) -> bool {
+        let meta = cached.meta;
+        let always = self.observers.full_tables.is_any() || meta.ddl;
+        match run.entry.session {
+            Some(true) if self.record.level >= Level::FOURTH && meta.readonly => {
+                meta.noticed.optimize.is_some()
+            }
+            Some(true) if self.record.level >= Level::FOURTH => {
+                always || !meta.noticed.writes_virtual && cached.statement.column_count() > 0
+            }
+            _ => always || !run.in_transaction() || !meta.noticed.writes_virtual,
+        }
     }
 
     /// Runs VACUUM, outside of transactions. After a crash before the progress is committed, it
@@ -225,6 +237,11 @@ impl Applier {
         let limit = self.limit_steps(run, cached);
         let total_before = self.connection.total_changes();
         let began = self.observers.changes.statement_begins(&self.connection, meta)?;
+        if let Some(changes) = run.session_changes {
+            // Only now: a savepoint and the catalogue may have changed it.
+            self.connection.set_changes(changes);
+            context::with(|c| c.changes.set(Changes::Counted));
+        }
         let stepped = {
             let _guard = AuthorityGuard::new(match meta.leading {
                 Leading::Vacuum => Authority::Vacuum,
@@ -324,7 +341,11 @@ impl Applier {
             }
             Err(error) if !run.entry.is_alone && needs_undoing(&error, meta) => Ok(Ran::NeedsAlone),
             Err(error) => {
-                Ok(Ran::Failed { text: self.sql_error(run, error)?, is_read, undo: meta.ddl })
+                // SQLite undoes all of a statement in autocommit, but here a transaction is open.
+                let is_autocommit =
+                    run.entry.session == Some(false) && self.record.level >= Level::FOURTH;
+                let undo = meta.ddl || is_autocommit && meta.dml && may_leave_rows(&error);
+                Ok(Ran::Failed { text: self.sql_error(run, error)?, is_read, undo })
             }
         }
     }
@@ -405,6 +426,12 @@ fn needs_undoing(error: &SqliteError, meta: StatementInfo) -> bool {
         Blame::Unclear => true,
         Blame::Machine => false,
     }
+}
+
+/// Whether SQLite may not have foreseen this error. Inside a transaction, it then has no journal
+/// with which to undo the rows before it.
+fn may_leave_rows(error: &SqliteError) -> bool {
+    error.primary() != code::SQLITE_CONSTRAINT || error.code == code::SQLITE_CONSTRAINT_DATATYPE
 }
 
 /// The result does not depend on how the statement ended: a virtual table may continue after a

@@ -1,6 +1,6 @@
 //! Walks through the SQL strings of an entry and decides, for each statement, how it must run.
 
-use crate::command::{self, StatementResult};
+use crate::command::{self, Level, StatementResult};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::result::{End, PendingRows, Ran, Rows};
 use crate::db::apply::run::{ClientTransaction, Run, RunEntry};
@@ -206,6 +206,9 @@ impl Applier {
             gathers || cached.meta.ddl && self.observers.schema.has_statistics && !vacuums;
         if statistics && run.entry.is_alone {
             self.observers.schema.note_new_statistics();
+        }
+        if run.entry.is_alone && noticed.writes_virtual && self.record.level >= Level::FOURTH {
+            self.observers.schema.has_set_option |= shadow::may_set_option(cached.statement.sql());
         }
         match run.entry.is_alone {
             false if noticed.creates_table && noticed.selects => Ok(Ran::NeedsAlone),

@@ -4,17 +4,19 @@
 //! But it allows indexes and foreign keys. With those, SQLite sets a savepoint around each write.
 //! FTS5 writes whenever a savepoint is set, so this would go on until the stack is used up.
 
-use crate::db::fatal::Fatal;
+use crate::db::fatal::{self, Fatal};
 use crate::db::quote;
 use crate::db::rules::context;
 use crate::db::sqlite::{Connection, SqliteError};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
-use crate::db::tokens::{Token, Tokens};
+use crate::db::tokens::{self, Token, Tokens};
 
 pub const TEXT_SHADOW: &str =
     "indexes and foreign keys on tables that belong to virtual tables are not allowed";
 pub const TEXT_TAMPERED: &str = "an index or a foreign key on a table that belongs to a virtual table stands against this: drop it first";
+
+const OF_VIRTUAL: &str = "FROM sqlite_schema WHERE type = 'table' AND rootpage = 0 ORDER BY rowid";
 
 /// Modules and the endings of their tables' names.
 const MODULES: [(&[&str], &[&str]); 3] = [
@@ -28,17 +30,20 @@ const MODULES: [(&[&str], &[&str]); 3] = [
 pub struct Names {
     pub virtual_tables: Vec<String>,
     pub shadow_tables: Vec<String>,
+    /// A read may make FTS5 write the data that it has gathered: through `fts5vocab`, or in a
+    /// table with `tokendata`.
+    pub(crate) reads_may_flush: bool,
 }
 
 impl Names {
-    pub const NONE: Names = Names { virtual_tables: Vec::new(), shadow_tables: Vec::new() };
+    pub const NONE: Names =
+        Names { virtual_tables: Vec::new(), shadow_tables: Vec::new(), reads_may_flush: false };
 
     pub fn read(connection: &Connection) -> Result<Names, Fatal> {
-        let of_virtual = "FROM sqlite_schema WHERE type = 'table' AND rootpage = 0 ORDER BY rowid";
         let failed = |error: SqliteError| Fatal::sqlite("looking for virtual tables", &error);
         let virtual_tables =
-            connection.query_texts(&format!("SELECT name {of_virtual}")).map_err(failed)?;
-        let sql = connection.query_texts(&format!("SELECT sql {of_virtual}")).map_err(failed)?;
+            connection.query_texts(&format!("SELECT name {OF_VIRTUAL}")).map_err(failed)?;
+        let sql = connection.query_texts(&format!("SELECT sql {OF_VIRTUAL}")).map_err(failed)?;
         let mut shadow_tables = Vec::new();
         for (name, sql) in virtual_tables.iter().zip(&sql) {
             let module = module(sql);
@@ -47,7 +52,10 @@ impl Names {
                 shadow_tables.extend(of_extension(connection, name, module).map_err(failed)?);
             }
         }
-        Ok(Names { virtual_tables, shadow_tables })
+        let flushes = |sql: &String| {
+            module(sql).eq_ignore_ascii_case("fts5vocab") || tokens::mentions(sql, "tokendata")
+        };
+        Ok(Names { virtual_tables, shadow_tables, reads_may_flush: sql.iter().any(flushes) })
     }
 
     /// Whether the name is that of a virtual table with an underscore and something behind it, as
@@ -148,6 +156,36 @@ const WITHOUT_SHADOW: [&str; 5] =
 
 fn is_of_sqlite(module: &str) -> bool {
     !endings(module).is_empty() || WITHOUT_SHADOW.iter().any(|m| m.eq_ignore_ascii_case(module))
+}
+
+/// Whether the statement may set an option of a full-text table: `INSERT INTO t(t, rank)` with
+/// FTS5, the command `automerge=` with FTS4.
+pub(crate) fn may_set_option(sql: &str) -> bool {
+    if !tokens::mentions(sql, "rank") {
+        return tokens::mentions(sql, "automerge=");
+    }
+    let head: Vec<_> = Tokens::new(sql).take(16).map(|it| it.name().to_lowercase()).collect();
+    head.windows(6).any(|words| match words {
+        [table, open, first, _, second, close] if open == "(" && close == ")" => {
+            first == table && second == "rank" || first == "rank" && second == table
+        }
+        _ => false,
+    })
+}
+
+/// Makes each FTS5 table notice that the database has changed below its connection. It looks when
+/// a cursor is opened or a write begins, but not before `PRAGMA integrity_check`.
+pub(crate) fn refresh_full_text(connection: &Connection) -> Result<(), Fatal> {
+    let failed = |error: SqliteError| Fatal::sqlite("looking for full-text tables", &error);
+    let texts = |column| connection.query_texts(&format!("SELECT {column} {OF_VIRTUAL}"));
+    for (name, sql) in texts("name").map_err(failed)?.iter().zip(texts("sql").map_err(failed)?) {
+        if module(&sql).eq_ignore_ascii_case("fts5") {
+            let open = format!("SELECT 1 FROM main.{} WHERE rowid = 0", quote::identifier(name));
+            // A table that cannot be read is for the check to report.
+            fatal::refusal("opening a full-text table", connection.execute(&open))?;
+        }
+    }
+    Ok(())
 }
 
 /// The parents of all foreign keys in the database.

@@ -64,6 +64,8 @@ impl Kind {
             pragma_kind(sql)
         } else if is(verb, &["vacuum"]) {
             Kind::Vacuum
+        } else if optimizes_full_text(sql) {
+            Kind::Write
         } else if calls(sql, "last_insert_rowid") || calls(sql, "changes") {
             Kind::OfSession
         } else {
@@ -113,6 +115,17 @@ fn verb(sql: &str) -> Option<Token<'_>> {
 
 pub fn inserts(sql: &str) -> bool {
     is(verb(sql).as_ref(), &["insert", "replace"])
+}
+
+/// Whether it is a query that calls `optimize()` of FTS3 and FTS4, which rewrites the index.
+pub(crate) fn optimizes_full_text(sql: &str) -> bool {
+    calls(sql, "optimize") && is(verb(sql).as_ref(), &["select", "values"])
+}
+
+/// Whether it is `PRAGMA integrity_check` or `quick_check`.
+pub(crate) fn checks_integrity(sql: &str) -> bool {
+    is(tokens_of(sql).next().as_ref(), &["pragma"])
+        && ["integrity_check", "quick_check"].contains(&pragma_name(sql).0.as_str())
 }
 
 fn calls(sql: &str, function: &str) -> bool {
@@ -219,6 +232,8 @@ mod tests {
             ("EXPLAIN DELETE FROM t", Kind::Read),
             ("SELECT * FROM changes", Kind::Read),
             ("SELECT changes ()", Kind::OfSession),
+            ("SELECT optimize(words) FROM words LIMIT 1", Kind::Write),
+            ("EXPLAIN SELECT optimize(words) FROM words", Kind::Read),
             ("PRAGMA main.table_info(t)", Kind::Read),
             ("PRAGMA user_version", Kind::Read),
             ("PRAGMA user_version = 1", Kind::Write),

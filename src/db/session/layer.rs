@@ -3,6 +3,7 @@
 //! It is an applier of its own, on an overlay in memory (`sqlite::overlay`). So statements run by
 //! the same code and the same rules as when their transaction is applied. One thread at a time.
 
+use super::kind;
 use super::pin::{Pin, Pinned, failed};
 use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
 use crate::db::apply::applier::Applier;
@@ -11,7 +12,7 @@ use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::fatal::{self, Fatal};
 use crate::db::own_table::record::Record;
 use crate::db::read::unlisted::read_page;
-use crate::db::rules::context;
+use crate::db::rules::{context, shadow};
 use crate::db::sqlite::Interrupter;
 use crate::db::sqlite::overlay::{CHANGED_BYTES_MAX, Overlay};
 use crate::db::{limits, own_table};
@@ -78,6 +79,7 @@ impl Layer {
             return Ok(None);
         }
         self.overlay.reset(pages).map_err(failed)?;
+        self.applier.observers.full_tables.refresh(&self.applier.connection)?;
         self.session = session_of(start);
         self.begin(record, start)?;
         Ok(Some(self))
@@ -110,7 +112,8 @@ impl Layer {
             applier.roll_back()
         });
         self.snapshot.release();
-        ended.is_ok().then_some(self)
+        // A virtual table that still reads would keep the pages of this snapshot in the cache.
+        (ended.is_ok() && !self.applier.connection.has_snapshot()).then_some(self)
     }
 
     /// Runs a step. The outer error means that the transaction cannot go on.
@@ -121,6 +124,9 @@ impl Layer {
         session.used = Used { steps: session.used.steps, ..Used::nothing() };
         let stepped = self.applier.in_context(|applier| {
             context::with(|c| c.now_us.set(Some(time_us)));
+            if kind::checks_integrity(&step.sql) {
+                shadow::refresh_full_text(&applier.connection)?;
+            }
             applier.run_step(session, step)
         });
         if self.overlay.is_full() {

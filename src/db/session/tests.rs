@@ -1,6 +1,8 @@
 //! Steps mean the same on a layer, in the applier and in SQLite itself, and a transaction commits
 //! only if its results still hold.
 
+mod results;
+
 use super::layers::{OpenLayer, Start};
 use super::statement::{bind, digest};
 use crate::command::change::Change;

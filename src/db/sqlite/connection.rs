@@ -284,6 +284,11 @@ impl Connection {
         unsafe { ffi::sqlite3_changes64(self.db) }
     }
 
+    pub(crate) fn set_changes(&self, changes: i64) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_set_changes(self.db, changes) }
+    }
+
     pub fn total_changes(&self) -> i64 {
         // SAFETY: `db` is open.
         unsafe { ffi::sqlite3_total_changes64(self.db) }
@@ -543,6 +548,8 @@ impl Drop for Connection {
 unsafe extern "C" {
     // SQLite has this function, but the bindings do not declare it.
     fn sqlite3_close_v2(db: *mut ffi::sqlite3) -> c_int;
+    // See `additions.c`.
+    fn ferrolite_set_changes(db: *mut ffi::sqlite3, changes: i64);
 }
 
 struct InterruptTarget {

@@ -44,6 +44,7 @@ pub fn vfs_name() -> &'static std::ffi::CStr {
 
 /// SQLite's result and action codes, by SQLite's names.
 pub mod code {
+    pub(crate) use rusqlite::ffi::SQLITE_CONSTRAINT_DATATYPE;
     pub use rusqlite::ffi::{
         SQLITE_ABORT, SQLITE_AUTH, SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_CONSTRAINT, SQLITE_CORRUPT,
         SQLITE_ERROR, SQLITE_FULL, SQLITE_INTERNAL, SQLITE_INTERRUPT, SQLITE_IOERR,
