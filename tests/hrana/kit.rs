@@ -171,12 +171,12 @@ pub fn open_transactions(node: &Node) -> u64 {
     value.and_then(|value| value.parse().ok()).expect("a gauge")
 }
 
-/// The flags for an extension with `unstable()`, `unstable_calls()` and `pause(ms)`.
+/// The flags for an extension with `unstable()`, `unstable_calls()`, `add_order()` and `pause(ms)`.
 pub fn unstable_extension(dir: &TempDir) -> [String; 2] {
     let library = compile(&dir.path().join("extension"), "sample.so", &["UNSTABLE"]);
     [
         format!("-extensions-path={}", library.display()),
-        "-extensions-trust=unstable,pause".to_owned(),
+        "-extensions-trust=unstable,pause,add_order".to_owned(),
     ]
 }
 

@@ -132,6 +132,17 @@ fn followers_never_run_a_read_and_the_leader_only_after_another_write() {
 }
 
 #[test]
+fn a_query_in_which_an_extension_writes_is_logged() {
+    let dir = TempDir::new("verdicts-writing-query");
+    let group = three(&dir, &[]);
+    let mut stream = Stream::of(group.node(group.follower()));
+    stream.run("BEGIN IMMEDIATE");
+    assert_eq!(integer(&stream.run("SELECT add_order()")), 0);
+    stream.run("COMMIT");
+    assert_orders(&group, &[7]);
+}
+
+#[test]
 fn a_transaction_that_conflicts_leaves_no_log_entry() {
     let server = crate::kit::Server::start(&[]);
     let mut stream = Stream::of(&server.node);

@@ -183,8 +183,8 @@ impl Applier {
         step: &Statement,
     ) -> Result<Stepped, Fatal> {
         let _rules = SessionRules::begin();
-        let base = self.connection.total_changes() - session.total_changes;
-        context::with(|c| c.total_changes_base.set(base));
+        let total_before = self.connection.total_changes();
+        context::with(|c| c.total_changes_base.set(total_before - session.total_changes));
         let is_fourth = self.record.level >= Level::FOURTH;
         let kind = match Kind::of(&step.sql) {
             Kind::Write if !is_fourth && kind::optimizes_full_text(&step.sql) => Kind::Read,
@@ -202,6 +202,10 @@ impl Applier {
                 session.has_written |= kind.writes();
                 let run = || self.run_step_statement(session, step, only_reads);
                 let stepped = slow::watched(&step.sql, true, run)?;
+                // A function of an extension can write inside a query, which must be logged then.
+                session.has_written |= only_reads
+                    && self.connection.total_changes() != total_before
+                    && !kind::checks_integrity(&step.sql);
                 if kind.writes() && session.is_autocommit() {
                     self.end_deferral(session)?;
                 }

@@ -76,6 +76,10 @@ fn command(commit: Commit, key: Option<&str>) -> Command {
     Command { unix_time_us: 1, seed: 2, action, request }
 }
 
+fn texts(group: &[Commit]) -> Vec<Vec<&str>> {
+    group.iter().map(|it| it.steps.iter().map(|step| &*step.statement.sql).collect()).collect()
+}
+
 fn next_id(node: &Node) -> LogId {
     LogId { term: Term(1), index: node.writer.applied().id.index.next() }
 }
@@ -156,7 +160,11 @@ fn every_winner_of_a_group_applies_as_its_client_was_told_however_replicas_batch
             while !waiting.is_empty() {
                 let verdicts = leader.judge(&waiting);
                 let group: Vec<_> = waiting.drain(..verdicts.len()).collect();
-                assert!(!log.is_empty() || verdicts[0].is_ok(), "seed {seed}: {:#?}", group[0]);
+                assert!(
+                    !log.is_empty() || verdicts[0].is_ok(),
+                    "seed {seed}: {:#?}",
+                    texts(&group)
+                );
                 let won = group.iter().zip(&verdicts).filter(|(_, verdict)| verdict.is_ok());
                 let entries = leader.entries(won.map(|(commit, _)| commit));
                 (winners, losers) = (winners + entries.len(), losers + group.len() - entries.len());
@@ -164,7 +172,7 @@ fn every_winner_of_a_group_applies_as_its_client_was_told_however_replicas_batch
                     followers += usize::from(entry.follows.is_some());
                     let outcome = leader.node.one(Action::Commit(entry.clone()));
                     let found = (verdict(&outcome), leader.node.writer.take_deviation());
-                    assert_eq!(found, (Ok(()), None), "seed {seed}: {entry:#?} of {group:#?}");
+                    assert_eq!(found, (Ok(()), None), "seed {seed}: {:#?}", texts(&group));
                     log.push(Action::Commit(entry));
                 }
             }

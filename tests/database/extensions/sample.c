@@ -53,6 +53,13 @@ static void unstable_calls(sqlite3_context *context, int count, sqlite3_value **
     sqlite3_result_int(context, calls);
 }
 
+// Writes, also inside a query.
+static void order(sqlite3_context *context, int count, sqlite3_value **values) {
+    (void)count, (void)values;
+    sqlite3 *db = sqlite3_context_db_handle(context);
+    sqlite3_result_int(context, sqlite3_exec(db, "INSERT INTO orders VALUES(7)", 0, 0, 0));
+}
+
 // Makes a statement take so many milliseconds on any machine.
 static void pause_for(sqlite3_context *context, int count, sqlite3_value **values) {
     (void)count;
@@ -80,6 +87,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
 #ifdef UNSTABLE
     sqlite3_create_function(db, "unstable", 0, SQLITE_UTF8, 0, unstable, 0, 0);
     sqlite3_create_function(db, "unstable_calls", 0, SQLITE_UTF8, 0, unstable_calls, 0, 0);
+    sqlite3_create_function(db, "add_order", 0, SQLITE_UTF8, 0, order, 0, 0);
     sqlite3_create_function(db, "pause", 1, SQLITE_UTF8, 0, pause_for, 0, 0);
 #endif
 #ifdef ENDS

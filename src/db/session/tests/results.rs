@@ -5,7 +5,7 @@ use crate::command::{Level, Settings};
 
 fn at_level(level: Level, schema: &[&str]) -> Db {
     let mut db = Db::new(schema);
-    db.node.one(Action::Configure(Settings { level, foreign_keys: false }));
+    db.node.one(Action::Configure(Settings::new(level, false)));
     db
 }
 
