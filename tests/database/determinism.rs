@@ -258,11 +258,7 @@ fn a_second_node_with_another_clock_batching_and_a_restart_has_the_same_database
 
 #[test]
 fn batches_of_any_size_give_the_same_result_as_single_entries() {
-    // FERROLITE_SEEDS=100..200 tests more seeds.
-    let seeds = std::env::var("FERROLITE_SEEDS").unwrap_or_else(|_| "0..8".to_owned());
-    let (from, upto) = seeds.split_once("..").expect("FERROLITE_SEEDS is a range");
-    let number = |text: &str| text.parse::<u64>().expect("FERROLITE_SEEDS is a range of numbers");
-    for seed in number(from)..number(upto) {
+    for seed in crate::support::seeds(0..8) {
         let foreign_keys = seed % 2 == 1;
         let log = script(seed, 220, 30);
         let single = apply("single", &log, foreign_keys, &[], || 1);

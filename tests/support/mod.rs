@@ -59,3 +59,11 @@ pub fn seed(default: u64) -> u64 {
     println!("seed {seed} (set FERROLITE_TEST_SEED to change it)");
     seed
 }
+
+/// The seeds of a test that tries several: `FERROLITE_SEEDS=100..200` if it is set, else these.
+pub fn seeds(default: std::ops::Range<u64>) -> std::ops::Range<u64> {
+    let Ok(seeds) = std::env::var("FERROLITE_SEEDS") else { return default };
+    let (from, upto) = seeds.split_once("..").expect("FERROLITE_SEEDS is a range");
+    let number = |text: &str| text.parse().expect("FERROLITE_SEEDS is a range of numbers");
+    number(from)..number(upto)
+}

@@ -1,13 +1,11 @@
 //! Random statements and transactions give a cluster and stock SQLite the same results.
-//!
-//! `FERROLITE_SEEDS=100` runs that many seeds, from `FERROLITE_TEST_SEED` on.
 
 mod statements;
 mod stock;
 
-use crate::kit::{Stream, execute};
+use crate::kit::{Stream, alarms, execute};
 use crate::support::group::{Group, STEADY};
-use crate::support::{Rng, seed};
+use crate::support::{Rng, seeds};
 use crate::temporary::await_level_4;
 use serde_json::{Value, json};
 use statements::{CHANGES_SCHEMA, COUNTERS, READS, SCHEMA, TABLES, TEMPORARY, WRITES};
@@ -197,6 +195,7 @@ impl Pair {
     }
 
     fn restart_the_leader(&mut self) {
+        self.assert_no_deviation();
         self.send();
         let at = self.group.leader();
         self.history.push(format!("-- the leader, node {at}, stops and starts again"));
@@ -215,10 +214,18 @@ impl Pair {
         self.stream.baton = baton;
     }
 
+    /// Each replica has given every write the result that its client was told.
+    fn assert_no_deviation(&self) {
+        for node in self.group.nodes.iter().flatten() {
+            assert!(!node.log().contains("had another result"), "{:?}", alarms(node));
+        }
+    }
+
     fn compare_replicas(&mut self) {
         self.send();
         // How a full-text index is laid out is no result, but replicas must agree on that too.
         self.group.assert_equal_copies(&["docs_data", "names_data", "old_segdir", "boxes_node"]);
+        self.assert_no_deviation();
         let tables = TABLES.iter().map(|table| format!("SELECT rowid, * FROM {table} ORDER BY 1"));
         let others = [
             "SELECT name, sql FROM sqlite_master ORDER BY 1".to_owned(),
@@ -240,20 +247,15 @@ impl Pair {
 impl Drop for Pair {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!(
-                "{}\n-- FERROLITE_TEST_SEED={} repeats this",
-                self.history.join("\n"),
-                self.seed
-            );
+            let (history, seed) = (self.history.join("\n"), self.seed);
+            println!("{history}\n-- FERROLITE_SEEDS={seed}..{} repeats this", seed + 1);
         }
     }
 }
 
 #[test]
 fn random_transactions_give_the_results_of_sqlite() {
-    let first = seed(1);
-    let seeds = std::env::var("FERROLITE_SEEDS").map_or(3, |it| it.parse().expect("a number"));
-    for seed in first..first + seeds {
+    for seed in seeds(1..4) {
         let mut pair = Pair::start(seed);
         for round in 0..ROUNDS {
             if round == ROUNDS / 2 {
