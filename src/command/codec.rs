@@ -20,8 +20,8 @@
 //! - since feature level 3, batch: see `batch_codec`
 //! - since feature level 4, commit: see `commit`
 //!
-//! Until the leader stamps a command, the place of its time holds how long it may wait for the write
-//! lock, in microseconds; 0: as long as the leader allows.
+//! Until the leader stamps a command, the place of its time holds how long it may wait for the
+//! write lock, in microseconds; 0: as long as the leader allows.
 //!
 //! Version 1 has no flags and no request ids. It is still read, but never written.
 

@@ -7,7 +7,7 @@
 
 use super::{Coordinator, Error, ReportStatus, access, read};
 use crate::auth::{AccessControl, Callers, Operation};
-use crate::command::{Action, codec};
+use crate::command::{Action, Level, codec};
 use crate::db::extensions;
 use crate::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
@@ -268,7 +268,9 @@ impl Coordinator {
         };
         if step != TurnStep::Take {
             node.keep_turn(id, step == TurnStep::Renew);
-            return reply.send(CallAnswer::Done);
+            let left = node.writes_can_wait().filter(|_| node.level() >= Level::FOURTH);
+            return reply
+                .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
         }
         let (coordinator, of_term) = (self.shared_self(), node.clone());
         let taken = Box::new(move |index| {

@@ -84,12 +84,6 @@ impl Submission {
         })
     }
 
-    /// For a write whose clients give up before it does.
-    pub fn awaited_for(mut self: Box<Self>, time: Duration) -> Box<Self> {
-        self.needs_lock_at = self.needs_lock_at.min(Instant::now() + lock_wait_max(time));
-        self
-    }
-
     /// Makes one attempt, here or on the leader.
     pub fn attempt(mut self: Box<Self>) {
         self.attempts += 1;

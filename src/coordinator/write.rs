@@ -161,43 +161,27 @@ impl Coordinator {
         timeout: Duration,
         done: WriteDone,
     ) {
-        match self.request_id(&action, key) {
-            Ok(id) => {
-                Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt()
+        let node = match self.node() {
+            Ok(node) => node,
+            Err(error) => return done(Err(error)),
+        };
+        let id = match key {
+            Some(key) => match RequestId::from_client(key, Index(0), &action) {
+                Ok(id) => id,
+                Err(error) => return done(Err(Error::Request(error.to_string()))),
+            },
+            None => {
+                let random = match random::bytes() {
+                    Ok(random) => random,
+                    Err(error) => {
+                        return done(Err(Error::Request(format!("no random numbers: {error}"))));
+                    }
+                };
+                // The id is new, so no entry up to the applied one can carry it.
+                RequestId::from_server(random, node.applied(), &action)
             }
-            Err(error) => done(Err(error)),
-        }
-    }
-
-    /// Writes a batch of the queue, which is tried for `timeout`. Its first client gives up after
-    /// `awaited`.
-    pub(super) fn write_queued(
-        &self,
-        mut request: Request,
-        callers: Callers,
-        (timeout, awaited): (Duration, Duration),
-        done: WriteDone,
-    ) {
-        request.vm_steps_max = vm_steps(Duration::ZERO, self.settings.write_steps_max);
-        let action = Action::Execute(request);
-        match self.request_id(&action, None) {
-            Ok(id) => Submission::new(self.shared_self(), action, id, callers, timeout, done)
-                .awaited_for(awaited)
-                .attempt(),
-            Err(error) => done(Err(error)),
-        }
-    }
-
-    fn request_id(&self, action: &Action, key: Option<&[u8]>) -> Result<RequestId, Error> {
-        let node = self.node()?;
-        if let Some(key) = key {
-            return RequestId::from_client(key, Index(0), action)
-                .map_err(|error| Error::Request(error.to_string()));
-        }
-        let random = random::bytes()
-            .map_err(|error| Error::Request(format!("no random numbers: {error}")))?;
-        // The id is new, so no entry up to the applied one can carry it.
-        Ok(RequestId::from_server(random, node.applied(), action))
+        };
+        Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt();
     }
 }
 

@@ -72,8 +72,12 @@ pub enum Call {
     /// A client's request for a stream or a transaction that the node holds (`http::streams`).
     Stream(Vec<u8>),
     /// About the turn of an interactive transaction. For the leader, from feature level 3 on.
+    /// With the id 0, `End` ends the turn of any transaction if writes wait for it.
     Turn { id: u64, step: TurnStep },
 }
+
+/// See [`Call::Turn`].
+pub(crate) const ANY_TURN: u64 = 0;
 
 /// What a transaction does with its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,6 +197,11 @@ pub enum CallAnswer {
     Extensions(Extensions),
     /// The answer for the client of a stream.
     Stream(Vec<u8>),
+    /// To the renewal of a turn, from feature level 4 on: writes wait for the write lock, and can
+    /// do so for this time.
+    WritesWait {
+        left: Duration,
+    },
     NotLeader {
         leader: Option<LeaderHint>,
     },

@@ -41,6 +41,7 @@
 //!             Fate 10:      u8 (1 open, 2 past, 3 withheld)
 //!             Readmissible 11: running, in milliseconds u64
 //!             Extensions 12: bytes, as in a log entry
+//!             WritesWait 13: left, in milliseconds u64
 //!             Stream 32:    bytes
 //! fetch     = version u8 = 3, callers, what is wanted
 //! ```
@@ -284,6 +285,10 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
             out.push(12);
             put_bytes(out, &extensions.encode());
         }
+        CallAnswer::WritesWait { left } => {
+            out.push(13);
+            put_u64(out, u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        }
         CallAnswer::Stream(answer) => {
             out.push(32);
             put_bytes(out, answer);
@@ -476,6 +481,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
     let mut rest = Reader::after_version(bytes)?;
     let answer = match rest.u8()? {
         1 => CallAnswer::Done,
+        13 => CallAnswer::WritesWait { left: Duration::from_millis(rest.u64()?) },
         32 => CallAnswer::Stream(rest.bytes()?.to_vec()),
         2 => CallAnswer::Meta(NodeInfo {
             id: rest.string()?,

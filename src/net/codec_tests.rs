@@ -105,6 +105,7 @@ fn answers() -> Vec<CallAnswer> {
     let failed = |kind| CallAnswer::Failed(CallFailure { kind, text: "why".to_owned() });
     vec![
         CallAnswer::Done,
+        CallAnswer::WritesWait { left: Duration::from_millis(1500) },
         CallAnswer::Stream(b"an answer".to_vec()),
         CallAnswer::Meta(NodeInfo { cluster: Some(ClusterId(3)), ..meta.clone() }),
         CallAnswer::Meta(meta),

@@ -231,6 +231,12 @@ impl NodeHandle {
         let _ = self.raft_tx.try_send(input);
     }
 
+    /// How much longer the writes that wait for the write lock can wait. `None`: there are none.
+    pub(crate) fn writes_can_wait(&self) -> Option<Duration> {
+        let until = *self.state.added().writes_wait_until.lock();
+        until.map(|until| until.saturating_duration_since(Instant::now()))
+    }
+
     /// Changes the members.
     pub fn change_membership(&self, change: Change, done: ChangeDone) {
         self.send(RaftInput::ChangeMembership { change, done });

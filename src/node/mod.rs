@@ -54,5 +54,6 @@ pub mod wal_thread;
 pub use handle::{ApplyDone, NodeError, NodeHandle};
 pub use maintenance::{Maintenance, MaintenanceOptions, ReceiverOfChanges};
 pub use open::{Node, NodeOptions, Origin};
+pub(crate) use raft_proposals::CROWDED_WAIT_MAX;
 pub use recover::{OpenError, Store, known_incarnation, set_aside};
 pub use status::{PeerContact, RaftStatus};

@@ -33,7 +33,7 @@ const TOGETHER_MIN: usize = 2;
 
 /// How long writes wait for the write lock if they take the room of others, who wait for
 /// `-raft-apply-timeout` only.
-const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
+pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Belongs to the raft thread.
 #[derive(Default)]
@@ -124,7 +124,7 @@ impl Proposals {
         gathers_until.or(is_kept_back.then_some(now))
     }
 
-    /// When the holder of the write lock must give way to the writes that wait.
+    /// When one of the writes that wait for the write lock cannot wait any longer.
     pub(super) fn needs_lock_at(&self) -> Option<Instant> {
         self.behind_turn.until
     }

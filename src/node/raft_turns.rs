@@ -1,8 +1,8 @@
 //! The write lock: the leader lets one transaction at a time have its turn on the newest data, and
 //! holds other writes back meanwhile. Part of `raft_thread`.
 //!
-//! The lock only prevents conflicts. A transaction that does not get it, or loses it, goes on and is
-//! validated (`raft_commits`). So nothing here is stored or replicated.
+//! The lock only prevents conflicts. A transaction that does not get it, or loses it, goes on and
+//! is validated (`raft_commits`). So nothing here is stored or replicated.
 //!
 //! Only the node of a transaction knows whether its client is silent or waits for us. That node
 //! renews a lease, and gives the lock back. The leader takes it away for two reasons: the lease has
@@ -12,6 +12,7 @@ use super::handle::{NodeError, ReadDone};
 use super::raft_thread::RaftThread;
 use crate::command::Level;
 use crate::config::WriteLockTimes;
+use crate::net::call::ANY_TURN;
 use raft::Index;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -26,6 +27,8 @@ const QUEUE_MAX: usize = 4096;
 pub struct Turns {
     queue: VecDeque<Asked>,
     current: Option<Turn>,
+    /// What the node's state says of the writes that wait.
+    shown_until: Option<Instant>,
 }
 
 struct Asked {
@@ -103,7 +106,7 @@ impl RaftThread {
             let asked = self.turns.queue.remove(at).expect("just found");
             self.let_go_on(asked.done);
         }
-        if self.turns.is_of(id) {
+        if self.turns.is_of(id) || (id == ANY_TURN && self.proposals.needs_lock_at().is_some()) {
             self.next_turn();
         }
     }
@@ -142,8 +145,13 @@ impl RaftThread {
         }
     }
 
-    /// Tells the transaction whose turn it is when it can begin. Call it after proposing.
+    /// Tells the transaction whose turn it is when it can begin, and shows how long writes can wait
+    /// for it. Call it after proposing.
     pub(super) fn grant_turn(&mut self) {
+        let until = self.proposals.needs_lock_at();
+        if std::mem::replace(&mut self.turns.shown_until, until) != until {
+            *self.state.added().writes_wait_until.lock() = until;
+        }
         let Some(turn) = &mut self.turns.current else { return };
         if turn.after.is_none() && self.proposals.is_empty() && self.commits.is_empty() {
             turn.after = Some(self.replica.last().index);
@@ -156,7 +164,7 @@ impl RaftThread {
     }
 
     pub(super) fn refuse_turns(&mut self, error: &NodeError) {
-        let Turns { queue, current } = std::mem::take(&mut self.turns);
+        let (queue, current) = (std::mem::take(&mut self.turns.queue), self.turns.current.take());
         let waiting = queue.into_iter().map(|asked| asked.done);
         for done in current.and_then(|turn| turn.done).into_iter().chain(waiting) {
             done(Err(error.clone()));

@@ -57,6 +57,9 @@ pub(crate) struct Added {
     pub gate: super::early::Gate,
     /// From the flags, at the start.
     pub write_lock_times: Mutex<crate::config::WriteLockTimes>,
+    /// When a write that waits for the write lock cannot wait any longer. The raft thread writes
+    /// it.
+    pub writes_wait_until: Mutex<Option<Instant>>,
     pub deviation: super::deviation::Deviation,
 }
 

@@ -7,6 +7,7 @@
 use crate::sys::machine::memory;
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// A request body of this size or more is large. It is in memory three times: as text, as a log
@@ -35,6 +36,18 @@ pub static BACKUPS: Turnstile = Turnstile::new(2);
 pub static LOADS: Turnstile = Turnstile::new(1);
 /// Held by an import of a file into a table.
 pub(crate) static IMPORTS: Turnstile = Turnstile::new(2);
+
+static OVERLOADS: AtomicU64 = AtomicU64::new(0);
+
+/// All HTTP workers are blocked, and no further one may be started.
+pub(crate) fn note_overload() {
+    OVERLOADS.fetch_add(1, Ordering::Relaxed);
+}
+
+/// A number that rises while new requests find no worker.
+pub(crate) fn overloads() -> u64 {
+    OVERLOADS.load(Ordering::Relaxed)
+}
 
 /// Lets in a fixed number at a time.
 pub struct Turnstile {

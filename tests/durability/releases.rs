@@ -246,3 +246,8 @@ fn level_3_applies_its_recorded_log_unchanged() {
     assert_log_gives_its_hashes("level-3");
     assert_log_gives_its_hashes("5a7f6da");
 }
+
+#[test]
+fn level_4_applies_its_recorded_log_unchanged() {
+    assert_log_gives_its_hashes("level-4");
+}

@@ -118,11 +118,75 @@ fn the_holder_gives_way_before_a_waiting_write_times_out() {
     let group = three(&dir, &["-write-lock-wait=5m"]);
     let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
     leader.execute(r#"["CREATE TABLE mine AS SELECT 0 AS a"]"#);
-    for query in ["timeout=6s", "timeout=6s&queue&wait"] {
-        let sql = "INSERT INTO t VALUES(random())";
-        assert_holder_gives_way(leader, || drop(write(follower, query, sql)));
-    }
+    let sql = "INSERT INTO t VALUES(random())";
+    assert_holder_gives_way(leader, || drop(write(follower, "timeout=8s", sql)));
+    assert_holder_gives_way(leader, || {
+        // The second one is behind a batch that may wait for long.
+        let flushes = follower.counter("queue", "num_flush");
+        write(follower, "queue", sql);
+        poll("a batch", LIMIT, || (follower.counter("queue", "num_flush") > flushes).then_some(()));
+        write(follower, "timeout=8s&queue&wait", sql);
+    });
     assert_eq!(leader.number("SELECT a FROM mine"), 2);
+}
+
+#[test]
+fn a_holder_with_slow_writes_gives_way_in_time_for_them_to_be_applied() {
+    let dir = TempDir::new("locks-slow-writes");
+    let group = three(&dir, &[]);
+    let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
+    leader.execute(r#"["CREATE TABLE mine AS SELECT 0 AS a"]"#);
+    let mut holder = Stream::of(follower);
+    holder.run("BEGIN IMMEDIATE");
+    holder.run("SELECT 1");
+    scope(|scope| {
+        // It would outlast the statement, but not its second run in the applier.
+        let plain = scope.spawn(|| insert(follower, "timeout=8s"));
+        holder.run("UPDATE mine SET a = pause(5000)");
+        holder.run("COMMIT");
+        assert_eq!(plain.join().unwrap(), 1);
+    });
+}
+
+#[test]
+fn a_full_write_queue_leaves_workers_for_the_holder() {
+    let server = Server::start(&["-http-workers=16", "-write-queue-capacity=1"]);
+    let (node, mut holder) = (&server.node, hold(&server.node));
+    scope(|scope| {
+        for _ in 0..16 {
+            scope.spawn(|| {
+                (0..40).for_each(|_| drop(write(node, "queue", "INSERT INTO t VALUES(random())")))
+            });
+        }
+        poll("a batch that waits", LIMIT, || {
+            holder.run("SELECT 1");
+            (node.counter("queue", "num_flush") > 0).then_some(())
+        });
+        for _ in 0..10 {
+            sleep(Duration::from_millis(50));
+            holder.run("SELECT 1");
+        }
+        holder.run("COMMIT");
+    });
+    write(node, "queue&wait", "INSERT INTO t VALUES('last')");
+    assert_eq!(server.count(), 1 + 16 * 40 + 1);
+}
+
+#[test]
+fn a_request_that_waits_for_a_worker_is_no_silence() {
+    let dir = TempDir::new("locks-workers");
+    let [path, trust] = unstable_extension(&dir);
+    let server = Server::start(&[&path, &trust, "-http-workers=16", "-write-lock-idle=3s"]);
+    let (node, mut holder) = (&server.node, hold(&server.node));
+    scope(|scope| {
+        let plain = scope.spawn(|| insert(node, ""));
+        sleep(Duration::from_millis(200));
+        let reads: Vec<_> =
+            (0..16).map(|_| scope.spawn(|| node.rows("SELECT pause(4500)"))).collect();
+        reads.into_iter().for_each(|read| drop(read.join().unwrap()));
+        holder.run("COMMIT");
+        assert_eq!(plain.join().unwrap(), 2);
+    });
 }
 
 #[test]
@@ -192,4 +256,20 @@ fn the_lock_of_a_node_that_has_died_is_freed() {
     let _holder = hold(group.node(follower));
     group.kill(follower);
     assert_eq!(insert(group.node(leader), "timeout=1h"), 1);
+}
+
+#[test]
+fn a_request_that_finds_no_room_in_the_queue_in_time_is_refused_and_never_written() {
+    let dir = TempDir::new("locks-queue");
+    let [path, trust] = unstable_extension(&dir);
+    let server = Server::start(&[&path, &trust, "-write-queue-capacity=1"]);
+    let node = &server.node;
+    write(node, "queue", "INSERT INTO t VALUES(pause(4000))");
+    poll("a batch", LIMIT, || (node.counter("queue", "num_flush") > 0).then_some(()));
+    write(node, "queue", "INSERT INTO t VALUES(1)");
+    let refused = r#"["INSERT INTO t VALUES(2)"]"#;
+    let reply = node.client().post("/db/execute?queue&timeout=100ms", refused).unwrap();
+    assert_eq!(reply.status, 408, "{}", reply.text());
+    write(node, "queue&wait", "INSERT INTO t VALUES(3)");
+    assert_eq!(node.number("SELECT sum(a) FROM t"), 4000 + 1 + 3);
 }

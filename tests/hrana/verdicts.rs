@@ -186,7 +186,8 @@ fn concurrent_transactions_are_validated_on_each_other() {
                     stream.run("UPDATE hot SET n = n + 1");
                     if client % 2 == 0 {
                         // It reads nothing, so it never conflicts.
-                        return Some(drop(stream.run("COMMIT")));
+                        stream.run("COMMIT");
+                        return Some(());
                     }
                     let seen = integer(&stream.run("SELECT a FROM t"));
                     stream.run(&format!("UPDATE t SET a = {}", seen + 1));

@@ -8,16 +8,19 @@
 //! not permit the batch to all of them, each client gets a batch of its own. So a client without
 //! the permission does not harm the writes of others.
 
+mod entrance;
 mod thread;
 
 use crate::auth::Credentials;
 use crate::command::{Parameter, Statement, Value};
+use crate::coordinator::submit::lock_wait_max;
 use crate::coordinator::{Coordinator, Done, Error};
+use crate::node::CROWDED_WAIT_MAX;
 use crate::node::spawn::spawn_critical;
 use crate::sys::admission::{Room, RoomTaken};
 use crate::telemetry::vars;
-use crossbeam_channel::{SendTimeoutError, Sender, bounded};
-use parking_lot::Mutex;
+use crossbeam_channel::{Sender, bounded};
+use entrance::{Arrival, Entrance, Urgency};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,8 +36,8 @@ pub type QueueDone = Done<u64>;
 
 /// What the HTTP API asks about queued writes.
 pub trait QueueWrites: Send + Sync + 'static {
-    /// `/db/execute?queue`: takes statements for a later batch, in order. Blocks while the queue is
-    /// full, for `timeout` at most.
+    /// `/db/execute?queue`: takes statements for a later batch, in order. They wait while the queue
+    /// is full, for `timeout` at most. The caller blocks only while it has no room for their bytes.
     ///
     /// `done` runs exactly once. Without `wait` it runs as soon as the statements are in the queue.
     /// With `wait` it runs when their batch is written, or when `timeout` is over. An empty list
@@ -100,6 +103,7 @@ fn bytes_of(statements: &[Statement]) -> usize {
 struct Waiter {
     done: QueueDone,
     deadline: Instant,
+    _urgency: Urgency,
 }
 
 /// Puts requests into the queue. Cheap to clone.
@@ -107,9 +111,7 @@ struct Waiter {
 pub struct QueueHandle {
     coordinator: Arc<Coordinator>,
     queue_tx: Sender<QueueInput>,
-    /// The last number that a request got. The lock is held while the request is sent, so that the
-    /// numbers rise in the order of the queue.
-    sequence: Arc<Mutex<u64>>,
+    entrance: Arc<Entrance>,
     written: Arc<AtomicU64>,
     room: Arc<Room>,
 }
@@ -128,36 +130,23 @@ impl QueueWrites for QueueHandle {
         }
         let deadline = Instant::now() + timeout;
         let bytes = caller.heap_bytes() + bytes_of(&statements);
-        let Some(room) = self.room.take(bytes, QUEUED_BYTES_MAX, deadline) else {
-            return done(Err(Error::QueueWaitTimeout));
-        };
-        let Some(mut last) = self.sequence.try_lock_until(deadline) else {
-            return done(Err(Error::QueueWaitTimeout));
-        };
-        let sequence = *last + 1;
+        let lock_wait_max = lock_wait_max(timeout);
+        let take = |deadline| self.room.take(bytes, QUEUED_BYTES_MAX, deadline);
+        let room = take(Instant::now()).or_else(|| {
+            let _urgency = self.entrance.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
+            take(deadline)
+        });
+        let Some(room) = room else { return done(Err(Error::QueueWaitTimeout)) };
         vars::queue::OBJECTS_RX.add(1);
-        let (waiter, at_once) = match wait {
-            true => (Some(Waiter { done, deadline }), None),
+        let (waiter, done) = match wait {
+            true => {
+                let _urgency = self.entrance.urge(&caller, lock_wait_max);
+                (Some(Waiter { done, deadline, _urgency }), None)
+            }
             false => (None, Some(done)),
         };
-        let queued = Queued { sequence, caller, statements, waiter, _room: room };
-        let sent = self.queue_tx.send_deadline(QueueInput::Push(queued), deadline);
-        if sent.is_ok() {
-            *last = sequence;
-        }
-        drop(last);
-        let (error, refused) = match sent {
-            Ok(()) => (None, None),
-            Err(SendTimeoutError::Timeout(input)) => (Some(Error::QueueWaitTimeout), Some(input)),
-            Err(SendTimeoutError::Disconnected(input)) => (Some(Error::QueueClosed), Some(input)),
-        };
-        let waiting = match refused {
-            Some(QueueInput::Push(queued)) => queued.waiter.map(|waiter| waiter.done),
-            _ => None,
-        };
-        if let Some(done) = at_once.or(waiting) {
-            done(error.map_or(Ok(sequence), Err));
-        }
+        let queued = Queued { sequence: 0, caller, statements, waiter, _room: room };
+        self.entrance.enter(Arrival { queued, done, deadline, urgency: None }, lock_wait_max);
     }
 
     fn written_sequence(&self) -> u64 {
@@ -176,12 +165,13 @@ impl QueueHandle {
     ) -> io::Result<(QueueHandle, JoinHandle<()>)> {
         let (queue_tx, inbox) = bounded(options.capacity.max(1));
         let written = Arc::new(AtomicU64::new(0));
-        let thread =
-            QueueThread::new(Arc::clone(&coordinator), options, inbox, Arc::clone(&written));
-        let join = spawn_critical("queue", move || thread.run())?;
         let start = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64);
-        let sequence = Arc::new(Mutex::new(start));
-        let handle = QueueHandle { coordinator, queue_tx, sequence, written, room: Arc::default() };
+        let entrance = Entrance::new(Arc::clone(&coordinator), queue_tx.clone(), start);
+        let mut thread =
+            QueueThread::new(Arc::clone(&coordinator), options, inbox, Arc::clone(&written));
+        thread.entrance = Arc::downgrade(&entrance);
+        let join = spawn_critical("queue", move || thread.run())?;
+        let handle = QueueHandle { coordinator, queue_tx, entrance, written, room: Arc::default() };
         Ok((handle, join))
     }
 

@@ -1,13 +1,14 @@
 //! The queue thread: collects requests into batches and writes one batch at a time.
 
+use super::entrance::Entrance;
 use super::{QueueOptions, Queued, Waiter};
 use crate::auth::Callers;
 use crate::command::Request;
-use crate::coordinator::{Coordinator, Error, Written};
+use crate::coordinator::{Coordinator, Error, ReadOptions, ServeWrites, Written};
 use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// Between two attempts to write a batch.
@@ -43,6 +44,8 @@ pub struct QueueThread {
     coordinator: Arc<Coordinator>,
     options: QueueOptions,
     inbox: Receiver<QueueInput>,
+    /// It is told when the inbox has room again.
+    pub(super) entrance: Weak<Entrance>,
     written: Arc<AtomicU64>,
     answer_tx: Sender<Result<Written, Error>>,
     answer_rx: Receiver<Result<Written, Error>>,
@@ -69,6 +72,7 @@ impl QueueThread {
             coordinator,
             options,
             inbox,
+            entrance: Weak::new(),
             written,
             answer_tx,
             answer_rx,
@@ -102,6 +106,9 @@ impl QueueThread {
                 }
                 default(wait.unwrap_or(Duration::from_secs(3600))) => {}
             }
+            if self.stop_by.is_none() {
+                self.entrance.upgrade().inspect(|entrance| entrance.admit());
+            }
             self.expire_waiters();
             self.flush_if_due();
         }
@@ -132,12 +139,8 @@ impl QueueThread {
             Stage::Retry { at } => Some(at),
             _ => None,
         };
-        [stage, self.first_deadline(), self.stop_by].into_iter().flatten().min()
-    }
-
-    /// When the first client that waits for the batch gives up.
-    fn first_deadline(&self) -> Option<Instant> {
-        self.batch.iter().filter_map(|q| q.waiter.as_ref().map(|w| w.deadline)).min()
+        let waiters = self.batch.iter().filter_map(|q| q.waiter.as_ref().map(|w| w.deadline)).min();
+        [stage, waiters, self.stop_by].into_iter().flatten().min()
     }
 
     fn flush_if_due(&mut self) {
@@ -191,9 +194,9 @@ impl QueueThread {
             // This never blocks: the channel has room for one answer, and one batch is written.
             let _ = answer_tx.send(answer);
         });
-        let awaited = self.first_deadline().map(|at| at.saturating_duration_since(Instant::now()));
-        let times = (WRITE_TIME_MAX, awaited.unwrap_or(WRITE_TIME_MAX));
-        self.coordinator.write_queued(request, callers, times, done);
+        let options =
+            ReadOptions { timeout: WRITE_TIME_MAX, once: true, callers, ..ReadOptions::default() };
+        self.coordinator.execute(request, &options, done);
     }
 
     fn settle(&mut self, answer: Result<Written, Error>) {
@@ -276,6 +279,8 @@ impl QueueThread {
             self.under_way = self.batch.len();
             self.drop_batch(&error);
         }
+        drop(self.inbox);
+        self.entrance.upgrade().inspect(|entrance| entrance.admit());
     }
 }
 

@@ -199,8 +199,8 @@ impl Job {
         }
     }
 
-    /// The write lock of the open transaction. A call that only keeps the transaction alive does not
-    /// end the silence of its client.
+    /// The write lock of the open transaction. A call that only keeps the transaction alive does
+    /// not end the silence of its client.
     fn turn_of_request(&self) -> Option<&Turn> {
         let Stage::Open(transaction) = &self.session.stage else { return None };
         transaction.turn.as_ref().filter(|_| !self.steps.is_empty() || self.to_describe.is_some())
@@ -571,14 +571,15 @@ impl Job {
             return Err(Stop::Needs(Need::Snapshot));
         }
         let statement = self.steps[at].statement.clone();
-        let (result, layer) = match transaction.run(coordinator, &self.options.callers, statement) {
-            Ok(ran) => ran,
-            Err(error) => {
-                // The step is taken again, by the rules for a transaction that is aborted.
-                self.abort(error);
-                return self.step(at);
-            }
-        };
+        let (result, layer) =
+            match transaction.run(coordinator, &self.options.callers, statement, kind) {
+                Ok(ran) => ran,
+                Err(error) => {
+                    // The step is taken again, by the rules for a transaction that is aborted.
+                    self.abort(error);
+                    return self.step(at);
+                }
+            };
         *state = layer.state;
         match (layer.is_autocommit, &result) {
             (false, _) => {}

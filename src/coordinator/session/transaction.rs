@@ -1,8 +1,8 @@
 //! An open transaction: its steps so far, what its client was told, and the layer that they run on.
 //!
 //! It gets its layer only at the first statement after BEGIN. If it takes the write lock later than
-//! that, it moves to a new snapshot, and runs its reads again if anything was written in between. So
-//! what it writes cannot conflict.
+//! that, it moves to a new snapshot, and runs its reads again if anything was written in between.
+//! So what it writes cannot conflict.
 
 use super::turn::Turn;
 use crate::auth::Callers;
@@ -11,7 +11,7 @@ use crate::command::{
     StepResult, StepRows, Told,
 };
 use crate::coordinator::Coordinator;
-use crate::db::session::kind::Mode;
+use crate::db::session::kind::{Kind, Mode};
 use crate::db::session::layers::{Base, OpenLayer, Start};
 use crate::db::session::statement::conflict;
 use crate::node::NodeHandle;
@@ -106,12 +106,16 @@ impl Transaction {
         coordinator: &Coordinator,
         callers: &Callers,
         statement: Statement,
+        kind: &Kind,
     ) -> Result<(StepResult, &OpenLayer), SqlError> {
         if self.layer.is_err() {
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
-        let (result, mut step) = layer.record(statement)?;
+        let (result, mut step) = match self.turn.as_ref().filter(|_| kind.writes()) {
+            Some(turn) => turn.timing(|| layer.record(statement))?,
+            None => layer.record(statement)?,
+        };
         if !*VALIDATES {
             step.digest = Told::ANY;
         }

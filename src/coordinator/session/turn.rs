@@ -6,14 +6,18 @@ use crate::auth::{Callers, Operation};
 use crate::coordinator::leader::{Place, error_of};
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
-use crate::net::call::{Call, CallAnswer, TurnStep};
+use crate::net::call::{ANY_TURN, Call, CallAnswer, TurnStep};
+use crate::sys::admission;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Far below the lease, also below the 1.2 s of a leader of release 0.2.0.
 const RENEW_INTERVAL: Duration = Duration::from_millis(400);
-/// For a call whose answer nobody awaits.
+/// The applier first tries an entry inside a batch, for about 2 s at most. The rest allows for the
+/// time until the next renewal.
+const APPLY_MARGIN_MAX: Duration = Duration::from_secs(3);
+/// For a call whose answer no client awaits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The write lock as a transaction has it, or has asked for it. Dropping it gives it back.
@@ -30,6 +34,10 @@ struct Claim {
 struct State {
     /// When the lock is given up: the transaction has waited too long, or its client is silent.
     ends: Option<Instant>,
+    /// During a silence: [`admission::overloads`] at the last renewal.
+    overloads: Option<u64>,
+    /// How long the transaction's finished writes have taken, and since when one runs.
+    work: (Duration, Option<Instant>),
     /// Set as long as the leader may have the transaction on its list.
     renewal: Option<TimerKey>,
 }
@@ -79,19 +87,32 @@ impl Turn {
 
     /// A request of the client has begun.
     pub fn begin_request(&self) {
-        self.0.state.lock().ends = None;
+        let mut state = self.0.state.lock();
+        (state.ends, state.overloads) = (None, None);
+    }
+
+    /// Runs a write of the transaction. The applier will need about as long for it.
+    pub fn timing<T>(&self, write: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        self.0.state.lock().work.1 = Some(began);
+        let result = write();
+        let mut state = self.0.state.lock();
+        state.work = (state.work.0 + began.elapsed(), None);
+        result
     }
 
     /// The request is answered, and the client's silence begins.
     pub fn end_request(&self) {
-        let times = self.0.coordinator.node().map(|node| node.write_lock_times());
-        self.0.state.lock().ends = Some(Instant::now() + times.unwrap_or_default().idle);
+        let Ok(node) = self.0.coordinator.node() else { return };
+        let mut state = self.0.state.lock();
+        state.ends = Some(Instant::now() + node.write_lock_times().idle);
+        state.overloads = Some(admission::overloads());
     }
 
     /// The transaction goes on without the lock.
     pub fn give_back(&self) {
         if self.stop_renewing() {
-            self.0.tell(TurnStep::End);
+            self.0.end();
         }
     }
 
@@ -123,21 +144,66 @@ impl Claim {
         if state.renewal.take().is_none() {
             return;
         }
-        let is_over = state.ends.is_some_and(|ends| Instant::now() >= ends);
-        if !is_over {
+        // While no HTTP worker is free, the client's next request may be waiting for one.
+        let overloads = state.overloads.map(|_| admission::overloads());
+        if std::mem::replace(&mut state.overloads, overloads) != overloads {
+            state.ends = state.ends.map(|ends| ends + RENEW_INTERVAL);
+        }
+        let goes_on = state.ends.is_none_or(|ends| Instant::now() < ends);
+        if goes_on {
             self.renew_later(&mut state);
         }
+        let (finished, running) = state.work;
         drop(state);
-        self.tell(if is_over { TurnStep::End } else { TurnStep::Renew });
+        if !goes_on {
+            return self.end();
+        }
+        // After a commit, the writes that wait must still wait until the applier has done this
+        // work.
+        let work = finished + running.map_or(Duration::ZERO, |since| since.elapsed());
+        let claim = Arc::clone(self);
+        self.coordinator.tell_leader(self.id, TurnStep::Renew, &self.callers, move |left| {
+            if left < work + work.min(APPLY_MARGIN_MAX) {
+                claim.end();
+            }
+        });
     }
 
-    /// Nobody waits for the answer. If the message is lost, the lease runs out.
-    fn tell(&self, step: TurnStep) {
-        match self.coordinator.place() {
-            Ok(Place::Here(node)) => node.keep_turn(self.id, step == TurnStep::Renew),
+    fn end(&self) {
+        self.coordinator.tell_leader(self.id, TurnStep::End, &self.callers, |_| {});
+    }
+}
+
+impl Coordinator {
+    /// Has the holder of the write lock give way to the writes that wait for it. Never blocks.
+    pub(in crate::coordinator) fn release_writes(&self, callers: &Callers) {
+        self.tell_leader(ANY_TURN, TurnStep::End, callers, |_| {});
+    }
+
+    /// Renews a turn or ends it. If the message is lost, the lease runs out. If writes wait for the
+    /// lock, `writes_wait` is told how much longer they can.
+    fn tell_leader(
+        &self,
+        id: u64,
+        step: TurnStep,
+        callers: &Callers,
+        writes_wait: impl FnOnce(Duration) + Send + 'static,
+    ) {
+        match self.place() {
+            Ok(Place::Here(node)) => {
+                node.keep_turn(id, step == TurnStep::Renew);
+                if let Some(left) = node.writes_can_wait() {
+                    writes_wait(left);
+                }
+            }
             Ok(Place::Leader(leader)) => {
-                let call = Call::Turn { id: self.id, step }.in_name_of(self.callers.clone());
-                leader.call(call, CALL_TIMEOUT, Box::new(|_| {}));
+                let answered = Box::new(|answer| {
+                    if let Ok(CallAnswer::WritesWait { left }) = answer {
+                        writes_wait(left);
+                    }
+                });
+                let call = Call::Turn { id, step }.in_name_of(callers.clone());
+                leader.call(call, CALL_TIMEOUT, answered);
             }
             Err(_) => {}
         }

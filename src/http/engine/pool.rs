@@ -179,6 +179,9 @@ impl PoolWatch {
         }
         let blocked = pool.workers.lock().iter().filter(|stat| stat.is_blocked(look)).count();
         let free = alive.saturating_sub(blocked);
+        if blocked >= pool.max {
+            crate::sys::admission::note_overload();
+        }
         if free > pool.base {
             let since = *self.surplus_since_ms.get_or_insert(now_ms);
             if now_ms - since >= pool.surplus_ms {

@@ -1,0 +1,154 @@
+//! The way into the queue, for any thread. Requests that find it full wait here, in order.
+//!
+//! They hold no HTTP worker meanwhile. The queue may be waiting for the write lock, whose holder
+//! needs a worker to finish. And if a client is about to give up, the holder is told to give way.
+
+use super::thread::QueueInput;
+use super::{QueueDone, Queued};
+use crate::auth::Credentials;
+use crate::coordinator::{Coordinator, Error};
+use crossbeam_channel::{Sender, TrySendError};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often deadlines are checked while any client waits.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// See the module.
+pub(super) struct Entrance {
+    coordinator: Arc<Coordinator>,
+    queue_tx: Sender<QueueInput>,
+    line: Mutex<Line>,
+    urgencies: Mutex<Urgencies>,
+}
+
+struct Line {
+    /// The last number that a request got. The numbers rise in the order of the queue.
+    sequence: u64,
+    waiting: VecDeque<Arrival>,
+}
+
+/// A request that is not in the queue yet.
+pub(super) struct Arrival {
+    pub queued: Queued,
+    /// Set if its client does not wait for the batch.
+    pub done: Option<QueueDone>,
+    pub deadline: Instant,
+    /// Only once it has had to wait.
+    pub urgency: Option<Urgency>,
+}
+
+#[derive(Default)]
+struct Urgencies {
+    /// By the time from which each client cannot wait for the write lock any longer.
+    clients: BTreeMap<(Instant, u64), Credentials>,
+    number_last: u64,
+    is_checked: bool,
+}
+
+/// A client waits for the queue until this is dropped.
+pub(super) struct Urgency {
+    entrance: Arc<Entrance>,
+    key: (Instant, u64),
+}
+
+impl Drop for Urgency {
+    fn drop(&mut self) {
+        self.entrance.urgencies.lock().clients.remove(&self.key);
+    }
+}
+
+impl Arrival {
+    fn refuse(self, error: Error) {
+        if let Some(done) = self.done.or(self.queued.waiter.map(|waiter| waiter.done)) {
+            done(Err(error));
+        }
+    }
+}
+
+impl Entrance {
+    pub fn new(
+        coordinator: Arc<Coordinator>,
+        queue_tx: Sender<QueueInput>,
+        sequence: u64,
+    ) -> Arc<Entrance> {
+        let line = Mutex::new(Line { sequence, waiting: VecDeque::new() });
+        Arc::new(Entrance { coordinator, queue_tx, line, urgencies: Mutex::default() })
+    }
+
+    /// After `wait_max`, the holder of the write lock gives way for this client.
+    pub fn urge(self: &Arc<Self>, caller: &Credentials, wait_max: Duration) -> Urgency {
+        let mut urgencies = self.urgencies.lock();
+        urgencies.number_last += 1;
+        let key = (Instant::now() + wait_max, urgencies.number_last);
+        urgencies.clients.insert(key, caller.clone());
+        if !std::mem::replace(&mut urgencies.is_checked, true) {
+            self.check_later();
+        }
+        Urgency { entrance: Arc::clone(self), key }
+    }
+
+    /// `lock_wait_max` counts if the queue is full.
+    pub fn enter(self: &Arc<Self>, mut arrival: Arrival, lock_wait_max: Duration) {
+        let mut line = self.line.lock();
+        if !line.waiting.is_empty() || self.queue_tx.is_full() {
+            arrival.urgency = Some(self.urge(&arrival.queued.caller, lock_wait_max));
+        }
+        line.waiting.push_back(arrival);
+        drop(line);
+        self.admit();
+    }
+
+    /// Moves requests into the queue while it has room. Refuses them if it is closed.
+    pub fn admit(&self) {
+        loop {
+            let mut line = self.line.lock();
+            let Some(mut arrival) = line.waiting.pop_front() else { return };
+            let sequence = line.sequence + 1;
+            match self.queue_tx.try_send(QueueInput::Push(Queued { sequence, ..arrival.queued })) {
+                Ok(()) => {
+                    line.sequence = sequence;
+                    drop(line);
+                    arrival.done.into_iter().for_each(|done| done(Ok(sequence)));
+                }
+                Err(TrySendError::Full(QueueInput::Push(queued))) => {
+                    arrival.queued = queued;
+                    return line.waiting.push_front(arrival);
+                }
+                Err(TrySendError::Disconnected(QueueInput::Push(queued))) => {
+                    drop(line);
+                    Arrival { queued, ..arrival }.refuse(Error::QueueClosed);
+                }
+                Err(_) => unreachable!("a channel gives back what it was given"),
+            }
+        }
+    }
+
+    fn check_later(self: &Arc<Self>) {
+        let entrance = Arc::clone(self);
+        self.coordinator.timer().after(CHECK_INTERVAL, move || entrance.check());
+    }
+
+    fn check(self: &Arc<Self>) {
+        let now = Instant::now();
+        let mut line = self.line.lock();
+        let (late, waiting): (VecDeque<_>, _) =
+            line.waiting.drain(..).partition(|arrival| now >= arrival.deadline);
+        line.waiting = waiting;
+        drop(line);
+        late.into_iter().for_each(|arrival| arrival.refuse(Error::QueueWaitTimeout));
+        let mut urgencies = self.urgencies.lock();
+        let first = urgencies.clients.first_key_value();
+        let urgent = first.filter(|((at, _), _)| now >= *at).map(|(_, caller)| caller.clone());
+        urgencies.is_checked = first.is_some();
+        if urgencies.is_checked {
+            self.check_later();
+        }
+        drop(urgencies);
+        if let Some(caller) = urgent {
+            self.coordinator.release_writes(&caller.into());
+        }
+    }
+}
