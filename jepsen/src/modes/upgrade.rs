@@ -100,7 +100,11 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     }
     let keyed = || history.rows.iter().chain(&history.transfers).filter(|op| op.keyed);
     report.figure("requests with a key", keyed().count());
-    for op in keyed().filter(|op| op.verdict != Outcome::Ok) {
+    // A transaction may conflict or lose its node, but its client must learn that.
+    let is_settled = |verdict: &Outcome| {
+        *verdict == Outcome::Ok || (transactions && matches!(verdict, Outcome::Fail(_)))
+    };
+    for op in keyed().filter(|op| !is_settled(&op.verdict)) {
         report.fail(format!("repeated with its key and never acknowledged: {op:?}"));
     }
     match services.check(&cluster, &new) {
