@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The instructions that a release build runs for one write and one read, compared with those in instructions.json.
+"""The instructions that a release build runs for one write, one read and one transaction, compared with those in instructions.json.
 
     instructions.py --server target/release/ferrolite [--record] [--profiles DIR]
 
@@ -56,9 +56,18 @@ def measure(server: str, folder: str, profiles: str | None) -> dict[str, int]:
             if (rows := client.query("SELECT name FROM t WHERE id = ?", number + 1)) != [[rig.INSERT[1]]]:
                 raise Failed(f"row {number + 1} is {rows}")
 
+        def transaction(number: int) -> None:
+            baton, row = None, f"WHERE id = {number % 10 + 1}"
+            for sql in ("BEGIN IMMEDIATE", f"SELECT name FROM t {row}", f"UPDATE t SET name = name {row}", "COMMIT"):
+                request = {"baton": baton, "requests": [{"type": "execute", "stmt": {"sql": sql}}]}
+                answer = json.loads(client.call("POST", "/v2/pipeline", json.dumps(request))[1])
+                if answer["results"][0]["type"] != "ok":
+                    raise Failed(f"{sql}: {answer}")
+                baton = answer["baton"]
+
         client.execute([rig.TABLE])
         counts = {}
-        for name, request in {"write": write, "read": read}.items():
+        for name, request in {"write": write, "read": read, "transaction": transaction}.items():
             for number in range(WARM_UP):
                 request(number)
             counts[name] = series(name, request)

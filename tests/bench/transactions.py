@@ -101,7 +101,7 @@ def against_baseline(folder, options):
             nodes = clusters[name] = []
             for number in range(count):
                 join = ["-join", f"127.0.0.1:{nodes[0].raft_port}"] if nodes else []
-                nodes.append(Node(program, "serve", os.path.join(folder, f"{name} {count} {number}"), join))
+                nodes.append(Node(program, "serve", os.path.join(folder, f"{name} {count} {number}"), [f"-node-id=n{number}", *join]))
                 nodes[-1].start()
             fill(nodes[0], options)
         os.sync()
