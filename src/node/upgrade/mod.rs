@@ -149,7 +149,12 @@ impl Upgrade {
         let is_due = |roster: Roster| {
             roster.seats.iter().all(|seat| seat.is_own) && roster.change().is_some()
         };
-        while is_due(self.roster(&node)) && Instant::now() < deadline && !self.lead(&node) {
+        // The log may hold the settings already. A proposal would wait for all of its replay.
+        let log_end = Index(node.state.raft_status().last_log_index);
+        while is_due(self.roster(&node))
+            && Instant::now() < deadline
+            && !(node.applied() >= log_end && self.lead(&node))
+        {
             thread::sleep(FOUNDING_INTERVAL / 10);
         }
         let may_rise = self.net.builds().own().is_some_and(|own| own.level_allowed > Level::FIRST);
