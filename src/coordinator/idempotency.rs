@@ -3,15 +3,11 @@
 use super::Service;
 use crate::command::Level;
 use crate::node::NodeHandle;
+use crate::node::applier_thread::now_us;
 use serde_json::{Value, json};
-use std::time::UNIX_EPOCH;
 
+/// Reads the wall clock, because the time of the last entry stands still while nobody writes.
 pub(crate) struct IdempotencyReport(pub NodeHandle);
-
-/// Not the time of the last entry, which stands still while nobody writes.
-fn now_us() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64
-}
 
 impl Service for IdempotencyReport {
     fn name(&self) -> &'static str {

@@ -187,10 +187,10 @@ impl ReportStatus for Coordinator {
         };
         let changes = self.node.get().filter(is_stuck).map(|_| TEXT_CHANGES_STUCK.to_owned());
         let repairs = crate::node::diverged::alarms(&self.settings.data_dir);
-        let of_store = quarantine.into_iter().chain(repairs).chain(extensions).chain(changes);
-        let mut alarms: Vec<String> = of_store.map(|why| format!("store: {why}")).collect();
         let deviation = state.and_then(|state| state.added().deviation.alarm());
-        alarms.extend(deviation.map(|why| format!("store: {why}")));
+        let of_store =
+            quarantine.into_iter().chain(repairs).chain(extensions).chain(changes).chain(deviation);
+        let mut alarms: Vec<String> = of_store.map(|why| format!("store: {why}")).collect();
         for service in self.services.lock().iter() {
             let name = service.name();
             alarms.extend(service.alarms().into_iter().map(|alarm| format!("{name}: {alarm}")));
