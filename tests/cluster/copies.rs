@@ -1,9 +1,10 @@
 //! Snapshots of the database for nodes that are far behind or whose copy has diverged.
 
-use crate::support::fault::Fault;
+use crate::support::fault::{Armed, Fault};
 use crate::support::group::{Group, LIMIT, STEADY, status};
 use crate::support::poll;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 
 /// Flags that make a node truncate its log early.
 const SHORT_LOG: [&str; 4] = [
@@ -46,6 +47,16 @@ pub(super) fn verify(group: &Group, at: usize) -> Value {
     let reply = group.node(at).client().post("/verify", "").expect("an answer");
     assert_eq!(reply.status, 200, "{}", reply.text());
     reply.json()
+}
+
+/// From its next start on, the victim has this fault. The call hangs while `hold` exists in the
+/// directory that is returned.
+pub(super) fn plan_fault(group: &mut Group, victim: usize, fault: Fault) -> (Armed, PathBuf) {
+    let scratch = group.data(victim).with_extension("fault");
+    std::fs::create_dir_all(&scratch).expect("it can be made");
+    let (faulty, armed) = fault.add_to(group.launches[victim].clone(), &scratch, 1, true);
+    group.launches[victim] = faulty.env("IOFAULT_HOLD", scratch.join("hold"));
+    (armed, scratch)
 }
 
 /// Stops a node and changes a row directly in its database file.
@@ -195,15 +206,12 @@ fn a_check_whose_leader_steps_down_fails_and_calls_nobody_missing() {
     let mut group = Group::start("cluster-verify-deposed", 3, &STEADY);
     // This node does not get its hash to the disk, so the check waits for it.
     let slow = group.follower();
-    let scratch = group.data(slow).with_extension("fault");
-    std::fs::create_dir_all(&scratch).expect("it can be made");
-    let hold = scratch.join("hold");
-    std::fs::write(&hold, "").expect("it can be written");
     let path = "/database-hash";
     let fault = Fault { call: "write", path, errno: libc::EIO, sticky: false, short: false };
-    let (faulty, armed) = fault.add_to(group.launches[slow].clone(), &scratch, 1, true);
+    let (armed, scratch) = plan_fault(&mut group, slow, fault);
+    let hold = scratch.join("hold");
+    std::fs::write(&hold, "").expect("it can be written");
     group.stop(slow);
-    group.launches[slow] = faulty.env("IOFAULT_HOLD", &hold);
     group.restart(slow);
     let leader = group.leader();
     let successor = (0..3).find(|at| ![leader, slow].contains(at)).expect("there are three");

@@ -2,8 +2,8 @@
 //!
 //! Prevents: a repair that destroys the only copy of a row, or of which the operator never hears.
 
-use crate::copies::{falsify, verify};
-use crate::support::fault::{Armed, Fault};
+use crate::copies::{falsify, plan_fault, verify};
+use crate::support::fault::Fault;
 use crate::support::group::{Group, LIMIT, STEADY, execute_until_done, local_rows};
 use crate::support::{TempDir, poll};
 use ferrolite::db::sqlite::{Access, Connection};
@@ -67,16 +67,6 @@ fn alarms(group: &Group, at: usize) -> String {
 
 fn names(text: &str, path: &Path) -> bool {
     text.contains(&*path.to_string_lossy())
-}
-
-/// From its next start on, the victim has this fault. The call hangs while `hold` exists in the
-/// directory that is returned.
-fn plan_fault(group: &mut Group, victim: usize, fault: Fault) -> (Armed, PathBuf) {
-    let scratch = group.data(victim).with_extension("fault");
-    std::fs::create_dir_all(&scratch).expect("it can be made");
-    let (faulty, armed) = fault.add_to(group.launches[victim].clone(), &scratch, 1, true);
-    group.launches[victim] = faulty.env("IOFAULT_HOLD", scratch.join("hold"));
-    (armed, scratch)
 }
 
 #[test]

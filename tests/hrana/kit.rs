@@ -1,6 +1,7 @@
 //! Small clients of Hrana.
 
 use crate::support::extension::compile;
+use crate::support::group::{Group, STEADY};
 use crate::support::{Client, Node, Reply, TempDir, poll};
 use serde_json::{Value, json};
 use std::net::TcpStream;
@@ -178,6 +179,16 @@ pub fn unstable_extension(dir: &TempDir) -> [String; 2] {
         format!("-extensions-path={}", library.display()),
         "-extensions-trust=unstable,pause,add_order".to_owned(),
     ]
+}
+
+/// Three nodes with the functions of [`unstable_extension`], and the table `t`.
+pub fn three_with_extension(dir: &TempDir, flags: &[&str]) -> Group {
+    let extension = unstable_extension(dir);
+    let extension = extension.iter().map(String::as_str);
+    let flags: Vec<_> = STEADY.iter().chain(flags).copied().chain(extension).collect();
+    let group = Group::start("extended", 3, &flags);
+    create_table(group.node(0));
+    group
 }
 
 pub fn alarms(node: &Node) -> Option<String> {

@@ -1,23 +1,13 @@
 //! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed.
 
 use crate::kit::{
-    LIMIT, Server, Socket, Stream, create_table, execute, integer, unstable_extension,
+    LIMIT, Server, Socket, Stream, execute, integer, three_with_extension, unstable_extension,
 };
-use crate::support::group::{Group, STEADY, status};
+use crate::support::group::status;
 use crate::support::{Node, TempDir, poll};
 use serde_json::{Value, json};
 use std::thread::{scope, sleep};
 use std::time::Duration;
-
-/// Three nodes with the function `pause(ms)`, and the table `t`.
-fn three(dir: &TempDir, flags: &[&str]) -> Group {
-    let extension = unstable_extension(dir);
-    let extension = extension.iter().map(String::as_str);
-    let flags: Vec<_> = STEADY.iter().chain(flags).copied().chain(extension).collect();
-    let group = Group::start("locks", 3, &flags);
-    create_table(group.node(0));
-    group
-}
 
 /// Begins a transaction that has been told rowid 1.
 fn hold(node: &Node) -> Stream {
@@ -42,7 +32,7 @@ fn insert(node: &Node, query: &str) -> Value {
 #[test]
 fn the_lock_outlasts_a_silence_and_a_long_statement() {
     let dir = TempDir::new("locks-silence");
-    let group = three(&dir, &["-write-lock-idle=10s"]);
+    let group = three_with_extension(&dir, &["-write-lock-idle=10s"]);
     let mut holder = hold(group.node(group.follower()));
     scope(|scope| {
         let plain = scope.spawn(|| insert(group.node(group.leader()), ""));
@@ -71,7 +61,7 @@ fn a_statement_that_runs_longer_than_the_allowed_silence_keeps_the_lock() {
 #[test]
 fn workers_that_queue_behind_a_long_write_get_different_jobs() {
     let dir = TempDir::new("locks-jobs");
-    let group = three(&dir, &["-write-lock-idle=3s"]);
+    let group = three_with_extension(&dir, &["-write-lock-idle=3s"]);
     let leader = group.node(group.leader());
     leader
         .execute(r#"["INSERT INTO t VALUES(1), (2), (3), (4), (5), (6)", "CREATE TABLE slow(a)"]"#);
@@ -115,7 +105,7 @@ fn assert_holder_gives_way(node: &Node, wait: impl FnOnce() + Send) {
 #[test]
 fn the_holder_gives_way_before_a_waiting_write_times_out() {
     let dir = TempDir::new("locks-timeouts");
-    let group = three(&dir, &["-write-lock-wait=5m"]);
+    let group = three_with_extension(&dir, &["-write-lock-wait=5m"]);
     let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
     leader.execute(r#"["CREATE TABLE mine AS SELECT 0 AS a"]"#);
     let sql = "INSERT INTO t VALUES(random())";
@@ -133,7 +123,7 @@ fn the_holder_gives_way_before_a_waiting_write_times_out() {
 #[test]
 fn a_holder_with_slow_writes_gives_way_in_time_for_them_to_be_applied() {
     let dir = TempDir::new("locks-slow-writes");
-    let group = three(&dir, &[]);
+    let group = three_with_extension(&dir, &[]);
     let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
     leader.execute(r#"["CREATE TABLE mine AS SELECT 0 AS a"]"#);
     let mut holder = Stream::of(follower);
@@ -231,7 +221,7 @@ fn a_vacuum_waits_for_the_lock_and_a_strong_read_does_not() {
 #[test]
 fn a_closed_websocket_frees_the_lock_whether_it_holds_it_or_waits_for_it() {
     let dir = TempDir::new("locks-socket");
-    let group = three(&dir, &["-write-lock-idle=10s", "-write-lock-wait=5m"]);
+    let group = three_with_extension(&dir, &["-write-lock-idle=10s", "-write-lock-wait=5m"]);
     let node = group.node(group.follower());
     let (mut holder, mut waiter) = (Socket::open(node.port()), Socket::open(node.port()));
     holder.ask(0, execute("BEGIN IMMEDIATE"));
@@ -251,7 +241,7 @@ fn a_closed_websocket_frees_the_lock_whether_it_holds_it_or_waits_for_it() {
 #[test]
 fn the_lock_of_a_node_that_has_died_is_freed() {
     let dir = TempDir::new("locks-dead");
-    let mut group = three(&dir, &["-write-lock-wait=5m"]);
+    let mut group = three_with_extension(&dir, &["-write-lock-wait=5m"]);
     let (leader, follower) = (group.leader(), group.follower());
     let _holder = hold(group.node(follower));
     group.kill(follower);

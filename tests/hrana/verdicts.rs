@@ -1,18 +1,14 @@
 //! Only the leader decides whether a transaction commits, whatever its reads return elsewhere.
 
-use crate::kit::{LIMIT, Stream, alarms, integer, unstable_extension};
-use crate::support::group::{Group, STEADY, applied, local_rows, query, status};
+use crate::kit::{LIMIT, Stream, alarms, integer, three_with_extension, unstable_extension};
+use crate::support::group::{Group, applied, local_rows, query, status};
 use crate::support::{Node, TempDir, poll};
 use serde_json::json;
 use std::process::Command;
 
 /// Three nodes with the functions of [`unstable_extension`], and the table `orders`.
 fn three(dir: &TempDir, flags: &[&str]) -> Group {
-    let extension = unstable_extension(dir);
-    let extension = extension.iter().map(String::as_str);
-    let flags: Vec<_> = STEADY.iter().chain(flags).copied().chain(extension).collect();
-    let group = Group::start("verdicts", 3, &flags);
-    crate::kit::create_table(group.node(0));
+    let group = three_with_extension(dir, flags);
     group.node(0).execute(r#"["CREATE TABLE orders(n)", "INSERT INTO t VALUES(0)"]"#);
     group
 }
