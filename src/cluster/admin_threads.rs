@@ -32,11 +32,6 @@ impl Drop for RunningRequest {
 }
 
 impl AdminThreads {
-    #[cfg(test)]
-    pub fn is_busy(&self) -> bool {
-        self.running_count.load(Ordering::Acquire) > 0
-    }
-
     /// Runs `work` on a thread and passes its answer on. Answers "not ready" if too many requests
     /// are running.
     pub fn run(&self, answered: Answered, work: impl FnOnce() -> CallAnswer + Send + 'static) {

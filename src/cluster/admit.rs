@@ -1,12 +1,11 @@
 //! Membership changes on the leader: adding and removing nodes, and transferring the leadership.
-//! This runs on the threads of `admin_threads` and blocks until a deadline. Changes wait for each
-//! other, because Raft makes one at a time.
+//! Each has a deadline. Changes wait for each other, because Raft makes one at a time.
 
-use super::Cluster;
 use super::ask::refusal_text;
 use super::control::NodeControl;
 use super::lobby::refused;
 use super::peers_json::shown;
+use super::step::{self, Context, POLL_INTERVAL, Step, check, pause, transfer};
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, JoinRequest, NodeInfo};
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
@@ -14,15 +13,23 @@ use crate::telemetry::vars;
 use raft::{Change, Incarnation, LogId, Member, NodeId, Suffrage};
 use std::time::{Duration, Instant};
 
-/// The pause before another attempt while a change is running, and between two checks whether one
-/// is committed.
-const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a leadership transfer may take.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 const STORE: &str = "store";
 
-impl Cluster {
+/// The result of a change or of a check before it.
+pub(super) type Changed = Result<(), AdminError>;
+
+impl Context<'_> {
+    pub(super) fn is_leader(&self) -> bool {
+        self.control().is_some_and(NodeControl::is_leader)
+    }
+
+    pub(super) fn not_leader(&self) -> CallAnswer {
+        CallAnswer::NotLeader { leader: self.control().and_then(NodeControl::leader) }
+    }
+
     /// Adds a node that asks to join: as a learner that becomes a voter when it has caught up, or
     /// as a read replica.
     ///
@@ -34,51 +41,53 @@ impl Cluster {
     ///
     /// A member that comes back with its log gets its place back, if another node with its id has
     /// taken it meanwhile.
-    pub fn admit(&self, request: &JoinRequest, deadline: Instant) -> CallAnswer {
+    pub(super) fn admit(&self, request: JoinRequest, deadline: Instant) -> Step<CallAnswer> {
         if request.id.is_empty() {
-            return refused("node required");
+            return Step::Done(refused("node required"));
         }
-        if let Err(why) = self.resolve(&request.address, deadline) {
-            return refused(&why);
-        }
-        let Some(control) = self.control().cloned() else {
-            return CallAnswer::NotLeader { leader: None };
-        };
-        if !control.is_leader() {
-            return CallAnswer::NotLeader { leader: control.leader() };
-        }
-        // Do this before the lock is taken, so that a node that cannot be reached delays no other
-        // changes.
-        if let Err(error) = self.check_address(&*control, request, deadline) {
-            return failed(error, &*control);
-        }
-        let Some(_turn) = self.changes.try_lock_until(deadline) else {
-            return failed(AdminError::NotReady, &*control);
-        };
-        if !control.is_leader() {
-            return CallAnswer::NotLeader { leader: control.leader() };
-        }
-        match self.add(&*control, request, deadline) {
-            Ok(()) => {
-                self.announced.lock().add(&request.id);
-                CallAnswer::Joined { cluster: control.cluster() }
+        self.resolve(&request.address, deadline).then(self, move |cx, resolved| {
+            if let Err(why) = resolved {
+                return Step::Done(refused(&why));
             }
-            Err(error) => failed(error, &*control),
-        }
+            if !cx.is_leader() {
+                return Step::Done(cx.not_leader());
+            }
+            // Check before the lock is taken, so that a node that cannot be reached delays no other
+            // changes.
+            cx.check_address(request.clone(), deadline)
+                .and_then(cx, move |cx, ()| {
+                    cx.as_leader(deadline, move |cx| cx.add(request, deadline))
+                })
+                .map(cx, |cx, added| match added {
+                    Ok(()) => CallAnswer::Joined { cluster: cx.node().cluster() },
+                    Err(error) => cx.failed(error),
+                })
+        })
     }
 
-    /// Checks that the host of an address can be resolved. An empty host means the own machine and
-    /// is allowed, as it always was.
-    ///
-    /// # Errors
-    /// It cannot be resolved, or no name server answers before the deadline.
-    pub(super) fn resolve(&self, address: &str, deadline: Instant) -> Result<(), String> {
-        let host = split_address(address);
+    /// Makes changes when no others run, if this node still leads then.
+    fn as_leader(
+        &self,
+        deadline: Instant,
+        changes: impl FnOnce(&Context) -> Step<Changed> + Send + 'static,
+    ) -> Step<Changed> {
+        let body = |cx: &Context| match cx.is_leader() {
+            true => changes(cx),
+            false => Step::Done(Err(AdminError::NotLeader)),
+        };
+        self.exclusively(deadline, body).map(self, |_, it| it.unwrap_or(Err(AdminError::NotReady)))
+    }
+
+    /// Checks that the host of an address can be resolved before the deadline. An empty host means
+    /// the own machine and is allowed.
+    pub(super) fn resolve(&self, address: &str, deadline: Instant) -> Step<Result<(), String>> {
+        let host = split_address(address).to_owned();
         if host.is_empty() {
-            return Ok(());
+            return Step::Done(Ok(()));
         }
-        let found = self.hosts.find(address, deadline);
-        found.map(drop).map_err(|why| format!("failed to resolve {host}: {why}"))
+        step::resolve(address.to_owned(), deadline).map(self, move |_, found| {
+            found.map_err(|why| format!("failed to resolve {host}: {why}"))
+        })
     }
 
     /// Checks that the node answers at its address, if that address is new, that its id is not that
@@ -90,51 +99,47 @@ impl Cluster {
     /// The right directory has all acknowledged entries, unless it has followed a later leader; so
     /// it passes, however many writes happen meanwhile. A copy from before the last acknowledgement
     /// fails. Entries that were acknowledged only to earlier leaders are not known here.
-    fn check_address(
-        &self,
-        control: &dyn NodeControl,
-        request: &JoinRequest,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
-        let known = existing_member(control, request)?;
-        let contact = control.contacts().into_iter().find(|contact| contact.id == request.id);
+    fn check_address(&self, request: JoinRequest, deadline: Instant) -> Step<Changed> {
+        let known = check!(existing_member(self.node(), &request));
+        let contact = self.node().contacts().into_iter().find(|contact| contact.id == request.id);
         let acknowledged = contact.as_ref().map_or(LogId::default(), |contact| contact.matched);
         let is_same_incarnation =
-            known.as_ref().is_some_and(|known| is_same_incarnation(known, request));
+            known.as_ref().is_some_and(|known| is_same_incarnation(known, &request));
         let moves = known.as_ref().is_none_or(|known| *known.address != *request.address);
         if is_same_incarnation && !request.has_log {
             // A copy that was made before the directory had a log has the same incarnation as the
             // original.
-            check_log_end(request, acknowledged, LogId::default())?;
+            check!(check_log_end(&request, acknowledged, LogId::default()));
         }
         if is_same_incarnation && !moves {
             // The leader already reaches it there, and the replica raises an alarm if it has lost
             // entries.
-            return Ok(());
+            return Step::Done(Ok(()));
         }
-        let found = self.ask_who_answers(request, deadline)?;
-        if !is_same_incarnation {
-            let is_of_cluster = found.cluster == Some(control.cluster());
-            // At the address of the member, a node without a cluster has taken its place.
-            let is_replaced = !moves && !is_of_cluster;
-            // Another node has taken the place of this one while it was away.
-            let was_member = request.has_log
-                && is_of_cluster
-                && !self.displaced.lock().contains(&request.incarnation);
-            if let Some(known) = known.filter(|_| !is_replaced && !was_member) {
-                self.check_silent(&known, contact.as_ref())?;
+        self.ask_who_answers(&request, deadline).and_then(self, move |cx, found| {
+            let is_of_cluster = found.cluster == Some(cx.node().cluster());
+            if !is_same_incarnation {
+                // At the address of the member, a node without a cluster has taken its place.
+                let is_replaced = !moves && !is_of_cluster;
+                // Another node has taken the place of this one while it was away.
+                let was_member = request.has_log
+                    && is_of_cluster
+                    && !cx.displaced.lock().contains(&request.incarnation);
+                if let Some(known) = known.filter(|_| !is_replaced && !was_member) {
+                    check!(cx.check_silent(&known, contact.as_ref()));
+                }
+                return cx.check_extensions(request, deadline);
             }
-            self.check_extensions(control, request, deadline)?;
-        }
-        if !is_same_incarnation || !request.has_log {
-            return Ok(());
-        }
-        // The node may still be opening its database. And under a later leader, it may have removed
-        // entries that it had acknowledged to this one.
-        if found.cluster != Some(control.cluster()) || found.term.0 > control.term() {
-            return Err(AdminError::NotReady);
-        }
-        check_log_end(request, acknowledged, found.log_end)
+            if !request.has_log {
+                return Step::Done(Ok(()));
+            }
+            // The node may still be opening its database. And under a later leader, it may have
+            // removed entries that it had acknowledged to this one.
+            if !is_of_cluster || found.term.0 > cx.node().term() {
+                return Step::Done(Err(AdminError::NotReady));
+            }
+            Step::Done(check_log_end(&request, acknowledged, found.log_end))
+        })
     }
 
     /// A node that has lost its data takes the place of the member with its id. A new node that was
@@ -159,174 +164,219 @@ impl Cluster {
     }
 
     /// A new node gets what the cluster has written, and must be able to go on from there.
-    fn check_extensions(
-        &self,
-        control: &dyn NodeControl,
-        request: &JoinRequest,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
-        let used = control.extensions();
+    fn check_extensions(&self, request: JoinRequest, deadline: Instant) -> Step<Changed> {
+        let used = self.node().extensions();
         if used.is_empty() {
-            return Ok(());
+            return Step::Done(Ok(()));
         }
-        let left = deadline.saturating_duration_since(Instant::now());
-        let theirs = match self.ask.ask(&request.address, Call::Extensions, left) {
-            Ok(CallAnswer::Extensions(theirs)) => theirs,
-            Ok(_) | Err(_) => return Err(AdminError::NotReady),
-        };
-        match used.libraries.iter().all(|library| theirs.libraries.contains(library)) {
-            true => Ok(()),
-            false => Err(AdminError::Invalid(format!(
-                "the cluster uses these extensions of SQLite: {used}. Node {} was started with others: {theirs}. Start it with the same \
-                 files in -extensions-path",
-                request.id
-            ))),
-        }
+        let timeout = self.time_until(deadline);
+        self.ask(&request.address, Call::Extensions, timeout).map(self, move |_, answer| {
+            let Ok(CallAnswer::Extensions(theirs)) = answer else {
+                return Err(AdminError::NotReady);
+            };
+            match used.libraries.iter().all(|library| theirs.libraries.contains(library)) {
+                true => Ok(()),
+                false => Err(AdminError::Invalid(format!(
+                    "the cluster uses these extensions of SQLite: {used}. Node {} was started with others: {theirs}. Start it with the same \
+                     files in -extensions-path",
+                    request.id
+                ))),
+            }
+        })
     }
 
     fn ask_who_answers(
         &self,
         request: &JoinRequest,
         deadline: Instant,
-    ) -> Result<NodeInfo, AdminError> {
-        let (id, address, me) = (&request.id, &request.address, &self.settings.node);
-        let advice = "start it with a -raft-addr or -raft-adv-addr at which all others reach it";
-        let left = deadline.saturating_duration_since(Instant::now());
-        match self.ask.ask(address, Call::Meta, left) {
-            Ok(CallAnswer::Meta(meta)) if meta.id == *id => Ok(meta),
-            Ok(CallAnswer::Meta(NodeInfo { id: other, .. })) => Err(AdminError::Invalid(format!(
-                "node {id} says that it is at {address}, but from node {me} that leads to node {other}: {advice}"
-            ))),
-            Ok(other) => Err(AdminError::Invalid(refusal_text(&other))),
-            Err(error) => {
-                let why = error.into_text();
-                Err(AdminError::Invalid(format!(
-                    "node {id} cannot be reached from node {me} ({why}): {advice}"
-                )))
-            }
-        }
+    ) -> Step<Result<NodeInfo, AdminError>> {
+        let JoinRequest { id, address, .. } = request.clone();
+        self.ask(&address, Call::Meta, self.time_until(deadline)).map(self, move |cx, answer| {
+            let me = &cx.settings.node;
+            let advice = "start it with a -raft-addr or -raft-adv-addr at which all others reach it";
+            Err(AdminError::Invalid(match answer {
+                Ok(CallAnswer::Meta(meta)) if meta.id == id => return Ok(meta),
+                Ok(CallAnswer::Meta(NodeInfo { id: other, .. })) => format!(
+                    "node {id} says that it is at {address}, but from node {me} that leads to node {other}: {advice}"
+                ),
+                Ok(other) => refusal_text(&other),
+                Err(error) => {
+                    let why = error.into_text();
+                    format!("node {id} cannot be reached from node {me} ({why}): {advice}")
+                }
+            }))
+        })
     }
 
-    fn add(
-        &self,
-        control: &dyn NodeControl,
-        request: &JoinRequest,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
-        let (id, address) = (&request.id, &request.address);
-        let node = NodeId(id.as_str().into());
-        let known = existing_member(control, request)?;
-        let mut voter = request.voter;
-        match known {
-            Some(known) if is_same_incarnation(&known, request) && *known.address == **address => {
-                wait_committed(control, deadline)?;
+    fn add(&self, request: JoinRequest, deadline: Instant) -> Step<Changed> {
+        let JoinRequest { id, address, .. } = request.clone();
+        let known = check!(existing_member(self.node(), &request));
+        // A member stays a voter or non-voter: asking to join changes neither.
+        let voter = known.as_ref().map_or(request.voter, |it| it.suffrage != Suffrage::NonVoter);
+        let is_same = known.as_ref().is_some_and(|known| is_same_incarnation(known, &request));
+        let is_ignored = is_same && known.as_ref().is_some_and(|known| *known.address == *address);
+        let added = match known {
+            _ if is_ignored => self.wait_committed(deadline),
+            Some(known) if is_same => self.move_member(known, &address, deadline),
+            known => self
+                .check_readmission(&request, deadline)
+                .and_then(self, move |cx, ()| cx.add_incarnation(known, &request, voter, deadline)),
+        };
+        added.and_then(self, move |cx, ()| {
+            if is_ignored {
                 log::info!(target: STORE, "node {id} at {address} already member of cluster, ignoring join request");
                 vars::store::NUM_IGNORED_JOINS.add(1);
-                return Ok(());
+            } else {
+                let kind = if voter { "voter" } else { "non-voter" };
+                log::info!(target: STORE, "node with ID {id}, at {address}, joined successfully as {kind}");
+                vars::store::NUM_JOINS.add(1);
             }
-            Some(known) if is_same_incarnation(&known, request) => {
-                log::info!(target: STORE, "node {id} has moved from {} to {address}", known.address);
-                change(
-                    control,
-                    &Change::SetAddress { id: node, address: address.as_str().into() },
-                    deadline,
-                )?;
-                voter = known.suffrage != Suffrage::NonVoter;
-                log_rejoin(id);
-            }
-            known => {
-                self.check_readmission(control.cluster(), request, deadline)?;
-                if let Some(known) = known {
-                    if request.has_log {
-                        log::warn!(
-                            target: STORE,
-                            "two nodes have the id {id}: the one at {address} takes the place of the one at {}. Give one of them an id of its \
-                             own (-node-id)",
-                            known.address
-                        );
-                        let mut displaced = self.displaced.lock();
-                        if !displaced.contains(&request.incarnation) {
-                            displaced.insert(known.incarnation);
-                        }
-                    } else {
-                        log::info!(target: STORE, "node {id} has lost its data and begins anew");
-                    }
-                    remove_member(control, &node, deadline)?;
-                    // It stays a voter or non-voter: asking to join changes neither.
-                    voter = known.suffrage != Suffrage::NonVoter;
-                    log_rejoin(id);
-                }
-                let suffrage = if voter { Suffrage::Voter } else { Suffrage::NonVoter };
-                let incarnation = request.incarnation;
-                let member =
-                    Member { id: node, incarnation, suffrage, address: address.as_str().into() };
-                change(control, &Change::Add(member), deadline)?;
-            }
-        }
-        let kind = if voter { "voter" } else { "non-voter" };
-        log::info!(target: STORE, "node with ID {id}, at {address}, joined successfully as {kind}");
-        vars::store::NUM_JOINS.add(1);
-        Ok(())
+            cx.announced.lock().add(&id, cx.now);
+            Step::Done(Ok(()))
+        })
     }
 
-    /// Removes a node for an operator, or because it stops; it may be this one. The process that
-    /// runs now does not add it again (`readmit`). It is no error if the node is not a member.
-    pub fn remove(&self, id: &NodeId, deadline: Instant) -> CallAnswer {
-        let Some(control) = self.control().cloned() else {
-            return CallAnswer::NotLeader { leader: None };
-        };
-        let Some(_turn) = self.changes.try_lock_until(deadline) else {
-            return failed(AdminError::NotReady, &*control);
-        };
-        if !control.is_leader() {
-            return CallAnswer::NotLeader { leader: control.leader() };
+    fn move_member(&self, known: Member, address: &str, deadline: Instant) -> Step<Changed> {
+        log::info!(target: STORE, "node {} has moved from {} to {address}", known.id, known.address);
+        self.change(Change::SetAddress { id: known.id.clone(), address: address.into() }, deadline)
+            .map(self, move |_, moved| moved.map(|()| log_rejoin(&known.id)))
+    }
+
+    /// Adds a node, after removing the member with its id and another incarnation.
+    fn add_incarnation(
+        &self,
+        known: Option<Member>,
+        request: &JoinRequest,
+        voter: bool,
+        deadline: Instant,
+    ) -> Step<Changed> {
+        let (id, address) = (&request.id, &request.address);
+        let add = Change::Add(Member {
+            id: NodeId(id.as_str().into()),
+            incarnation: request.incarnation,
+            suffrage: if voter { Suffrage::Voter } else { Suffrage::NonVoter },
+            address: address.as_str().into(),
+        });
+        let Some(known) = known else { return self.change(add, deadline) };
+        if request.has_log {
+            log::warn!(
+                target: STORE,
+                "two nodes have the id {id}: the one at {address} takes the place of the one at {}. Give one of them an id of its \
+                 own (-node-id)",
+                known.address
+            );
+            let mut displaced = self.displaced.lock();
+            if !displaced.contains(&request.incarnation) {
+                displaced.insert(known.incarnation);
+            }
+        } else {
+            log::info!(target: STORE, "node {id} has lost its data and begins anew");
         }
+        self.remove_member(known.id.clone(), deadline).and_then(self, move |cx, ()| {
+            log_rejoin(&known.id);
+            cx.change(add, deadline)
+        })
+    }
+
+    /// See [`Cluster::remove`](super::Cluster::remove).
+    pub(super) fn remove(&self, id: NodeId, deadline: Instant) -> Step<CallAnswer> {
+        if self.control().is_none() {
+            return Step::Done(self.not_leader());
+        }
+        self.as_leader(deadline, move |cx| cx.tell_and_remove(id, deadline))
+            .map(self, |cx, removed| removed.map_or_else(|it| cx.failed(it), |()| CallAnswer::Done))
+    }
+
+    fn tell_and_remove(&self, id: NodeId, deadline: Instant) -> Step<Changed> {
         log::info!(target: STORE, "received request to remove node {id}");
-        let member = control.configuration().members.into_iter().find(|member| member.id == *id);
-        let untold = member.filter(|member| !self.tell_removed(control.cluster(), member));
-        let outcome = remove_member(&*control, id, deadline);
-        if let Some(member) = untold {
-            self.removals.note_untold(&member);
-        }
-        match outcome {
-            Ok(()) => {
-                log::info!(target: STORE, "node {id} removed successfully");
-                CallAnswer::Done
-            }
-            Err(error) => failed(error, &*control),
-        }
+        let member = self.node().configuration().members.into_iter().find(|it| it.id == id);
+        let untold = member.map_or(Step::Done(None), |member| self.tell_removed(member));
+        untold.then(self, move |cx, untold| {
+            cx.remove_member(id.clone(), deadline).map(cx, move |cx, removed| {
+                if let Some(member) = untold {
+                    cx.removals.note_untold(&member, cx.now);
+                }
+                removed.map(|()| log::info!(target: STORE, "node {id} removed successfully"))
+            })
+        })
     }
 
-    /// Transfers the leadership to a node, or to any voter. Without `wait`, the transfer is only
-    /// started and a failure is not reported. But a target that cannot lead is refused at once.
-    pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {
-        let Some(control) = self.control().cloned() else {
-            return CallAnswer::NotLeader { leader: None };
-        };
-        if !control.is_leader() {
-            return CallAnswer::NotLeader { leader: control.leader() };
+    /// See [`Cluster::step_down`](super::Cluster::step_down).
+    pub(super) fn step_down(&self, target: Option<NodeId>, wait: bool) -> Step<CallAnswer> {
+        if !self.is_leader() {
+            return Step::Done(self.not_leader());
         }
         if let Some(target) = &target {
             if *target == self.settings.node {
-                return refused("cannot step down to the current Leader");
+                return Step::Done(refused("cannot step down to the current Leader"));
             }
-            if !control.configuration().members.iter().any(|member| member.id == *target) {
-                return refused("node not found in cluster");
+            if !self.node().configuration().members.iter().any(|member| member.id == *target) {
+                return Step::Done(refused("node not found in cluster"));
             }
         }
-        let (done_tx, done_rx) = crossbeam_channel::bounded(1);
-        let done = Box::new(move |outcome| {
-            let _ = done_tx.send(outcome);
-        });
-        control.transfer(target, done);
-        if !wait {
-            return CallAnswer::Done;
-        }
-        match done_rx.recv_timeout(TRANSFER_TIME_MAX) {
-            Ok(Ok(_)) => CallAnswer::Done,
-            Ok(Err(error)) => failed(error, &*control),
-            Err(_) => failed(AdminError::Unknown, &*control),
-        }
+        let timeout = if wait { TRANSFER_TIME_MAX } else { Duration::ZERO };
+        transfer(target, timeout).map(self, move |cx, outcome| {
+            match outcome.unwrap_or(Err(AdminError::Unknown)) {
+                Err(error) if wait => cx.failed(error),
+                _ => CallAnswer::Done,
+            }
+        })
+    }
+
+    /// Removes a node. Succeeds if it is not a member.
+    pub(super) fn remove_member(&self, id: NodeId, deadline: Instant) -> Step<Changed> {
+        let mut left = self.node().configuration().members;
+        left.retain(|member| member.id != id);
+        let removal = self.change(Change::Remove(id.clone()), deadline);
+        removal.then(self, move |cx, outcome| match outcome {
+            Err(AdminError::NotMember) => Step::Done(Ok(())),
+            Err(AdminError::LastVoter) => Step::Done(Err(AdminError::Invalid(format!(
+                "need at least one voter in configuration: {}",
+                shown(&left)
+            )))),
+            // A leader that removes itself may step down before it sees the entry committed.
+            Err(error @ (AdminError::Unknown | AdminError::NotLeader)) => {
+                let is_removed = move |cx: &Context| {
+                    let now = cx.node().configuration();
+                    (now.committed && now.members.iter().all(|it| it.id != id)).then_some(())
+                };
+                cx.poll(deadline, is_removed).map(cx, |_, removed| removed.ok_or(error))
+            }
+            outcome => Step::Done(outcome),
+        })
+    }
+
+    /// Makes a change and waits until it is committed. Tries again while another change is running.
+    fn change(&self, change: Change, deadline: Instant) -> Step<Changed> {
+        step::change(change.clone(), deadline).then(self, move |cx, outcome| match outcome {
+            Err(AdminError::NotReady) if cx.now + POLL_INTERVAL < deadline => {
+                pause(POLL_INTERVAL).then(cx, move |cx, ()| cx.change(change, deadline))
+            }
+            outcome => Step::Done(outcome),
+        })
+    }
+
+    /// Waits until the current membership is committed. Before that it may still change back.
+    fn wait_committed(&self, deadline: Instant) -> Step<Changed> {
+        let outcome = |cx: &Context| match cx.is_leader() {
+            true => cx.node().configuration().committed.then_some(Ok(())),
+            false => Some(Err(AdminError::NotLeader)),
+        };
+        self.poll(deadline, outcome).map(self, |_, it| it.unwrap_or(Err(AdminError::NotReady)))
+    }
+
+    fn failed(&self, error: AdminError) -> CallAnswer {
+        let kind = match error {
+            AdminError::NotLeader => return self.not_leader(),
+            AdminError::NotReady => FailureKind::NotReady,
+            AdminError::Unknown => FailureKind::Unknown,
+            AdminError::AlreadyMember
+            | AdminError::NotMember
+            | AdminError::LastVoter
+            | AdminError::Invalid(_)
+            | AdminError::Failed(_) => FailureKind::Refused,
+        };
+        CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
     }
 }
 
@@ -373,96 +423,9 @@ fn check_log_end(request: &JoinRequest, acknowledged: LogId, end: LogId) -> Resu
 
 /// Uses the log text and the counter that the API has for this case. There, a node that moves is
 /// removed and added again.
-fn log_rejoin(id: &str) {
+fn log_rejoin(id: &NodeId) {
     log::info!(target: STORE, "removed node {id} prior to rejoin with changed ID or address");
     vars::store::NUM_REMOVED_BEFORE_JOINS.add(1);
-}
-
-/// Removes a node. Succeeds if it is not a member.
-pub(super) fn remove_member(
-    control: &dyn NodeControl,
-    id: &NodeId,
-    deadline: Instant,
-) -> Result<(), AdminError> {
-    let before = control.configuration().members;
-    match change(control, &Change::Remove(id.clone()), deadline) {
-        Err(AdminError::NotMember) => Ok(()),
-        Err(AdminError::LastVoter) => {
-            let left: Vec<Member> = before.into_iter().filter(|member| member.id != *id).collect();
-            Err(AdminError::Invalid(format!(
-                "need at least one voter in configuration: {}",
-                shown(&left)
-            )))
-        }
-        // A leader that removes itself may step down before it sees that the entry is committed.
-        Err(AdminError::Unknown | AdminError::NotLeader)
-            if wait_until_removed(control, id, deadline) =>
-        {
-            Ok(())
-        }
-        outcome => outcome,
-    }
-}
-
-/// Makes a change and waits until it is committed. Tries again while another change is running.
-fn change(control: &dyn NodeControl, change: &Change, deadline: Instant) -> Result<(), AdminError> {
-    loop {
-        let (done_tx, done_rx) = crossbeam_channel::bounded(1);
-        let done = Box::new(move |outcome| {
-            let _ = done_tx.send(outcome);
-        });
-        control.change(change.clone(), done);
-        match done_rx.recv_deadline(deadline) {
-            Ok(Err(AdminError::NotReady)) if Instant::now() + RETRY_INTERVAL < deadline => {
-                std::thread::sleep(RETRY_INTERVAL);
-            }
-            Ok(outcome) => return outcome.map(drop),
-            Err(_) => return Err(AdminError::Unknown),
-        }
-    }
-}
-
-/// Waits until the current membership is committed. Before that it may still change back.
-fn wait_committed(control: &dyn NodeControl, deadline: Instant) -> Result<(), AdminError> {
-    loop {
-        if !control.is_leader() {
-            return Err(AdminError::NotLeader);
-        }
-        if control.configuration().committed {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            return Err(AdminError::NotReady);
-        }
-        std::thread::sleep(RETRY_INTERVAL);
-    }
-}
-
-fn wait_until_removed(control: &dyn NodeControl, id: &NodeId, deadline: Instant) -> bool {
-    loop {
-        let configuration = control.configuration();
-        if configuration.committed && !configuration.members.iter().any(|member| member.id == *id) {
-            return true;
-        }
-        if Instant::now() >= deadline {
-            return false;
-        }
-        std::thread::sleep(RETRY_INTERVAL);
-    }
-}
-
-fn failed(error: AdminError, control: &dyn NodeControl) -> CallAnswer {
-    let kind = match error {
-        AdminError::NotLeader => return CallAnswer::NotLeader { leader: control.leader() },
-        AdminError::NotReady => FailureKind::NotReady,
-        AdminError::Unknown => FailureKind::Unknown,
-        AdminError::AlreadyMember
-        | AdminError::NotMember
-        | AdminError::LastVoter
-        | AdminError::Invalid(_)
-        | AdminError::Failed(_) => FailureKind::Refused,
-    };
-    CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
 }
 
 /// The host of an address, or the whole text if there is no port.

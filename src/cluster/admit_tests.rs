@@ -1,17 +1,12 @@
 //! Tests of `admit` with a model of the node. It changes its membership at once, or as a test wants
 //! it.
 
-use super::super::testing::{Doors, FakeNode, TempDir, cluster_among, cluster_of};
+use super::super::testing::{Doors, FakeNode, Process, TempDir, cluster_among, cluster_of};
 use super::*;
-use crate::coordinator::Membership as _;
 use crate::net::call::Candidate;
 use raft::{Index, Term};
 use std::sync::Arc;
 use std::time::Duration;
-
-fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(2)
-}
 
 fn request(id: &str, address: &str, incarnation: u64) -> JoinRequest {
     let (id, address) = (id.to_owned(), address.to_owned());
@@ -20,7 +15,7 @@ fn request(id: &str, address: &str, incarnation: u64) -> JoinRequest {
 
 /// A cluster whose leader is `a`, and the nodes that ask to join.
 struct Scene {
-    cluster: Arc<Cluster>,
+    cluster: Process,
     doors: Arc<Doors>,
     node: Arc<FakeNode>,
 }
@@ -28,8 +23,7 @@ struct Scene {
 impl Scene {
     fn new(dir: &TempDir, members: &[(&str, &str, u64)]) -> Scene {
         let (node, doors) = (FakeNode::leading(members), Arc::new(Doors::default()));
-        let cluster =
-            cluster_among(Arc::clone(&doors) as _, "a", dir.path(), Some(Arc::clone(&node)));
+        let cluster = cluster_among(Arc::clone(&doors), "a", dir.path(), Some(Arc::clone(&node)));
         Scene { cluster, doors, node }
     }
 
@@ -37,7 +31,7 @@ impl Scene {
     fn admit(&self, request: &JoinRequest) -> CallAnswer {
         self.doors
             .open(&request.address, NodeInfo { id: request.id.clone(), ..NodeInfo::default() });
-        self.cluster.admit(request, soon())
+        self.cluster.admit(request)
     }
 
     /// The same for a node whose log ends with this entry.
@@ -48,7 +42,7 @@ impl Scene {
             &request.address,
             NodeInfo { id, cluster, term: Term(1), log_end, ..NodeInfo::default() },
         );
-        self.cluster.admit(&JoinRequest { has_log: true, ..request }, soon())
+        self.cluster.admit(&JoinRequest { has_log: true, ..request })
     }
 }
 
@@ -155,7 +149,7 @@ fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_answers() {
             ..NodeInfo::default()
         };
         scene.doors.open(at, member);
-        let same_address = scene.cluster.admit(&request(id, at, 9), soon());
+        let same_address = scene.cluster.admit(&request(id, at, 9));
         assert_eq!(refusal(&same_address), text);
     }
     assert!(scene.node.changes().is_empty());
@@ -245,14 +239,14 @@ fn a_node_that_does_not_answer_at_its_address_is_refused_with_advice() {
     let dir = TempDir::new("admit-elsewhere");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1)]);
     let lost = request("b", "127.0.0.1:2", 2);
-    let answer = scene.cluster.admit(&lost, soon());
+    let answer = scene.cluster.admit(&lost);
     assert!(
         refusal(&answer).starts_with("node b cannot be reached from node a")
             && refusal(&answer).contains("-raft-adv-addr")
     );
     // Every machine calls itself `localhost`.
     scene.doors.open("127.0.0.1:2", NodeInfo { id: "a".to_owned(), ..NodeInfo::default() });
-    let answer = scene.cluster.admit(&lost, soon());
+    let answer = scene.cluster.admit(&lost);
     assert!(
         refusal(&answer).contains("leads to node a") && refusal(&answer).contains("-raft-adv-addr")
     );
@@ -282,7 +276,7 @@ fn a_follower_names_the_leader_and_changes_are_repeated_until_they_succeed() {
     node.set_leader("b");
     for answer in [
         scene.admit(&request("c", "127.0.0.1:3", 3)),
-        cluster.remove(&NodeId("b".into()), soon()),
+        cluster.remove("b"),
         cluster.step_down(None, true),
     ] {
         assert!(
@@ -294,7 +288,7 @@ fn a_follower_names_the_leader_and_changes_are_repeated_until_they_succeed() {
     node.set_refusals(5);
     assert!(matches!(scene.admit(&request("c", "127.0.0.1:3", 3)), CallAnswer::Joined { .. }));
     node.set_refusals(1000);
-    let answer = cluster.remove(&NodeId("b".into()), soon());
+    let answer = cluster.remove("b");
     assert!(
         matches!(&answer, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })),
         "{answer:?}"
@@ -306,15 +300,15 @@ fn removals_have_the_expected_texts() {
     let dir = TempDir::new("admit-remove");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let cluster = &scene.cluster;
-    assert_eq!(cluster.remove(&NodeId("stranger".into()), soon()), CallAnswer::Done);
-    assert_eq!(cluster.remove(&NodeId("b".into()), soon()), CallAnswer::Done);
-    let answer = cluster.remove(&NodeId("a".into()), soon());
+    assert_eq!(cluster.remove("stranger"), CallAnswer::Done);
+    assert_eq!(cluster.remove("b"), CallAnswer::Done);
+    let answer = cluster.remove("a");
     assert_eq!(refusal(&answer), "need at least one voter in configuration: {[]}");
     // A leader that removes itself does not see the result.
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let (node, cluster) = (&scene.node, &scene.cluster);
     node.forget_outcomes();
-    assert_eq!(cluster.remove(&NodeId("a".into()), soon()), CallAnswer::Done);
+    assert_eq!(cluster.remove("a"), CallAnswer::Done);
 }
 
 #[test]
@@ -340,11 +334,7 @@ fn members_learn_their_cluster_and_other_nodes_do_not() {
     let dir = TempDir::new("admit-notify");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let (node, cluster) = (&scene.node, &scene.cluster);
-    let ask = |call: Call| {
-        let (tx, rx) = crossbeam_channel::bounded(1);
-        cluster.answer(call, Box::new(move |answer| tx.send(answer).expect("the test waits")));
-        rx.recv_timeout(Duration::from_secs(5)).expect("an answer")
-    };
+    let ask = |call: Call| cluster.run(|cx| cx.answer(call));
     let candidate = |id: &str, incarnation: u64| {
         let (id, address) = (id.to_owned(), "127.0.0.1:2".to_owned());
         Call::Notify(Candidate {
@@ -362,13 +352,8 @@ fn members_learn_their_cluster_and_other_nodes_do_not() {
     let promise = Call::Promise { founder, cluster: raft::ClusterId(9), membership };
     assert!(refusal(&ask(promise)).contains("belongs to a cluster"));
     let starting = cluster_of("a", dir.path(), None);
-    let (tx, rx) = crossbeam_channel::bounded(1);
-    starting.answer(
-        candidate("b", 2),
-        Box::new(move |answer| tx.send(answer).expect("the test waits")),
-    );
     assert!(matches!(
-        rx.recv(),
-        Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. }))
+        starting.run(|cx| cx.answer(candidate("b", 2))),
+        CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })
     ));
 }

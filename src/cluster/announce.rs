@@ -1,16 +1,18 @@
 //! What a node tells its cluster after a start. A founder tells the others that the cluster is
-//! formed. A member that was started with `-join` announces its address. Both run on their own
-//! threads, while the node already serves requests.
+//! formed. A member that was started with `-join` announces its address. Both run while the node
+//! already serves requests.
 
-use super::ask::{ask_all, refusal_text};
+use super::ask::refusal_text;
 use super::control::NodeControl;
 use super::form::{FormError, Formation};
-use super::join::{JoinError, Joiner, join_through};
-use super::{Cluster, identity};
-use crate::net::call::{Call, CallAnswer, FailureKind};
+use super::identity;
+use super::join::{JoinError, Joiner};
+use super::step::{Context, Step, ask_all, look_up, sleep};
+use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest};
 use crate::node::Origin;
-use raft::{ClusterId, Incarnation, Membership, NodeId};
+use raft::{ClusterId, Incarnation, Member, Membership};
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The timeout of one round in which the founder tells the others, the pause after it, and the
@@ -24,21 +26,18 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause between two rounds of a node that no one has let in.
 const KEEP_ASKING_INTERVAL: Duration = Duration::from_secs(3);
 /// The pause between two checks whether a leader is known.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Cluster {
-    /// Refuses the start if the only node of a cluster is told to join another cluster: it cannot
-    /// take its data there. A `-join` address without another cluster is allowed, because this node
-    /// may be the last one of the cluster that it once joined. Call it before [`Cluster::attach`].
-    /// It waits for the other nodes for at most one second.
-    ///
-    /// # Errors
-    /// `FormError::OnlyNode`: the node is told to join another cluster.
-    pub fn refuse_to_join_elsewhere(
+/// A machine that runs beside the node, with the name of its thread.
+pub(super) type Background = (&'static str, Step<()>);
+
+impl Context<'_> {
+    /// See [`Cluster::refuse_to_join_elsewhere`](super::Cluster::refuse_to_join_elsewhere).
+    pub(crate) fn refuse_to_join_elsewhere(
         &self,
         control: &dyn NodeControl,
         formation: &Formation,
-    ) -> Result<(), FormError> {
+    ) -> Step<Result<(), FormError>> {
         let flags = &self.settings.flags;
         let has_lived = matches!(formation.origin, Origin::Existing);
         if !has_lived
@@ -46,12 +45,10 @@ impl Cluster {
             || flags.join.is_empty()
             || flags.bootstrap_expect > 0
         {
-            return Ok(());
+            return Step::Done(Ok(()));
         }
-        match self.of_other_clusters(control, &flags.join).is_empty() {
-            true => Ok(()),
-            false => Err(FormError::OnlyNode),
-        }
+        self.of_other_clusters(control.cluster(), flags.join.clone())
+            .map(self, |_, others| others.is_empty().then_some(()).ok_or(FormError::OnlyNode))
     }
 
     /// Whether this node is the only member of its cluster.
@@ -61,35 +58,51 @@ impl Cluster {
     }
 
     /// Returns the addresses at which nodes of other clusters answer.
-    fn of_other_clusters(&self, control: &dyn NodeControl, addresses: &[String]) -> Vec<String> {
-        let own = control.cluster();
-        let questions = addresses.iter().map(|address| (address.clone(), Call::Meta)).collect();
-        let answers = ask_all(&*self.ask, questions, FORMED_TIMEOUT);
-        let is_other = |answer| matches!(answer, Ok(CallAnswer::Meta(meta)) if meta.cluster.is_some_and(|cluster| cluster != own));
-        let others = addresses.iter().zip(answers).filter(|(_, answer)| is_other(answer.clone()));
-        others.map(|(address, _)| address.clone()).collect()
+    fn of_other_clusters(&self, own: ClusterId, addresses: Vec<String>) -> Step<Vec<String>> {
+        let calls = addresses.iter().map(|address| (address.clone(), Call::Meta)).collect();
+        ask_all(calls, FORMED_TIMEOUT).map(self, move |_, answers| {
+            let other = |(address, answer)| match answer {
+                Ok(CallAnswer::Meta(meta)) => (meta.cluster? != own).then_some(address),
+                _ => None,
+            };
+            addresses.into_iter().zip(answers).filter_map(other).collect()
+        })
     }
 
-    pub(super) fn announce(&self, formation: &Formation) {
-        if self.source.registry().is_some() && matches!(formation.origin, Origin::Existing) {
+    /// The database is open. Returns the machines that run from now on.
+    pub(crate) fn attach(
+        &self,
+        control: Arc<dyn NodeControl>,
+        formation: &Formation,
+    ) -> Vec<Background> {
+        assert!(self.control.set(control).is_ok(), "a node is attached once");
+        *self.lobby.lock() = None;
+        let looks_up = !self.has_registry && self.settings.flags.disco.is_some();
+        let lookups = looks_up.then(|| ("report", self.retry_lookups(true)));
+        [self.announce(formation), self.reaper(), lookups].into_iter().flatten().collect()
+    }
+
+    fn announce(&self, formation: &Formation) -> Option<Background> {
+        if self.has_registry && matches!(formation.origin, Origin::Existing) {
             log::info!(
                 target: "disco",
                 "preexisting node configuration detected, not registering with discovery service"
             );
         }
         match formation.origin.clone() {
-            Origin::Formed { membership, .. } if membership.members().len() == 1 => {}
+            Origin::Formed { membership, .. } if membership.members().len() == 1 => None,
             Origin::Formed { cluster, membership } => {
-                self.spawn("announce", move |me| me.tell_formed(cluster, &membership));
+                let mut others = membership.members().to_vec();
+                others.retain(|member| member.id != self.settings.node);
+                Some(("announce", self.tell_formed(cluster, membership, others, 1)))
             }
             // A node that removes itself at every stop joins again at every start.
             Origin::Existing
                 if self.settings.looks_for_others() || self.settings.leaves_at_stop =>
             {
-                let Some(incarnation) = self.saved_incarnation() else { return };
-                self.spawn("join", move |me| me.rejoin(incarnation));
+                Some(("join", self.announce_address(self.saved_incarnation()?)))
             }
-            Origin::Existing | Origin::Joined { .. } => {}
+            Origin::Existing | Origin::Joined { .. } => None,
         }
     }
 
@@ -104,20 +117,19 @@ impl Cluster {
         }
     }
 
-    fn tell_formed(&self, cluster: ClusterId, membership: &Membership) {
-        let mut left: Vec<(NodeId, String)> = membership
-            .members()
-            .iter()
-            .filter(|member| member.id != self.settings.node)
-            .map(|member| (member.id.clone(), member.address.to_string()))
-            .collect();
-        for _ in 0..FORMED_ROUNDS {
-            let call = Call::Formed { cluster, membership: membership.clone() };
-            let questions =
-                left.iter().map(|(_, address)| (address.clone(), call.clone())).collect();
-            let answers = ask_all(&*self.ask, questions, FORMED_TIMEOUT);
+    /// Tells the members in `left` that the cluster is formed.
+    fn tell_formed(
+        &self,
+        cluster: ClusterId,
+        membership: Membership,
+        mut left: Vec<Member>,
+        round: usize,
+    ) -> Step<()> {
+        let call = Call::Formed { cluster, membership: membership.clone() };
+        let calls = left.iter().map(|member| (member.address.to_string(), call.clone())).collect();
+        ask_all(calls, FORMED_TIMEOUT).then(self, move |cx, answers| {
             let mut answers = answers.into_iter();
-            left.retain(|(id, _)| match answers.next().expect("every question has its answer") {
+            left.retain(|Member { id, .. }| match answers.next().expect("every call has its answer") {
                 Ok(CallAnswer::Done) => false,
                 Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => true,
                 Ok(other) => {
@@ -126,113 +138,149 @@ impl Cluster {
                 }
                 Err(_) => true,
             });
-            if left.is_empty() || self.cancel.sleep(FORMED_PAUSE) {
-                return;
+            if left.is_empty() || round == FORMED_ROUNDS {
+                return Step::Done(());
             }
+            cx.after(FORMED_PAUSE, move |cx| cx.tell_formed(cluster, membership, left, round + 1))
+        })
+    }
+
+    fn announce_address(&self, incarnation: Incarnation) -> Step<()> {
+        if self.settings.flags.bootstrap_expect == 0 {
+            return self.rejoin(incarnation);
         }
+        self.is_member_here(self.now + LEADER_WAIT_MAX).then(self, move |cx, is_member| {
+            if !is_member {
+                return cx.rejoin(incarnation);
+            }
+            log::info!(target: "cluster-bootstrap", "boot operation marked done");
+            Step::Done(())
+        })
+    }
+
+    /// Waits a while for a leader. Returns whether this node is a member at its current address.
+    fn is_member_here(&self, deadline: Instant) -> Step<bool> {
+        let has_leader = self.node().leader().is_some();
+        if !has_leader && self.now < deadline {
+            return sleep(LEADER_POLL_INTERVAL).then(self, move |cx, ()| match cx.is_cancelled {
+                true => Step::Done(true),
+                false => cx.is_member_here(deadline),
+            });
+        }
+        let here = |member: &Member| {
+            member.id == self.settings.node && *member.address == *self.settings.address
+        };
+        Step::Done(has_leader && self.node().configuration().members.iter().any(here))
     }
 
     /// A member asks to join again. So its leader learns its address, and adds it again if it was
     /// removed. A member does not depend on the answer. A node that was removed hears no leader, so
     /// it keeps asking until it is added.
-    fn rejoin(&self, incarnation: Incarnation) {
-        let control = self.control().expect("the node is attached before it announces itself");
-        let flags = &self.settings.flags;
-        if flags.bootstrap_expect > 0 && self.is_member_here(&**control) {
-            log::info!(target: "cluster-bootstrap", "boot operation marked done");
-            return;
+    fn rejoin(&self, incarnation: Incarnation) -> Step<()> {
+        if self.is_alone(self.node()) {
+            return Step::Done(());
         }
-        if self.is_alone(&**control) {
-            return;
-        }
-        let mut joiner = self.joiner(incarnation, self.others(&**control));
-        joiner.request.has_log = true;
-        for target in self.of_other_clusters(&**control, &joiner.targets) {
+        self.others().then(self, move |cx, targets| {
+            let mut joiner = cx.joiner(incarnation, targets.clone());
+            joiner.request.has_log = true;
+            cx.of_other_clusters(cx.node().cluster(), targets)
+                .then(cx, |cx, strangers| cx.rejoin_without(joiner, &strangers))
+        })
+    }
+
+    fn rejoin_without(&self, mut joiner: Joiner, strangers: &[String]) -> Step<()> {
+        for target in strangers {
             log::error!(
                 target: "cluster-join",
                 "the node at {target} belongs to another cluster than this one, which has data of its own: not joining it"
             );
-            joiner.targets.retain(|other| *other != target);
         }
-        if !joiner.targets.is_empty()
-            && joiner.run(&*self.ask, &self.cancel) == Err(JoinError::Failed)
-        {
-            self.keep_asking(&**control, joiner);
+        joiner.targets.retain(|target| !strangers.contains(target));
+        if joiner.targets.is_empty() {
+            return Step::Done(());
         }
+        let request = joiner.request.clone();
+        joiner.run(self).then(self, |cx, joined| match joined {
+            Err(JoinError::Failed) => KeepAsking { request, logged: String::new() }.round(cx),
+            _ => Step::Done(()),
+        })
     }
 
     /// Where other nodes may be. The members that this node knows are among them, because the list
     /// of `-join` may be as old as the node. The node itself is not, though all nodes may have the
     /// same list.
-    fn others(&self, control: &dyn NodeControl) -> Vec<String> {
-        let mut targets = self.look_up().unwrap_or_else(|error| {
-            log::warn!(target: "cluster-join", "provider lookup failed {error}");
-            Vec::new()
-        });
-        let members = control.configuration().members;
-        targets.extend(members.into_iter().map(|member| member.address.to_string()));
-        let mut seen = HashSet::from([self.settings.address.clone()]);
-        targets.retain(|target| seen.insert(target.clone()));
-        targets
+    fn others(&self) -> Step<Vec<String>> {
+        self.look_up().map(self, |cx, found| {
+            let mut targets = found.unwrap_or_else(|error| {
+                log::warn!(target: "cluster-join", "provider lookup failed {error}");
+                Vec::new()
+            });
+            let members = cx.node().configuration().members;
+            targets.extend(members.into_iter().map(|member| member.address.to_string()));
+            let mut seen = HashSet::from([cx.settings.address.clone()]);
+            targets.retain(|target| seen.insert(target.clone()));
+            targets
+        })
     }
 
-    fn look_up(&self) -> Result<Vec<String>, String> {
-        let found = self.source.targets(&self.cancel);
-        // The leader watches a registry, because only it writes there.
-        if self.source.registry().is_none() {
-            *self.source_error.lock() = found.as_ref().err().cloned();
-        }
-        found
+    fn look_up(&self) -> Step<Result<Vec<String>, String>> {
+        look_up().map(self, |cx, found| {
+            // The leader watches a registry, because only it writes there.
+            if !cx.has_registry {
+                *cx.source_error.lock() = found.as_ref().err().cloned();
+            }
+            found
+        })
     }
 
     /// Tries the source once, and again for as long as it fails, so that the alarm is up to date.
-    pub(super) fn retry_lookups(&self) {
-        let mut is_tried = false;
-        while !self.cancel.sleep(KEEP_ASKING_INTERVAL) {
-            if !std::mem::replace(&mut is_tried, true) || self.discovery_error().is_some() {
-                let _ = self.look_up();
+    fn retry_lookups(&self, is_first: bool) -> Step<()> {
+        self.after(KEEP_ASKING_INTERVAL, move |cx| {
+            let is_due = is_first || cx.source_error.lock().is_some();
+            match is_due {
+                true => cx.look_up().then(cx, |cx, _| cx.retry_lookups(false)),
+                false => cx.retry_lookups(false),
             }
-        }
+        })
+    }
+}
+
+/// A member that asks until it is added, hears a leader, or hears that an operator has removed it.
+struct KeepAsking {
+    request: JoinRequest,
+    /// The failures of the last round. Only changes are logged.
+    logged: String,
+}
+
+impl KeepAsking {
+    fn round(self, cx: &Context) -> Step<()> {
+        cx.after(KEEP_ASKING_INTERVAL, |cx| {
+            if cx.node().leader().is_some() || cx.removals.has_own() {
+                return Step::Done(());
+            }
+            cx.others().then(cx, |cx, targets| self.ask(cx, targets, Vec::new()))
+        })
     }
 
-    /// Asks until this node is added, hears a leader, or hears that an operator has removed it.
-    /// Logs only changes.
-    fn keep_asking(&self, control: &dyn NodeControl, mut joiner: Joiner) {
-        let mut told = String::new();
-        while !self.cancel.sleep(KEEP_ASKING_INTERVAL)
-            && control.leader().is_none()
-            && !self.removals.has_own()
-        {
-            joiner.targets = self.others(control);
-            let mut failures = Vec::new();
-            for target in &joiner.targets {
-                match join_through(&*self.ask, target, &joiner.request) {
-                    Ok((_, address)) => {
-                        log::info!(target: "cluster-join", "successfully joined cluster at {address}");
-                        return;
-                    }
-                    Err(why) => failures.push(format!("{target}: {why}")),
-                }
-            }
+    /// Asks the first target that has not failed in this round.
+    fn ask(mut self, cx: &Context, targets: Vec<String>, mut failures: Vec<String>) -> Step<()> {
+        let Some(target) = targets.get(failures.len()).cloned() else {
             let line = failures.join("; ");
-            if line != told {
+            if line != self.logged {
                 log::warn!(target: "cluster-join", "this node hears no leader and goes on asking to be let in ({line})");
-                told = line;
+                self.logged = line;
             }
-        }
-    }
-
-    /// Waits a while for a leader. Returns whether this node is a member at its current address.
-    fn is_member_here(&self, control: &dyn NodeControl) -> bool {
-        let until = Instant::now() + LEADER_WAIT_MAX;
-        while control.leader().is_none() && Instant::now() < until {
-            if self.cancel.sleep(LOOK_INTERVAL) {
-                return true;
-            }
-        }
-        let here = |member: &raft::Member| {
-            member.id == self.settings.node && *member.address == *self.settings.address
+            return self.round(cx);
         };
-        control.leader().is_some() && control.configuration().members.iter().any(here)
+        cx.join_through(&target, &self.request).then(cx, move |cx, joined| match joined {
+            Ok((_, address)) => {
+                log::info!(target: "cluster-join", "successfully joined cluster at {address}");
+                Step::Done(())
+            }
+            Err(why) => {
+                failures.push(format!("{target}: {why}"));
+                self.ask(cx, targets, failures)
+            }
+        })
     }
 }

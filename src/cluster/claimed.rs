@@ -11,8 +11,9 @@
 //! A node does not give up its cluster for a claim if the cluster has other members or is old. In
 //! that case, perhaps someone has switched on a machine of a long forgotten cluster.
 
-use super::Cluster;
 use super::control::NodeControl;
+use super::state::ClusterState;
+use super::step::{Context, Step};
 use crate::net::Claimant;
 use crate::net::call::{Call, CallAnswer};
 use crate::sys::durable;
@@ -80,28 +81,26 @@ pub fn why_barred(node: &str, data_dir: &Path, claim: &Claimant) -> String {
     )
 }
 
-impl Cluster {
-    /// Sets what happens when another cluster has a valid claim to this node: the node is to
-    /// restart.
-    pub fn when_claimed(&self, act: impl Fn() + Send + Sync + 'static) {
+impl ClusterState {
+    /// See [`Cluster::when_claimed`](super::Cluster::when_claimed).
+    pub(crate) fn when_claimed(&self, act: impl Fn() + Send + Sync + 'static) {
         let _ = self.claimed.set(Box::new(act));
     }
+}
 
-    /// A node of another cluster has looked for this node as its own member. Does not wait.
-    pub(super) fn on_claim(&self, claim: Claimant) {
-        let Some(control) = self.control() else { return };
-        if !self.may_give_up_cluster(&**control)
+impl Context<'_> {
+    /// A node of another cluster has looked for this node as its own member.
+    pub(crate) fn on_claim(&self, claim: Claimant) -> Step<()> {
+        if !self.control().is_some_and(|control| self.may_give_up_cluster(control))
             || self.is_checking_claim.swap(true, Ordering::AcqRel)
         {
-            return;
+            return Step::Done(());
         }
-        let me = self.me.upgrade().expect("a cluster is only ever made shared");
-        let weigh = move || {
-            let is_taken = me.check_claim(&claim);
-            me.is_checking_claim.store(is_taken, Ordering::Release);
-            CallAnswer::Done
-        };
-        self.admin_threads.run(Box::new(|_| ()), weigh);
+        self.ask(&claim.address, Call::Meta, CONFIRM_TIMEOUT).map(self, move |cx, answer| {
+            let is_confirmed = matches!(answer, Ok(CallAnswer::Meta(meta))
+                if *meta.id == *claim.by.0 && meta.cluster == Some(claim.cluster));
+            cx.is_checking_claim.store(is_confirmed && cx.accept_claim(&claim), Ordering::Release);
+        })
     }
 
     fn may_give_up_cluster(&self, control: &dyn NodeControl) -> bool {
@@ -109,14 +108,8 @@ impl Cluster {
     }
 
     /// Returns whether this node will restart.
-    fn check_claim(&self, claim: &Claimant) -> bool {
-        let is_confirmed = match self.ask.ask(&claim.address, Call::Meta, CONFIRM_TIMEOUT) {
-            Ok(CallAnswer::Meta(meta)) => {
-                *meta.id == *claim.by.0 && meta.cluster == Some(claim.cluster)
-            }
-            _ => false,
-        };
-        let Some(control) = self.control().filter(|_| is_confirmed) else { return false };
+    fn accept_claim(&self, claim: &Claimant) -> bool {
+        let control = self.node();
         let Claimant { cluster, by, address } = claim;
         log::error!(
             target: "cluster",
@@ -142,7 +135,6 @@ mod tests {
     use crate::net::call::NodeInfo;
     use std::sync::Arc;
     use std::sync::atomic::AtomicUsize;
-    use std::time::Instant;
 
     fn claim() -> Claimant {
         Claimant {
@@ -202,14 +194,10 @@ mod tests {
             let cluster = cluster_among(doors, "a", dir.path(), Some(node));
             let count = Arc::new(AtomicUsize::new(0));
             let counted = Arc::clone(&count);
-            cluster.when_claimed(move || {
+            cluster.state().when_claimed(move || {
                 counted.fetch_add(1, Ordering::Relaxed);
             });
-            cluster.on_claim(claim());
-            let until = Instant::now() + Duration::from_secs(10);
-            while cluster.admin_threads.is_busy() && Instant::now() < until {
-                std::thread::yield_now();
-            }
+            cluster.run(|cx| cx.on_claim(claim()));
             assert_eq!(
                 count.load(Ordering::Relaxed),
                 usize::from(is_given_up),

@@ -1,43 +1,21 @@
 //! Finds the cluster of a node before its log is created, because a log belongs to one cluster for
 //! ever.
 //!
-//! This runs on the main thread, after the listeners have started and before the database is
-//! opened. It may take long; HTTP requests and other nodes are answered meanwhile. It does not use
-//! the log or the database.
+//! This runs after the listeners have started and before the database is opened. It may take long;
+//! HTTP requests and other nodes are answered meanwhile. It does not use the log or the database.
 
-use super::ask::{ask_all, refusal_text};
+use super::ClusterSettings;
+use super::bootstrap::Bootstrap;
 use super::identity::{self, ClusterPlan, FormingRecord, Identity, IdentityError};
-use super::join::{JOIN_TIMEOUT, JoinError, Joiner, join_failure_text, join_through, list};
-use super::lobby::{Attempt, Lobby, Promise};
-use super::probe::first_that_serves_http;
-use super::{Cluster, ClusterSettings};
-use crate::net::call::{Call, CallAnswer, Candidate, FailureKind, JoinRequest};
+use super::join::{JoinError, Joiner};
+use super::lobby::Lobby;
+use super::step::{Context, Step, check, look_up, probe, random};
+use crate::net::call::{Candidate, JoinRequest};
 use crate::node::Origin;
-use crate::sys::cancel::Cancel;
-use crate::sys::random;
 use raft::{ClusterId, Incarnation, Member, Membership, MembershipError, NodeId, Suffrage};
 use std::fmt;
 use std::io;
-use std::time::{Duration, Instant};
 
-/// The timeout of the calls in one pass. It is short, so that a dead target does not delay the
-/// passes.
-const ASK_TIMEOUT: Duration = JOIN_TIMEOUT;
-/// The shortest time between two passes. A random time of up to the same length is added. A change
-/// ends the wait early.
-const PASS_INTERVAL_MS: u64 = if cfg!(test) { 20 } else { 1000 };
-/// A founder that does not answer for this long is given up (`Lobby::refuse`). This is longer than
-/// a machine needs to restart.
-const FOUNDER_PATIENCE: Duration =
-    if cfg!(test) { Duration::from_millis(300) } else { Duration::from_secs(45) };
-/// The shortest pause after a failed attempt to form a cluster, so that other nodes can try. A
-/// random time of up to the same length is added.
-const BACK_OFF_MS: u64 = if cfg!(test) { 10 } else { 100 };
-
-/// Longer than any process runs: a hundred years.
-const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-
-const BOOTSTRAP: &str = "cluster-bootstrap";
 const PROCESS: &str = "rqlited";
 
 /// The cluster that a node belongs to.
@@ -95,114 +73,106 @@ impl From<IdentityError> for FormError {
     }
 }
 
-impl Cluster {
-    /// Finds the cluster of a node without a log, or forms one together with other nodes. `exists`:
-    /// the node already has a log and needs none of this.
-    ///
-    /// # Errors
-    /// See [`FormError`]. Nothing was created except the identity of the node.
-    pub fn form(&self, exists: bool) -> Result<Formation, FormError> {
+/// The result of the machines that find a cluster.
+pub(super) type Formed = Result<Formation, FormError>;
+
+impl Context<'_> {
+    /// See [`Cluster::form`](super::Cluster::form).
+    pub(super) fn form(&self, exists: bool) -> Step<Formed> {
         let settings = &self.settings;
         if exists {
             // Check only the id: the directory of another node must not be opened.
-            let known = identity::read(&settings.data_dir, &settings.node)?;
+            let known = check!(identity::read(&settings.data_dir, &settings.node));
             let incarnation = known.as_ref().map(|known| known.incarnation);
             // The process may have ended after all nodes had promised and before the membership was
             // in the log.
             let founding = known.and_then(|known| known.forming.founding);
-            return Ok(Formation {
-                origin: founding.map_or(Origin::Existing, formed),
-                incarnation,
-            });
+            let origin = founding.map_or(Origin::Existing, formed);
+            return Step::Done(Ok(Formation { origin, incarnation }));
         }
         if !settings.looks_for_others() {
             return match settings.flags.non_voter {
-                true => Err(FormError::NonVoterAlone),
+                true => Step::Done(Err(FormError::NonVoterAlone)),
                 false => self.found_alone(),
             };
         }
-        if let Some(registry) = self.source.registry() {
-            return self.register(registry);
+        if self.has_registry {
+            return self.register();
         }
-        let identity = identity::prepare(&settings.data_dir, &settings.node)?;
-        let incarnation = Some(identity.incarnation);
+        let identity = check!(identity::prepare(&settings.data_dir, &settings.node));
         // A node that was creating a cluster of its own, has no log yet, and is now told to join
         // others, joins them.
         let holds = |plan: &ClusterPlan| {
             settings.flags.bootstrap_expect > 0 || plan.membership.members().len() > 1
         };
         if let Some(plan) = identity.forming.founding.clone().filter(holds) {
-            return Ok(Formation { origin: formed(plan), incarnation });
+            let incarnation = Some(identity.incarnation);
+            return Step::Done(Ok(Formation { origin: formed(plan), incarnation }));
         }
-        if !settings.flags.join.is_empty() {
-            log::info!(target: PROCESS, "checking that supplied join addresses don't serve HTTP(S)");
-            if let Some(address) = first_that_serves_http(&self.ask, &settings.flags.join) {
-                return Err(FormError::ServesHttp(address));
-            }
+        if settings.flags.join.is_empty() {
+            return self.find_others(&identity);
         }
-        self.open_lobby(&identity);
-        let origin = if settings.flags.disco.is_none() && settings.flags.bootstrap_expect == 0 {
-            let joiner = self.joiner(identity.incarnation, settings.flags.join.clone());
-            let cluster = joiner.run(&*self.ask, &self.cancel).map_err(FormError::Join)?;
-            Origin::Joined { cluster }
-        } else {
-            Boot {
-                cluster: self,
-                incarnation: identity.incarnation,
-                told: String::new(),
-                founder_silent_since: None,
-                lookup_failure: String::new(),
-            }
-            .run()?
-        };
-        Ok(Formation { origin, incarnation })
+        log::info!(target: PROCESS, "checking that supplied join addresses don't serve HTTP(S)");
+        probe(settings.flags.join.clone()).then(self, move |cx, serves_http| match serves_http {
+            Some(address) => Step::Done(Err(FormError::ServesHttp(address))),
+            None => cx.find_others(&identity),
+        })
+    }
+
+    fn find_others(&self, identity: &Identity) -> Step<Formed> {
+        self.open_lobby(identity);
+        let flags = &self.settings.flags;
+        match flags.disco.is_none() && flags.bootstrap_expect == 0 {
+            true => self.join(self.joiner(identity.incarnation, flags.join.clone())),
+            false => Bootstrap::run(self, identity.incarnation),
+        }
+    }
+
+    pub(super) fn join(&self, joiner: Joiner) -> Step<Formed> {
+        let incarnation = Some(joiner.request.incarnation);
+        joiner.run(self).map(self, move |_, joined| {
+            let cluster = joined.map_err(FormError::Join)?;
+            Ok(Formation { origin: Origin::Joined { cluster }, incarnation })
+        })
     }
 
     /// Creates a cluster with this node as its only member. The decision is saved before the log is
     /// created, because an empty log does not show whether its node has created the cluster or
     /// joined it.
-    pub(super) fn found_alone(&self) -> Result<Formation, FormError> {
-        let settings = &self.settings;
-        let mut identity = identity::draft(&settings.data_dir, &settings.node)?;
-        let incarnation = identity.incarnation;
-        let plan = match &identity.forming.founding {
-            Some(plan) => plan.clone(),
-            None => {
-                let (id, address) = (settings.node.clone(), settings.address.as_str().into());
-                let me = Member { id, incarnation, suffrage: Suffrage::Voter, address };
-                let membership = Membership::new(vec![me]).map_err(FormError::Membership)?;
-                ClusterPlan {
-                    cluster: ClusterId(random::u128().map_err(FormError::Random)?),
-                    membership,
+    pub(super) fn found_alone(&self) -> Step<Formed> {
+        random().map(self, |cx, drawn| {
+            let settings = &cx.settings;
+            let mut identity = identity::draft(&settings.data_dir, &settings.node)?;
+            let incarnation = identity.incarnation;
+            let plan = match &identity.forming.founding {
+                Some(plan) => plan.clone(),
+                None => {
+                    let (id, address) = (settings.node.clone(), settings.address.as_str().into());
+                    let me = Member { id, incarnation, suffrage: Suffrage::Voter, address };
+                    let membership = Membership::new(vec![me]).map_err(FormError::Membership)?;
+                    let cluster = ClusterId(drawn.map_err(FormError::Random)?);
+                    ClusterPlan { cluster, membership }
                 }
-            }
-        };
-        identity.forming =
-            FormingRecord { founding: Some(plan.clone()), ..FormingRecord::default() };
-        identity::write(&settings.data_dir, &identity)?;
-        Ok(Formation { origin: formed(plan), incarnation: Some(incarnation) })
+            };
+            identity.forming =
+                FormingRecord { founding: Some(plan.clone()), ..FormingRecord::default() };
+            identity::write(&settings.data_dir, &identity)?;
+            Ok(Formation { origin: formed(plan), incarnation: Some(incarnation) })
+        })
     }
 
-    /// Joins the cluster that has a member at `address`, however long that takes. For a node
-    /// without a log.
-    ///
-    /// # Errors
-    /// See [`FormError`].
-    pub fn join_at(&self, address: &str) -> Result<Formation, FormError> {
-        let identity = identity::prepare(&self.settings.data_dir, &self.settings.node)?;
+    /// See [`Cluster::join_at`](super::Cluster::join_at).
+    pub(super) fn join_at(&self, address: String) -> Step<Formed> {
+        let identity = check!(identity::prepare(&self.settings.data_dir, &self.settings.node));
         self.open_lobby(&identity);
-        self.lobby.lock().as_mut().expect("it was just opened").begin_joining();
+        self.with_lobby(Lobby::begin_joining);
         // The address is enough, but its node may be gone by now.
-        let targets = self.source.targets(&self.cancel).unwrap_or_default();
-        let mut joiner = self.joiner(identity.incarnation, targets);
-        if !joiner.targets.iter().any(|target| target == address) {
-            joiner.targets.push(address.to_owned());
-        }
-        joiner.attempts = usize::MAX;
-        let cluster = joiner.run(&*self.ask, &self.cancel).map_err(FormError::Join)?;
-        Ok(Formation {
-            origin: Origin::Joined { cluster },
-            incarnation: Some(identity.incarnation),
+        look_up().then(self, move |cx, targets| {
+            let mut joiner = cx.joiner(identity.incarnation, targets.unwrap_or_default());
+            if !joiner.targets.contains(&address) {
+                joiner.targets.push(address);
+            }
+            cx.join(Joiner { attempts: usize::MAX, ..joiner })
         })
     }
 
@@ -255,303 +225,8 @@ impl ClusterSettings {
     }
 }
 
-/// A node that waits for a cluster to be formed. `lobby` has the rules. A read replica waits here
-/// too, until there is a cluster that it can join.
-struct Boot<'a> {
-    cluster: &'a Cluster,
-    incarnation: Incarnation,
-    /// The last log line about notifications, so that it is not repeated in every pass.
-    told: String,
-    /// Since when the founder that this node has promised to does not answer.
-    founder_silent_since: Option<Instant>,
-    /// The last log line about a failed lookup.
-    lookup_failure: String,
-}
-
 fn formed(plan: ClusterPlan) -> Origin {
     Origin::Formed { cluster: plan.cluster, membership: plan.membership }
-}
-
-/// The result of a pass.
-enum Pass {
-    Found(Origin),
-    /// No cluster yet.
-    Again,
-    /// An attempt to form a cluster has failed. Let other nodes try.
-    BackOff,
-}
-
-impl Boot<'_> {
-    fn run(mut self) -> Result<Origin, FormError> {
-        // A read replica can do nothing but wait, so it has no time limit.
-        let limit = match self.is_voter() {
-            true => self.cluster.settings.flags.bootstrap_timeout,
-            false => FOR_EVER,
-        };
-        let until = Instant::now() + limit;
-        loop {
-            if self.cancel().is_cancelled() {
-                return Err(FormError::BootCancelled);
-            }
-            if Instant::now() >= until {
-                return Err(FormError::BootTimeout);
-            }
-            let chance = random::u64().map_err(FormError::Random)?;
-            match self.pass()? {
-                Pass::Found(origin) => return Ok(origin),
-                Pass::Again => {
-                    let wait = Duration::from_millis(PASS_INTERVAL_MS + chance % PASS_INTERVAL_MS);
-                    self.wait(until.min(Instant::now() + wait));
-                }
-                Pass::BackOff => {
-                    let _ = self
-                        .cancel()
-                        .sleep(Duration::from_millis(BACK_OFF_MS + chance % BACK_OFF_MS));
-                }
-            }
-        }
-    }
-
-    fn cancel(&self) -> &Cancel {
-        &self.cluster.cancel
-    }
-
-    fn is_voter(&self) -> bool {
-        !self.cluster.settings.flags.non_voter
-    }
-
-    /// Looks up where other nodes may be.
-    fn targets(&mut self) -> Vec<String> {
-        let found = self.cluster.source.targets(self.cancel());
-        let (targets, failure) = match found {
-            Ok(targets) => (targets, String::new()),
-            Err(error) => (Vec::new(), format!("provider lookup failed {error}")),
-        };
-        if !failure.is_empty() && failure != self.lookup_failure && !self.cancel().is_cancelled() {
-            log::warn!(target: BOOTSTRAP, "{failure}");
-        }
-        self.lookup_failure = failure;
-        targets
-    }
-
-    /// Waits until `until`, or until a cluster is formed with this node, or until enough other
-    /// nodes are known.
-    fn wait(&self, until: Instant) {
-        let mut lobby = self.cluster.lobby.lock();
-        loop {
-            let now_ms = self.cluster.now_ms();
-            let lobby_ref = lobby.as_ref().expect("the lobby is open while the node waits");
-            if lobby_ref.formed_cluster().is_some()
-                || lobby_ref.may_start_forming(now_ms)
-                || self.cancel().is_cancelled()
-            {
-                return;
-            }
-            if self.cluster.lobby_changed.wait_until(&mut lobby, until).timed_out() {
-                return;
-            }
-        }
-    }
-
-    fn with_lobby<T>(&self, act: impl FnOnce(&mut Lobby) -> T) -> T {
-        act(self.cluster.lobby.lock().as_mut().expect("the lobby is open while the node waits"))
-    }
-
-    /// Notifies all targets and asks them for their clusters. Then joins an existing cluster, or
-    /// tries to form one.
-    fn pass(&mut self) -> Result<Pass, FormError> {
-        if let Some(cluster) = self.with_lobby(|lobby| lobby.formed_cluster()) {
-            return Ok(Pass::Found(Origin::Joined { cluster }));
-        }
-        let existing = self.tell_and_ask();
-        if let Some(cluster) = self.with_lobby(|lobby| lobby.formed_cluster()) {
-            return Ok(Pass::Found(Origin::Joined { cluster }));
-        }
-        if !existing.is_empty() {
-            let targets: Vec<String> = existing.iter().map(|(target, _)| target.clone()).collect();
-            if let Some(cluster) = self.join_existing(&targets) {
-                return Ok(Pass::Found(Origin::Joined { cluster }));
-            }
-            // This node refuses all of these clusters, and none of them lets it in. They may never
-            // work, so they must not prevent a new cluster.
-            if !existing.iter().all(|(_, cluster)| self.with_lobby(|lobby| lobby.refuses(*cluster)))
-            {
-                return Ok(Pass::Again);
-            }
-        }
-        let drawn = ClusterId(random::u128().map_err(FormError::Random)?);
-        let now_ms = self.cluster.now_ms();
-        match self.with_lobby(|lobby| lobby.start_forming(drawn, now_ms)) {
-            Some(attempt) => Ok(self.attempt(&attempt)),
-            None => Ok(Pass::Again),
-        }
-    }
-
-    /// Tells all other nodes that this node waits, and asks which of them belong to a cluster.
-    /// Returns their addresses and clusters.
-    fn tell_and_ask(&mut self) -> Vec<(String, ClusterId)> {
-        let targets = &self.targets();
-        let notification = self.with_lobby(|lobby| lobby.notification());
-        // A read replica takes no part in forming a cluster.
-        let told = if self.is_voter() { notification.addresses(targets) } else { Vec::new() };
-        let mut questions: Vec<(String, Call)> = told
-            .iter()
-            .map(|address| (address.clone(), Call::Notify(notification.me.clone())))
-            .collect();
-        questions.extend(targets.iter().map(|address| (address.clone(), Call::Meta)));
-        let mut answers = ask_all(&*self.cluster.ask, questions, ASK_TIMEOUT).into_iter();
-
-        let mut failures = Vec::new();
-        for address in &told {
-            let answer = match answers.next().expect("every question has its answer") {
-                Ok(answer) => answer,
-                Err(error) => {
-                    failures.push((address, error.into_text()));
-                    continue;
-                }
-            };
-            self.with_lobby(|lobby| lobby.on_notify_answer(&notification, address, &answer));
-            match answer {
-                CallAnswer::Done | CallAnswer::Joined { .. } => {}
-                // The node was notified. It is busy with forming a cluster.
-                CallAnswer::Failed(failure) if failure.kind == FailureKind::NotReady => {}
-                other => failures.push((address, refusal_text(&other))),
-            }
-        }
-        let unheard =
-            |promise: &&Promise| failures.iter().any(|(told, _)| **told == promise.founder.address);
-        let waited_for = notification.promise.as_ref().filter(unheard);
-        self.watch_founder(waited_for);
-        if let Some(promise) = waited_for {
-            let file = self.cluster.settings.data_dir.join(identity::IDENTITY_FILE);
-            let (id, address) = (&promise.founder.id, &promise.founder.address);
-            failures.push((
-                address_of(&told, address),
-                format!(
-                    "this node has promised node {id} to be a member of its cluster and waits to hear what came of it. If node {id} \
-                     is gone for good, this node goes on when so many of that cluster's nodes wait in vain that it can never come about; \
-                     where they do not, stop them all and delete {} on each",
-                    file.display()
-                ),
-            ));
-        }
-        self.log_told(&told, &failures);
-        let belongs = |answer: Result<CallAnswer, _>| match answer {
-            Ok(CallAnswer::Meta(meta)) => meta.cluster,
-            _ => None,
-        };
-        let others =
-            targets.iter().zip(answers).filter(|(target, _)| **target != notification.me.address);
-        others.filter_map(|(target, answer)| Some((target.clone(), belongs(answer)?))).collect()
-    }
-
-    /// `silent` is the promise whose founder did not answer in this pass.
-    fn watch_founder(&mut self, silent: Option<&Promise>) {
-        let Some(promise) = silent else {
-            self.founder_silent_since = None;
-            return;
-        };
-        let since = *self.founder_silent_since.get_or_insert_with(Instant::now);
-        let patience = FOUNDER_PATIENCE.min(self.cluster.settings.flags.bootstrap_timeout / 2);
-        if since.elapsed() < patience {
-            return;
-        }
-        for cluster in self.with_lobby(Lobby::refuse) {
-            log::warn!(
-                target: BOOTSTRAP,
-                "node {} does not answer since {}: this node takes no part in the cluster {cluster} any more that it was to form",
-                promise.founder.id, crate::text::duration::format(since.elapsed())
-            );
-        }
-    }
-
-    fn log_told(&mut self, told: &[String], failures: &[(&String, String)]) {
-        let line = match failures {
-            [] => format!("succeeded notifying all targets: {}", list(told)),
-            failures => {
-                let each = |(address, why): &(&String, String)| {
-                    format!("failed to notify node at {address}: {why}, will retry")
-                };
-                let each: Vec<String> = failures.iter().map(each).collect();
-                format!("failed to notify all targets: {} ({})", list(told), each.join("; "))
-            }
-        };
-        if line != self.told && !told.is_empty() {
-            log::info!(target: BOOTSTRAP, "{line}");
-            self.told = line;
-        }
-    }
-
-    fn join_existing(&self, targets: &[String]) -> Option<ClusterId> {
-        if !self.with_lobby(Lobby::begin_joining) {
-            return None;
-        }
-        let request = self.cluster.settings.join_request(self.incarnation);
-        for target in targets {
-            match join_through(&*self.cluster.ask, target, &request) {
-                Ok((cluster, _)) => {
-                    let role = if self.is_voter() { "VOTER" } else { "NON_VOTER" };
-                    log::info!(target: BOOTSTRAP, "succeeded directly joining cluster via node at {target} as {role}");
-                    return Some(cluster);
-                }
-                Err(why) => {
-                    log::warn!(target: BOOTSTRAP, "{}", join_failure_text(&*self.cluster.ask, target, &why))
-                }
-            }
-        }
-        self.with_lobby(Lobby::end_joining);
-        None
-    }
-
-    /// Asks the other nodes for their promises.
-    fn attempt(&self, attempt: &Attempt) -> Pass {
-        let me = &self.cluster.settings.node;
-        log::info!(
-            target: BOOTSTRAP,
-            "reached expected bootstrap count of {}, starting cluster bootstrap",
-            attempt.members.len()
-        );
-        let give_up = |why: String| {
-            self.with_lobby(|lobby| lobby.abandon(attempt));
-            log::warn!(target: BOOTSTRAP, "cluster bootstrap failed: {why}");
-            Pass::BackOff
-        };
-        let membership = match attempt.membership() {
-            Ok(membership) => membership,
-            Err(error) => return give_up(error.to_string()),
-        };
-        let others: Vec<&Candidate> =
-            attempt.members.iter().filter(|member| *member.id != *me.0).collect();
-        let call = Call::Promise {
-            founder: me.clone(),
-            cluster: attempt.cluster,
-            membership: membership.clone(),
-        };
-        let questions = others.iter().map(|other| (other.address.clone(), call.clone())).collect();
-        for (other, answer) in
-            others.iter().zip(ask_all(&*self.cluster.ask, questions, ASK_TIMEOUT))
-        {
-            match answer {
-                Ok(CallAnswer::Done) => {}
-                Ok(refusal) => {
-                    return give_up(format!("node {}: {}", other.id, refusal_text(&refusal)));
-                }
-                Err(error) => return give_up(format!("node {}: {}", other.id, error.into_text())),
-            }
-        }
-        if !self.with_lobby(|lobby| lobby.decide(attempt)) {
-            return give_up("another node forms a cluster".to_owned());
-        }
-        let servers: Vec<String> =
-            attempt.members.iter().map(|m| format!("{} at {}", m.id, m.address)).collect();
-        log::info!(target: BOOTSTRAP, "cluster bootstrap successful, servers: {}", list(&servers));
-        Pass::Found(Origin::Formed { cluster: attempt.cluster, membership })
-    }
-}
-
-/// The text in the list that equals `address`.
-fn address_of<'a>(told: &'a [String], address: &str) -> &'a String {
-    told.iter().find(|told| *told == address).expect("whoever is asked stands in the list")
 }
 
 /// Whether a node is a member in this incarnation.

@@ -1,12 +1,9 @@
 //! Asks to join a cluster: every address in turn, and the leaders that they name, for a number of
 //! rounds.
-//!
-//! A new node runs this on the main thread; a member that only announces itself runs it on its own
-//! thread. It blocks, and ends soon after it is cancelled.
 
-use super::ask::{Ask, refusal_text};
+use super::ask::refusal_text;
+use super::step::{Context, Step, sleep};
 use crate::net::call::{Call, CallAnswer, JoinRequest, UNAUTHORIZED};
-use crate::sys::cancel::Cancel;
 use raft::ClusterId;
 use std::fmt;
 use std::time::Duration;
@@ -51,82 +48,86 @@ pub struct Joiner {
     pub interval: Duration,
 }
 
+type Joined = Result<ClusterId, JoinError>;
+
 impl Joiner {
     /// Joins through the first target that lets this node in.
-    ///
-    /// # Errors
-    /// See [`JoinError`].
-    pub fn run(&self, ask: &dyn Ask, cancel: &Cancel) -> Result<ClusterId, JoinError> {
+    pub fn run(self, cx: &Context) -> Step<Joined> {
         if self.request.id.is_empty() {
-            return Err(JoinError::NodeRequired);
+            return Step::Done(Err(JoinError::NodeRequired));
         }
-        for round in 1..=self.attempts {
-            if let Some(cluster) = self.round(ask, cancel)? {
-                return Ok(cluster);
-            }
-            if round < self.attempts {
-                log::info!(
-                    target: TARGET,
-                    "failed to join cluster at {}, sleeping {} before retry",
-                    list(&self.targets), crate::text::duration::format(self.interval)
-                );
-                if cancel.sleep(self.interval) {
-                    return Err(JoinError::Cancelled);
-                }
-            }
-        }
-        log::error!(
-            target: TARGET,
-            "failed to join cluster at {}, after {} attempt(s)",
-            list(&self.targets), self.attempts
-        );
-        Err(JoinError::Failed)
+        self.ask_target(cx, 1, 0)
     }
 
-    /// Asks every target once, in order.
-    fn round(&self, ask: &dyn Ask, cancel: &Cancel) -> Result<Option<ClusterId>, JoinError> {
-        for target in &self.targets {
-            if cancel.is_cancelled() {
-                return Err(JoinError::Cancelled);
-            }
-            match join_through(ask, target, &self.request) {
-                Ok((cluster, address)) => {
-                    log::info!(target: TARGET, "successfully joined cluster at {address}");
-                    return Ok(Some(cluster));
-                }
-                Err(why) => log::warn!(target: TARGET, "{}", join_failure_text(ask, target, &why)),
-            }
+    fn ask_target(self, cx: &Context, round: usize, index: usize) -> Step<Joined> {
+        let Some(target) = self.targets.get(index).filter(|_| round <= self.attempts) else {
+            return self.end_round(cx, round);
+        };
+        if cx.is_cancelled {
+            return Step::Done(Err(JoinError::Cancelled));
         }
-        Ok(None)
+        cx.join_through(target, &self.request).then(cx, move |cx, joined| match joined {
+            Ok((cluster, address)) => {
+                log::info!(target: TARGET, "successfully joined cluster at {address}");
+                Step::Done(Ok(cluster))
+            }
+            Err(why) => {
+                log::warn!(target: TARGET, "{}", join_failure_text(cx, &self.targets[index], &why));
+                self.ask_target(cx, round, index + 1)
+            }
+        })
+    }
+
+    fn end_round(self, cx: &Context, round: usize) -> Step<Joined> {
+        if round >= self.attempts {
+            log::error!(
+                target: TARGET,
+                "failed to join cluster at {}, after {} attempt(s)",
+                list(&self.targets), self.attempts
+            );
+            return Step::Done(Err(JoinError::Failed));
+        }
+        log::info!(
+            target: TARGET,
+            "failed to join cluster at {}, sleeping {} before retry",
+            list(&self.targets), crate::text::duration::format(self.interval)
+        );
+        sleep(self.interval).then(cx, move |cx, ()| match cx.is_cancelled {
+            true => Step::Done(Err(JoinError::Cancelled)),
+            false => self.ask_target(cx, round + 1, 0),
+        })
     }
 }
 
-/// Asks one node, and then the leader that it names. Returns the cluster, and the address of the
-/// node that let this one in.
-///
-/// # Errors
-/// The reason, as a text.
-pub fn join_through(
-    ask: &dyn Ask,
-    target: &str,
-    request: &JoinRequest,
-) -> Result<(ClusterId, String), String> {
-    let mut address = target.to_owned();
-    for _ in 0..=REDIRECTS_MAX {
-        match ask.ask(&address, Call::Join(request.clone()), JOIN_TIMEOUT) {
-            Ok(CallAnswer::Joined { cluster }) => return Ok((cluster, address)),
-            Ok(CallAnswer::NotLeader { leader: Some(leader) }) => address = leader.address,
-            Ok(CallAnswer::NotLeader { leader: None }) => return Err("no leader".to_owned()),
-            Ok(other) => return Err(refusal_text(&other)),
-            Err(error) => return Err(error.into_text()),
-        }
+/// The cluster and the address of the node that let this one in, or the reason of a failure.
+type Admission = Result<(ClusterId, String), String>;
+
+impl Context<'_> {
+    /// Asks one node, and then the leader that it names.
+    pub(super) fn join_through(&self, target: &str, request: &JoinRequest) -> Step<Admission> {
+        self.ask_to_join(target.to_owned(), request.clone(), 0)
     }
-    Err("max redirects exceeded".to_owned())
+
+    fn ask_to_join(&self, address: String, request: JoinRequest, hops: usize) -> Step<Admission> {
+        if hops > REDIRECTS_MAX {
+            return Step::Done(Err("max redirects exceeded".to_owned()));
+        }
+        let call = Call::Join(request.clone());
+        self.ask(&address, call, JOIN_TIMEOUT).then(self, move |cx, answer| match answer {
+            Ok(CallAnswer::Joined { cluster }) => Step::Done(Ok((cluster, address))),
+            Ok(CallAnswer::NotLeader { leader: Some(leader) }) => {
+                cx.ask_to_join(leader.address, request, hops + 1)
+            }
+            Ok(CallAnswer::NotLeader { leader: None }) => Step::Done(Err("no leader".to_owned())),
+            Ok(other) => Step::Done(Err(refusal_text(&other))),
+            Err(error) => Step::Done(Err(error.into_text())),
+        })
+    }
 }
 
 /// The log line for a node that did not let this one in.
-pub(super) fn join_failure_text(ask: &dyn Ask, target: &str, why: &str) -> String {
-    let is_nobody = why == UNAUTHORIZED && ask.is_anonymous();
+pub(super) fn join_failure_text(cx: &Context, target: &str, why: &str) -> String {
+    let is_nobody = why == UNAUTHORIZED && cx.is_anonymous;
     let hint = if is_nobody { " (did you forget to set -join-as?)" } else { "" };
     format!("failed to join via node at {target}: {why}{hint}")
 }

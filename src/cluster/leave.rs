@@ -1,11 +1,10 @@
 //! What a node does for its cluster at a graceful stop: it leaves the cluster, or transfers the
-//! leadership. This runs on the main thread, before the network and the node are stopped, and
-//! blocks for a limited time.
+//! leadership. This runs before the network and the node are stopped, for a limited time.
 
-use super::Cluster;
 use super::ask::refusal_text;
-use crate::net::call::{Call, CallAnswer, LeaderHint};
-use raft::Suffrage;
+use super::step::{Answer, Context, Step, pause, transfer};
+use crate::net::call::{Call, CallAnswer};
+use raft::{Member, Suffrage};
 use std::time::{Duration, Instant};
 
 /// The number of attempts to leave, the pause between two, and the time for all of them.
@@ -17,141 +16,117 @@ pub const LEAVE_TIME_MAX: Duration = Duration::from_secs(10);
 const STEP_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long the leadership transfer may take. A target that has not taken over by then will not.
 const HAND_OVER_TIME_MAX: Duration = Duration::from_secs(3);
-/// The pause between two checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the node waits to see its removal in its own log.
+const SEEN_TIME_MAX: Duration = Duration::from_secs(1);
 
 const REMOVE: &str = "cluster-remove";
 
-impl Cluster {
-    /// Removes this node from its cluster (`-raft-cluster-remove-shutdown`). The last voter stays
-    /// and keeps the data. If all nodes are stopped, it continues with the data when it is started
-    /// again, and lets the others in.
-    ///
-    /// # Errors
-    /// The node is still a member, for the returned reason. The process logs
-    /// `failed to remove this node from cluster before shutdown: <reason>` and exits with status 1.
-    pub fn leave(&self) -> Result<(), String> {
+/// The error says why the node is still a member.
+type Left = Result<(), String>;
+
+impl Context<'_> {
+    /// See [`Cluster::leave`](super::Cluster::leave).
+    pub(crate) fn leave(&self) -> Step<Left> {
         log::info!(target: "rqlited", "initiating removal of this node from cluster before shutdown");
-        let until = Instant::now() + LEAVE_TIME_MAX;
-        let mut why = "timed out".to_owned();
-        for round in 0..LEAVE_TRIES {
-            if round > 0 {
-                std::thread::sleep(LEAVE_PAUSE);
-            }
-            if Instant::now() >= until {
-                break;
-            }
-            if self.is_last_voter() {
-                log::info!(target: "rqlited", "no other voter is left: this node stays in its cluster, and keeps the data for it");
-                return Ok(());
-            }
-            if let Some(control) = self.control() {
-                self.stay_out(control.cluster());
-            }
-            match self.try_to_leave(until) {
-                Ok(()) => {
-                    log::info!(target: "rqlited", "removed this node successfully from cluster before shutdown");
-                    return Ok(());
-                }
-                Err(reason) => {
-                    log::warn!(target: REMOVE, "failed to remove this node: {reason}");
-                    why = reason;
-                }
-            }
+        self.leave_by(self.now + LEAVE_TIME_MAX, LEAVE_TRIES)
+    }
+
+    fn leave_by(&self, deadline: Instant, tries: u32) -> Step<Left> {
+        if self.is_last_voter() {
+            log::info!(target: "rqlited", "no other voter is left: this node stays in its cluster, and keeps the data for it");
+            return Step::Done(Ok(()));
         }
-        Err(why)
+        if let Some(control) = self.control() {
+            self.removals.stay_out(control.cluster());
+        }
+        self.try_to_leave(deadline).then(self, move |cx, left| {
+            let Err(why) = left else {
+                log::info!(target: "rqlited", "removed this node successfully from cluster before shutdown");
+                return Step::Done(Ok(()));
+            };
+            log::warn!(target: REMOVE, "failed to remove this node: {why}");
+            if tries == 1 {
+                return Step::Done(Err(why));
+            }
+            pause(LEAVE_PAUSE).then(cx, move |cx, ()| match cx.now < deadline {
+                true => cx.leave_by(deadline, tries - 1),
+                false => Step::Done(Err(why)),
+            })
+        })
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.control().map(|control| control.configuration().members).unwrap_or_default()
     }
 
     fn is_last_voter(&self) -> bool {
-        let members =
-            self.control().map(|control| control.configuration().members).unwrap_or_default();
-        let mut voters = members.iter().filter(|member| member.suffrage == Suffrage::Voter);
+        let mut voters = self.members().into_iter().filter(|it| it.suffrage == Suffrage::Voter);
         voters.next().is_some_and(|voter| voter.id == self.settings.node) && voters.next().is_none()
     }
 
-    fn try_to_leave(&self, until: Instant) -> Result<(), String> {
-        let step = |now: Instant| until.min(now + STEP_TIME_MAX);
-        match self.wait_for_leader(step(Instant::now())) {
-            Some(leader) if leader.id == *self.settings.node.0 => {
-                let answer = self.remove(&self.settings.node, step(Instant::now()));
-                if answer != CallAnswer::Done {
-                    return Err(refusal_text(&answer));
-                }
+    fn try_to_leave(&self, deadline: Instant) -> Step<Left> {
+        let step_end = move |cx: &Context| deadline.min(cx.now + STEP_TIME_MAX);
+        let leader = self.poll(step_end(self), |cx| cx.control()?.leader());
+        let removed = leader.then(self, move |cx, leader| match leader {
+            Some(leader) if leader.id == *cx.settings.node.0 => {
+                cx.remove(cx.settings.node.clone(), step_end(cx)).map(cx, |_, it| is_done(Ok(it)))
             }
-            Some(leader) => self.ask_to_remove(&leader.address)?,
+            Some(leader) => cx.ask_to_remove(leader.address),
             // A node that was already removed may not be told who leads. The other members know.
-            None => self.ask_anybody_to_remove().ok_or("leader not found")?,
-        }
+            None => cx.ask_any_to_remove(cx.members().into_iter()),
+        });
         // The leader says that the removal is committed. Wait a moment until this node sees it too,
         // which is good for its log. But a removed node is not told everything any more, so this
         // may not happen.
-        let seen_by = step(Instant::now()).min(Instant::now() + Duration::from_secs(1));
-        self.wait_until(seen_by, |me| {
-            let control = me.control()?;
-            let gone =
-                !control.configuration().members.iter().any(|member| member.id == me.settings.node);
-            gone.then_some(())
-        });
-        Ok(())
+        removed.and_then(self, move |cx, ()| {
+            let is_gone = |cx: &Context| {
+                cx.members().iter().all(|it| it.id != cx.settings.node).then_some(())
+            };
+            cx.poll(deadline.min(cx.now + SEEN_TIME_MAX), is_gone).map(cx, |_, _| Ok(()))
+        })
     }
 
     /// Asks a node, and then the leader that it names.
-    fn ask_to_remove(&self, address: &str) -> Result<(), String> {
-        let call = || Call::Remove { id: self.settings.node.to_string() };
-        let answer = match self.ask.ask(address, call(), STEP_TIME_MAX) {
+    fn ask_to_remove(&self, address: String) -> Step<Left> {
+        let call = Call::Remove { id: self.settings.node.to_string() };
+        self.ask(&address, call.clone(), STEP_TIME_MAX).then(self, move |cx, answer| match answer {
             Ok(CallAnswer::NotLeader { leader: Some(leader) }) if leader.address != address => {
-                self.ask.ask(&leader.address, call(), STEP_TIME_MAX)
+                cx.ask(&leader.address, call, STEP_TIME_MAX).map(cx, |_, answer| is_done(answer))
             }
-            answer => answer,
+            answer => Step::Done(is_done(answer)),
+        })
+    }
+
+    fn ask_any_to_remove(&self, mut members: std::vec::IntoIter<Member>) -> Step<Left> {
+        let Some(other) = members.find(|member| member.id != self.settings.node) else {
+            return Step::Done(Err("leader not found".to_owned()));
         };
-        match answer {
-            Ok(CallAnswer::Done) => Ok(()),
-            Ok(other) => Err(refusal_text(&other)),
-            Err(error) => Err(error.into_text()),
-        }
+        self.ask_to_remove(other.address.to_string()).then(self, |cx, left| match left {
+            Ok(()) => Step::Done(Ok(())),
+            Err(_) => cx.ask_any_to_remove(members),
+        })
     }
 
-    fn ask_anybody_to_remove(&self) -> Option<()> {
-        let members = self.control()?.configuration().members;
-        let others = members.iter().filter(|member| member.id != self.settings.node);
-        others.map(|member| self.ask_to_remove(&member.address)).find_map(Result::ok)
-    }
-
-    /// Transfers the leadership if this node leads (`-raft-shutdown-stepdown`), so that the others
-    /// need not wait for an election. A failure does not prevent the stop.
-    pub fn hand_over(&self) {
-        let Some(control) = self.control() else { return };
-        if !control.is_leader() || control.configuration().members.len() < 2 {
-            return;
+    /// See [`Cluster::hand_over`](super::Cluster::hand_over).
+    pub(crate) fn hand_over(&self) -> Step<()> {
+        if !self.is_leader() || self.members().len() < 2 {
+            return Step::Done(());
         }
         log::info!(target: "rqlited", "stepping down as Leader before shutdown");
-        let (done_tx, done_rx) = crossbeam_channel::bounded(1);
-        let done = Box::new(move |outcome| {
-            let _ = done_tx.send(outcome);
-        });
-        control.transfer(None, done);
-        match done_rx.recv_timeout(HAND_OVER_TIME_MAX) {
-            Ok(Ok(leader)) => log::info!(target: "store", "node {leader} leads now"),
-            Ok(Err(error)) => {
+        transfer(None, HAND_OVER_TIME_MAX).map(self, |_, outcome| match outcome {
+            Some(Ok(leader)) => log::info!(target: "store", "node {leader} leads now"),
+            Some(Err(error)) => {
                 log::warn!(target: "store", "leadership was not handed over: {error}")
             }
-            Err(_) => log::warn!(target: "store", "leadership was not handed over in time"),
-        }
+            None => log::warn!(target: "store", "leadership was not handed over in time"),
+        })
     }
+}
 
-    fn wait_for_leader(&self, until: Instant) -> Option<LeaderHint> {
-        self.wait_until(until, |me| me.control()?.leader())
-    }
-
-    fn wait_until<T>(&self, until: Instant, look: impl Fn(&Cluster) -> Option<T>) -> Option<T> {
-        loop {
-            if let Some(found) = look(self) {
-                return Some(found);
-            }
-            if Instant::now() >= until {
-                return None;
-            }
-            std::thread::sleep(LOOK_INTERVAL);
-        }
+fn is_done(answer: Answer) -> Left {
+    match answer {
+        Ok(CallAnswer::Done) => Ok(()),
+        Ok(other) => Err(refusal_text(&other)),
+        Err(error) => Err(error.into_text()),
     }
 }

@@ -14,8 +14,9 @@
 //! A node that was removed because it did not answer (`reaper`) is not told: no one has decided
 //! that it must go, and it may come back.
 
-use super::Cluster;
+use super::admit::Changed;
 use super::lobby::refused;
+use super::step::{Context, Step};
 use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest, Readmission};
 use crate::node::handle::AdminError;
 use parking_lot::Mutex;
@@ -51,27 +52,32 @@ impl Removals {
         self.own.lock().is_some()
     }
 
+    /// This node leaves its cluster. A late request of this process must not add it again.
+    pub(super) fn stay_out(&self, cluster: ClusterId) {
+        *self.own.lock() = Some((cluster, Incarnation(0)));
+    }
+
     /// Notes that a node was removed now, and could not be told.
-    pub(super) fn note_untold(&self, member: &Member) {
+    pub(super) fn note_untold(&self, member: &Member, now: Instant) {
         let mut untold = self.untold.lock();
         if untold.len() >= UNTOLD_MAX {
             untold.pop_front();
         }
         let (id, incarnation) = (member.id.clone(), member.incarnation);
-        untold.push_back(Untold { id, incarnation, at: Instant::now() });
+        untold.push_back(Untold { id, incarnation, at: now });
     }
 
     /// Whether a process that has been running for at least `running` was removed meanwhile.
-    fn was_removed(&self, request: &JoinRequest, running: Duration) -> bool {
+    fn was_removed(&self, question: &Readmission, running: Duration, now: Instant) -> bool {
         self.untold.lock().iter().any(|removal| {
-            *removal.id.0 == *request.id
-                && removal.incarnation.matches(request.incarnation)
-                && running > removal.at.elapsed()
+            removal.id == question.id
+                && removal.incarnation.matches(question.incarnation)
+                && running > now.duration_since(removal.at)
         })
     }
 }
 
-impl Cluster {
+impl Context<'_> {
     /// Answers a leader that removes this node for an operator, or is about to add it.
     pub(super) fn on_readmission(&self, question: &Readmission) -> CallAnswer {
         let me = &self.settings.node;
@@ -88,58 +94,54 @@ impl Cluster {
         };
         match own.is_some_and(is_meant) {
             true => refused(&stays_out(me)),
-            false => CallAnswer::Readmissible { running: self.started.elapsed() },
+            false => CallAnswer::Readmissible { running: self.now.duration_since(self.started) },
         }
     }
 
-    /// This node leaves its cluster. A late request of this process must not add it again.
-    pub(super) fn stay_out(&self, cluster: ClusterId) {
-        *self.removals.own.lock() = Some((cluster, Incarnation(0)));
-    }
-
-    /// Tells the process of a member that an operator removes it. Returns whether it knows now.
-    pub(super) fn tell_removed(&self, cluster: ClusterId, member: &Member) -> bool {
+    /// Tells the process of a member that an operator removes it. Returns the member if it could
+    /// not be told.
+    pub(super) fn tell_removed(&self, member: Member) -> Step<Option<Member>> {
         let (id, incarnation) = (member.id.clone(), member.incarnation);
-        let news = Readmission { id, cluster, incarnation, removed: true };
+        let news = Readmission { id, cluster: self.node().cluster(), incarnation, removed: true };
         let answer = match member.id == self.settings.node {
-            true => Ok(self.on_readmission(&news)),
-            false => self.ask.ask(&member.address, Call::Readmit(news), ASK_TIMEOUT),
+            true => Step::Done(Ok(self.on_readmission(&news))),
+            false => self.ask(&member.address, Call::Readmit(news), ASK_TIMEOUT),
         };
-        answer == Ok(CallAnswer::Done)
+        answer.map(self, |_, answer| (answer != Ok(CallAnswer::Done)).then_some(member))
     }
 
     /// Asks the process of a node that is no member whether it may be added. The caller holds the
-    /// lock for changes.
-    ///
-    /// # Errors
-    /// An operator has removed the node since its process started, or the process does not answer.
+    /// lock for changes. Fails if an operator has removed the node since its process started, or if
+    /// the process does not answer.
     pub(super) fn check_readmission(
         &self,
-        cluster: ClusterId,
         request: &JoinRequest,
         deadline: Instant,
-    ) -> Result<(), AdminError> {
-        let id = NodeId(request.id.as_str().into());
-        let ask = |removed| {
-            let (id, incarnation) = (id.clone(), request.incarnation);
-            let question = Readmission { id, cluster, incarnation, removed };
-            let left = deadline.saturating_duration_since(Instant::now()).min(ASK_TIMEOUT);
-            self.ask.ask(&request.address, Call::Readmit(question), left)
+    ) -> Step<Changed> {
+        let question = Readmission {
+            id: NodeId(request.id.as_str().into()),
+            cluster: self.node().cluster(),
+            incarnation: request.incarnation,
+            removed: false,
         };
-        match ask(false) {
+        let address = request.address.clone();
+        let ask = move |cx: &Context, question| {
+            cx.ask(&address, Call::Readmit(question), cx.time_until(deadline).min(ASK_TIMEOUT))
+        };
+        ask(self, question.clone()).then(self, move |cx, answer| match answer {
             Ok(CallAnswer::Readmissible { running })
-                if self.removals.was_removed(request, running) =>
+                if cx.removals.was_removed(&question, running, cx.now) =>
             {
                 // Now it can be told. Later leaders would not know.
-                let _ = ask(true);
-                Err(AdminError::Invalid(stays_out(&id)))
+                let refusal = AdminError::Invalid(stays_out(&question.id));
+                ask(cx, Readmission { removed: true, ..question }).map(cx, |_, _| Err(refusal))
             }
-            Ok(CallAnswer::Readmissible { .. }) => Ok(()),
+            Ok(CallAnswer::Readmissible { .. }) => Step::Done(Ok(())),
             Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::Refused => {
-                Err(AdminError::Invalid(failure.text))
+                Step::Done(Err(AdminError::Invalid(failure.text)))
             }
-            Ok(_) | Err(_) => Err(AdminError::NotReady),
-        }
+            Ok(_) | Err(_) => Step::Done(Err(AdminError::NotReady)),
+        })
     }
 }
 

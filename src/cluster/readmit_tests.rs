@@ -1,9 +1,8 @@
 //! Tests that a removed node stays out until its process is started again. The leaders and the
-//! removed node are real `Cluster`s; only the replicas and the network are models.
+//! removed node are the real machines; only the replicas and the network are models.
 
 use super::super::NodeControl as _;
-use super::super::admit::remove_member;
-use super::super::testing::{Doors, FakeNode, TempDir, cluster_among};
+use super::super::testing::{Doors, FakeNode, Process, TempDir, cluster_among};
 use super::*;
 use crate::net::call::{CallFailure, NodeInfo};
 use raft::{Index, LogId, Term};
@@ -12,33 +11,28 @@ use std::sync::Arc;
 const ADDRESS: &str = "127.0.0.1:2";
 const MEMBERS: [(&str, &str, u64); 2] = [("a", "127.0.0.1:1", 1), ("b", ADDRESS, 2)];
 
-fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(5)
-}
-
 /// The leader `a`, and the node `b`, which is started and removed.
 struct Scene {
     dir: TempDir,
     doors: Arc<Doors>,
     node: Arc<FakeNode>,
-    leader: Arc<Cluster>,
+    leader: Process,
 }
 
 impl Scene {
     fn new(name: &str) -> Scene {
         let dir = TempDir::new(name);
         let (doors, node) = (Arc::new(Doors::default()), FakeNode::leading(&MEMBERS));
-        let leader =
-            cluster_among(Arc::clone(&doors) as _, "a", dir.path(), Some(Arc::clone(&node)));
+        let leader = cluster_among(Arc::clone(&doors), "a", dir.path(), Some(Arc::clone(&node)));
         Scene { dir, doors, node, leader }
     }
 
     /// Another process of `b`, which does not answer yet.
-    fn start(&self) -> Arc<Cluster> {
-        cluster_among(Arc::clone(&self.doors) as _, "b", self.dir.path(), None)
+    fn start(&self) -> Process {
+        cluster_among(Arc::clone(&self.doors), "b", self.dir.path(), None)
     }
 
-    fn answers(&self, process: &Arc<Cluster>) {
+    fn answers(&self, process: &Process) {
         let log_end = LogId { term: Term(1), index: Index(9) };
         let (id, cluster) = ("b".to_owned(), Some(self.node.cluster()));
         let meta = NodeInfo { id, cluster, term: Term(1), log_end, ..NodeInfo::default() };
@@ -46,12 +40,18 @@ impl Scene {
     }
 
     fn remove(&self) {
-        assert_eq!(self.leader.remove(&NodeId("b".into()), soon()), CallAnswer::Done);
+        assert_eq!(self.leader.remove("b"), CallAnswer::Done);
         assert_eq!(self.node.suffrage("b"), None);
     }
 
+    fn remove_silently(&self) {
+        let remove =
+            |cx: &Context| cx.remove_member(NodeId("b".into()), cx.now + Process::CHANGE_TIME);
+        self.leader.run(remove).expect("it is a member");
+    }
+
     /// The request that each process of `b` sends when it has started.
-    fn is_let_in_by(&self, leader: &Cluster) -> bool {
+    fn is_let_in_by(&self, leader: &Process) -> bool {
         let request = JoinRequest {
             id: "b".to_owned(),
             address: ADDRESS.to_owned(),
@@ -59,7 +59,7 @@ impl Scene {
             incarnation: Incarnation(2),
             has_log: true,
         };
-        match leader.admit(&request, soon()) {
+        match leader.admit(&request) {
             CallAnswer::Joined { .. } => true,
             CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text }) => {
                 assert!(text.contains("start it again with -join"), "{text}");
@@ -83,7 +83,7 @@ fn a_process_that_was_running_at_the_removal_never_brings_its_node_back() {
     assert!(!scene.lets_in() && !scene.lets_in());
     // The request reaches a later leader.
     let replica = FakeNode::leading(&MEMBERS[..1]);
-    let later = cluster_among(Arc::clone(&scene.doors) as _, "a", scene.dir.path(), Some(replica));
+    let later = cluster_among(Arc::clone(&scene.doors), "a", scene.dir.path(), Some(replica));
     assert!(!scene.is_let_in_by(&later));
     scene.answers(&scene.start());
     assert!(scene.lets_in(), "it was started again");
@@ -98,7 +98,7 @@ fn a_node_that_was_down_or_cut_off_at_the_removal_comes_back_only_with_a_new_pro
     scene.answers(&process);
     assert!(!scene.lets_in());
     // Now the process knows it, so every later leader learns it.
-    assert!(process.removals.has_own());
+    assert!(process.state().removals.has_own());
     scene.answers(&scene.start());
     assert!(scene.lets_in());
 }
@@ -107,9 +107,9 @@ fn a_node_that_was_down_or_cut_off_at_the_removal_comes_back_only_with_a_new_pro
 fn a_node_that_left_does_not_come_back_before_its_next_start() {
     let scene = Scene::new("readmit-leave");
     let process = scene.start();
-    process.stay_out(scene.node.cluster());
+    process.state().removals.stay_out(scene.node.cluster());
     scene.answers(&process);
-    remove_member(&*scene.node, &NodeId("b".into()), soon()).expect("it is a member");
+    scene.remove_silently();
     assert!(!scene.lets_in());
 }
 
@@ -119,12 +119,13 @@ fn only_the_removed_node_of_that_cluster_stays_out() {
     let process = scene.start();
     scene.answers(&process);
     // The reaper tells nobody.
-    remove_member(&*scene.node, &NodeId("b".into()), soon()).expect("it is a member");
+    scene.remove_silently();
     assert!(scene.lets_in());
     let question = |id: &str, cluster: u128, incarnation: u64, removed: bool| {
         let (id, cluster) = (NodeId(id.into()), ClusterId(cluster));
         let incarnation = Incarnation(incarnation);
-        process.on_readmission(&Readmission { id, cluster, incarnation, removed })
+        process
+            .run(|cx| cx.answer(Call::Readmit(Readmission { id, cluster, incarnation, removed })))
     };
     assert!(matches!(question("c", 77, 2, true), CallAnswer::Failed(_)), "its address is reused");
     assert!(matches!(question("b", 77, 2, false), CallAnswer::Readmissible { .. }));

@@ -1,18 +1,19 @@
-//! Removes members that could not be reached for too long (`-raft-reap-node-timeout`). The thread
-//! `reaper` acts only on the leader, because only the leader knows which members answer. It uses
-//! only what it has seen since this node became leader.
+//! Removes members that could not be reached for too long (`-raft-reap-node-timeout`). Only the
+//! leader does this, because only it knows which members answer. It uses only what it has seen
+//! since it became leader.
 
-use super::Cluster;
-use super::admit::remove_member;
-use super::control::{CONTACTS_AGE_MAX, NodeControl};
+use super::announce::Background;
+use super::control::CONTACTS_AGE_MAX;
+use super::step::{Context, Step, sleep};
 use crate::node::PeerContact;
 use crate::telemetry::vars;
 use raft::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use std::vec::IntoIter;
 
 /// The pause between two checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a removal may take.
 const REAP_TIME_MAX: Duration = Duration::from_secs(5);
 /// After a failed removal, the next attempt comes after this time.
@@ -80,40 +81,39 @@ impl ReaperState {
 pub(super) struct Announced(BTreeMap<String, Instant>);
 
 impl Announced {
-    pub(super) fn add(&mut self, id: &str) {
-        self.0.retain(|_, at| at.elapsed() < ANNOUNCED_TIME);
-        self.0.insert(id.to_owned(), Instant::now());
+    pub(super) fn add(&mut self, id: &str, now: Instant) {
+        self.0.retain(|_, at| now.duration_since(*at) < ANNOUNCED_TIME);
+        self.0.insert(id.to_owned(), now);
     }
 
-    fn has(&self, id: &str) -> bool {
-        self.0.get(id).is_some_and(|at| at.elapsed() < ANNOUNCED_TIME)
+    fn has(&self, id: &str, now: Instant) -> bool {
+        self.0.get(id).is_some_and(|at| now.duration_since(*at) < ANNOUNCED_TIME)
     }
 }
 
-impl Cluster {
-    /// Starts the thread, if any timeout is set.
-    pub(super) fn watch(&self) {
-        let limits = ReapLimits {
-            voters: self.settings.reap_after,
-            read_only: self.settings.reap_read_only_after,
-        };
-        if limits.voters.is_none() && limits.read_only.is_none() {
-            return;
-        }
-        self.spawn("reaper", move |me| {
-            let mut watch = ReaperState::default();
-            while !me.cancel.sleep(LOOK_INTERVAL) {
-                me.reap(&mut watch, limits);
-            }
-        });
+impl Context<'_> {
+    /// The machine that removes dead members, if any timeout is set.
+    pub(super) fn reaper(&self) -> Option<Background> {
+        let is_wanted = self.settings.reap_after.or(self.settings.reap_read_only_after).is_some();
+        is_wanted.then(|| ("reaper", self.check_members(ReaperState::default())))
     }
 
-    fn reap(&self, watch: &mut ReaperState, limits: ReapLimits) {
-        let Some(control) = self.control() else { return };
-        let leading = control.is_leader().then(|| control.term());
-        for contact in watch.overdue(leading, &control.contacts(), limits, Instant::now()) {
+    fn check_members(&self, mut watch: ReaperState) -> Step<()> {
+        self.after(CHECK_INTERVAL, |cx| {
+            let (voters, read_only) = (cx.settings.reap_after, cx.settings.reap_read_only_after);
+            let (leading, contacts) =
+                (cx.is_leader().then(|| cx.node().term()), cx.node().contacts());
+            let overdue =
+                watch.overdue(leading, &contacts, ReapLimits { voters, read_only }, cx.now);
+            cx.reap(watch, overdue.into_iter())
+        })
+    }
+
+    fn reap(&self, mut watch: ReaperState, mut overdue: IntoIter<PeerContact>) -> Step<()> {
+        let Some(contact) = overdue.next() else { return self.check_members(watch) };
+        self.reap_one(contact.clone()).then(self, move |cx, reaped| {
             let kind = if contact.voter { "voting" } else { "non-voting" };
-            match self.reap_one(&**control, &contact) {
+            match reaped {
                 Ok(()) => {
                     vars::store::NODES_REAPED_OK.add(1);
                     log::info!(target: "store", "successfully reaped {kind} node {}", contact.id);
@@ -121,32 +121,42 @@ impl Cluster {
                 Err(why) => {
                     vars::store::NODES_REAPED_FAILED.add(1);
                     log::warn!(target: "store", "failed to reap {kind} node {}: {why}", contact.id);
-                    watch.failed(&contact.id, Instant::now());
+                    watch.failed(&contact.id, cx.now);
                 }
             }
-        }
+            cx.reap(watch, overdue)
+        })
     }
 
-    fn reap_one(&self, control: &dyn NodeControl, contact: &PeerContact) -> Result<(), String> {
-        let deadline = Instant::now() + REAP_TIME_MAX;
-        let Some(_turn) = self.changes.try_lock_until(deadline) else {
-            return Err("another change is under way".into());
+    fn reap_one(&self, contact: PeerContact) -> Step<Result<(), String>> {
+        let deadline = self.now + REAP_TIME_MAX;
+        // The member may have come back during the wait for the lock, and `contacts` may be out of
+        // date. While the lock is held no node is added, so the result after this pause is about
+        // the same member.
+        let body = move |cx: &Context| {
+            sleep(CONTACTS_AGE_MAX).then(cx, move |cx, ()| cx.remove_if_silent(&contact, deadline))
         };
-        // The member may have come back while this thread was waiting for the lock, and `contacts`
-        // may be out of date. While the lock is held no node is added, so the result after this
-        // pause is about the same member.
-        if self.cancel.sleep(CONTACTS_AGE_MAX) {
-            return Err("the node is stopping".into());
+        self.exclusively(deadline, body)
+            .map(self, |_, it| it.unwrap_or_else(|| Err("another change is under way".into())))
+    }
+
+    fn remove_if_silent(
+        &self,
+        contact: &PeerContact,
+        deadline: Instant,
+    ) -> Step<Result<(), String>> {
+        if self.is_cancelled {
+            return Step::Done(Err("the node is stopping".into()));
         }
-        let still = control.contacts().into_iter().find(|known| known.id == contact.id);
+        let still = self.node().contacts().into_iter().find(|known| known.id == contact.id);
         if still.is_none_or(|still| still.last_contact_ms < contact.last_contact_ms) {
-            return Err("it answers again".into());
+            return Step::Done(Err("it answers again".into()));
         }
-        if self.announced.lock().has(&contact.id) {
-            return Err("it has just started".into());
+        if self.announced.lock().has(&contact.id, self.now) {
+            return Step::Done(Err("it has just started".into()));
         }
-        remove_member(control, &NodeId(contact.id.as_str().into()), deadline)
-            .map_err(|error| error.to_string())
+        self.remove_member(NodeId(contact.id.as_str().into()), deadline)
+            .map(self, |_, removed| removed.map_err(|error| error.to_string()))
     }
 }
 
@@ -220,10 +230,10 @@ mod tests {
                 has_log: true,
             };
             if announces {
-                let answer = cluster.admit(&request, Instant::now() + REAP_TIME_MAX);
+                let answer = cluster.admit(&request);
                 assert!(matches!(answer, CallAnswer::Joined { .. }), "{answer:?}");
             }
-            assert_eq!(cluster.reap_one(&*node, &contact("b", true, 0)).is_err(), announces);
+            assert_eq!(cluster.run(|cx| cx.reap_one(contact("b", true, 0))).is_err(), announces);
             assert_eq!(node.suffrage("b").is_some(), announces);
         }
     }

@@ -18,9 +18,8 @@
 //! A node that was started on a lost volume may have founded a cluster of its own. As long as
 //! nobody has written to it, it waits for all voters, and gives way to a node of another cluster.
 
-use super::Cluster;
-use super::ask::ask_all;
 use super::form::FormError;
+use super::step::{Context, Step, ask_all, sleep};
 use crate::net::call::{Call, CallAnswer, NodeInfo};
 use raft::{ClusterId, LogId, Member, NodeId, Suffrage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,10 +37,10 @@ pub enum SurvivorStanding {
 }
 
 /// What a node without data names as the cluster that it recovers.
-pub(crate) const NO_DATA: ClusterId = ClusterId(u128::MAX);
+pub(super) const NO_DATA: ClusterId = ClusterId(u128::MAX);
 
 /// What a survivor has learned from the others.
-pub(crate) struct Survey {
+pub(super) struct Survey {
     pub standing: SurvivorStanding,
     /// How many voters of the file have data.
     pub survivors: usize,
@@ -60,11 +59,10 @@ impl Survey {
 }
 
 /// When a majority is present, the other nodes are awaited for this long.
-const PATIENCE: Duration =
-    if cfg!(test) { Duration::from_millis(300) } else { Duration::from_secs(5) };
+const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause between two rounds of calls. Every other node must have had a round before this node
 /// continues.
-const ROUND_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 200 });
+const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is known about the other nodes.
@@ -124,129 +122,167 @@ impl Known {
     }
 }
 
-impl Cluster {
-    /// Compares the log of this node, whose last entry is `own`, with those of the others in the
-    /// file. Blocks until a majority of them is present. Meanwhile this node must give the others
-    /// the same information (`Coordinator::recovers`).
-    ///
-    /// # Errors
-    /// `FormError::BootCancelled`: the process is stopping.
-    pub fn compare_logs(
-        &self,
-        members: &[Member],
-        cluster: ClusterId,
-        own: LogId,
-    ) -> Result<SurvivorStanding, FormError> {
-        self.survey(members, cluster, own, false).map(|survey| survey.standing)
-    }
-
-    fn other_voters<'a>(&self, members: &'a [Member]) -> Vec<&'a Member> {
-        members.iter().filter(|it| is_voter(it) && it.id != self.settings.node).collect()
+impl Context<'_> {
+    fn other_voters(&self, members: &[Member]) -> Vec<Member> {
+        members.iter().filter(|it| is_voter(it) && it.id != self.settings.node).cloned().collect()
     }
 
     /// What those of `others` that answer say about themselves.
-    fn hear_from<'a>(&self, others: &[&'a Member]) -> Vec<(&'a Member, NodeInfo)> {
-        let questions = others.iter().map(|it| (it.address.to_string(), Call::Meta)).collect();
-        let answers = others.iter().zip(ask_all(&*self.ask, questions, ASK_TIMEOUT));
-        let heard = answers.filter_map(|(other, answer)| match answer {
-            Ok(CallAnswer::Meta(meta)) if *meta.id == *other.id.0 => Some((*other, meta)),
-            _ => None,
-        });
-        heard.collect()
+    fn hear_from(&self, others: Vec<Member>) -> Step<Vec<(Member, NodeInfo)>> {
+        let calls = others.iter().map(|it| (it.address.to_string(), Call::Meta)).collect();
+        ask_all(calls, ASK_TIMEOUT).map(self, |_, answers| {
+            let heard =
+                others.into_iter().zip(answers).filter_map(|(other, answer)| match answer {
+                    Ok(CallAnswer::Meta(meta)) if *meta.id == *other.id.0 => Some((other, meta)),
+                    _ => None,
+                });
+            heard.collect()
+        })
+    }
+
+    /// Waits for this many rounds. Fails if the process stops.
+    fn wait_rounds(&self, count: u32) -> Step<Result<(), FormError>> {
+        sleep(count * ROUND_INTERVAL).map(self, |cx, ()| {
+            if cx.is_cancelled { Err(FormError::BootCancelled) } else { Ok(()) }
+        })
     }
 
     /// Waits until another node of the file leads, and returns its address. `None`: no other voter
     /// has data.
-    pub(crate) fn await_survivors(&self, members: &[Member]) -> Result<Option<String>, FormError> {
+    pub(super) fn await_survivors(
+        &self,
+        members: &[Member],
+    ) -> Step<Result<Option<String>, FormError>> {
         let others = self.other_voters(members);
-        loop {
-            let heard = self.hear_from(&others);
+        self.hear_from(others.clone()).then(self, move |cx, heard| {
             if let Some((leader, _)) = heard.iter().find(|(_, meta)| meta.is_leader) {
-                return Ok(Some(leader.address.to_string()));
+                return Step::Done(Ok(Some(leader.address.to_string())));
             }
             let empty = heard.iter().filter(|(_, meta)| meta.recovering == Some(NO_DATA));
             if empty.count() == others.len() {
                 // The others must hear this node before it ends.
-                self.cancel.sleep(2 * ROUND_INTERVAL);
-                return Ok(None);
+                return cx.wait_rounds(2).map(cx, |_, _| Ok(None));
             }
-            if self.cancel.sleep(ROUND_INTERVAL) {
-                return Err(FormError::BootCancelled);
-            }
-        }
+            cx.wait_rounds(1).and_then(cx, move |cx, ()| cx.await_survivors(&others))
+        })
     }
 
-    /// [`Cluster::compare_logs`], with everything that it finds. `is_blank`: this node holds no
-    /// write.
-    pub(crate) fn survey(
+    /// [`Cluster::compare_logs`](super::Cluster::compare_logs), with everything that it finds.
+    /// `is_blank`: this node holds no write.
+    pub(super) fn survey(
         &self,
         members: &[Member],
         cluster: ClusterId,
         own: LogId,
         is_blank: bool,
-    ) -> Result<Survey, FormError> {
+    ) -> Step<Result<Survey, FormError>> {
         let others = self.other_voters(members);
         let voters = members.iter().filter(|member| is_voter(member)).count();
-        let (quorum, votes) = (voters / 2 + 1, voters > others.len());
-        let (mut known, mut majority_since, mut told) = (Known::default(), None, false);
-        // No voter looks at the log of a read replica. If it is the longest, its end is lost.
-        let must_wait = |known: &Known| !votes && known.ends.values().all(|end| *end < own);
-        while known.ends.len() + known.empty.len() < others.len() || must_wait(&known) {
-            if must_wait(&known) {
-                known.ends.clear();
-            }
-            for (other, meta) in self.hear_from(&others) {
-                known.hear(&other.id, cluster, &meta);
-            }
-            if let Some(stranger) = known.stranger.take().filter(|_| is_blank) {
-                let standing = SurvivorStanding::Behind(stranger.clone());
-                return Ok(Survey::cut_short(standing, Some(stranger)));
-            }
-            known.settle_equal(own);
-            let leads =
-                |other: &&&Member| known.running.get(&other.id).is_some_and(|(_, leads)| *leads);
-            if let Some(leader) = others.iter().find(leads) {
-                let standing = SurvivorStanding::Late(leader.address.to_string());
-                return Ok(Survey::cut_short(standing, None));
-            }
-            let is_enough = known.ends.len() + 1 >= quorum && (!is_blank || known.has_gone_on);
-            if known.running.is_empty() && is_enough && !must_wait(&known) {
-                let since = *majority_since.get_or_insert_with(Instant::now);
-                if since.elapsed() >= PATIENCE {
-                    break;
-                }
-            }
-            if !told {
-                let missing = others.iter().filter(|other| {
-                    !known.ends.contains_key(&other.id) && !known.empty.contains(&other.id)
-                });
-                let missing: Vec<String> =
-                    missing.map(|other| format!("{} at {}", other.id, other.address)).collect();
-                log::info!(
-                    target: "store",
-                    "[recovery] comparing logs with the other nodes of the file; not there yet: {}. Each needs the same file and a new start",
-                    missing.join(", ")
-                );
-                told = true;
-            }
-            if self.cancel.sleep(ROUND_INTERVAL) {
-                return Err(FormError::BootCancelled);
-            }
+        let comparison = Comparison {
+            cluster,
+            own,
+            is_blank,
+            quorum: voters / 2 + 1,
+            votes: voters > others.len(),
+            others,
+            known: Known::default(),
+            majority_since: None,
+            is_logged: false,
+        };
+        comparison.round(self)
+    }
+}
+
+/// A survivor that compares its log with those of the others.
+struct Comparison {
+    cluster: ClusterId,
+    /// The last entry of this node's log.
+    own: LogId,
+    is_blank: bool,
+    quorum: usize,
+    /// This node is a voter in the file.
+    votes: bool,
+    /// The other voters in the file.
+    others: Vec<Member>,
+    known: Known,
+    majority_since: Option<Instant>,
+    /// The missing nodes were named in the log.
+    is_logged: bool,
+}
+
+impl Comparison {
+    /// No voter looks at the log of a read replica. If it is the longest, its end is lost.
+    fn must_wait(&self) -> bool {
+        !self.votes && self.known.ends.values().all(|end| *end < self.own)
+    }
+
+    fn round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
+        if self.must_wait() {
+            self.known.ends.clear();
+        } else if self.known.ends.len() + self.known.empty.len() >= self.others.len() {
+            return self.finish(cx);
         }
-        // The last of the others may have answered before it could ask this node.
-        if !others.is_empty() && self.cancel.sleep(2 * ROUND_INTERVAL) {
-            return Err(FormError::BootCancelled);
+        cx.hear_from(self.others.clone()).then(cx, |cx, heard| {
+            for (other, meta) in heard {
+                self.known.hear(&other.id, self.cluster, &meta);
+            }
+            self.end_round(cx)
+        })
+    }
+
+    fn end_round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
+        if let Some(stranger) = self.known.stranger.take().filter(|_| self.is_blank) {
+            let standing = SurvivorStanding::Behind(stranger.clone());
+            return Step::Done(Ok(Survey::cut_short(standing, Some(stranger))));
         }
+        self.known.settle_equal(self.own);
+        let known = &self.known;
+        let leads = |other: &&Member| known.running.get(&other.id).is_some_and(|(_, leads)| *leads);
+        if let Some(leader) = self.others.iter().find(leads) {
+            let standing = SurvivorStanding::Late(leader.address.to_string());
+            return Step::Done(Ok(Survey::cut_short(standing, None)));
+        }
+        let is_enough =
+            known.ends.len() + 1 >= self.quorum && (!self.is_blank || known.has_gone_on);
+        if known.running.is_empty()
+            && is_enough
+            && !self.must_wait()
+            && cx.now - *self.majority_since.get_or_insert(cx.now) >= PATIENCE
+        {
+            return self.finish(cx);
+        }
+        if !std::mem::replace(&mut self.is_logged, true) {
+            let missing = self.others.iter().filter(|other| {
+                !known.ends.contains_key(&other.id) && !known.empty.contains(&other.id)
+            });
+            let missing: Vec<String> =
+                missing.map(|other| format!("{} at {}", other.id, other.address)).collect();
+            log::info!(
+                target: "store",
+                "[recovery] comparing logs with the other nodes of the file; not there yet: {}. Each needs the same file and a new start",
+                missing.join(", ")
+            );
+        }
+        cx.wait_rounds(1).and_then(cx, |cx, ()| self.round(cx))
+    }
+
+    fn finish(self, cx: &Context) -> Step<Result<Survey, FormError>> {
+        let Comparison { own, quorum, votes, known, .. } = self;
         let survivors = known.ends.len() + usize::from(votes);
         let first_equal = known.ends.iter().find(|(_, end)| **end == own).map(|(id, _)| id.clone());
-        Ok(Survey {
+        let survey = Survey {
             standing: known.standing(own),
             survivors,
-            senior: first_equal.filter(|id| !votes || *id < self.settings.node),
+            senior: first_equal.filter(|id| !votes || *id < cx.settings.node),
             // Without a majority of survivors, all voters have answered: each finds the same set.
             left_out: if survivors < quorum { known.empty } else { BTreeSet::new() },
             yields_to: None,
-        })
+        };
+        if self.others.is_empty() {
+            return Step::Done(Ok(survey));
+        }
+        // The last of the others may have answered before it could ask this node.
+        cx.wait_rounds(2).map(cx, |_, waited| waited.map(|()| survey))
     }
 }
 
@@ -280,7 +316,8 @@ mod tests {
             }
         }
         let cluster = cluster_among(doors, "n1", dir.path(), None);
-        cluster.compare_logs(&members, ClusterId(7), at(2, 5)).expect("nobody cancels it")
+        let survey = cluster.run(|cx| cx.survey(&members, ClusterId(7), at(2, 5), false));
+        survey.expect("nobody cancels it").standing
     }
 
     #[test]
@@ -330,13 +367,9 @@ mod tests {
                 doors.open("127.0.0.1:2", NodeInfo { id: "n2".to_owned(), ..meta.clone() });
             }
             let cluster = cluster_among(doors, "n1", dir.path(), None);
-            let cancel = cluster.canceller();
             let members: Vec<Member> = (1..=3).map(member).collect();
-            let comparing =
-                std::thread::spawn(move || cluster.compare_logs(&members, ClusterId(7), at(2, 5)));
-            assert!(!cancel.sleep(3 * PATIENCE));
-            cancel.cancel();
-            assert!(comparing.join().expect("no panic").is_err());
+            cluster.cancel_after(3 * PATIENCE);
+            assert!(cluster.run(|cx| cx.survey(&members, ClusterId(7), at(2, 5), false)).is_err());
         }
     }
 }

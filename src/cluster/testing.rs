@@ -1,11 +1,13 @@
 //! Helpers for the tests of this module.
 
 use super::control::LeadershipDone;
-use super::{Ask, Asked, Cluster, ClusterSettings, CurrentMembership, Formation, NodeControl};
-use crate::cluster::disco::Fixed;
+use super::state::ClusterState;
+use super::step::{Context, Step};
+use super::tasks::Tasks;
+use super::{Ask, Asked, ClusterSettings, CurrentMembership, Formation, NodeControl};
 use crate::config::Config;
 use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer, LeaderHint, NodeInfo};
+use crate::net::call::{Call, CallAnswer, JoinRequest, LeaderHint, NodeInfo};
 use crate::node::Origin;
 use crate::node::PeerContact;
 use crate::node::handle::{AdminError, ChangeDone, TransferDone};
@@ -13,10 +15,11 @@ use parking_lot::Mutex;
 use raft::{
     Change, ClusterId, Incarnation, Index, LogId, Member, Membership, NodeId, Suffrage, Term,
 };
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A directory that is removed at the end of its test.
 pub struct TempDir(PathBuf);
@@ -263,11 +266,34 @@ impl Ask for Nowhere {
     }
 }
 
+/// Virtual time. Each reading is a little later than the one before.
+pub struct Clock(Mutex<Instant>);
+
+impl Default for Clock {
+    fn default() -> Clock {
+        Clock(Mutex::new(Instant::now()))
+    }
+}
+
+impl Clock {
+    pub fn now(&self) -> Instant {
+        let mut now = self.0.lock();
+        *now += Duration::from_micros(1);
+        *now
+    }
+
+    pub fn advance_to(&self, time: Instant) {
+        let mut now = self.0.lock();
+        *now = time.max(*now);
+    }
+}
+
 /// Nodes that only say who they are, and whether they may be added.
 #[derive(Default)]
 pub struct Doors {
+    clock: Clock,
     answers: Mutex<BTreeMap<String, NodeInfo>>,
-    processes: Mutex<BTreeMap<String, Arc<Cluster>>>,
+    processes: Mutex<BTreeMap<String, Arc<ClusterState>>>,
     meanwhile: Mutex<Option<Box<dyn Fn() + Send>>>,
 }
 
@@ -277,8 +303,8 @@ impl Doors {
     }
 
     /// A node with this process answers from now on.
-    pub fn run(&self, address: &str, meta: NodeInfo, process: &Arc<Cluster>) {
-        self.processes.lock().insert(address.to_owned(), Arc::clone(process));
+    pub fn run(&self, address: &str, meta: NodeInfo, process: &Process) {
+        self.processes.lock().insert(address.to_owned(), process.state());
         self.open(address, meta);
     }
 
@@ -296,7 +322,11 @@ impl Ask for Doors {
         match (self.answers.lock().get(address), call) {
             (Some(meta), Call::Meta) => Ok(CallAnswer::Meta(meta.clone())),
             (Some(_), Call::Readmit(question)) => Ok(match self.processes.lock().get(address) {
-                Some(process) => process.on_readmission(&question),
+                Some(state) => {
+                    let now = self.clock.now();
+                    Context { state, now, is_cancelled: false, is_anonymous: true }
+                        .on_readmission(&question)
+                }
                 None => CallAnswer::Readmissible { running: Duration::ZERO },
             }),
             (_, call) => Nowhere.ask(address, call, timeout),
@@ -315,22 +345,69 @@ pub fn settings(id: &str, dir: &Path, flags: &[&str]) -> ClusterSettings {
     ClusterSettings::from_config(&Config::from_words(&words).expect("valid flags"))
 }
 
+/// The machines of one process, in the virtual time of its `Doors`.
+pub struct Process {
+    tasks: RefCell<Tasks>,
+    doors: Arc<Doors>,
+    cancelled_at: Cell<Option<Instant>>,
+}
+
+impl Process {
+    /// The time for a membership change.
+    pub const CHANGE_TIME: Duration = Duration::from_secs(2);
+
+    pub fn state(&self) -> Arc<ClusterState> {
+        Arc::clone(&self.tasks.borrow().state)
+    }
+
+    pub fn cancel_after(&self, time: Duration) {
+        self.cancelled_at.set(Some(self.doors.clock.now() + time));
+    }
+
+    /// Runs a machine until it has its result.
+    pub fn run<T: Send + 'static>(&self, start: impl FnOnce(&Context) -> Step<T>) -> T {
+        let (mut tasks, clock) = (self.tasks.borrow_mut(), &self.doors.clock);
+        let result = tasks.spawn(clock.now(), start);
+        loop {
+            let now = clock.now();
+            tasks.is_cancelled = self.cancelled_at.get().is_some_and(|at| at <= now);
+            tasks.poll(now);
+            if let Some(result) = result.lock().take() {
+                return result;
+            }
+            clock.advance_to(tasks.next_deadline().expect("the machine waits"));
+        }
+    }
+
+    pub fn admit(&self, request: &JoinRequest) -> CallAnswer {
+        self.run(|cx| cx.admit(request.clone(), cx.now + Process::CHANGE_TIME))
+    }
+
+    pub fn remove(&self, id: &str) -> CallAnswer {
+        self.run(|cx| cx.remove(NodeId(id.into()), cx.now + Process::CHANGE_TIME))
+    }
+
+    pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {
+        self.run(|cx| cx.step_down(target, wait))
+    }
+}
+
 /// A member of a running cluster, or a node that is starting.
-pub fn cluster_of(id: &str, dir: &Path, node: Option<Arc<FakeNode>>) -> Arc<Cluster> {
-    cluster_among(Arc::new(Nowhere), id, dir, node)
+pub fn cluster_of(id: &str, dir: &Path, node: Option<Arc<FakeNode>>) -> Process {
+    cluster_among(Arc::default(), id, dir, node)
 }
 
 /// As `cluster_of`, but other nodes can be called.
 pub fn cluster_among(
-    ask: Arc<dyn Ask>,
+    doors: Arc<Doors>,
     id: &str,
     dir: &Path,
     node: Option<Arc<FakeNode>>,
-) -> Arc<Cluster> {
-    let cluster = Cluster::new(settings(id, dir, &[]), ask, Arc::new(Fixed(Vec::new())));
+) -> Process {
+    let now = doors.clock.now();
+    let mut tasks = Tasks::new(settings(id, dir, &[]), Arc::clone(&doors) as _, 0, now);
     if let Some(node) = node {
-        let formation = Formation { origin: Origin::Existing, incarnation: None };
-        cluster.attach(node, &formation);
+        tasks.attach(now, node, &Formation { origin: Origin::Existing, incarnation: None });
     }
-    cluster
+    Process { tasks: RefCell::new(tasks), doors, cancelled_at: Cell::new(None) }
 }

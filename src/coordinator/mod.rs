@@ -243,7 +243,7 @@ impl Coordinator {
         &self.timer
     }
 
-    fn shared_self(&self) -> Arc<Coordinator> {
+    pub(crate) fn shared_self(&self) -> Arc<Coordinator> {
         self.me.upgrade().expect("a coordinator is only ever made shared")
     }
 

@@ -1,29 +1,22 @@
-//! Makes a running node from a data directory. It finds out to which cluster the node belongs and
-//! what its files hold. Since the files were written, an operator may have decided something about
-//! them (`peers.json`, `-rejoin`), or another cluster may know this node as its member. Runs on the
-//! main thread at every start.
+//! Makes a running node from a data directory: lets `cluster::open` find its cluster and open its
+//! store, then starts the node and attaches it. Runs on the main thread at every start.
 
 use crate::backup::periodic::Restore;
 use crate::backup::rqlite::first_start;
 use crate::backup::{continuous, lineage};
-use crate::cluster::peers_json::Peers;
-use crate::cluster::{
-    Cluster, FormError, Formation, NO_DATA, SurvivorStanding, claimed, identity, peers_json,
-};
+use crate::cluster::open::{Opener, failed, no_cluster};
+use crate::cluster::{Cluster, identity, peers_json};
 use crate::config::{AddedConfig, Config};
 use crate::coordinator::Coordinator;
 use crate::coordinator::idempotency::IdempotencyReport;
 use crate::coordinator::upgrade::UpgradeReport;
 use crate::db::sqlite::keep_temporary_files_in;
-use crate::net::{Claimant, Net};
+use crate::net::Net;
 use crate::node::open::Lock;
-use crate::node::quarantine::Quarantine;
 use crate::node::upgrade::Upgrade;
-use crate::node::{Node, NodeOptions, OpenError, Origin, Store, known_incarnation, set_aside};
+use crate::node::{Node, NodeOptions, Origin, Store, known_incarnation};
 use crate::node::{change_list, extensions};
-use crate::telemetry::vars;
-use raft::{ClusterId, Index, LogId, Member, NodeId, Suffrage};
-use std::fmt::Display;
+use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,14 +34,6 @@ pub struct Opening<'a> {
     pub restore: Option<Restore>,
     /// Continuous backups need the log.
     pub is_archived: bool,
-}
-
-fn failed(error: impl Display) -> String {
-    format!("failed to open store: {error}")
-}
-
-fn unplaced(error: FormError) -> String {
-    format!("clustering failure: {error}")
 }
 
 impl Opening<'_> {
@@ -81,12 +66,8 @@ impl Opening<'_> {
             let look = || continuous::last_index(restore, &self.cluster.canceller());
             (!exists && changes.is_some()).then(look).flatten().unwrap_or_default()
         });
-        let (mut store, mut formation) = match (by_hand, claimed::read(dir).map_err(failed)?) {
-            (Some(peers), _) if !exists => self.join_survivors(&peers)?,
-            (Some(peers), _) => self.recover_by_hand(&peers)?,
-            (None, Some(claim)) => self.follow_claim(&claim, exists)?,
-            (None, None) => self.open(exists)?,
-        };
+        let (mut store, mut formation) =
+            self.cluster.run(|cx| self.opener().run(cx, exists, by_hand))?;
         if let Origin::Formed { membership, .. } = &formation.origin {
             store.found(membership, changes, replaced).map_err(failed)?;
         }
@@ -120,7 +101,7 @@ impl Opening<'_> {
         if let Some(changes) = changes {
             node.handle().require_changes(changes);
         }
-        self.cluster.refuse_to_join_elsewhere(&node.handle(), &formation).map_err(unplaced)?;
+        self.cluster.refuse_to_join_elsewhere(&node.handle(), &formation).map_err(no_cluster)?;
         upgrade.start(node.handle()).map_err(failed)?;
         self.coordinator.attach_service(Arc::new(UpgradeReport {
             node: node.handle(),
@@ -173,8 +154,10 @@ impl Opening<'_> {
         NodeId(self.config.node_id.as_str().into())
     }
 
-    fn store(&self, origin: Origin) -> Result<Store, OpenError> {
-        Store::open(self.lock.clone(), self.node_options(), origin)
+    fn opener(&self) -> Opener {
+        let (lock, options) = (self.lock.clone(), self.node_options());
+        let store = Box::new(move |origin| Store::open(lock.clone(), options.clone(), origin));
+        Opener { store, coordinator: self.coordinator.shared_self() }
     }
 
     fn node_options(&self) -> NodeOptions {
@@ -197,31 +180,6 @@ impl Opening<'_> {
         }
     }
 
-    /// Opens the store of a node about which nothing was decided.
-    fn open(&self, exists: bool) -> Result<(Store, Formation), String> {
-        if !exists {
-            self.coordinator.seeks_cluster();
-        }
-        let formation = self.cluster.form(exists).map_err(unplaced)?;
-        match self.store(formation.origin.clone()) {
-            Err(error) if error.is_damage() && self.config.cluster.rejoin => {
-                let aside = set_aside(&self.config.data_dir, "damaged").map_err(failed)?;
-                log::error!(
-                    target: "store",
-                    "{error}. As -rejoin says, log and database are moved to {} and this node joins its cluster anew",
-                    aside.display()
-                );
-                self.make(self.cluster.form(false).map_err(unplaced)?)
-            }
-            opened => Ok((opened.map_err(failed)?, formation)),
-        }
-    }
-
-    /// Creates the log and the database of a new node.
-    fn make(&self, formation: Formation) -> Result<(Store, Formation), String> {
-        Ok((self.store(formation.origin.clone()).map_err(failed)?, formation))
-    }
-
     /// The first start after `ferrolite restore`: this node is the first member of a new cluster.
     fn begin_restored(&self, store: &mut Store) -> Result<(), String> {
         let (dir, name) = (&self.config.data_dir, self.name());
@@ -235,127 +193,4 @@ impl Opening<'_> {
         log::info!(target: "store", "a new cluster begins with the restored data, up to {}", store.log_end());
         Ok(())
     }
-
-    /// `peers.json` on a node without data: it joins when the nodes with data have a leader.
-    fn join_survivors(&self, peers: &Peers) -> Result<(Store, Formation), String> {
-        log::info!(target: "store", "[recovery] this node has no data: waiting for a leader among the nodes of {}", peers.path.display());
-        self.coordinator.seeks_cluster();
-        self.coordinator.recovers(NO_DATA, LogId::default());
-        match self.cluster.await_survivors(&peers.members).map_err(unplaced)? {
-            Some(address) => self.join_recovered(peers, &address),
-            None => Err(failed(
-                "peers.json recovers what is there, and this directory is empty, as are those of all voters in the file: remove it, and \
-                 start with -join, or restore a backup",
-            )),
-        }
-    }
-
-    fn join_recovered(&self, peers: &Peers, address: &str) -> Result<(Store, Formation), String> {
-        let made = self.make(self.cluster.join_at(address).map_err(unplaced)?)?;
-        // Not earlier: after a crash, an empty node without the file might found a cluster.
-        peers.used().map_err(failed)?;
-        Ok(made)
-    }
-
-    /// Continues with the members that the operator has named in `peers.json`.
-    fn recover_by_hand(&self, peers: &Peers) -> Result<(Store, Formation), String> {
-        let (dir, name) = (&self.config.data_dir, self.name());
-        let (mut store, formation) = self.open(true)?;
-        log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
-        // It knows its own incarnation. The leader fills in those of the other nodes when it hears
-        // from them.
-        let recovered = store.recovered().map_err(failed)?;
-        let known = known_incarnation(&recovered, &name);
-        let own = identity::settle(dir, &name, store.cluster(), known, false).map_err(failed)?;
-        self.coordinator.recovers(store.cluster(), store.log_end());
-        let is_blank = store.is_blank().map_err(failed)?;
-        let survey = self
-            .cluster
-            .survey(&peers.members, store.cluster(), store.log_end(), is_blank)
-            .map_err(unplaced)?;
-        if let Some(other) = survey.yields_to {
-            drop(store);
-            let aside = set_aside(dir, "mistaken").map_err(failed)?;
-            log::warn!(
-                target: "store",
-                "[recovery] nobody has written to the cluster of this node, and node {other} belongs to another one: the files are moved to {}",
-                aside.display()
-            );
-            return self.join_survivors(peers);
-        }
-        let quarantine = Quarantine::open(dir).map_err(failed)?;
-        let mut members = peers.members_with(&name, own);
-        members.retain(|member| !survey.left_out.contains(&member.id));
-        match survey.standing {
-            SurvivorStanding::Furthest => {
-                // Lost voters may have handed out changes that no survivor has.
-                let former = recovered.memberships.last().map_or(&[][..], |(_, it)| it.members());
-                let voters = former.iter().filter(|it| it.suffrage == Suffrage::Voter).count();
-                let forks =
-                    survey.survivors < voters && store.has_stream_to_protect().map_err(failed)?;
-                match survey.senior {
-                    Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),
-                    _ => {
-                        if forks {
-                            store.start_history(None, Index(0)).map_err(failed)?;
-                        }
-                        quarantine.end_if(BEHIND);
-                    }
-                }
-                store.recover_by_hand(members, true).map_err(failed)?;
-            }
-            SurvivorStanding::Behind(by) => {
-                store.recover_by_hand(members, false).map_err(failed)?;
-                quarantine.begin(&format!("{BEHIND}{by}"));
-            }
-            SurvivorStanding::Late(address) => {
-                drop(store);
-                let aside = set_aside(dir, "overtaken").map_err(failed)?;
-                log::error!(
-                    target: "store",
-                    "[recovery] the others have gone on without this node, which joins them as one without data. What it had is in {}",
-                    aside.display()
-                );
-                return self.join_recovered(peers, &address);
-            }
-        }
-        peers.used().map_err(failed)?;
-        vars::store::NUM_RECOVERIES.add(1);
-        log::info!(target: "store", "[recovery] node recovered successfully using {}", peers.path.display());
-        Ok((store, formation))
-    }
-
-    /// Another cluster knows this node as its member (`cluster::claimed`).
-    fn follow_claim(&self, claim: &Claimant, exists: bool) -> Result<(Store, Formation), String> {
-        let dir = &self.config.data_dir;
-        if exists {
-            let mut store = self.store(Origin::Existing).map_err(failed)?;
-            if store.cluster() == claim.cluster {
-                drop(store);
-                claimed::forget(dir).map_err(failed)?;
-                return self.open(true);
-            }
-            if store.holds_writes().map_err(failed)? {
-                let why = claimed::why_barred(&self.config.node_id, dir, claim);
-                log::error!(target: "store", "{why}");
-                self.coordinator.bar(why.clone());
-                self.cluster.canceller().wait();
-                return Err(failed(why));
-            }
-            drop(store);
-            let aside = set_aside(dir, "mistaken").map_err(failed)?;
-            log::warn!(
-                target: "store",
-                "nobody has written to the cluster that this node made by itself: its files are moved to {}, and the node joins the \
-                 cluster of node {} again",
-                aside.display(), claim.by
-            );
-        }
-        let made = self.make(self.cluster.join_at(&claim.address).map_err(unplaced)?)?;
-        claimed::forget(dir).map_err(failed)?;
-        Ok(made)
-    }
 }
-
-/// The mark of a recovered node begins with this text if another node's log is longer.
-const BEHIND: &str = "recovered by hand, and missing what is only in the log of node ";

@@ -1,0 +1,316 @@
+//! Runs the state machines of this module on threads: reads the clock, performs their effects and
+//! waits for the outcomes. It decides nothing.
+
+use super::admin_threads::{AdminThreads, Answered};
+use super::ask::{Ask, ask_all};
+use super::control::NodeControl;
+use super::disco::Source;
+use super::probe::first_that_serves_http;
+use super::state::ClusterState;
+use super::step::{Context, Effect, Outcome, Step};
+use super::{ClusterSettings, FormError, Formation, SurvivorStanding};
+use crate::coordinator::Membership;
+use crate::net::call::{Call, CallAnswer, JoinRequest};
+use crate::net::{Claimant, Hosts};
+use crate::node::handle::AdminError;
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
+use crossbeam_channel::{Receiver, Sender, bounded, select};
+use parking_lot::{Mutex, MutexGuard};
+use raft::{ClusterId, LogId, Member, NodeId};
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+/// The cluster as this node sees it. It answers calls of other nodes from the start of the process.
+pub struct Cluster {
+    pub(super) state: ClusterState,
+    ask: Arc<dyn Ask>,
+    /// Where to look for other nodes.
+    pub(super) source: Arc<dyn Source>,
+    hosts: Hosts,
+    /// A call was answered, so the lobby may have changed.
+    answered: (Sender<()>, Receiver<()>),
+    /// Membership changes wait for each other here.
+    changes: Mutex<()>,
+    admin_threads: AdminThreads,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+    pub(super) cancel: Cancel,
+    /// For the threads of this module, which may outlive the call that starts them.
+    me: Weak<Cluster>,
+}
+
+impl Cluster {
+    pub fn new(
+        settings: ClusterSettings,
+        ask: Arc<dyn Ask>,
+        source: Arc<dyn Source>,
+    ) -> Arc<Cluster> {
+        Arc::new_cyclic(|me| Cluster {
+            state: ClusterState::new(settings, source.registry().is_some(), Instant::now()),
+            ask,
+            source,
+            hosts: Hosts::default(),
+            answered: bounded(1),
+            changes: Mutex::new(()),
+            admin_threads: AdminThreads::default(),
+            threads: Mutex::default(),
+            cancel: Cancel::default(),
+            me: me.clone(),
+        })
+    }
+
+    /// Runs a machine on this thread, until it has its result.
+    pub(crate) fn run<T>(&self, start: impl FnOnce(&Context) -> Step<T>) -> T {
+        let mut step = start(&self.context());
+        let mut lock = None;
+        loop {
+            match step {
+                Step::Done(result) => return result,
+                Step::Wait(effect, next) => {
+                    let outcome = self.perform(effect, &mut lock);
+                    step = next(&self.context(), outcome);
+                }
+            }
+        }
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context {
+            state: &self.state,
+            now: Instant::now(),
+            is_cancelled: self.cancel.is_cancelled(),
+            is_anonymous: self.ask.is_anonymous(),
+        }
+    }
+
+    fn perform<'a>(&'a self, effect: Effect, lock: &mut Option<MutexGuard<'a, ()>>) -> Outcome {
+        match effect {
+            Effect::Ask { calls, timeout } => Outcome::Answers(ask_all(&*self.ask, calls, timeout)),
+            Effect::LookUp => Outcome::Targets(self.source.targets(&self.cancel)),
+            Effect::Register { founder, is_voter } => {
+                let registry = self.source.registry().expect("only a registry is registered with");
+                Outcome::Registered(registry.register(founder, is_voter, &self.cancel))
+            }
+            Effect::Resolve { address, deadline } => {
+                Outcome::Resolved(self.hosts.find(&address, deadline).map(drop))
+            }
+            Effect::Probe(addresses) => {
+                Outcome::ServesHttp(first_that_serves_http(&self.ask, &addresses))
+            }
+            Effect::Change { change, deadline } => {
+                let changed = wait(deadline, |done| self.state.node().change(change, done));
+                Outcome::Changed(changed.unwrap_or(Err(AdminError::Unknown)).map(drop))
+            }
+            Effect::Transfer { target, timeout } => {
+                let transfer = |done| self.state.node().transfer(target, done);
+                Outcome::Transferred(wait(Instant::now() + timeout, transfer))
+            }
+            Effect::Lock { deadline } => {
+                *lock = self.changes.try_lock_until(deadline);
+                Outcome::Locked(lock.is_some())
+            }
+            Effect::Unlock => {
+                *lock = None;
+                Outcome::Done
+            }
+            Effect::Random => Outcome::Random(random::u128()),
+            Effect::Sleep(time) => {
+                self.cancel.sleep(time);
+                Outcome::Done
+            }
+            Effect::Pause(time) => {
+                std::thread::sleep(time);
+                Outcome::Done
+            }
+            Effect::WaitInLobby { deadline } => {
+                while !self.state.can_leave_lobby(Instant::now()) {
+                    select! {
+                        recv(self.answered.1) -> _ => {}
+                        recv(self.cancel.closed()) -> _ => break,
+                        default(deadline.saturating_duration_since(Instant::now())) => break,
+                    }
+                }
+                Outcome::Done
+            }
+        }
+    }
+
+    /// Ends everything that waits, `form` included. For the thread that handles signals.
+    pub fn canceller(&self) -> Cancel {
+        self.cancel.clone()
+    }
+
+    /// Finds the cluster of a node without a log, or forms one together with other nodes. `exists`:
+    /// the node already has a log and needs none of this.
+    ///
+    /// # Errors
+    /// See [`FormError`]. Nothing was created except the identity of the node.
+    pub fn form(&self, exists: bool) -> Result<Formation, FormError> {
+        self.run(|cx| cx.form(exists))
+    }
+
+    /// Joins the cluster that has a member at `address`, however long that takes. For a node
+    /// without a log.
+    ///
+    /// # Errors
+    /// See [`FormError`].
+    pub fn join_at(&self, address: &str) -> Result<Formation, FormError> {
+        self.run(|cx| cx.join_at(address.to_owned()))
+    }
+
+    /// Compares the log of this node, whose last entry is `own`, with those of the others in the
+    /// file. Blocks until a majority of them is present. Meanwhile this node must give the others
+    /// the same information (`Coordinator::recovers`).
+    ///
+    /// # Errors
+    /// `FormError::BootCancelled`: the process is stopping.
+    pub fn compare_logs(
+        &self,
+        members: &[Member],
+        cluster: ClusterId,
+        own: LogId,
+    ) -> Result<SurvivorStanding, FormError> {
+        self.run(|cx| cx.survey(members, cluster, own, false)).map(|survey| survey.standing)
+    }
+
+    /// Refuses the start if the only node of a cluster is told to join another cluster: it cannot
+    /// take its data there. A `-join` address without another cluster is allowed, because this node
+    /// may be the last one of the cluster that it once joined. Call it before [`Cluster::attach`].
+    /// It waits for the other nodes for at most one second.
+    ///
+    /// # Errors
+    /// `FormError::OnlyNode`: the node is told to join another cluster.
+    pub fn refuse_to_join_elsewhere(
+        &self,
+        control: &dyn NodeControl,
+        formation: &Formation,
+    ) -> Result<(), FormError> {
+        self.run(|cx| cx.refuse_to_join_elsewhere(control, formation))
+    }
+
+    /// Call this when the database is open. From now on this node answers for its cluster,
+    /// announces itself, tells the other members of a newly formed cluster, and removes dead
+    /// members if it leads.
+    pub fn attach(&self, control: Arc<dyn NodeControl>, formation: &Formation) {
+        for (name, step) in self.context().attach(control, formation) {
+            self.spawn(name, |me| me.run(|_| step));
+        }
+        if self.state.has_registry {
+            self.spawn("report", Cluster::report_leader);
+        }
+    }
+
+    /// Adds a node that asks to join: as a learner that becomes a voter when it has caught up, or
+    /// as a read replica. A member that asks again stays what it is, at its present address. One
+    /// that has lost its data is removed and added again.
+    pub fn admit(&self, request: &JoinRequest, deadline: Instant) -> CallAnswer {
+        self.run(|cx| cx.admit(request.clone(), deadline))
+    }
+
+    /// Removes a node for an operator, or because it stops; it may be this one. The process that
+    /// runs now does not add it again (`readmit`). It is no error if the node is not a member.
+    pub fn remove(&self, id: &NodeId, deadline: Instant) -> CallAnswer {
+        self.run(|cx| cx.remove(id.clone(), deadline))
+    }
+
+    /// Transfers the leadership to a node, or to any voter. Without `wait`, the transfer is only
+    /// started and a failure is not reported. But a target that cannot lead is refused at once.
+    pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {
+        self.run(|cx| cx.step_down(target, wait))
+    }
+
+    /// Removes this node from its cluster (`-raft-cluster-remove-shutdown`). The last voter stays
+    /// and keeps the data. If all nodes are stopped, it continues with the data when it is started
+    /// again, and lets the others in.
+    ///
+    /// # Errors
+    /// The node is still a member, for the returned reason. The process logs
+    /// `failed to remove this node from cluster before shutdown: <reason>` and exits with status 1.
+    pub fn leave(&self) -> Result<(), String> {
+        self.run(|cx| cx.leave())
+    }
+
+    /// Transfers the leadership if this node leads (`-raft-shutdown-stepdown`), so that the others
+    /// need not wait for an election. A failure does not prevent the stop.
+    pub fn hand_over(&self) {
+        self.run(|cx| cx.hand_over());
+    }
+
+    /// Sets what happens when another cluster has a valid claim to this node: the node is to
+    /// restart.
+    pub fn when_claimed(&self, act: impl Fn() + Send + Sync + 'static) {
+        self.state.when_claimed(act);
+    }
+
+    /// Why the discovery service cannot be used. Members do without it, but new nodes cannot.
+    pub(crate) fn discovery_error(&self) -> Option<String> {
+        self.state.source_error.lock().clone()
+    }
+
+    /// Ends the threads of this module. Calls from other nodes are still answered.
+    pub fn stop(&self) {
+        self.cancel.cancel();
+        self.source.stop();
+        let threads = std::mem::take(&mut *self.threads.lock());
+        for thread in threads {
+            let _ = thread.join();
+        }
+    }
+
+    fn shared(&self) -> Arc<Cluster> {
+        self.me.upgrade().expect("a cluster is only ever made shared")
+    }
+
+    /// Starts a thread that ends when [`Cluster::stop`] is called.
+    fn spawn(&self, name: &str, work: impl FnOnce(&Cluster) + Send + 'static) {
+        let me = self.shared();
+        let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&me));
+        match spawned {
+            Ok(thread) => self.threads.lock().push(thread),
+            Err(error) => {
+                log::error!(target: "cluster", "the thread {name} cannot be started: {error}")
+            }
+        }
+    }
+
+    /// Answers at once, or on one of the `admin_threads` if the machine must wait.
+    fn serve(&self, step: Step<CallAnswer>, answered: Answered) {
+        let finish = |me: &Cluster, step| {
+            let answer = me.run(|_| step);
+            let _ = me.answered.0.try_send(());
+            answer
+        };
+        if matches!(step, Step::Done(_)) {
+            return answered(finish(self, step));
+        }
+        let me = self.shared();
+        self.admin_threads.run(answered, move || finish(&me, step));
+    }
+}
+
+impl Membership for Cluster {
+    fn answer(&self, call: Call, answered: Answered) {
+        self.serve(self.context().answer(call), answered);
+    }
+
+    fn claimed(&self, claim: Claimant) {
+        let cx = self.context();
+        self.serve(cx.on_claim(claim).map(&cx, |_, ()| CallAnswer::Done), Box::new(drop));
+    }
+}
+
+/// Starts something that reports to a callback, and waits for the report until the deadline.
+fn wait<T: Send + 'static>(
+    deadline: Instant,
+    start: impl FnOnce(Box<dyn FnOnce(T) + Send>),
+) -> Option<T> {
+    let (done_tx, done_rx) = bounded(1);
+    // If the report is late, the receiver is gone.
+    start(Box::new(move |report| drop(done_tx.send(report))));
+    done_rx.recv_deadline(deadline).ok()
+}
+
+#[cfg(test)]
+#[path = "driver_tests.rs"]
+mod tests;

@@ -1,0 +1,78 @@
+//! What the state machines of one process share. Each lock is held only within one step.
+
+use super::ClusterSettings;
+use super::control::NodeControl;
+use super::lobby::Lobby;
+use super::readmit::Removals;
+use super::reaper::Announced;
+use parking_lot::Mutex;
+use raft::Incarnation;
+use std::collections::HashSet;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+/// See the module.
+pub(crate) struct ClusterState {
+    pub(super) settings: ClusterSettings,
+    /// Other nodes are found through a key-value service (`register`).
+    pub(super) has_registry: bool,
+    /// Why the last request to the discovery source failed.
+    pub(super) source_error: Mutex<Option<String>>,
+    /// Exists until the database is opened, on a node without a cluster.
+    pub(super) lobby: Mutex<Option<Lobby>>,
+    pub(super) control: OnceLock<Arc<dyn NodeControl>>,
+    pub(super) removals: Removals,
+    /// Nodes that had to give their id back to the member that had it before. While that one
+    /// answers, they do not get it again. Otherwise each start of one would throw out the other.
+    pub(super) displaced: Mutex<HashSet<Incarnation>>,
+    pub(super) announced: Mutex<Announced>,
+    /// What to do when another cluster claims this node; see `claimed`.
+    pub(super) claimed: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    pub(super) is_checking_claim: AtomicBool,
+    pub(super) started: Instant,
+}
+
+impl ClusterState {
+    /// The state of a process that starts `now`.
+    pub fn new(settings: ClusterSettings, has_registry: bool, now: Instant) -> ClusterState {
+        ClusterState {
+            settings,
+            has_registry,
+            source_error: Mutex::default(),
+            lobby: Mutex::new(None),
+            control: OnceLock::new(),
+            removals: Removals::default(),
+            displaced: Mutex::default(),
+            announced: Mutex::default(),
+            claimed: OnceLock::new(),
+            is_checking_claim: AtomicBool::new(false),
+            started: now,
+        }
+    }
+
+    pub(super) fn control(&self) -> Option<&dyn NodeControl> {
+        self.control.get().map(|control| &**control)
+    }
+
+    /// The running node, for machines that start only after it was attached.
+    pub(super) fn node(&self) -> &dyn NodeControl {
+        self.control().expect("the node is attached")
+    }
+
+    /// The time as the lobby counts it.
+    pub(super) fn lobby_ms(&self, now: Instant) -> u64 {
+        u64::try_from(now.duration_since(self.started).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn with_lobby<T>(&self, act: impl FnOnce(&mut Lobby) -> T) -> T {
+        act(self.lobby.lock().as_mut().expect("the lobby is open while the node has no cluster"))
+    }
+
+    /// Whether a cluster was formed with this node, or enough other nodes are known to form one.
+    pub(super) fn can_leave_lobby(&self, now: Instant) -> bool {
+        self.with_lobby(|lobby| {
+            lobby.formed_cluster().is_some() || lobby.may_start_forming(self.lobby_ms(now))
+        })
+    }
+}

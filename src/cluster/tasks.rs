@@ -1,0 +1,184 @@
+//! Runs the state machines of one process in virtual time, for tests and the simulator. It never
+//! blocks: its owner calls [`Tasks::poll`] after each answer and at the next deadline.
+
+use super::state::ClusterState;
+use super::step::{Answer, Context, Effect, Next, Outcome, Step};
+use super::{Ask, ClusterSettings, Formation, NodeControl};
+use crate::net::CallError;
+use crate::net::call::{Call, CallAnswer};
+use crate::node::handle::AdminError;
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Holds a result when it is there.
+pub(crate) type Slot<T> = Arc<Mutex<Option<T>>>;
+
+/// See the module. The only discovery source is `-join`.
+pub(crate) struct Tasks {
+    pub state: Arc<ClusterState>,
+    /// The process is stopping.
+    pub is_cancelled: bool,
+    ask: Arc<dyn Ask>,
+    random: blake3::OutputReader,
+    is_locked: bool,
+    tasks: Vec<Task>,
+}
+
+/// A machine that waits.
+struct Task {
+    wait: Wait,
+    deadline: Instant,
+    next: Next<()>,
+}
+
+enum Wait {
+    /// Until the deadline, when this is the outcome.
+    Time(Outcome),
+    Sleep,
+    Lobby,
+    Lock,
+    Answers(Vec<Slot<Answer>>),
+    Change(Slot<Result<raft::LogId, AdminError>>),
+    Transfer(Slot<Result<raft::NodeId, AdminError>>),
+}
+
+impl Tasks {
+    pub fn new(settings: ClusterSettings, ask: Arc<dyn Ask>, seed: u64, now: Instant) -> Tasks {
+        let state = Arc::new(ClusterState::new(settings, false, now));
+        let random = blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof();
+        Tasks { state, is_cancelled: false, ask, random, is_locked: false, tasks: Vec::new() }
+    }
+
+    fn context(&self, now: Instant) -> Context<'_> {
+        let is_anonymous = self.ask.is_anonymous();
+        Context { state: &self.state, now, is_cancelled: self.is_cancelled, is_anonymous }
+    }
+
+    /// Starts a machine. Its result will be in the slot.
+    pub fn spawn<T: Send + 'static>(
+        &mut self,
+        now: Instant,
+        start: impl FnOnce(&Context) -> Step<T>,
+    ) -> Slot<T> {
+        let (slot, fill) = slot();
+        let cx = self.context(now);
+        let step = start(&cx).map(&cx, |_, result| fill(result));
+        self.begin(now, step);
+        slot
+    }
+
+    /// As `Cluster::attach`.
+    pub fn attach(&mut self, now: Instant, control: Arc<dyn NodeControl>, formation: &Formation) {
+        for (_, step) in self.context(now).attach(control, formation) {
+            self.begin(now, step);
+        }
+    }
+
+    /// As `Membership::answer`.
+    pub fn answer(&mut self, now: Instant, call: Call, done: Box<dyn FnOnce(CallAnswer) + Send>) {
+        self.spawn(now, |cx| cx.answer(call).map(cx, |_, answer| done(answer)));
+    }
+
+    /// Lets every machine run as far as it can.
+    pub fn poll(&mut self, now: Instant) {
+        while let Some(index) = self.tasks.iter().position(|task| self.is_ready(task, now)) {
+            let Task { wait, next, .. } = self.tasks.remove(index);
+            let outcome = self.outcome(wait);
+            let step = next(&self.context(now), outcome);
+            self.begin(now, step);
+        }
+    }
+
+    /// `None`: no machine runs.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.tasks.iter().map(|task| task.deadline).min()
+    }
+
+    fn begin(&mut self, now: Instant, step: Step<()>) {
+        let Step::Wait(effect, next) = step else { return };
+        let at_once = |outcome| (Wait::Time(outcome), now);
+        let (wait, deadline) = match effect {
+            Effect::Ask { calls, timeout } => {
+                let ask = |(address, call): (String, Call)| {
+                    let (slot, fill) = slot();
+                    self.ask.ask_then(&address, call, timeout, fill);
+                    slot
+                };
+                (Wait::Answers(calls.into_iter().map(ask).collect()), now + timeout)
+            }
+            Effect::LookUp => at_once(Outcome::Targets(Ok(self.state.settings.flags.join.clone()))),
+            Effect::Register { .. } => unreachable!("there is no registry"),
+            Effect::Resolve { address, .. } => {
+                // Every host exists, if its name is possible.
+                let is_known = !address.contains(' ');
+                let found = is_known.then_some(()).ok_or_else(|| io::Error::other("unknown host"));
+                at_once(Outcome::Resolved(found))
+            }
+            Effect::Probe(_) => at_once(Outcome::ServesHttp(None)),
+            Effect::Change { change, deadline } => {
+                let (slot, fill) = slot();
+                self.state.node().change(change, fill);
+                (Wait::Change(slot), deadline)
+            }
+            Effect::Transfer { target, timeout } => {
+                let (slot, fill) = slot();
+                self.state.node().transfer(target, fill);
+                (Wait::Transfer(slot), now + timeout)
+            }
+            Effect::Lock { deadline } => (Wait::Lock, deadline),
+            Effect::Unlock => {
+                self.is_locked = false;
+                at_once(Outcome::Done)
+            }
+            Effect::Random => {
+                let mut bytes = [0; 16];
+                self.random.fill(&mut bytes);
+                at_once(Outcome::Random(Ok(u128::from_le_bytes(bytes))))
+            }
+            Effect::Sleep(time) => (Wait::Sleep, now + time),
+            Effect::Pause(time) => (Wait::Time(Outcome::Done), now + time),
+            Effect::WaitInLobby { deadline } => (Wait::Lobby, deadline),
+        };
+        self.tasks.push(Task { wait, deadline, next });
+    }
+
+    fn is_ready(&self, task: &Task, now: Instant) -> bool {
+        now >= task.deadline
+            || match &task.wait {
+                Wait::Time(_) => false,
+                Wait::Sleep => self.is_cancelled,
+                Wait::Lobby => self.is_cancelled || self.state.can_leave_lobby(now),
+                Wait::Lock => !self.is_locked,
+                Wait::Answers(slots) => slots.iter().all(|slot| slot.lock().is_some()),
+                Wait::Change(slot) => slot.lock().is_some(),
+                Wait::Transfer(slot) => slot.lock().is_some(),
+            }
+    }
+
+    fn outcome(&mut self, wait: Wait) -> Outcome {
+        match wait {
+            Wait::Time(outcome) => outcome,
+            Wait::Sleep | Wait::Lobby => Outcome::Done,
+            Wait::Lock => Outcome::Locked(!std::mem::replace(&mut self.is_locked, true)),
+            Wait::Answers(slots) => {
+                let late = || Err(CallError::Unknown("timeout".to_owned()));
+                Outcome::Answers(
+                    slots.iter().map(|it| it.lock().take().unwrap_or_else(late)).collect(),
+                )
+            }
+            Wait::Change(slot) => {
+                Outcome::Changed(slot.lock().take().unwrap_or(Err(AdminError::Unknown)).map(drop))
+            }
+            Wait::Transfer(slot) => Outcome::Transferred(slot.lock().take()),
+        }
+    }
+}
+
+/// An empty slot, and the callback that fills it.
+pub(crate) fn slot<T: Send + 'static>() -> (Slot<T>, Box<dyn FnOnce(T) + Send>) {
+    let slot = Slot::default();
+    let filled = Arc::clone(&slot);
+    (slot, Box::new(move |result| *filled.lock() = Some(result)))
+}
