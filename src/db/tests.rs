@@ -793,12 +793,16 @@ fn an_unreadable_entry_is_fatal_and_undoes_its_batch() {
     let bytes = command.encode();
     let encoded = |bytes: &[u8]| Item::Encoded(bytes.into());
     let batch = [(id(1), encoded(&bytes)), (id(2), encoded(&bytes[..bytes.len() - 1]))];
+    let began = std::time::Instant::now();
     let fatal = node.writer.apply_batch(&batch).unwrap_err();
+    // A transaction that has taken 200 ms is committed before the next entry.
+    let may_be_split = began.elapsed().as_millis() >= 200;
     assert!(fatal.text.contains("cannot be read: the command is cut off"), "{}", fatal.text);
     assert!(fatal.advice().contains("version"), "{}", fatal.advice());
     let mut node = node.restart();
-    assert_eq!(node.writer.applied().id.index, Index(0));
-    node.writer.apply_batch(&batch[..1]).unwrap();
+    let applied = node.writer.applied().id.index.0;
+    assert!(applied <= u64::from(may_be_split), "{applied}");
+    node.writer.apply_batch(&batch[applied as usize..1]).unwrap();
     assert_eq!(node.integer("SELECT count(*) FROM t"), 0);
 }
 
