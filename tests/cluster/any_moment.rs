@@ -5,6 +5,7 @@
 //! some entry. Later the same entries are restored from the place.
 
 use crate::support::databases::load;
+use crate::support::fault::hold_writes;
 use crate::support::group::{Group, LIMIT, execute_until_done, status};
 use crate::support::rng::Rng;
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
@@ -136,7 +137,7 @@ fn kill_during_upload(group: &mut Group, dir: &Path) -> (usize, bool) {
             return (leader, !is_complete(dir, &copy));
         }
         assert!(Instant::now() < end, "no copy is made");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_micros(200));
     }
 }
 
@@ -220,7 +221,7 @@ fn every_moment_of_a_cluster_under_faults_can_be_restored() {
     let mut group = Group::start("any-moment-nodes", 3, &flags);
     group.node(0).execute(&json!(SCHEMA).to_string());
     // A copy has several parts.
-    let bulk = "INSERT INTO bulk VALUES(randomblob(2000000)), (randomblob(2000000))";
+    let bulk = "INSERT INTO bulk VALUES(randomblob(700000)), (randomblob(700000))";
     group.node(0).execute(&json!(["CREATE TABLE bulk(x)", bulk]).to_string());
     let oldest = applied(&group);
     wait_until_sent(&group, oldest);
@@ -339,23 +340,25 @@ fn nothing_is_missing_before_a_copy() {
 /// The place is gone while it gets a copy of the database, for longer than the log can be kept.
 #[test]
 fn backups_begin_again_after_the_log_was_dropped() {
-    crate::support::cores::alone();
     let scratch = TempDir::new("any-moment-dropped");
     let (flag, dir) = configure(scratch.path(), &json!({}));
     let flags: Vec<&str> = SHORT_LOG.into_iter().chain([flag.as_str()]).collect();
     let mut group = Group::start("any-moment-dropped-nodes", 1, &SHORT_LOG);
-    let blobs = "INSERT INTO t VALUES(randomblob(9000000)), (randomblob(9000000))";
-    group.node(0).execute(&json!(["CREATE TABLE t(x)", blobs, blobs]).to_string());
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(0)"]"#);
     group.stop(0);
     group.replan(0, &flags);
-    group.restart(0);
-    poll("a part of the copy", LIMIT, || (!copies(&dir).is_empty()).then_some(()));
+    let hold = scratch.path().join("hold");
+    std::fs::write(&hold, "").expect("it can be written");
+    let (launch, held) = hold_writes(group.launches[0].clone(), "/pages/", &hold);
+    group.nodes[0] = Some(launch.start());
+    poll("a part of the copy", LIMIT, || held.fired());
     let aside = scratch.path().join("aside");
     std::fs::rename(&dir, &aside).expect("it is there");
     std::fs::write(&dir, "not a directory").expect("the name is free");
+    std::fs::remove_file(&hold).expect("it is there");
 
     let text = "x".repeat(8_000_000);
-    let body = json!([["UPDATE t SET x = ? WHERE rowid = 1", text]]).to_string();
+    let body = json!([["UPDATE t SET x = length(?) WHERE rowid = 1", text]]).to_string();
     for _ in 0..36 {
         group.node(0).execute(&body);
     }
@@ -393,7 +396,6 @@ fn a_place_that_is_gone_for_a_while_misses_nothing() {
     std::fs::rename(&dir, &aside).expect("it is there");
     std::fs::write(&dir, "not a directory").expect("the name is free");
     let mut seen = Seen::new();
-    let began = Instant::now();
     for n in 0..300 {
         execute_until_done(group.node(0), "INSERT INTO t(x) VALUES(hex(randomblob(1000)))");
         if n % 30 == 0 {
@@ -404,7 +406,6 @@ fn a_place_that_is_gone_for_a_while_misses_nothing() {
             poll("the leader to try", LIMIT, || leader().is_string().then_some(()));
         }
     }
-    println!("300 writes without the place took {:?}", began.elapsed());
     let failure = poll("the status to tell of it", LIMIT, || {
         let failure = status(group.node(group.leader()), "continuous_backups.error");
         failure.as_str().map(str::to_owned)

@@ -1,7 +1,7 @@
 //! Credentials on real nodes: at the API, for joining nodes, and in requests that one node forwards
 //! to another.
 
-use crate::support::group::{Group, LIMIT, status};
+use crate::support::group::{FEW_JOINS, Group, LIMIT, status};
 use crate::support::{Launch, Node, Reply, TempDir, poll};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -52,8 +52,7 @@ fn members(node: &Node) -> usize {
 fn refused(group: &Group, name: &str, flags: &[&str]) -> String {
     let dir = TempDir::new(name);
     let join = format!("-join={}", group.raft_address(0));
-    let flags: Vec<&str> =
-        ["-node-id=x", &join, "-join-attempts=1"].iter().chain(flags).copied().collect();
+    let flags = [&["-node-id=x", &join], &FEW_JOINS[..], flags].concat();
     let exit = Launch::new(&dir.path().join("x"), &flags).spawn().wait_exit();
     assert_eq!(exit.code, Some(1), "{}", exit.log);
     assert!(exit.log.contains("clustering failure: failed to join cluster"), "{}", exit.log);
@@ -167,8 +166,8 @@ fn joining_needs_the_permission_for_the_role_of_the_node() {
     let leader = group.leader();
     let join = format!("-join={}", group.raft_address(leader));
     let empty = TempDir::new("auth-usurper");
-    let flags =
-        ["-node-id=n2", &join, &auth, "-join-as=reader", "-raft-non-voter", "-join-attempts=1"];
+    let flags = ["-node-id=n2", &join, &auth, "-join-as=reader", "-raft-non-voter"];
+    let flags = [&flags[..], &FEW_JOINS].concat();
     let exit = Launch::new(&empty.path().join("n2"), &flags).spawn().wait_exit();
     assert!(exit.code == Some(1) && exit.log.contains(": unauthorized\n"), "{}", exit.log);
     // A member that restarts reports its address with the same credentials as before.
@@ -180,7 +179,7 @@ fn joining_needs_the_permission_for_the_role_of_the_node() {
 fn only_nodes_with_the_join_permission_take_part_in_a_bootstrap() {
     let dir = TempDir::new("auth-form-files");
     let auth = credentials(&dir, "credentials", &[("node", &["join"])]);
-    let mut group = Group::plan("auth-form");
+    let mut group = Group::plan_for_failover("auth-form");
     for at in 0..3 {
         group.launches.push(Launch::new(&group.data(at), &[]));
         group.nodes.push(None);
@@ -344,11 +343,9 @@ fn a_queued_write_keeps_its_credentials_and_a_refused_one_blocks_no_other() {
     let reply = call_as(follower, "root", "POST", "/db/execute?queue&wait", &insert(8));
     assert_eq!(reply.status, 200, "{}", reply.text());
     assert_eq!(values(), json!([[1], [2], [4], [5], [7], [8]]));
-    let dropped = follower
-        .log()
-        .matches("queued writes dropped, they cannot be written: remote Execute")
-        .count();
-    assert_eq!(dropped, 2, "{}", follower.log());
+    let line = "queued writes dropped, they cannot be written: remote Execute";
+    let dropped = || Some(follower.log().matches(line).count()).filter(|count| *count >= 2);
+    assert_eq!(poll(line, LIMIT, dropped), 2, "{}", follower.log());
     assert_discreet(&group);
 }
 

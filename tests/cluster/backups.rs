@@ -58,7 +58,7 @@ fn a_follower_returns_a_backup_of_the_leader_or_on_request_its_own() {
 fn a_forwarded_backup_lacks_its_last_chunk_if_the_leader_dies() {
     let mut group = Group::start("cluster-backup-cut", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
-    let fill = "INSERT INTO t(x) WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g LIMIT 200) SELECT randomblob(60000) FROM g";
+    let fill = "INSERT INTO t(x) WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g LIMIT 200) SELECT zeroblob(60000) FROM g";
     for _ in 0..5 {
         group.node(0).execute(&serde_json::json!([fill]).to_string());
     }

@@ -1,15 +1,12 @@
 //! Who follows the changes of the database misses nothing and sees nothing twice, whatever happens
 //! to the nodes.
 
-use crate::support::group::{Group, applied, execute_until_done, query, status};
+use crate::support::group::{Group, LIMIT, applied, execute_until_done, query, status};
 use crate::support::{Node, poll};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
-
-const LIMIT: Duration = Duration::from_secs(30);
 
 /// A client of `GET /db/changes`.
 pub struct Listener(BufReader<TcpStream>);
@@ -208,7 +205,8 @@ fn receiver() -> (String, Receiver<Value>) {
     std::thread::spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
             let mut reader = BufReader::new(stream.expect("a connection"));
-            let head = read_head(&mut reader).expect("a head");
+            // The sender may have been killed.
+            let Ok(head) = read_head(&mut reader) else { continue };
             let length = head.lines().find_map(|line| {
                 line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok()
             });

@@ -17,12 +17,6 @@ fn assert_writes_are_ahead(node: &Node, ahead_s: i64) {
     assert!((found_s - ahead_s).abs() < 600, "{found_s} s ahead, not {ahead_s} s");
 }
 
-fn wait_for_alarm(node: &Node, part: &str) {
-    poll(part, LIMIT, || {
-        node.client().get("/readyz?alarms").ok()?.text().contains(part).then_some(())
-    });
-}
-
 #[test]
 fn writes_follow_a_corrected_clock_but_not_one_that_was_never_set() {
     let dir = TempDir::new("clocks-restart");
@@ -32,13 +26,13 @@ fn writes_follow_a_corrected_clock_but_not_one_that_was_never_set() {
     assert_writes_are_ahead(&start(DECADE_S, &["-feature-level-max=1"]), DECADE_S);
     let node = start(0, &["-feature-level-max=1", "-auto-vacuum-int=1s"]);
     assert_writes_are_ahead(&node, DECADE_S);
-    wait_for_alarm(&node, "at feature level 1");
+    node.wait_for_alarms("at feature level 1");
     poll("a VACUUM", LIMIT, || (node.counter("store", "num_auto_vacuums") > 0).then_some(()));
     drop(node);
     for (shift_s, alarm) in [(0, "days behind the last write"), (60 - now_s(), "is not set")] {
         let node = start(shift_s, &[]);
         assert_writes_are_ahead(&node, 0);
-        wait_for_alarm(&node, alarm);
+        node.wait_for_alarms(alarm);
     }
 }
 
@@ -52,7 +46,7 @@ fn a_jump_raises_an_alarm_and_expires_no_idempotency_key() {
     for (shift_s, alarm) in [(0, "no alarms"), (DECADE_S, "days ahead of"), (0, "days behind")] {
         std::fs::write(&next, shift_s.to_string()).expect("writable");
         std::fs::rename(&next, &file).expect("writable");
-        wait_for_alarm(&node, alarm);
+        node.wait_for_alarms(alarm);
         // Old keys are removed at every 256th entry.
         (0..130).for_each(|_| assert_writes_are_ahead(&node, shift_s));
         let (key, body) = ([("Idempotency-Key", "k")], br#"["INSERT INTO once VALUES(1)"]"#);
@@ -68,12 +62,12 @@ fn a_leader_with_another_clock_is_reported_and_its_time_ends_with_it() {
     std::fs::write(dir.path().join("key"), key.to_line()).expect("writable");
     let flag = format!("-cluster-key={}", dir.path().join("key").display());
     let mut group = Group::plan("clocks-peers");
-    group.launches.push(shift_clock(Launch::new(&group.data(0), &[&flag]), DECADE_S));
+    group.launches.push(shift_clock(group.launch(0, &[&flag]), DECADE_S));
     group.nodes.push(Some(group.launches[0].start()));
     assert_writes_are_ahead(group.node(0), DECADE_S);
     group.add(&[&flag]);
-    wait_for_alarm(group.node(0), "days ahead of that of node n2");
-    wait_for_alarm(group.node(1), "days behind that of node n1");
+    group.node(0).wait_for_alarms("days ahead of that of node n2");
+    group.node(1).wait_for_alarms("days behind that of node n1");
     group.add(&[&flag]);
     group.wait_voters(3);
     group.stop(0);
@@ -81,5 +75,5 @@ fn a_leader_with_another_clock_is_reported_and_its_time_ends_with_it() {
     group.replan(0, &[&flag]);
     group.restart(0);
     group.assert_equal_copies(&["t"]);
-    wait_for_alarm(group.node(1), "no alarms");
+    group.node(1).wait_for_alarms("no alarms");
 }

@@ -1,7 +1,7 @@
 //! Snapshots of the database for nodes that are far behind or whose copy has diverged.
 
 use crate::support::fault::{Armed, Fault};
-use crate::support::group::{Group, LIMIT, STEADY, status};
+use crate::support::group::{Group, LIMIT, status};
 use crate::support::poll;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -203,7 +203,7 @@ fn a_leader_with_a_diverged_copy_acknowledges_nothing_and_transfers_leadership()
 
 #[test]
 fn a_check_whose_leader_steps_down_fails_and_calls_nobody_missing() {
-    let mut group = Group::start("cluster-verify-deposed", 3, &STEADY);
+    let mut group = Group::start("cluster-verify-deposed", 3, &[]);
     // This node does not get its hash to the disk, so the check waits for it.
     let slow = group.follower();
     let path = "/database-hash";

@@ -14,7 +14,7 @@ const DEADLY: &str = "a text that no process survives";
 
 /// Nodes that crash when they apply an entry that contains [`DEADLY`].
 fn group(name: &str, count: usize, deadly_from: usize) -> Group {
-    let mut group = Group::start(name, count, &[]);
+    let mut group = Group::for_failover(name, count, &[]);
     execute_until_done(group.node(0), "CREATE TABLE IF NOT EXISTS honest(x INTEGER PRIMARY KEY)");
     execute_until_done(group.node(0), "CREATE TABLE IF NOT EXISTS victim(x)");
     for at in deadly_from..count {
@@ -29,9 +29,7 @@ fn group(name: &str, count: usize, deadly_from: usize) -> Group {
 /// Sends the entry from a client that does not wait for the answer, which may never come.
 fn send_deadly(group: &Group) {
     let body = json!([format!("INSERT INTO victim VALUES('{DEADLY}')")]).to_string();
-    let mut client =
-        Client::new(group.node(group.leader()).port()).with_timeout(Duration::from_secs(2));
-    std::thread::spawn(move || client.post("/db/execute", &body));
+    group.node(group.leader()).execute_in_background(&body);
 }
 
 /// Restarts the processes that have ended, as a supervisor does, and counts the restarts. True when

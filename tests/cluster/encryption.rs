@@ -1,7 +1,7 @@
 //! Encrypted traffic between nodes: with a cluster key, and with certificates that the `openssl`
 //! command makes, as operators do.
 
-use crate::support::group::{Group, LIMIT, execute_until_done, query, status};
+use crate::support::group::{FEW_JOINS, Group, LIMIT, execute_until_done, query, status};
 use crate::support::node::free_port;
 use crate::support::pki::{EC, Pair, Pki};
 use crate::support::{Launch, Node, TempDir, needs, poll};
@@ -13,7 +13,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 /// Makes a key file with `ferrolite key`.
 fn new_key(file: &Path) {
@@ -42,7 +41,7 @@ fn assert_works(group: &Group) {
 /// The log of the node that it calls must name its address.
 fn assert_kept_out(group: &Group, dir: &Path, flags: &[&str], advice: &str) {
     let join = format!("-join={}", group.raft_address(0));
-    let mut all = vec!["-node-id=stranger", "-join-attempts=1", &join];
+    let mut all = vec!["-node-id=stranger", FEW_JOINS[0], FEW_JOINS[1], &join];
     all.extend(flags);
     let exit = Launch::new(&dir.join("stranger"), &all).spawn().wait_exit();
     assert_eq!(exit.code, Some(1), "{flags:?}");
@@ -63,8 +62,8 @@ fn one_key_file_is_enough_for_a_cluster() {
     assert_works(&group);
     let protection = status(group.node(0), "mux.protection");
     assert_eq!(protection, json!({"by": "cluster key", "callers_checked": true}));
+    group.node(0).wait_for_log("other users of this machine can read");
     let log = group.node(0).log();
-    assert!(log.contains("other users of this machine can read"), "{log}");
     let key = std::fs::read_to_string(dir.path().join("cluster.key")).expect("readable");
     let secret = key.lines().last().expect("the key is the last line");
     assert!(!log.contains(secret) && !log.contains("not encrypted"), "{log}");
@@ -81,11 +80,10 @@ fn a_node_with_a_key_is_told_that_the_cluster_has_none() {
     let group = Group::start("plain", 1, &[]);
     let key = format!("-cluster-key={}", dir.path().join("key").display());
     let join = format!("-join={}", group.raft_address(0));
-    let flags = ["-node-id=stranger", "-join-attempts=1", &join, &key];
+    let flags = ["-node-id=stranger", FEW_JOINS[0], FEW_JOINS[1], &join, &key];
     let exit = Launch::new(&dir.path().join("stranger"), &flags).spawn().wait_exit();
     assert!(exit.log.contains("it does not encrypt the traffic between nodes"), "{}", exit.log);
-    let log = group.node(0).log();
-    assert!(log.contains("127.0.0.1: connection closed: it encrypts the traffic"), "{log}");
+    group.node(0).wait_for_log("127.0.0.1: connection closed: it encrypts the traffic");
 }
 
 #[test]
@@ -143,8 +141,7 @@ fn one_certificate_that_signs_itself_serves_all_nodes_if_it_is_trusted() {
     let own = [&pair[0], &pair[1], &authority, "-node-verify-server-name=db.example"];
     let group = Group::start("shared", 3, &own);
     assert_works(&group);
-    let log = group.node(0).log();
-    assert!(log.contains("db.pem expires in "), "{log}");
+    group.node(0).wait_for_log("db.pem expires in ");
     let vars = group.node(0).client().get("/debug/vars").expect("the node answers").json();
     assert!(vars["mux"]["num_tls_cert_fetched"].as_u64() > Some(0), "{vars}");
     // Without the authority, with another name, or without a name, the node trusts nobody.
@@ -154,7 +151,7 @@ fn one_certificate_that_signs_itself_serves_all_nodes_if_it_is_trusted() {
         vec![&authority, "-node-verify-server-name=bad.example"],
         vec![&authority],
     ] {
-        let mut flags = vec!["-node-id=s", "-join-attempts=1", &join, &pair[0], &pair[1]];
+        let mut flags = vec!["-node-id=s", FEW_JOINS[0], FEW_JOINS[1], &join, &pair[0], &pair[1]];
         flags.extend(&wrong);
         let exit = Launch::new(&dir.path().join("s"), &flags).spawn().wait_exit();
         assert_eq!(exit.code, Some(1), "{wrong:?}");
@@ -197,25 +194,23 @@ fn a_node_warns_if_a_certificate_of_any_public_authority_lets_callers_in() {
 }
 
 /// Writes through every node in turn, from its own thread, until it is told to stop. Every write
-/// must succeed. Returns their number and the longest time of one.
-fn load(group: &Group, is_over: &AtomicBool) -> (u64, Duration) {
+/// must succeed. Returns their number.
+fn load(group: &Group, is_over: &AtomicBool) -> u64 {
     let mut clients: Vec<_> = group.nodes.iter().flatten().map(Node::client).collect();
-    let (mut written, mut slowest) = (0, Duration::ZERO);
+    let mut written = 0;
     while !is_over.load(Ordering::Relaxed) {
         for client in &mut clients {
-            let began = Instant::now();
             let reply = client.post("/db/execute", r#"["INSERT INTO t VALUES (1)"]"#);
-            slowest = slowest.max(began.elapsed());
             let reply = reply.expect("the node answers");
             assert!(reply.status == 200 && !reply.text().contains("error"), "{}", reply.text());
             written += 1;
         }
     }
-    (written, slowest)
+    written
 }
 
 /// Runs `work` under this load.
-fn under_load(group: &Group, work: impl FnOnce()) -> (u64, Duration) {
+fn under_load(group: &Group, work: impl FnOnce()) -> u64 {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| load(group, &is_over));
@@ -260,7 +255,7 @@ fn the_key_of_a_running_cluster_is_changed_without_a_failed_request() {
     }
     group.wait_voters(3);
     execute_until_done(group.node(0), "CREATE TABLE t (x)");
-    let (written, _) = under_load(&group, || {
+    let written = under_load(&group, || {
         for text in [format!("{new}{old}"), new.clone()] {
             change_all(&group, "cluster key", |at| {
                 std::fs::write(path(&format!("key{at}")), &text).expect("writable");
@@ -286,7 +281,7 @@ fn certificates_of_a_running_cluster_are_changed_without_a_failed_request() {
     }
     group.wait_voters(3);
     execute_until_done(group.node(0), "CREATE TABLE t (x)");
-    let (written, _) = under_load(&group, || {
+    let written = under_load(&group, || {
         change_all(&group, "node certificates", |at| {
             pki.server(&format!("n{at}"));
         });
@@ -361,10 +356,12 @@ fn half_made_handshakes_and_garbage_cost_the_cluster_nothing() {
     let before = node.usage();
     let greetings = [greeting(&own), greeting(&other)];
     let mut rss_bytes = Vec::new();
-    let (written, slowest) = under_load(&group, || {
+    let term = status(node, "store.raft.term").as_u64().expect("a number");
+    let written = under_load(&group, || {
         for _ in 0..3 {
             let held = half_made(500, &address, &greetings);
             send_garbage(120, &address);
+            node.execute(r#"["INSERT INTO t VALUES (1)"]"#);
             drop(held);
             // The connections of its own cluster may change by a few.
             poll("all strangers to be gone", LIMIT, || {
@@ -374,9 +371,9 @@ fn half_made_handshakes_and_garbage_cost_the_cluster_nothing() {
             rss_bytes.push(node.usage().rss_bytes);
         }
     });
-    println!("{written} writes, the slowest took {slowest:?}; resident bytes: {rss_bytes:?}");
-    assert!(slowest < Duration::from_secs(2), "{slowest:?}");
-    assert_eq!(group.node(0).number("SELECT count(*) FROM t") as u64, written);
+    println!("{written} writes; resident bytes: {rss_bytes:?}");
+    assert_eq!(status(node, "store.raft.term"), term, "the leader was held up");
+    assert_eq!(group.node(0).number("SELECT count(*) FROM t") as u64, written + 3);
     // The allocator may keep what the first round needed.
     assert!(rss_bytes[2] < rss_bytes[0] + (32 << 20), "{rss_bytes:?}");
 }

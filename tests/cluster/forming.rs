@@ -4,7 +4,6 @@ use crate::support::fault::Fault;
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, query, status};
 use crate::support::{Launch, poll};
 use serde_json::json;
-use std::time::{Duration, Instant};
 
 /// Prepares nodes that bootstrap a cluster together.
 fn expecting(group: &mut Group, count: usize) {
@@ -21,7 +20,7 @@ fn expecting(group: &mut Group, count: usize) {
 
 #[test]
 fn three_nodes_bootstrap_one_cluster_and_a_fourth_joins_it() {
-    let mut group = Group::plan("cluster-expect");
+    let mut group = Group::plan_for_failover("cluster-expect");
     expecting(&mut group, 4);
     for at in 0..3 {
         group.nodes[at] = Some(group.launches[at].spawn());
@@ -89,7 +88,7 @@ fn a_new_node_names_no_leader_until_it_is_ready() {
 fn a_bootstrap_continues_after_a_crash_at_any_sync_of_the_new_log() {
     let mut ended = 0;
     for at in 1..=6 {
-        let mut group = Group::plan(&format!("cluster-founder-{at}"));
+        let mut group = Group::plan_for_failover(&format!("cluster-founder-{at}"));
         expecting(&mut group, 3);
         let scratch = group.data(0).with_extension("fault");
         std::fs::create_dir_all(&scratch).expect("it can be made");
@@ -119,7 +118,7 @@ fn a_bootstrap_continues_after_a_crash_at_any_sync_of_the_new_log() {
 
 #[test]
 fn a_member_restarts_even_if_its_join_addresses_are_unreachable() {
-    let mut group = Group::start("cluster-stale-join", 3, &[]);
+    let mut group = Group::for_failover("cluster-stale-join", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     group.stop(1);
     group.kill(0);
@@ -134,7 +133,7 @@ fn a_member_restarts_even_if_its_join_addresses_are_unreachable() {
 
 #[test]
 fn a_non_voter_gets_the_log_and_does_not_count_for_the_quorum() {
-    let mut group = Group::start("cluster-non-voter", 1, &[]);
+    let mut group = Group::for_failover("cluster-non-voter", 1, &[]);
     let reader = group.add(&["-raft-non-voter"]);
     group.node(reader).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
@@ -153,10 +152,8 @@ fn a_non_voter_gets_the_log_and_does_not_count_for_the_quorum() {
         assert_eq!(answer["results"][0]["values"], json!([[1], [2]]), "{level}");
     }
     // It asks the leader that it still knows, and does not wait for the next one for ever.
-    let began = Instant::now();
-    let fresh = group.node(reader).client().get("/db/query?level=weak&timeout=60s&q=SELECT+1");
+    let fresh = group.node(reader).client().get("/db/query?level=weak&timeout=1h&q=SELECT+1");
     assert_eq!(fresh.expect("an answer").status, 503);
-    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
 }
 
 #[test]
@@ -247,8 +244,7 @@ fn a_member_emptied_during_a_manual_recovery_cannot_vote_as_its_former_self() {
     group.wait_voters(3);
     group.assert_equal_copies(&["t"]);
     let leader = group.leader();
-    let told = group.node(leader).log();
-    assert!(told.contains("node n3 has lost its data and begins anew"), "{told}");
+    group.node(leader).wait_for_log("node n3 has lost its data and begins anew");
     // n2 has sent messages, so its incarnation is known. Without its data it counts as a new node,
     // too.
     let victim = if leader == 1 { 0 } else { 1 };

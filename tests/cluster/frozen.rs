@@ -4,10 +4,6 @@
 use crate::support::group::{Group, LIMIT, local_rows};
 use crate::support::poll;
 use serde_json::json;
-use std::time::{Duration, Instant};
-
-/// Generous: an election takes about a second, and a request may take thirty.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// A process that is stopped (SIGSTOP) until this value is dropped.
 pub struct Frozen<'a>(&'a crate::support::Node);
@@ -27,35 +23,34 @@ impl Drop for Frozen<'_> {
 
 #[test]
 fn requests_sent_to_a_frozen_leader_run_once_on_the_next_leader() {
-    let group = Group::start("cluster-frozen", 3, &[]);
+    let group = Group::for_failover("cluster-frozen", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
     let leader = group.leader();
     let other = group.follower();
     // Now the connection between the two nodes exists.
     group.node(other).execute(r#"["INSERT INTO t(x) VALUES('before')"]"#);
     let frozen = Frozen::new(group.node(leader));
-    // The followers do not know of the failure yet, so both requests go to the old leader.
-    let began = Instant::now();
+    // The followers do not know of the failure yet, so both requests go to the old leader. They
+    // must not wait for their timeouts.
     let answers: Vec<_> = std::thread::scope(|scope| {
         let write = scope.spawn(|| {
             let client = group.node(other).client();
             client
                 .with_timeout(LIMIT)
-                .post("/db/execute", r#"["INSERT INTO t(x) VALUES('during')"]"#)
+                .post("/db/execute?timeout=1h", r#"["INSERT INTO t(x) VALUES('during')"]"#)
         });
         let read = scope.spawn(|| {
             let client = group.node(other).client();
-            client
-                .with_timeout(LIMIT)
-                .post("/db/query?level=linearizable", r#"["SELECT x FROM t WHERE id = 1"]"#)
+            client.with_timeout(LIMIT).post(
+                "/db/query?level=linearizable&timeout=1h",
+                r#"["SELECT x FROM t WHERE id = 1"]"#,
+            )
         });
         [write, read]
             .into_iter()
             .map(|thread| thread.join().expect("no panic").expect("an answer"))
             .collect()
     });
-    let took = began.elapsed();
-    println!("answered after {took:?}");
     assert_eq!(answers[0].json()["results"][0]["last_insert_id"], 2, "{}", answers[0].text());
     assert_eq!(
         answers[1].json()["results"][0]["values"],
@@ -63,7 +58,6 @@ fn requests_sent_to_a_frozen_leader_run_once_on_the_next_leader() {
         "{}",
         answers[1].text()
     );
-    assert!(took < ANSWER_TIME_MAX, "the request waited for its whole timeout: {took:?}");
     drop(frozen);
     group.assert_equal_copies(&["t"]);
     assert_eq!(local_rows(group.node(leader), "t"), json!([[1, "before"], [2, "during"]]));

@@ -49,9 +49,8 @@ fn a_budget_that_shortens_the_retention_raises_an_alarm_until_all_nodes_have_a_l
         group.replan(at, &[LARGE]);
         group.restart(at);
         if at == 1 {
-            let alarms = get(group.node(1), "/readyz?alarms");
-            assert!(alarms.contains(&format!("follows the cluster's {SMALL}")), "{alarms}");
-            assert!(alarms.contains("is used up"), "{alarms}");
+            group.node(1).wait_for_alarms(&format!("follows the cluster's {SMALL}"));
+            group.node(1).wait_for_alarms("is used up");
         }
     }
     for node in group.nodes.iter().flatten() {

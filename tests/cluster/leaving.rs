@@ -77,9 +77,8 @@ fn a_member_is_reachable_after_an_address_change() {
     let before: u64 = group.node(leader).counter("store", "num_removed_before_joins");
     group.kill(moving);
     group.node(leader).execute(r#"["INSERT INTO t VALUES(1)"]"#);
-    let (id, join) =
-        (format!("-node-id=n{}", moving + 1), format!("-join={}", group.raft_address(leader)));
-    group.launches[moving] = crate::support::Launch::new(&group.data(moving), &[&id, &join]);
+    let join = format!("-join={}", group.raft_address(leader));
+    group.launches[moving] = group.launch(moving, &[&join]);
     group.restart(moving);
     let address = group.raft_address(moving);
     poll("the new address", LIMIT, || {
@@ -93,7 +92,7 @@ fn a_member_is_reachable_after_an_address_change() {
 
 #[test]
 fn unreachable_voters_and_non_voters_are_removed_after_their_own_timeouts() {
-    let flags = ["-raft-reap-node-timeout=3s", "-raft-reap-read-only-node-timeout=3s"];
+    let flags = ["-raft-reap-node-timeout=4s", "-raft-reap-read-only-node-timeout=4s"];
     let mut group = Group::start("cluster-reap", 3, &flags);
     let reader = group.add(&["-raft-non-voter", flags[0], flags[1]]);
     poll("four members", LIMIT, || (members(&group, 0) == 4).then_some(()));

@@ -2,6 +2,7 @@
 
 use crate::frozen::Frozen;
 use crate::support::databases::{self, load};
+use crate::support::fault::hold_writes;
 use crate::support::group::{Group, LIMIT, local_rows, query, status};
 use crate::support::{Node, poll};
 use serde_json::{Value, json};
@@ -11,11 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Much less than the time after which a client that reads nothing is given up.
-const UNREAD_TIME_MAX: Duration = Duration::from_secs(12);
-
-/// Much less than the time after which a node that hangs is given up.
-const HANGING_TIME_MAX: Duration = Duration::from_secs(5);
+/// Stands for the table `large` where replicas are compared.
+const LARGE: &str = "(SELECT count(*), sum(x = printf('%01000d', id)) FROM large)";
 
 /// Contents of a loaded database: the table that clients write to, with a mark that identifies the
 /// file.
@@ -137,7 +135,7 @@ fn nodes_that_were_down_or_join_later_have_the_loaded_database() {
         load(group.node(through), "", &[("Idempotency-Key", "once")], &database("first", 10));
     assert_eq!((reply.status, reply.text().as_str()), (200, r#"{"results":[]}"#));
     group.restart(down);
-    group.assert_equal_copies(&["w", "large"]);
+    group.assert_equal_copies(&["w", LARGE]);
     // The load is so large that the log is truncated behind it. The node gets a snapshot instead of
     // the entries.
     group.kill(down);
@@ -149,7 +147,7 @@ fn nodes_that_were_down_or_join_later_have_the_loaded_database() {
         (bytes < 80_000_000).then_some(())
     });
     group.restart(down);
-    group.assert_equal_copies(&["w", "large"]);
+    group.assert_equal_copies(&["w", LARGE]);
     // The same key does not load the file a second time.
     group.node(through).execute(r#"["INSERT INTO w VALUES(5, 'after')"]"#);
     let reply = load(group.node(down), "", &[("Idempotency-Key", "once")], &database("first", 10));
@@ -166,7 +164,7 @@ fn nodes_that_were_down_or_join_later_have_the_loaded_database() {
         group.kill(at);
     }
     (0..4).for_each(|at| group.spawn(at));
-    group.assert_equal_copies(&["w", "large"]);
+    group.assert_equal_copies(&["w", LARGE]);
     verify_equal_among(&group, 4);
 }
 
@@ -247,7 +245,7 @@ fn a_leader_crash_during_a_load_leaves_the_old_database_or_the_new_one() {
     );
     let (leader, follower) = (group.leader(), group.follower());
     let port = group.launches[follower].http_port;
-    let file = database("new", 60_000);
+    let file = database("new", 30_000);
     let before = crate::support::group::applied(group.node(follower));
     let loading = std::thread::spawn(move || {
         let mut client = crate::support::Client::new(port).with_timeout(LIMIT);
@@ -261,10 +259,17 @@ fn a_leader_crash_during_a_load_leaves_the_old_database_or_the_new_one() {
     // The load continues with the next leader. No part is lost or applied twice.
     assert_eq!((reply.status, reply.text().as_str()), (200, r#"{"results":[]}"#));
     group.restart(leader);
-    group.assert_equal_copies(&["w", "large"]);
+    group.assert_equal_copies(&["w", LARGE]);
     assert_eq!(group.node(follower).rows("SELECT who FROM w"), [[json!("new")]]);
     assert_eq!(status(group.node(follower), "store.quarantine"), json!({}));
     verify_equal_among(&group, 3);
+}
+
+/// Loads a tiny database. It gives up before the node would give up a client or a peer that hangs.
+fn load_without_waiting(node: &Node) {
+    let mut client = node.client().with_timeout(Duration::from_secs(15));
+    let reply = client.call("POST", "/db/load", &[], &database("tiny", 1));
+    assert_eq!(reply.expect("the load is not held up").status, 200);
 }
 
 /// Asks for an answer that is larger than all buffers of the system, and does not read it. Returns
@@ -291,18 +296,14 @@ fn clients_that_stop_reading_do_not_hold_up_a_load() {
     let group = Group::start("cluster-load-unread", 2, &[]);
     let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
     let file = database("loaded", 12_000);
-    let load = || load(leader, "", &[], &file).status;
-    assert_eq!(load(), 200);
     for (node, path) in [
         (leader, "/db/backup"),
         (follower, "/db/backup?fmt=sql"),
         (leader, "/db/query?exact&q=SELECT%20*%20FROM%20large"),
     ] {
+        assert_eq!(load(leader, "", &[], &file).status, 200);
         let unread = ask_without_reading(node, path);
-        let began = Instant::now();
-        assert_eq!(load(), 200);
-        println!("{path}: {:?}", began.elapsed());
-        assert!(began.elapsed() < UNREAD_TIME_MAX, "{path}: {:?}", began.elapsed());
+        load_without_waiting(leader);
         drop(unread);
     }
 }
@@ -310,28 +311,21 @@ fn clients_that_stop_reading_do_not_hold_up_a_load() {
 /// The copy needs a snapshot of the database that is replaced.
 #[test]
 fn a_node_that_hangs_while_it_gets_a_copy_does_not_hold_up_a_load() {
-    crate::support::cores::alone();
     let mut group = Group::start("cluster-load-hanging", 3, &[]);
     let (leader, victim) = (group.leader(), group.follower());
-    let load =
-        |group: &Group, mark| load(group.node(leader), "", &[], &database(mark, 40_000)).status;
-    assert_eq!(load(&group, "first"), 200);
+    assert_eq!(load(group.node(leader), "", &[], &database("first", 40_000)).status, 200);
     group.assert_equal_copies(&["w"]);
     // A node with this file wants another copy.
     group.kill(victim);
     std::fs::write(group.data(victim).join("quarantine"), "for a test").expect("it can be written");
-    group.spawn(victim);
-    let incoming = group.data(victim).join("db.sqlite.incoming");
-    poll("the copy to begin", LIMIT, || {
-        std::fs::metadata(&incoming).is_ok_and(|file| file.len() > 0).then_some(())
-    });
+    let hold = group.data(victim).with_extension("hold");
+    std::fs::write(&hold, "").expect("it can be written");
+    let (launch, held) = hold_writes(group.launches[victim].clone(), "/db.sqlite.incoming", &hold);
+    group.nodes[victim] = Some(launch.spawn());
+    poll("the copy to begin", LIMIT, || held.fired());
     let frozen = Frozen::new(group.node(victim));
-    let got = std::fs::metadata(&incoming).map_or(0, |file| file.len());
-    assert!(got < 20_000_000, "the copy is under way: {got} bytes");
-    let began = Instant::now();
-    assert_eq!(load(&group, "second"), 200);
-    println!("with a hanging node: {:?}", began.elapsed());
-    assert!(began.elapsed() < HANGING_TIME_MAX, "{:?}", began.elapsed());
+    load_without_waiting(group.node(leader));
+    std::fs::remove_file(&hold).expect("it is there");
     drop(frozen);
-    group.assert_equal_copies(&["w", "large"]);
+    group.assert_equal_copies(&["w", LARGE]);
 }

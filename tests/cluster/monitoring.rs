@@ -226,9 +226,13 @@ fn a_slow_statement_is_logged_with_its_plan_and_without_values() {
         let reply = reply.expect("an answer");
         assert!(!reply.text().contains("\"error\""), "{}", reply.text());
     }
+    // On a busy machine the other statements may be slow too.
     let line = |kind: &str| {
         poll("a line for it", LIMIT, || {
-            node.log().lines().find(|line| line.contains(kind)).map(str::to_owned)
+            node.log()
+                .lines()
+                .find(|line| line.contains(kind) && line.contains("WITH"))
+                .map(str::to_owned)
         })
     };
     let (read, write) = (line("slow read"), line("slow write"));

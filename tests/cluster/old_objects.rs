@@ -1,8 +1,9 @@
 //! What becomes needless at the place of continuous backups is deleted, and nothing else.
 
 use crate::any_moment::{Seen, applied, compare, configure, look, place, wait_until_sent};
+use crate::support::fault::delay_writes;
 use crate::support::group::{Group, LIMIT, status};
-use crate::support::{TempDir, poll};
+use crate::support::{Launch, TempDir, poll};
 use ferrolite::backup::continuous::catalog::Catalog;
 use raft::Index;
 use serde_json::json;
@@ -74,11 +75,11 @@ fn what_is_too_old_is_deleted_and_the_rest_stays_whole() {
     let scratch = TempDir::new("any-moment-old");
     let times = json!({"base_interval": "1s", "keep": "1s"});
     let (flag, dir) = configure(scratch.path(), &times);
-    let group = Group::start("any-moment-old-nodes", 1, &[flag.as_str()]);
+    let mut group = Group::start("any-moment-old-nodes", 1, &[flag.as_str()]);
     group.node(0).execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
     let place = place(&dir);
     let mut seen = Seen::new();
-    let oldest = poll("the first copies to be deleted", LIMIT, || {
+    poll("the first copies to be deleted", LIMIT, || {
         group.node(0).execute(r#"["INSERT INTO t(x) VALUES(1)"]"#);
         look(&group.data(0), &mut seen);
         let catalog = Catalog::read(&*place.storage).expect("the place answers");
@@ -86,11 +87,21 @@ fn what_is_too_old_is_deleted_and_the_rest_stays_whole() {
         let (first, old) = (backups.bases.first()?, seen.first_key_value()?.0);
         // Nothing is left of the log before it, apart from what was just being deleted.
         let is_clean = backups.segments.first()?.name.last.index > first.name.applied.index;
-        (first.name.applied.index > Index(old.0 + 20) && is_clean)
-            .then_some(first.name.applied.index)
+        (first.name.applied.index > Index(old.0 + 20) && is_clean).then_some(())
     });
+    // From here on nothing expires, however slow the test is.
+    group.stop(0);
+    configure(scratch.path(), &json!({}));
+    group.restart(0);
+    for _ in 0..4 {
+        group.node(0).execute(r#"["INSERT INTO t(x) VALUES(1)"]"#);
+        look(&group.data(0), &mut seen);
+    }
     wait_until_sent(&group, applied(&group));
     drop(group);
+    let catalog = Catalog::read(&*place.storage).expect("the place answers");
+    let (_, backups) = catalog.clusters.first_key_value().expect("there is one cluster");
+    let oldest = backups.bases[0].name.applied.index;
     let compared = compare(&dir, &seen, oldest);
     assert!(compared > 3 && compared < seen.len(), "{compared} of {}", seen.len());
 }
@@ -98,15 +109,11 @@ fn what_is_too_old_is_deleted_and_the_rest_stays_whole() {
 /// Old copies are deleted only after a newer one has passed its trial.
 #[test]
 fn copies_that_take_longer_than_their_interval_are_still_tried_out() {
-    crate::support::cores::alone();
     let scratch = TempDir::new("slow-copies");
     let (flag, _) = configure(scratch.path(), &json!({"base_interval": "1s"}));
-    let group = Group::start("slow-copies-nodes", 1, &[flag.as_str()]);
-    let node = group.node(0);
-    // With its pauses, a copy of these 60 MB takes more than a second.
-    let fill = "CREATE TABLE t AS WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 60000) \
-                SELECT randomblob(1000) AS x FROM n";
-    node.execute(&json!([fill]).to_string());
+    let launch = Launch::new(&scratch.path().join("n1"), &[&flag]);
+    let node = delay_writes(launch, "/pages/", scratch.path(), 1100).start();
+    node.execute(r#"["CREATE TABLE t(x)"]"#);
     for wanted in 1..=3 {
         let counters = poll("the next copy", 2 * LIMIT, || {
             node.execute(r#"["INSERT INTO t VALUES(1)"]"#);

@@ -91,7 +91,7 @@ fn a_node_that_joins_again_ignores_its_earlier_removal() {
 
 #[test]
 fn followers_that_missed_an_address_change_still_follow_the_leader() {
-    let mut group = Group::start("cluster-leader-moved", 3, &[]);
+    let mut group = Group::for_failover("cluster-leader-moved", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     lead(&group, 1);
     group.kill(2);
@@ -107,7 +107,7 @@ fn followers_that_missed_an_address_change_still_follow_the_leader() {
 
 #[test]
 fn two_nodes_elect_a_leader_after_one_changes_its_address() {
-    let mut group = Group::start("cluster-two-one-moves", 2, &[]);
+    let mut group = Group::for_failover("cluster-two-one-moves", 2, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     for mover in [0, 1, 1] {
         group.kill(mover);
@@ -123,7 +123,7 @@ fn two_nodes_elect_a_leader_after_one_changes_its_address() {
 
 #[test]
 fn a_cluster_whose_addresses_all_change_reconnects_through_join_flags() {
-    let mut group = Group::start("cluster-all-move", 3, &[]);
+    let mut group = Group::for_failover("cluster-all-move", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     for at in 0..3 {
         group.kill(at);

@@ -8,7 +8,7 @@
 use crate::changes::{Listener, wait_for_list};
 use crate::support::group::{Group, LIMIT, applied, execute_until_done, local_rows};
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
-use crate::support::{Client, POLL_PAUSE, Rng, TempDir, poll, seed};
+use crate::support::{Client, POLL_PAUSE, Rng, TempDir, poll, repeat, seed};
 use rusqlite::Connection;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -24,7 +24,7 @@ const FLAGS: [&str; 5] = [
     "-raft-wal-segment-size=65536",
 ];
 /// Far above the time that the whole test needs.
-const TEST_LIMIT: Duration = Duration::from_secs(180);
+const TEST_LIMIT: Duration = Duration::from_secs(600);
 /// Requests between two faults.
 const REQUESTS: u64 = 25;
 const LAST: &str = "the end";
@@ -248,7 +248,7 @@ fn drop_log(group: &Group, running: &[usize]) {
     let update = format!("UPDATE fixed SET x = x /* {} */", "long ".repeat(4000));
     for at in running {
         let last = log_files(group, *at).last().copied();
-        poll("the log to be dropped", LIMIT, || {
+        repeat("the log to be dropped", LIMIT, || {
             execute_until_done(group.node(*at), &update);
             (log_files(group, *at).first().copied() > last).then_some(())
         });

@@ -21,7 +21,7 @@ pub fn lose_volumes(group: &mut Group, lost: &[usize]) {
 
 #[test]
 fn empty_nodes_wait_for_the_survivors_and_get_their_data() {
-    let mut group = Group::start("recovery-empty", 3, &[]);
+    let mut group = Group::for_failover("recovery-empty", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     let join = format!("-join={}", [0, 1, 2].map(|at| group.raft_address(at)).join(","));
@@ -43,7 +43,7 @@ fn empty_nodes_wait_for_the_survivors_and_get_their_data() {
 
 #[test]
 fn without_a_survivor_no_empty_cluster_begins() {
-    let mut group = Group::start("recovery-none", 2, &[]);
+    let mut group = Group::for_failover("recovery-none", 2, &[]);
     lose_volumes(&mut group, &[0, 1]);
     (0..2).for_each(|at| group.spawn(at));
     let log = poll("a node to give up", LIMIT, || {
@@ -54,7 +54,7 @@ fn without_a_survivor_no_empty_cluster_begins() {
 
 #[test]
 fn a_cluster_that_began_on_the_lost_volumes_does_not_outvote_the_survivor() {
-    let mut group = Group::start("recovery-blank", 3, &[]);
+    let mut group = Group::for_failover("recovery-blank", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     for at in [2, 1, 0] {

@@ -4,7 +4,7 @@
 
 use crate::copies::{falsify, plan_fault, verify};
 use crate::support::fault::Fault;
-use crate::support::group::{Group, LIMIT, STEADY, execute_until_done, local_rows};
+use crate::support::group::{Group, LIMIT, execute_until_done, local_rows};
 use crate::support::{TempDir, poll};
 use ferrolite::db::sqlite::{Access, Connection};
 use serde_json::json;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// Three nodes, and one of the followers.
 fn group(name: &str) -> (Group, usize) {
-    let group = Group::start(name, 3, &STEADY);
+    let group = Group::start(name, 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
     group.node(0).execute(r#"["INSERT INTO t VALUES(1, 'value-number-0007')"]"#);
     let victim = group.follower();

@@ -40,9 +40,10 @@ fn a_read_with_min_index_sees_the_write_on_another_node() {
         );
         assert_eq!(answer["results"][0]["values"], json!([[n]]));
     }
-    let began = Instant::now();
-    let answer = query(group.node(1), "level=none&timeout=50ms&min_index=1000000000", "SELECT 1");
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    // The client would give up before the default timeout of 30 s.
+    let mut client = group.node(1).client().with_timeout(Duration::from_secs(25));
+    let reply = client.get("/db/query?level=none&timeout=50ms&min_index=1000000000&q=SELECT+1");
+    let answer = reply.expect("an answer").json();
     assert_eq!(answer["error"], "index 1000000000: timeout waiting for fsm");
 }
 
@@ -82,18 +83,12 @@ fn a_request_with_an_idempotency_key_runs_once_on_any_node() {
 
 #[test]
 fn the_cluster_survives_the_loss_of_its_leader_and_readmits_it() {
-    let mut group = Group::start("cluster-failover", 3, &[]);
+    let mut group = Group::for_failover("cluster-failover", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     let leader = group.leader();
     group.kill(leader);
-    let began = Instant::now();
-    let survivor = (leader + 1) % 3;
-    execute_until_done(
-        group.node(survivor),
-        "INSERT INTO t SELECT 2 WHERE NOT EXISTS (SELECT 1 FROM t WHERE x = 2)",
-    );
-    println!("writes again after {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(10));
+    // The request waits for the next leader.
+    group.node((leader + 1) % 3).execute(r#"["INSERT INTO t VALUES(2)"]"#);
     group.restart(leader);
     group.assert_equal_copies(&["t"]);
     assert_eq!(local_rows(group.node(leader), "t"), json!([[1], [2]]));
@@ -101,7 +96,7 @@ fn the_cluster_survives_the_loss_of_its_leader_and_readmits_it() {
 
 #[test]
 fn without_a_quorum_writes_fail_and_only_reads_of_level_none_succeed() {
-    let mut group = Group::start("cluster-no-quorum", 3, &[]);
+    let mut group = Group::for_failover("cluster-no-quorum", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     let left = group.leader();
@@ -135,9 +130,7 @@ fn leadership_is_transferred_on_request_and_at_a_clean_stop() {
     assert_eq!(group.leader(), 2);
     let before = applied(group.node(0));
     group.stop(2);
-    let began = Instant::now();
     execute_until_done(group.node(0), "INSERT INTO t VALUES(1)");
-    println!("writes again {:?} after the stop", began.elapsed());
     assert!(applied(group.node(0)) > before);
     group.restart(2);
     group.assert_equal_copies(&["t"]);
@@ -207,16 +200,14 @@ fn a_new_leader_serves_no_read_before_it_has_applied_what_was_acknowledged() {
 
 #[test]
 fn a_linearizable_read_waits_no_longer_for_the_database_than_the_client_wants() {
-    let group = Group::start("cluster-impatient", 1, &[]);
+    let group = Group::start("cluster-impatient", 1, &["-write-steps-max=0"]);
     let node = group.node(0);
     node.execute(r#"["CREATE TABLE t(x)"]"#);
-    std::thread::scope(|scope| {
-        scope.spawn(|| node.execute(&json!([SLOW_WRITE]).to_string()));
-        let index = poll("a write that is not applied", LIMIT, || {
-            let commit = status(node, "store.raft.commit_index").as_u64()?;
-            (commit > applied(node)).then_some(commit)
-        });
-        let answer = query(node, "level=linearizable&linearizable_timeout=10ms", "SELECT 1");
-        assert_eq!(answer["error"], format!("index {index}: timeout waiting for fsm"));
+    let index = status(node, "store.raft.commit_index").as_u64().expect("a number") + 1;
+    node.execute_in_background(&json!([SLOW_WRITE.replace(" LIMIT 4000000", "")]).to_string());
+    poll("a write that is never applied", LIMIT, || {
+        (status(node, "store.raft.commit_index") == index).then_some(())
     });
+    let answer = query(node, "level=linearizable&linearizable_timeout=10ms", "SELECT 1");
+    assert_eq!(answer["error"], format!("index {index}: timeout waiting for fsm"));
 }

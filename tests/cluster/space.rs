@@ -18,6 +18,8 @@ const WRITERS: u64 = 3;
 const FILLER_BYTES: usize = 20_000;
 const INSERT: &str = r#"["INSERT INTO ledger(round, filler) VALUES(99, hex(zeroblob(5000)))"]"#;
 const DELETE: &str = r#"["DELETE FROM ledger"]"#;
+/// Stands for the table where replicas are compared.
+const LEDGER: &str = "(SELECT rowid, round, writer, seq, part, length(filler) FROM ledger)";
 
 /// Writes until the node refuses.
 fn fill(node: &Node, round: u64) -> Round {
@@ -71,7 +73,8 @@ fn a_full_node_takes_reads_and_deletes_and_recovers_by_itself() {
     let round = fill(node, 2);
     take_the_rest(disk.path());
     round.check(node);
-    assert!(accepts(node, DELETE), "a delete needs no room: {}", node.log());
+    // A delete needs no room.
+    node.execute(DELETE);
     assert!(!accepts(node, INSERT));
 
     // A start on this disk must not end in a loop.
@@ -111,7 +114,7 @@ fn a_leader_with_a_full_disk_hands_over_and_catches_up_later() {
     poll("the node to catch up", LIMIT, || {
         (status(group.node(0), "disk.state") == "ok").then_some(())
     });
-    group.assert_equal_copies(&["ledger"]);
+    group.assert_equal_copies(&[LEDGER]);
     first.check(group.node(1));
     second.check(group.node(0));
 }
@@ -136,7 +139,7 @@ fn two_full_disks_of_three_refuse_growth_until_rows_are_deleted() {
     round.check(group.node(0));
     group.node(2).execute(DELETE);
     poll("room after a delete", LIMIT, || accepts(group.node(0), INSERT).then_some(()));
-    group.assert_equal_copies(&["ledger"]);
+    group.assert_equal_copies(&[LEDGER]);
 }
 
 #[test]
@@ -154,7 +157,7 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     );
     let body = serde_json::json!([large]).to_string();
     // Its outcome is not known: the log holds it, and there is no room for the rows.
-    let _ = group.node(0).client().with_timeout(Duration::from_secs(1)).post("/db/execute", &body);
+    group.node(0).execute_in_background(&body);
     group.node(0).wait_for_log("this node starts again by itself");
     let count = |group: &Group| {
         let reply =
@@ -186,7 +189,7 @@ fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
         node.execute(INSERT);
         disk.resize(32 << 20);
         armed.arm();
-        let _ = node.client().with_timeout(Duration::from_millis(200)).post("/db/execute", DELETE);
+        node.execute_in_background(DELETE);
         poll("the node to wait", LIMIT, || {
             assert!(node.try_exit().is_none(), "it has ended after a write to {path}");
             node.log().contains("this node starts again by itself").then_some(())
@@ -211,7 +214,7 @@ fn temporary_files_that_fill_a_disk_do_not_end_the_process() {
         "{rows} INSERT INTO t SELECT max(length(y)) FROM (SELECT DISTINCT n || hex(zeroblob(5000)) AS y FROM c)"
     );
     let body = serde_json::json!([sorted]).to_string();
-    let _ = node.client().with_timeout(Duration::from_secs(1)).post("/db/execute", &body);
+    node.execute_in_background(&body);
     node.wait_for_log("with temporary files");
     let count = |node: &Node| {
         let reply = node.client().post("/db/query?level=none", r#"["SELECT x FROM t"]"#);

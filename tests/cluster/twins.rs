@@ -1,7 +1,7 @@
 //! Copies of a data directory that are started with the node ID of the original.
 
 use crate::support::Launch;
-use crate::support::group::{Group, execute_until_done, status};
+use crate::support::group::{Group, STEADY, execute_until_done, status};
 use std::path::Path;
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -22,7 +22,7 @@ fn elsewhere(group: &Group, at: usize, dir: &Path) -> Launch {
     let others: Vec<String> =
         (0..3).filter(|other| *other != at).map(|other| group.raft_address(other)).collect();
     let (id, join) = (format!("-node-id=n{}", at + 1), format!("-join={}", others.join(",")));
-    Launch::new(dir, &[&id, &join])
+    Launch::new(dir, &[&[id.as_str(), &join], &STEADY[..]].concat())
 }
 
 #[test]

@@ -63,13 +63,13 @@ fn a_node_without_the_flag_follows_the_cluster_until_all_have_changed() {
     group.add(&[]);
     group.wait_voters(3);
     assert_enforced(&group, true);
-    assert!(get(group.node(2), "/readyz?alarms").contains("-fk=false"));
+    group.node(2).wait_for_alarms("-fk=false");
     restart_with(&mut group, 1, &[]);
     assert_enforced(&group, true);
     restart_with(&mut group, 0, &[]);
     wait_status(group.node(0), "upgrade.foreign_keys", json!(false));
     assert_enforced(&group, false);
-    assert!(get(group.node(2), "/readyz?alarms").contains("no alarms"));
+    group.node(2).wait_for_alarms("no alarms");
 }
 
 #[test]
@@ -78,8 +78,8 @@ fn nodes_that_form_a_cluster_together_begin_at_the_newest_level() {
     let ports = [free_port(), free_port(), free_port()];
     let join = format!("-join={}", ports.map(|port| format!("127.0.0.1:{port}")).join(","));
     for (at, port) in ports.into_iter().enumerate() {
-        let (id, fk) = (format!("-node-id=n{}", at + 1), format!("-fk={}", at > 0));
-        let mut launch = Launch::new(&group.data(at), &[&id, &fk, &join, "-bootstrap-expect=3"]);
+        let fk = format!("-fk={}", at > 0);
+        let mut launch = group.launch(at, &[&fk, &join, "-bootstrap-expect=3"]);
         launch.raft_port = port;
         group.nodes.push(Some(launch.spawn()));
     }
@@ -117,7 +117,7 @@ fn different_flags_at_level_1_raise_an_alarm_and_the_replica_is_repaired() {
     write_family(group.node(0));
     group.add(&[]);
     wait_repaired(group.node(2));
-    assert!(get(group.node(group.leader()), "/readyz?alarms").contains("needs feature level 2"));
+    group.node(group.leader()).wait_for_alarms("needs feature level 2");
 }
 
 #[test]

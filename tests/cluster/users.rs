@@ -83,8 +83,8 @@ fn the_hash_in_the_file_lets_the_password_in_and_nothing_else() {
         slowed.header("retry-after").and_then(|wait| wait.parse().ok()).expect("a time");
     assert!((1..=10).contains(&wait), "{wait} s");
     assert_eq!(status("Basic", "secret-2"), 200);
-    let log = node.log();
-    assert!(log.contains("users not changed") && !log.contains("secret"), "{log}");
+    node.wait_for_log("users not changed");
+    assert!(!node.log().contains("secret"), "{}", node.log());
 }
 
 #[test]

@@ -3,15 +3,15 @@
 //! Prevents: a change without a backup, a backup without a change, a backup that cannot be
 //! restored, and a node without data that looks healthy.
 
+use crate::support::group::{LIMIT, STEADY};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, TempDir, databases, poll};
 use ferrolite::db::sqlite::{Access, Connection};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-const LIMIT: Duration = Duration::from_secs(30);
 const CONTENT: &str = "CREATE TABLE t(x); INSERT INTO t VALUES(1), (2), (3)";
 
 struct Place {
@@ -288,7 +288,7 @@ fn one_node_of_a_new_cluster_restores_and_one_backs_up() {
     let mut nodes = ports.map(|port| {
         let id = format!("-node-id=n{port}");
         let flags = [&*restore, &*backup, "-bootstrap-expect=3", &*join, &*id];
-        let mut launch = place.launch(&format!("n{port}"), &flags);
+        let mut launch = place.launch(&format!("n{port}"), &[&flags[..], &STEADY].concat());
         launch.raft_port = port;
         launch.spawn()
     });

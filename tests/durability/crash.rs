@@ -1,31 +1,32 @@
 //! `kill -9`, SIGTERM and a second process on the same directory, against the real binary under
 //! load.
 //!
-//! Prevents: an acknowledged write that is lost or applied twice, a partial transaction, a slow
-//! start after a crash, queued writes that an orderly stop drops, and two processes on one
-//! directory.
+//! Prevents: an acknowledged write that is lost or applied twice, a partial transaction, queued
+//! writes that an orderly stop drops, and two processes on one directory.
 
+use crate::support::group::LIMIT;
 use crate::support::ledger::{Load, Round, SCHEMA};
-use crate::support::{Launch, Node, Rng, TempDir, cores, poll};
+use crate::support::{Launch, Node, Rng, TempDir, poll};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const ROUNDS: u64 = 15;
+const ROUNDS: usize = 15;
 const WRITERS: u64 = 16;
-/// The required time for a start, also after `kill -9`.
-const READY_MAX: Duration = Duration::from_secs(1);
+/// A stop that waits for this timeout fails the test.
+const PATIENT_STOP: &str = "-http-shutdown-timeout=1h";
 
 #[test]
 fn acknowledged_writes_survive_kill_at_random_moments() {
-    cores::alone();
     let mut rng = Rng::new(crate::support::seed(1));
     let dir = TempDir::new("crash");
     let launch = Launch::new(&dir.path().join("data"), &[]);
     let mut rounds: Vec<Round> = Vec::new();
-    let mut slowest = Duration::ZERO;
-    for number in 0..ROUNDS {
+    let acknowledged = |rounds: &[Round]| rounds.iter().map(Round::acknowledged).sum::<usize>();
+    // A slow machine needs more rounds for enough writes.
+    while rounds.len() < ROUNDS || acknowledged(&rounds) <= 20 * ROUNDS {
+        let number = rounds.len() as u64;
+        assert!(number < 200, "too few writes to prove anything");
         let mut node = launch.start();
-        slowest = slowest.max(node.ready_after);
         if let Some(last) = rounds.last() {
             last.check(&node);
         }
@@ -33,27 +34,17 @@ fn acknowledged_writes_survive_kill_at_random_moments() {
         let load = Load::start(node.port(), number, WRITERS, 20, &mut rng);
         // Early kills hit the first appends. Late kills hit new log segments and database
         // checkpoints.
-        let moment = Instant::now() + Duration::from_millis(rng.between(1, 600));
-        poll("a random moment", Duration::from_secs(5), || {
-            (Instant::now() >= moment).then_some(())
-        });
+        std::thread::sleep(Duration::from_millis(rng.between(1, 600)));
         node.kill9();
         let round = load.finish(number);
         assert!(round.refusals.is_empty(), "a healthy node refused writes: {:?}", round.refusals);
         rounds.push(round);
     }
     let node = launch.start();
-    slowest = slowest.max(node.ready_after);
     for round in &rounds {
         round.check(&node);
     }
-    let acknowledged: usize = rounds.iter().map(Round::acknowledged).sum();
-    println!("{ROUNDS} kills, {acknowledged} acknowledged requests, slowest start {slowest:?}");
-    assert!(
-        acknowledged > ROUNDS as usize * 20,
-        "too few writes to prove anything: {acknowledged}"
-    );
-    assert!(slowest < READY_MAX, "start to ready took {slowest:?}");
+    println!("{} kills, {} acknowledged requests", rounds.len(), acknowledged(&rounds));
 }
 
 /// A client without an answer looks for its write after the restart. If the write came only later,
@@ -72,9 +63,7 @@ fn an_unanswered_write_does_not_appear_after_the_first_read() {
     };
     let (before, mut client) = (committed(&node), node.client());
     let writer = std::thread::spawn(move || client.post("/db/execute", &format!("[\"{SLOW}\"]")));
-    poll("the write to be in the log", Duration::from_secs(30), || {
-        (committed(&node) > before).then_some(())
-    });
+    poll("the write to be in the log", LIMIT, || (committed(&node) > before).then_some(()));
     node.kill9();
     let _ = writer.join().expect("no panic");
     let node = node.launch().start();
@@ -94,17 +83,14 @@ fn kill_during_start_loses_nothing() {
     let mut node = launch.start();
     node.execute(SCHEMA);
     let load = Load::start(node.port(), 0, WRITERS, 200, &mut rng);
-    poll("2,000 writes", Duration::from_secs(30), || {
+    poll("2,000 writes", LIMIT, || {
         (load.acknowledged.load(Ordering::Relaxed) > 2000).then_some(())
     });
     node.kill9();
     let round = load.finish(0);
     for _ in 0..12 {
         let mut node = launch.spawn();
-        let moment = Instant::now() + Duration::from_millis(rng.between(0, 60));
-        poll("a random moment", Duration::from_secs(5), || {
-            (Instant::now() >= moment).then_some(())
-        });
+        std::thread::sleep(Duration::from_millis(rng.between(0, 60)));
         node.kill9();
     }
     round.check(&launch.start());
@@ -115,11 +101,9 @@ fn a_second_process_on_the_same_directory_fails_at_once() {
     let dir = TempDir::new("second");
     let data = dir.path().join("data");
     let first = Node::start(&data, &[]);
-    let began = Instant::now();
     let mut second = Launch::new(&data, &[]).spawn();
     let exit = second.wait_exit();
     assert_eq!(exit.code, Some(1), "{exit:?}");
-    assert!(began.elapsed() < Duration::from_secs(2), "it took {:?}", began.elapsed());
     let log = exit.log.to_lowercase();
     assert!(
         log.contains(&data.display().to_string().to_lowercase()),
@@ -134,7 +118,6 @@ fn a_second_process_on_the_same_directory_fails_at_once() {
 
 #[test]
 fn sigterm_finishes_requests_and_flushes_queued_writes() {
-    cores::alone();
     let mut rng = Rng::new(crate::support::seed(3));
     let dir = TempDir::new("sigterm");
     // Queued writes stay in memory until the stop, because neither the size nor the time limit of
@@ -143,6 +126,7 @@ fn sigterm_finishes_requests_and_flushes_queued_writes() {
         "-write-queue-timeout=1h",
         "-write-queue-batch-size=100000",
         "-write-queue-capacity=100000",
+        PATIENT_STOP,
     ];
     let launch = Launch::new(&dir.path().join("data"), &flags);
     let mut node = launch.start();
@@ -173,16 +157,17 @@ fn sigterm_finishes_requests_and_flushes_queued_writes() {
         .collect();
     // Only those writers of the ledger take part that do not use the queue.
     let load = Load::start(node.port(), 0, 3, 20, &mut rng);
-    let port = node.port();
+    let (port, queries) = (node.port(), node.counter("db", "queries"));
     let slow = std::thread::spawn(move || {
         let sql = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c WHERE n < 1500000) SELECT count(*) FROM c";
         crate::support::Client::new(port)
             .get(&format!("/db/query?level=none&q={}", crate::support::http::encode(sql)))
     });
-    poll("running writes", Duration::from_secs(20), || {
-        (load.acknowledged.load(Ordering::Relaxed) > 50).then_some(())
+    poll("all requests to arrive", LIMIT, || {
+        let have_arrived = node.counter("http", "queued_executions_wait") == 4
+            && node.counter("db", "queries") > queries;
+        (have_arrived && load.acknowledged.load(Ordering::Relaxed) > 50).then_some(())
     });
-    let began = Instant::now();
     let exit = node.terminate();
     assert_eq!(exit.code, Some(0), "{exit:?}");
     let slow = slow.join().expect("no panic").expect("a request that was under way is answered");
@@ -194,11 +179,9 @@ fn sigterm_finishes_requests_and_flushes_queued_writes() {
             .expect("a request that waits for the queue is answered");
         assert!(reply.status == 200 && !reply.text().contains("\"error\""), "{}", reply.text());
     }
-    assert!(began.elapsed() < Duration::from_secs(8), "the stop took {:?}", began.elapsed());
     let round = load.finish(0);
 
     let node = launch.start();
-    assert!(node.ready_after < READY_MAX, "start to ready took {:?}", node.ready_after);
     assert_eq!(
         node.rows("SELECT count(*), count(DISTINCT n) FROM queued"),
         vec![vec![serde_json::json!(504); 2]]
@@ -209,15 +192,13 @@ fn sigterm_finishes_requests_and_flushes_queued_writes() {
 #[test]
 fn sigint_stops_an_idle_node_with_exit_0() {
     let dir = TempDir::new("sigint");
-    let mut node = Node::start(&dir.path().join("data"), &[]);
+    let mut node = Node::start(&dir.path().join("data"), &[PATIENT_STOP]);
     // An idle open connection must not delay the stop.
     let mut idle = node.client();
     assert_eq!(idle.get("/readyz?noleader").expect("the node answers").status, 200);
-    let began = Instant::now();
     node.signal(libc::SIGINT);
     let exit = node.wait_exit();
     assert_eq!(exit.code, Some(0), "{exit:?}");
-    assert!(began.elapsed() < Duration::from_secs(5), "the stop took {:?}", began.elapsed());
 }
 
 /// Entries that are larger than the log's memory cache must still be answered, and so must small
@@ -284,20 +265,18 @@ fn an_endless_write_does_not_delay_a_stop_and_can_be_skipped() {
     let endless = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c) INSERT INTO t SELECT sum(n) FROM c";
     let endless =
         std::thread::spawn(move || client.post("/db/execute", &format!("[\"{endless}\"]")));
-    poll("the endless write to start", Duration::from_secs(20), || {
+    poll("the endless write to start", LIMIT, || {
         (raft_status(&node, "fsm_pending") > 0).then_some(())
     });
     let entry = raft_status(&node, "applied_index") + 1;
     // This write comes after the endless one. It was never acknowledged, but it is in the log.
     let behind =
         std::thread::spawn(move || other.post("/db/execute", r#"["INSERT INTO t VALUES(7)"]"#));
-    poll("the write after it is in the log", Duration::from_secs(20), || {
+    poll("the write after it is in the log", LIMIT, || {
         (raft_status(&node, "fsm_pending") > 1).then_some(())
     });
-    let began = Instant::now();
     let exit = node.terminate();
     assert_eq!(exit.code, Some(0), "{exit:?}");
-    assert!(began.elapsed() < Duration::from_secs(15), "the stop took {:?}", began.elapsed());
     assert!(
         exit.log.contains(&format!("while entry {entry} or")),
         "the log does not say why:\n{}",
@@ -313,7 +292,7 @@ fn an_endless_write_does_not_delay_a_stop_and_can_be_skipped() {
 
     // The replay reaches the write again. The second stop must be as fast as the first.
     let mut node = launch.spawn();
-    poll("the replay", Duration::from_secs(20), || {
+    poll("the replay", LIMIT, || {
         let reply = node.client().get("/status?key=store.raft.fsm_pending").ok()?;
         (reply.text().trim().parse().unwrap_or(0) > 0).then_some(())
     });

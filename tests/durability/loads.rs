@@ -45,8 +45,7 @@ fn a_kill_during_a_load_leaves_the_old_database_or_the_new_one() {
             let mut client = Client::new(port).with_timeout(LIMIT);
             client.call("POST", "/db/load", &[], &file).is_ok_and(|reply| reply.status == 200)
         });
-        let moment = Instant::now() + Duration::from_millis(rng.between(whole_ms / 10, whole_ms));
-        poll("a random moment", LIMIT, || (Instant::now() >= moment).then_some(()));
+        std::thread::sleep(Duration::from_millis(rng.between(whole_ms / 10, whole_ms)));
         node.kill9();
         let acknowledged = loading.join().expect("no panic");
         node = launch.start();
@@ -180,7 +179,7 @@ fn a_database_with_large_pages_keeps_the_wal_small() {
     let file = databases::made("PRAGMA page_size = 65536; CREATE TABLE t(x)");
     assert_eq!(load(&node, "", &[], &file).status, 200);
     for _ in 0..60 {
-        node.execute(r#"["INSERT INTO t VALUES(randomblob(1000000)), (randomblob(1000000))"]"#);
+        node.execute(r#"["INSERT INTO t VALUES(zeroblob(1000000)), (zeroblob(1000000))"]"#);
     }
     let bytes = std::fs::metadata(launch.dir.join("db.sqlite-wal")).expect("there is one").len();
     assert!(bytes < 60_000_000, "{bytes}");

@@ -3,7 +3,7 @@
 //! Prevents: a read at `level=none` that shows older data than a read before the crash.
 
 use crate::support::fault::{kill_while_squashing, make_deadly};
-use crate::support::{Launch, Node, TempDir, poll};
+use crate::support::{Launch, Node, TempDir, poll, repeat};
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ fn killed_in_a_squash(dir: &TempDir) -> (Launch, u64) {
     let join = format!("-join=127.0.0.1:{}", leader.launch().raft_port);
     let launch = Launch::new(&dir.path().join("n2"), &["-node-id=n2", "-raft-non-voter", &join]);
     let (mut replica, mut seen) = (kill_while_squashing(launch.clone()).start(), 0);
-    poll("the replica to be killed", LIMIT, || {
+    repeat("the replica to be killed", LIMIT, || {
         leader.execute(&format!(r#"["INSERT INTO t VALUES('{ROW}')"]"#));
         seen = seen.max(count(&replica).unwrap_or(0));
         replica.try_exit()

@@ -4,12 +4,13 @@
  *   IOFAULT_CALL    write (any of write, pwrite, writev, pwritev), sync (fsync, fdatasync), or allocate (ftruncate, fallocate)
  *   IOFAULT_PATH    a piece of the file's path; a final $ stands for the end of the path
  *   IOFAULT_AT      the Nth such call fails, counted from 1
- *   IOFAULT_ERRNO   with this errno
+ *   IOFAULT_ERRNO   with this errno; 0: it only hangs or is slow, and then succeeds
  *   IOFAULT_STICKY  1: so do all that follow; 0: only that one
  *   IOFAULT_SHORT   1: a write stores its first half and returns that count; what follows fails if sticky
  *   IOFAULT_ARM     counting begins when this file exists (empty: at once)
  *   IOFAULT_REPORT  this file is written when the fault happens: "<call> <path>"
  *   IOFAULT_HOLD    the call then hangs for as long as this file exists
+ *   IOFAULT_DELAY   and then for so many milliseconds
  *
  * Only calls that go through the C library are seen. The shim itself takes no locks and allocates nothing.
  */
@@ -32,7 +33,7 @@ enum verdict { PASS, FAIL, SHORT };
 
 static enum call wanted = CALL_NONE;
 static const char *path_piece, *arm_file, *report_file, *hold_file;
-static long fail_at;
+static long fail_at, delay_ms;
 static int fail_errno, sticky, short_write;
 static atomic_long calls;
 static atomic_int armed;
@@ -50,6 +51,7 @@ __attribute__((constructor)) static void setup(void) {
     hold_file = env_or("IOFAULT_HOLD", NULL);
     fail_at = atol(env_or("IOFAULT_AT", "1"));
     fail_errno = atoi(env_or("IOFAULT_ERRNO", "5"));
+    delay_ms = atol(env_or("IOFAULT_DELAY", "0"));
     sticky = atoi(env_or("IOFAULT_STICKY", "0"));
     short_write = atoi(env_or("IOFAULT_SHORT", "0"));
     armed = arm_file == NULL;
@@ -91,6 +93,9 @@ static enum verdict judge(enum call call, int fd) {
     if (count < fail_at || (count > fail_at && !sticky)) return PASS;
     if (count == fail_at) report(path);
     while (hold_file && access(hold_file, F_OK) == 0) usleep(1000);
+    if (delay_ms) usleep((useconds_t)delay_ms * 1000);
+    errno = kept;
+    if (!fail_errno) return PASS;
     if (count == fail_at && short_write && call == CALL_WRITE) return SHORT;
     errno = fail_errno;
     return FAIL;

@@ -1,13 +1,13 @@
 //! Transactions behind a load balancer, and when nodes die.
 
 use crate::kit::{LIMIT, Socket, Stream, create_table, execute, integer};
-use crate::support::group::{Group, STEADY};
+use crate::support::group::Group;
 use crate::support::poll;
 use crate::transactions::{begin, post};
 use serde_json::json;
 
 fn three(name: &str) -> (Group, Vec<u16>) {
-    let group = Group::start(name, 3, &STEADY);
+    let group = Group::start(name, 3, &[]);
     create_table(group.node(0));
     let ports = (0..3).map(|at| group.node(at).port()).collect();
     (group, ports)

@@ -1,7 +1,7 @@
 //! Small clients of Hrana.
 
 use crate::support::extension::compile;
-use crate::support::group::{Group, STEADY};
+use crate::support::group::Group;
 use crate::support::{Client, Node, Reply, TempDir, poll};
 use serde_json::{Value, json};
 use std::net::TcpStream;
@@ -185,7 +185,7 @@ pub fn unstable_extension(dir: &TempDir) -> [String; 2] {
 pub fn three_with_extension(dir: &TempDir, flags: &[&str]) -> Group {
     let extension = unstable_extension(dir);
     let extension = extension.iter().map(String::as_str);
-    let flags: Vec<_> = STEADY.iter().chain(flags).copied().chain(extension).collect();
+    let flags: Vec<_> = flags.iter().copied().chain(extension).collect();
     let group = Group::start("extended", 3, &flags);
     create_table(group.node(0));
     group

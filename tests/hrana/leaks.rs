@@ -1,7 +1,7 @@
 //! What clients leave behind is freed, and idle ones cost little.
 
 use crate::kit::{LIMIT, Server, Socket, Stream, execute, open_transactions};
-use crate::support::poll;
+use crate::support::{poll, repeat};
 use serde_json::json;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -33,7 +33,7 @@ fn dropped_connections_wrong_batons_and_endless_growth_leave_nothing_behind() {
     let server = Server::start(&[]);
     let (node, port) = (&server.node, server.node.port());
     let before = node.usage();
-    let steps = ["BEGIN IMMEDIATE", "INSERT INTO t VALUES(randomblob(20000))"];
+    let steps = ["BEGIN IMMEDIATE", "INSERT INTO t VALUES(zeroblob(20000))"];
     let steps = steps.map(|sql| json!({"stmt": {"sql": sql}}));
     let open = json!({"type": "batch", "batch": {"steps": steps}});
     let next = AtomicUsize::new(0);
@@ -73,7 +73,7 @@ fn dropped_connections_wrong_batons_and_endless_growth_leave_nothing_behind() {
     node.execute(r#"["CREATE TABLE u(a)", "INSERT INTO u VALUES(0)"]"#);
     let mut reader = Stream::of(node);
     reader.run("BEGIN");
-    poll("the -wal file grows", LIMIT, || {
+    repeat("the -wal file grows", LIMIT, || {
         reader.run("SELECT count(*) FROM t");
         write();
         (wal_bytes() > WAL_BYTES_KEPT).then_some(())
@@ -86,14 +86,12 @@ fn dropped_connections_wrong_batons_and_endless_growth_leave_nothing_behind() {
     greedy.error("COMMIT");
     assert_eq!((server.count(), node.number("SELECT count(*) FROM u")), (0, 1));
     poll("no transaction is open", LIMIT, || (open_transactions(node) == 0).then_some(()));
-    poll("the -wal file is cut", LIMIT, || {
+    repeat("the -wal file is cut", LIMIT, || {
         write();
         (wal_bytes() <= WAL_BYTES_KEPT).then_some(())
     });
     poll("memory and descriptors are back to normal", LIMIT, || {
-        std::thread::sleep(std::time::Duration::from_secs(1));
         let now = node.usage();
-        println!("{before:?} before, {now:?} now");
         (now.rss_bytes < before.rss_bytes + 64 * MIB && now.fds < before.fds + 64).then_some(())
     });
 }

@@ -1,7 +1,7 @@
 //! What a session does below the protocols: turns, its own state, and how transactions end.
 
 use crate::kit::{Server, Stream, create_table, execute, integer};
-use crate::support::group::{Group, STEADY};
+use crate::support::group::Group;
 use crate::support::{Node, TempDir};
 use serde_json::{Value, json};
 
@@ -22,7 +22,7 @@ fn ended(node: &Node, outcome: &str) -> String {
 #[test]
 fn deferred_transactions_do_not_conflict_over_what_they_write() {
     const ROUNDS: i64 = 5;
-    let group = Group::start("deferred", 3, &STEADY);
+    let group = Group::start("deferred", 3, &[]);
     create_table(group.node(0));
     group.node(0).execute(r#"["CREATE TABLE counter AS SELECT 0 AS n, 1 AS step"]"#);
     let ports: Vec<_> = (0..3).map(|at| group.node(at).port()).collect();

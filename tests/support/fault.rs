@@ -76,6 +76,20 @@ impl Armed {
     }
 }
 
+/// Makes each write to a file with `part` in its path hang for as long as the file `hold` exists.
+/// [`Armed::fired`] tells of the first such write.
+pub fn hold_writes(launch: Launch, part: &'static str, hold: &Path) -> (Launch, Armed) {
+    let fault = Fault { call: "write", path: part, errno: 0, sticky: true, short: false };
+    let scratch = hold.parent().expect("it is in a directory");
+    fault.add_to(launch.env("IOFAULT_HOLD", hold), scratch, 1, true)
+}
+
+/// Makes each write to a file with `part` in its path take so many milliseconds.
+pub fn delay_writes(launch: Launch, part: &'static str, scratch: &Path, delay_ms: u64) -> Launch {
+    let fault = Fault { call: "write", path: part, errno: 0, sticky: true, short: false };
+    fault.add_to(launch.env("IOFAULT_DELAY", delay_ms.to_string()), scratch, 1, true).0
+}
+
 /// Makes the wall clock of a launch wrong by the given number of seconds. The monotonic clock stays
 /// correct.
 pub fn shift_clock(launch: Launch, seconds: i64) -> Launch {

@@ -6,13 +6,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Far above the required times, so that a slow machine does not fail a test.
-pub const LIMIT: Duration = Duration::from_secs(40);
-/// For tests that need one leader throughout: a busy machine does not make it lose its lease.
+pub const LIMIT: Duration = Duration::from_secs(90);
+/// With these timeouts a busy machine causes no election. A transfer is as quick as ever, and a
+/// killed leader is replaced in half a second, because its connections close.
 pub const STEADY: [&str; 3] =
     ["-raft-leader-lease-timeout=3s", "-raft-heartbeat-timeout=3s", "-raft-election-timeout=3s"];
+/// For a node whose join is refused. One attempt is too few: it ends after a second, answered or
+/// not.
+pub const FEW_JOINS: [&str; 2] = ["-join-attempts=3", "-join-interval=10ms"];
 
-/// Nodes `n1`, `n2`, ... of one cluster.
+/// Nodes `n1`, `n2`, ... of one cluster, with [`STEADY`] timeouts unless the test opts out.
 pub struct Group {
+    timeouts: &'static [&'static str],
     dir: TempDir,
     pub launches: Vec<Launch>,
     pub nodes: Vec<Option<Node>>,
@@ -22,17 +27,38 @@ impl Group {
     /// Starts `n1`, which bootstraps the cluster. The others join through `n1`, one after the
     /// other.
     pub fn start(name: &str, count: usize, flags: &[&str]) -> Group {
-        let mut group = Group { dir: TempDir::new(name), launches: Vec::new(), nodes: Vec::new() };
+        Group::plan(name).with_nodes(count, flags)
+    }
+
+    /// The same with the server's default timeouts, for tests that wait for timeouts to elect a
+    /// leader. They must tolerate an election at any moment.
+    pub fn for_failover(name: &str, count: usize, flags: &[&str]) -> Group {
+        Group::plan_for_failover(name).with_nodes(count, flags)
+    }
+
+    fn with_nodes(mut self, count: usize, flags: &[&str]) -> Group {
         for _ in 0..count {
-            group.add(flags);
+            self.add(flags);
         }
-        group.wait_voters(count);
-        group
+        self.wait_voters(count);
+        self
     }
 
     /// Prepares directories and ports without starting a process.
     pub fn plan(name: &str) -> Group {
-        Group { dir: TempDir::new(name), launches: Vec::new(), nodes: Vec::new() }
+        let dir = TempDir::new(name);
+        Group { timeouts: &STEADY, dir, launches: Vec::new(), nodes: Vec::new() }
+    }
+
+    /// See [`Group::for_failover`].
+    pub fn plan_for_failover(name: &str) -> Group {
+        Group { timeouts: &[], ..Group::plan(name) }
+    }
+
+    /// How to start node `at` on new ports, with its ID and the timeouts of the group.
+    pub fn launch(&self, at: usize, flags: &[&str]) -> Launch {
+        let id = format!("-node-id=n{}", at + 1);
+        Launch::new(&self.data(at), &[&[id.as_str()], self.timeouts, flags].concat())
     }
 
     /// The directory of node `at`.
@@ -47,13 +73,9 @@ impl Group {
     /// Starts one more node, which joins through the first running node.
     pub fn add(&mut self, flags: &[&str]) -> usize {
         let at = self.launches.len();
-        let mut own = vec![format!("-node-id=n{}", at + 1)];
-        if at > 0 {
-            own.push(format!("-join={}", self.raft_address(0)));
-        }
-        own.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let own: Vec<&str> = own.iter().map(String::as_str).collect();
-        self.launches.push(Launch::new(&self.data(at), &own));
+        let join = (at > 0).then(|| format!("-join={}", self.raft_address(0)));
+        let flags: Vec<&str> = join.as_deref().into_iter().chain(flags.iter().copied()).collect();
+        self.launches.push(self.launch(at, &flags));
         self.nodes.push(Some(self.launches[at].start()));
         at
     }
@@ -84,9 +106,7 @@ impl Group {
     /// Changes the flags of a stopped node. Its ports stay the same.
     pub fn replan(&mut self, at: usize, flags: &[&str]) {
         let (http_port, raft_port) = (self.launches[at].http_port, self.launches[at].raft_port);
-        let id = format!("-node-id=n{}", at + 1);
-        let flags: Vec<&str> = [id.as_str()].into_iter().chain(flags.iter().copied()).collect();
-        let mut launch = Launch::new(&self.data(at), &flags);
+        let mut launch = self.launch(at, flags);
         (launch.http_port, launch.raft_port) = (http_port, raft_port);
         self.launches[at] = launch;
     }
@@ -120,7 +140,7 @@ impl Group {
     }
 
     /// Waits until every running node has applied the same entries as the leader, then compares all
-    /// rows of `tables`.
+    /// rows of `tables`. A subquery may stand for a table that is too large for that.
     pub fn assert_equal_copies(&self, tables: &[&str]) {
         let leader = self.leader();
         let goal = applied(self.node(leader));

@@ -55,7 +55,7 @@ impl Client {
     }
 
     pub fn of(addr: SocketAddr) -> Client {
-        Client { addr, timeout: Duration::from_secs(30), stream: None, buffer: Vec::new() }
+        Client { addr, timeout: Duration::from_secs(90), stream: None, buffer: Vec::new() }
     }
 
     /// The longest wait for a connection and for each read.

@@ -12,7 +12,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 /// There is no unique key, so that a request that is applied twice becomes visible.
 pub const SCHEMA: &str = r#"["CREATE TABLE IF NOT EXISTS ledger (round INT, writer INT, seq INT, part INT, kind TEXT, filler TEXT)"]"#;
@@ -112,7 +111,7 @@ fn write(
 ) -> (Vec<Attempt>, Vec<String>) {
     let kind = KINDS[(writer % KINDS.len() as u64) as usize];
     let filler = "x".repeat(filler_bytes);
-    let mut client = Client::new(port).with_timeout(Duration::from_secs(30));
+    let mut client = Client::new(port);
     let mut attempts = Vec::new();
     let mut refusals = Vec::new();
     for seq in 0.. {

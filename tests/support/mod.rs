@@ -37,19 +37,35 @@ use std::time::{Duration, Instant};
 /// # Panics
 /// `probe` returned nothing within `limit`. The panic message contains `what`.
 pub fn poll<T>(what: &str, limit: Duration, mut probe: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    repeat(what, limit, || {
+        probe().or_else(|| {
+            pause_since(began);
+            None
+        })
+    })
+}
+
+/// Like [`poll`] without pauses, for a `step` that itself brings the goal nearer.
+pub fn repeat<T>(what: &str, limit: Duration, mut step: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + limit;
     loop {
-        if let Some(found) = probe() {
+        // A step that was itself held up beyond the limit does not count.
+        let is_last = Instant::now() >= end;
+        if let Some(found) = step() {
             return found;
         }
-        assert!(Instant::now() < end, "{what}: not within {limit:?}");
-        std::thread::sleep(POLL_PAUSE);
+        assert!(!is_last, "{what}: not within {limit:?}");
     }
 }
 
-/// The pause between two attempts of [`poll`]. It is short compared with the measured times (a
-/// start takes tens of milliseconds).
+/// The shortest pause between two attempts of [`poll`].
 pub const POLL_PAUSE: Duration = Duration::from_millis(2);
+
+/// Pauses grow, so that a long wait leaves the processors to other tests.
+fn pause_since(began: Instant) {
+    std::thread::sleep((began.elapsed() / 8).clamp(POLL_PAUSE, 20 * POLL_PAUSE));
+}
 
 /// The seed for random choices in a test: `FERROLITE_TEST_SEED` if it is set, so that a failed run
 /// can be repeated, else the given one. It is printed, so that a failure shows it.

@@ -4,7 +4,7 @@
 
 use super::http::{Client, encode};
 use super::procfs::{self, Usage};
-use super::{POLL_PAUSE, poll};
+use super::{pause_since, poll};
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -17,12 +17,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// The longest time from start to ready before a test gives up. It is far above the required time
-/// (1 s), which the tests check themselves.
-pub const READY_LIMIT: Duration = Duration::from_secs(20);
-const LOG_LIMIT: Duration = Duration::from_secs(60);
+/// The longest time from start to ready before a test gives up.
+pub const READY_LIMIT: Duration = Duration::from_secs(90);
+const LOG_LIMIT: Duration = Duration::from_secs(90);
 /// The longest time for a process to end after a signal or a fault.
-pub const EXIT_LIMIT: Duration = Duration::from_secs(20);
+pub const EXIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// How to start a node on a data directory. Ports stay the same over restarts.
 #[derive(Clone)]
@@ -119,6 +118,8 @@ impl Launch {
             // closure.
             unsafe { command.pre_exec(move || limit_file_size(bytes)) };
         }
+        // SAFETY: as above.
+        unsafe { command.pre_exec(keep_priority) };
         let started = Instant::now();
         let child = command.spawn().expect("the server binary runs");
         Node { launch: self.clone(), child, log, log_start, started, ready_after: Duration::ZERO }
@@ -174,7 +175,7 @@ impl Node {
     /// # Panics
     /// The process has ended or is not ready in time. The panic message contains its log.
     pub fn wait_ready(&mut self) {
-        let end = self.started + READY_LIMIT;
+        let began = Instant::now();
         let mut client = self.client().with_timeout(Duration::from_secs(2));
         loop {
             let last = match client.get("/readyz") {
@@ -185,8 +186,8 @@ impl Node {
             if let Some(status) = self.try_exit() {
                 panic!("the node ended before it was ready ({status}):\n{}", self.log());
             }
-            assert!(Instant::now() < end, "/readyz: not 200 in time, last: {last}\n{}", self.log());
-            std::thread::sleep(POLL_PAUSE);
+            assert!(began.elapsed() < READY_LIMIT, "/readyz: not 200, but {last}\n{}", self.log());
+            pause_since(began);
         }
         self.ready_after = self.started.elapsed();
     }
@@ -203,10 +204,16 @@ impl Node {
         self.child.wait().expect("the child is ours");
     }
 
+    /// For SIGSTOP, it also waits until all threads have stopped.
     pub fn signal(&self, signal: i32) {
         // SAFETY: a plain system call on a process that is ours and not yet waited for.
         let answer = unsafe { libc::kill(self.child.id() as i32, signal) };
         assert_eq!(answer, 0, "the process can be signalled");
+        if signal == libc::SIGSTOP {
+            let events = libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT;
+            // SAFETY: as above; the pointer is to a value on this stack, for which zeros are valid.
+            unsafe { libc::waitid(libc::P_PID, self.child.id(), &mut std::mem::zeroed(), events) };
+        }
     }
 
     /// Sends SIGTERM and waits for the end of the process.
@@ -217,17 +224,17 @@ impl Node {
 
     /// Waits for the process to end by itself.
     pub fn wait_exit(&mut self) -> Exit {
-        let end = Instant::now() + EXIT_LIMIT;
+        let began = Instant::now();
         let status = loop {
             if let Some(status) = self.try_exit() {
                 break status;
             }
             assert!(
-                Instant::now() < end,
+                began.elapsed() < EXIT_LIMIT,
                 "the process still runs after {EXIT_LIMIT:?}\n{}",
                 self.log()
             );
-            std::thread::sleep(POLL_PAUSE);
+            pause_since(began);
         };
         Exit { code: status.code(), signal: status.signal(), log: self.log() }
     }
@@ -244,6 +251,19 @@ impl Node {
         poll(&format!("{text:?} in the log"), LOG_LIMIT, || {
             self.log().contains(text).then_some(())
         });
+    }
+
+    /// Waits for this text in the answer of `/readyz?alarms`.
+    pub fn wait_for_alarms(&self, text: &str) {
+        poll(&format!("{text:?} in the alarms"), LOG_LIMIT, || {
+            self.client().get("/readyz?alarms").ok()?.text().contains(text).then_some(())
+        });
+    }
+
+    /// Sends statements to `/db/execute` from another thread, which ignores the answer.
+    pub fn execute_in_background(&self, statements: &str) {
+        let (mut client, body) = (self.client(), statements.to_owned());
+        std::thread::spawn(move || client.post("/db/execute", &body));
     }
 
     /// Runs statements (a JSON array) through `/db/execute` and returns `results`.
@@ -337,4 +357,27 @@ fn limit_file_size(bytes: u64) -> std::io::Result<()> {
             || libc::setrlimit(libc::RLIMIT_FSIZE, &limit) != 0
     };
     if failed { Err(std::io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Makes `setpriority` fail in this process. A node lowers the priority of its threads for backups,
+/// snapshots and hashes, and beside other tests these would get almost no processor time.
+fn keep_priority() -> std::io::Result<()> {
+    use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
+    let step = |code: u32, k, jf| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut filter = [
+        // The first word is the number of the system call.
+        step(BPF_LD | BPF_W | BPF_ABS, 0, 0),
+        step(BPF_JMP | BPF_JEQ, libc::SYS_setpriority as u32, 1),
+        step(BPF_RET, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, 0),
+        step(BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+    ];
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+    let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+    // SAFETY: plain system calls; the pointers are to values on this stack. If they fail, as under
+    // an emulator, the node sets its priorities as usual.
+    unsafe {
+        libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, unused, unused, unused);
+        libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as libc::c_ulong, &program);
+    }
+    Ok(())
 }

@@ -1,27 +1,37 @@
 //! What goes wrong at a destination raises an alarm and is repaired, while the node serves.
 
 use super::*;
+use crate::support::fault::hold_writes;
 
 /// Damages the destination under an idle node with three rows.
 fn is_repaired(site: &Site, node: &Node, damage: impl FnOnce()) {
-    poll("a restore test", LIMIT, || (backups(node)["verified"]["ok"] == true).then_some(()));
+    // The alarm ends with the repair, so the repair must wait until the alarm was seen.
+    std::fs::write(site.path("hold"), "").expect("a file");
     damage();
-    wait_for_alarms(node, "_backups: the ");
-    wait_for_alarms(node, "no alarms");
+    node.wait_for_alarms("_backups: the ");
+    std::fs::remove_file(site.path("hold")).expect("it is there");
+    node.wait_for_alarms("no alarms");
     assert_eq!(site.restore(&[]), Ok(3));
 }
 
-fn damage_each_way(keys: &Value, is_victim: impl Fn(&str) -> bool) {
-    let site = Site::new(keys);
-    let node = site.launch("node").start();
-    let first = back_up(&node, 1);
-    // A base backup from before the first write is replaced soon. Its loss would raise no alarm.
-    poll("a restore test of the first write", LIMIT, || {
-        let index = &backups(&node)["verified"]["index"];
-        (index.as_u64().or_else(|| index.as_str()?.parse().ok())? >= first).then_some(())
+fn wait_for_restore_test(node: &Node, upto: u64) {
+    poll("a restore test", LIMIT, || {
+        let Value::Object(verified) = &backups(node)["verified"] else { return None };
+        let index = verified["index"].as_u64().or_else(|| verified["index"].as_str()?.parse().ok());
+        (verified["ok"] == true && index? >= upto).then_some(())
     });
+}
+
+fn damage_each_way(keys: &Value, is_victim: impl Fn(&str) -> bool) {
+    let (site, is_continuous) = (Site::new(keys), keys["continuous"] == true);
+    let repair_writes_to = if is_continuous { "/pages/" } else { "/nas/" };
+    let node = hold_writes(site.launch("node"), repair_writes_to, &site.path("hold")).0.start();
+    // A base backup from before the first write is replaced soon. Its loss would raise no alarm.
+    let first = back_up(&node, 1);
+    wait_for_restore_test(&node, first);
     for way in ["flip", "cut", "delete", "empty"] {
-        back_up(&node, 3);
+        let index = back_up(&node, 3);
+        wait_for_restore_test(&node, if is_continuous { first } else { index });
         is_repaired(&site, &node, || {
             let path =
                 site.path(site.files("nas").iter().rfind(|it| is_victim(it)).expect("an object"));
@@ -63,9 +73,9 @@ fn a_node_with_data_serves_without_its_destination() {
         let launch = site.rebuild("node");
         let node = launch.start();
         write(&node, 2);
-        wait_for_alarms(&node, "cannot write to the destination");
+        node.wait_for_alarms("cannot write to the destination");
         std::fs::remove_file(site.path("nas")).expect("it is there");
-        wait_for_alarms(&node, "no alarms");
+        node.wait_for_alarms("no alarms");
         backed_up(&node);
         drop(node);
         assert_eq!(site.restore(&[]), Ok(2));
@@ -75,6 +85,6 @@ fn a_node_with_data_serves_without_its_destination() {
             "endpoint": endpoint, "bucket": "b", "name": "db", "credentials_path": key,
         }});
         site.configure(&keys);
-        wait_for_alarms(&launch.start(), "no-key");
+        launch.start().wait_for_alarms("no-key");
     }
 }

@@ -135,15 +135,15 @@ fn backups_outlast_a_revoked_key_and_an_emptied_bucket() {
         site.set_profile("revoked", "");
         let node = launch.start();
         write(&node, 3);
-        wait_for_alarms(&node, "SignatureDoesNotMatch");
+        node.wait_for_alarms("SignatureDoesNotMatch");
         site.set_profile(SECRET, "");
         backed_up(&node);
-        wait_for_alarms(&node, "no alarms");
+        node.wait_for_alarms("no alarms");
 
         minio.call("DELETE", "", &["-H", "x-minio-force-delete: true"]);
-        wait_for_alarms(&node, "NoSuchBucket");
+        node.wait_for_alarms("NoSuchBucket");
         minio.call("PUT", "", &[]);
-        wait_for_alarms(&node, "no alarms");
+        node.wait_for_alarms("no alarms");
         assert_eq!(site.restore(&[]), Ok(3));
     }
 }

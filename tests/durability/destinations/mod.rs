@@ -166,9 +166,3 @@ fn back_up(node: &Node, rows: u32) -> u64 {
     write(node, rows);
     backed_up(node)
 }
-
-fn wait_for_alarms(node: &Node, text: &str) {
-    poll(text, LIMIT, || {
-        node.client().get("/readyz?alarms").ok().filter(|it| it.text().contains(text))
-    });
-}

@@ -47,7 +47,7 @@ fn rescued_rows_are_newer_than_the_abandoned_history() {
     let old = old.launch().start();
     back_up(&old, 2);
     assert_eq!(choices(&site), [2, 3]);
-    wait_for_alarms(&old, "a restore would not choose this cluster");
+    old.wait_for_alarms("a restore would not choose this cluster");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn each_rebuilt_cluster_replaces_those_before_it() {
             let node = site.rebuild(&format!("node{rows}")).start();
             assert_eq!(node.number(COUNT), i64::from(rows - 1), "{keys}");
             back_up(&node, rows);
-            wait_for_alarms(&node, "no alarms");
+            node.wait_for_alarms("no alarms");
         }
         // A copy of the destination has other file times.
         for (name, second) in site.files("nas").iter().rev().zip(2_000_000_000..) {
@@ -115,7 +115,7 @@ fn unrelated_clusters_leave_the_choice_to_the_operator() {
         assert_eq!(site.restore(&[]), Ok(100), "an empty cluster does not count");
         let second = second.launch().start();
         back_up(&second, 1);
-        wait_for_alarms(&second, "a restore would not choose this cluster");
+        second.wait_for_alarms("a restore would not choose this cluster");
         drop(second);
         let exit = site.rebuild("third").spawn().wait_exit();
         assert!(exit.code == Some(1) && exit.log.contains("cannot tell which"), "{}", exit.log);
@@ -129,7 +129,6 @@ fn unrelated_clusters_leave_the_choice_to_the_operator() {
 
 #[test]
 fn a_restored_node_that_stops_at_once_has_sent_its_writes() {
-    crate::support::cores::alone();
     let site = Site::new(&continuous());
     back_up(&site.launch("old").start(), 1);
     site.restore_as("new", &[]).expect("a backup");
@@ -146,7 +145,7 @@ fn any_member_of_a_restored_cluster_may_make_its_first_backup() {
         back_up(&site.launch("old").start(), 1);
         let mut group = Group::plan("restored");
         site.restore_as(group.data(0).to_str().expect("a text"), &[]).expect("a backup");
-        group.launches.push(Launch::new(&group.data(0), &[]));
+        group.launches.push(group.launch(0, &[]));
         group.nodes.push(Some(group.launches[0].start()));
         let flag = format!("-auto-backup={}", site.path("backup.json").display());
         group.add(&[&flag]);

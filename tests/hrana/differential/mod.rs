@@ -4,7 +4,7 @@ mod statements;
 mod stock;
 
 use crate::kit::{Stream, alarms, execute};
-use crate::support::group::{Group, STEADY};
+use crate::support::group::Group;
 use crate::support::{Rng, seeds};
 use crate::temporary::await_level_4;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ struct Pair {
 
 impl Pair {
     fn start(seed: u64) -> Pair {
-        let group = Group::start("differential", 3, &STEADY);
+        let group = Group::start("differential", 3, &[]);
         (0..3).for_each(|at| await_level_4(group.node(at)));
         let mut pair = Pair {
             seed,
