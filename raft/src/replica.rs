@@ -346,10 +346,18 @@ impl Replica {
         Ok(id)
     }
 
-    /// Sets the time to `now_ms` of a monotonic clock. A lower value than before is ignored. Call
-    /// it before other inputs, and no later than `next_deadline_ms`.
-    pub fn tick(&mut self, now_ms: u64) {
+    /// Sets the time without acting on timeouts. A caller that may have been paused does this, then
+    /// passes on the inputs that have waited, and only then calls `tick`. So its own delay does not
+    /// count as the silence of its peers or its disk.
+    pub fn set_time(&mut self, now_ms: u64) {
         self.clock.now_ms = self.clock.now_ms.max(now_ms);
+    }
+
+    /// Sets the time to `now_ms` of a monotonic clock, and acts on the timeouts that have passed. A
+    /// lower value than before is ignored. Call it no later than `next_deadline_ms`, and call it or
+    /// `set_time` before other inputs.
+    pub fn tick(&mut self, now_ms: u64) {
+        self.set_time(now_ms);
         if !self.clock.started {
             self.clock.started = true;
             self.timers_start();

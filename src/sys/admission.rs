@@ -46,6 +46,11 @@ pub(crate) fn note_overload() {
 
 /// A number that rises while new requests find no worker.
 pub(crate) fn overloads() -> u64 {
+    // The HTTP engines of other tests are not the simulator's.
+    #[cfg(test)]
+    if super::clock::simulated::get().is_some() {
+        return 0;
+    }
     OVERLOADS.load(Ordering::Relaxed)
 }
 

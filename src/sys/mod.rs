@@ -6,11 +6,14 @@
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread looks for work for a moment before it sleeps
 //! - [`cancel`], [`random`]: the end of waiting, random numbers
+//! - `clock`, `mutant`: the time and deliberate faults, which the simulator controls
 
 pub mod admission;
 pub(crate) mod busy_poll;
 pub mod cancel;
+pub(crate) mod clock;
 pub mod durable;
 pub mod machine;
+pub(crate) mod mutant;
 pub mod random;
 pub mod reload;

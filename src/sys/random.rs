@@ -11,6 +11,10 @@ use std::io;
 /// The operating system gives no random numbers.
 pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
+    #[cfg(test)]
+    if simulated::fill(&mut bytes) {
+        return Ok(bytes);
+    }
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(bytes)
 }
@@ -25,4 +29,23 @@ pub fn u64() -> io::Result<u64> {
 /// See [`bytes`].
 pub fn u128() -> io::Result<u128> {
     bytes().map(u128::from_le_bytes)
+}
+
+/// The numbers that the simulator gives to its own thread.
+#[cfg(test)]
+pub(crate) mod simulated {
+    use std::cell::RefCell;
+
+    thread_local! {
+        static STREAM: RefCell<Option<blake3::OutputReader>> = const { RefCell::new(None) };
+    }
+
+    pub(crate) fn seed(seed: Option<u64>) {
+        STREAM
+            .set(seed.map(|seed| blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof()));
+    }
+
+    pub(super) fn fill(bytes: &mut [u8]) -> bool {
+        STREAM.with_borrow_mut(|stream| stream.as_mut().map(|it| it.fill(bytes)).is_some())
+    }
 }

@@ -4,8 +4,9 @@ use crate::command::{Outcome, Repeat};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
 use crate::db::fatal::{self, Fatal};
+use crate::sys::clock;
 use raft::LogId;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// After this time a transaction takes no further entries. The outcomes do not depend on it. But a
 /// few short entries may write gigabytes. In one transaction they would make one huge WAL and one
@@ -70,7 +71,7 @@ impl Applier {
         outcomes: &mut Vec<Outcome>,
         await_durable: &dyn Fn(),
     ) -> Result<(usize, Next), Fatal> {
-        let began = Instant::now();
+        let began = clock::now();
         let before = self.record.clone();
         let mut next = Next::Alone;
         let first = outcomes.len();
@@ -90,7 +91,7 @@ impl Applier {
                 }
                 outcomes.push(outcome);
                 done += 1;
-                if done < upto && began.elapsed() >= TRANSACTION_TIME_MAX {
+                if done < upto && clock::since(began) >= TRANSACTION_TIME_MAX {
                     (upto, next) = (done, Next::More);
                     break;
                 }

@@ -15,6 +15,7 @@ use crate::db::own_table;
 use crate::db::read::pool::Readers;
 use crate::db::rules::context;
 use crate::db::sqlite::Connection;
+use crate::sys::clock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -86,7 +87,7 @@ impl Attempts {
     fn failed(&mut self) {
         let pause = doubled(RETRY_PAUSE, self.failures, RETRY_PAUSE_MAX);
         self.failures += 1;
-        self.retry_at = Some(Instant::now() + pause);
+        self.retry_at = Some(clock::now() + pause);
     }
 }
 
@@ -139,7 +140,7 @@ impl Checkpoints {
             checkpoint(connection)?;
             self.attempts.move_at = pages.saturating_add(MOVE_INTERVAL_PAGES);
         }
-        let may_try = self.attempts.retry_at.is_none_or(|at| Instant::now() >= at);
+        let may_try = self.attempts.retry_at.is_none_or(|at| clock::now() >= at);
         if pages >= RESTART_PAGES && may_try {
             self.restart_wal(connection, pages)?;
         }

@@ -12,6 +12,7 @@ use crate::db::read::pool::Readers;
 use crate::db::rules::context;
 use crate::db::sqlite::wal::{Squashed, Wal, WalPosition};
 use crate::db::sqlite::{Connection, SqliteError};
+use crate::sys::clock;
 use std::time::{Duration, Instant};
 
 /// Commits are squashed when they have this many bytes.
@@ -36,7 +37,7 @@ pub struct Squashing {
 
 impl Squashing {
     pub fn new() -> Squashing {
-        Squashing { kept: None, kept_at: Instant::now(), window_pages: 0 }
+        Squashing { kept: None, kept_at: clock::now(), window_pages: 0 }
     }
 
     /// What is committed by now must survive a crash.
@@ -46,7 +47,7 @@ impl Squashing {
 
     fn keep(&mut self, wal: Option<&Wal<'_>>) {
         self.kept = wal.map(Wal::end);
-        self.kept_at = Instant::now();
+        self.kept_at = clock::now();
         self.window_pages = wal.map_or(0, |wal| WINDOW_BYTES / wal.frame_bytes() as u32);
     }
 
@@ -55,7 +56,7 @@ impl Squashing {
         let kept_pages = self.kept.map_or(0, |kept| kept.frames);
         // With fewer pages than before, the WAL has started again.
         let added = pages.checked_sub(kept_pages).unwrap_or(u32::MAX);
-        added >= self.window_pages || added >= SLOW_PAGES && self.kept_at.elapsed() >= SLOW_TIME
+        added >= self.window_pages || added >= SLOW_PAGES && clock::since(self.kept_at) >= SLOW_TIME
     }
 
     /// See [`Writer::squash_wal`](crate::db::Writer::squash_wal).

@@ -18,6 +18,7 @@ use crate::db::rules::pragma::is_disallowed_pragma;
 use crate::db::session::layers::Layers;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError};
 use crate::db::tables::{TableClock, TableSet};
+use crate::sys::clock;
 use crate::telemetry::vars::db as vars;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -416,7 +417,7 @@ impl Readers {
     /// large.
     pub fn register_long_read(self: &Arc<Self>) -> LongRead {
         let state =
-            Arc::new(LongReadState { since: Instant::now(), is_ended: AtomicBool::new(false) });
+            Arc::new(LongReadState { since: clock::now(), is_ended: AtomicBool::new(false) });
         self.pool.lock().long_reads.push(Arc::clone(&state));
         LongRead { readers: Arc::clone(self), state }
     }
@@ -425,7 +426,7 @@ impl Readers {
     /// number.
     pub fn interrupt_older_than(&self, age: Duration) -> usize {
         let pool = self.pool.lock();
-        let long_reads = pool.long_reads.iter().filter(|state| state.since.elapsed() > age);
+        let long_reads = pool.long_reads.iter().filter(|state| clock::since(state.since) > age);
         let long_reads =
             long_reads.inspect(|state| state.is_ended.store(true, Ordering::Release)).count();
         let old = pool.lent.iter().filter(|(_, since)| since.elapsed() > age);
@@ -438,12 +439,7 @@ impl Readers {
     pub fn oldest_read(&self) -> Option<Duration> {
         let pool = self.pool.lock();
         let long_reads = pool.long_reads.iter().map(|state| state.since);
-        pool.lent
-            .iter()
-            .map(|(_, since)| *since)
-            .chain(long_reads)
-            .map(|since| since.elapsed())
-            .max()
+        pool.lent.iter().map(|(_, since)| *since).chain(long_reads).map(clock::since).max()
     }
 
     fn deadline(&self, deadline: Option<Instant>) -> Instant {

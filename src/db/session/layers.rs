@@ -14,6 +14,7 @@ use crate::db::fatal::Fatal;
 use crate::db::read::pool::{LongRead, Readers};
 use crate::db::sqlite::Interrupter;
 use crate::db::tokens::Tokens;
+use crate::sys::clock;
 use crate::sys::machine::memory;
 use crate::telemetry::metrics::OpenTransaction;
 use parking_lot::Mutex;
@@ -171,7 +172,7 @@ impl Layers {
         let slot = Arc::new(Slot {
             held: Mutex::new(None),
             user: user.to_owned(),
-            since: Instant::now(),
+            since: clock::now(),
             generation: pool.generation,
             interrupter: OnceLock::new(),
             ended: OnceLock::new(),
@@ -265,7 +266,7 @@ impl OpenLayer {
             *open.slot.held.lock() = Some(Held {
                 layer,
                 long_read: readers.register_long_read(),
-                used_at: Instant::now(),
+                used_at: clock::now(),
                 statements: 0,
                 statement_bytes: 0,
                 bytes: 0,
@@ -354,7 +355,7 @@ impl OpenLayer {
         let mut guard = self.slot.held.lock();
         if let Some(held) = guard.as_mut().filter(|_| self.slot.ended.get().is_none()) {
             let result = work(held);
-            held.used_at = Instant::now();
+            held.used_at = clock::now();
             match result {
                 Ok(result) if self.slot.ended.get().is_none() => return Ok(result),
                 Ok(_) => {}
@@ -375,7 +376,7 @@ impl Drop for OpenLayer {
         let layer = layers.take_out(&mut held).filter(|_| is_sound).and_then(Layer::end);
         let mut pool = layers.pool.lock();
         if let Some(layer) = layer.filter(|_| pool.generation == self.slot.generation) {
-            pool.spare.push((layer, Instant::now()));
+            pool.spare.push((layer, clock::now()));
         }
         pool.lent.retain(|slot| !Arc::ptr_eq(slot, &self.slot));
     }

@@ -73,6 +73,9 @@ fn default_vfs() -> *mut ffi::sqlite3_vfs {
 thread_local! {
     static DISK_FAILED: Cell<bool> = const { Cell::new(false) };
     static TEMPORARY_FULL: Cell<bool> = const { Cell::new(false) };
+    /// Tells the simulator what a power cut cannot take back.
+    #[cfg(test)]
+    pub(crate) static HAS_SYNCED: Cell<bool> = const { Cell::new(false) };
     static BYTES_WRITTEN: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -243,6 +246,8 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, bytes: i64) -> c_int
 }
 
 unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {
+    #[cfg(test)]
+    HAS_SYNCED.set(true);
     // SAFETY: as in `write`.
     record_failure(unsafe { original(file).xSync.expect("it was replaced")(file, flags) })
 }

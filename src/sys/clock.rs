@@ -1,0 +1,59 @@
+//! The two clocks of this machine. State machines take the time as a value; their drivers read it
+//! here, where the simulator can replace it.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// The monotonic clock.
+pub(crate) fn now() -> Instant {
+    #[cfg(test)]
+    if let Some(now) = simulated::now() {
+        return now;
+    }
+    Instant::now()
+}
+
+pub(crate) fn since(earlier: Instant) -> Duration {
+    now().saturating_duration_since(earlier)
+}
+
+/// The wall clock, in microseconds since the Unix epoch.
+pub(crate) fn wall_us() -> i64 {
+    #[cfg(test)]
+    if let Some(time) = simulated::get() {
+        return time.wall_us;
+    }
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as i64)
+}
+
+/// The time that the simulator shows to its own thread.
+#[cfg(test)]
+pub(crate) mod simulated {
+    use std::cell::Cell;
+    use std::time::{Duration, Instant};
+
+    #[derive(Clone, Copy)]
+    pub(crate) struct Time {
+        pub now: Instant,
+        pub wall_us: i64,
+        /// Each reading of the monotonic clock advances it so far, as if the work took time.
+        pub step: Duration,
+    }
+
+    thread_local! {
+        static TIME: Cell<Option<Time>> = const { Cell::new(None) };
+    }
+
+    pub(crate) fn set(time: Option<Time>) {
+        TIME.set(time);
+    }
+
+    pub(crate) fn get() -> Option<Time> {
+        TIME.get()
+    }
+
+    pub(super) fn now() -> Option<Instant> {
+        let time = get()?;
+        set(Some(Time { now: time.now + time.step, ..time }));
+        Some(time.now)
+    }
+}
