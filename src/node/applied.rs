@@ -94,6 +94,13 @@ impl AppliedIndex {
         forgotten.is_some()
     }
 
+    /// Drops all continuations, as the end of a process does.
+    #[cfg(test)]
+    pub(crate) fn forget_all(&self) {
+        let waiting = std::mem::take(&mut self.lock.lock().waiting);
+        drop(waiting);
+    }
+
     /// Continuations that wait.
     #[cfg(test)]
     fn waiting(&self) -> usize {

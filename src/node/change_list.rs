@@ -9,10 +9,9 @@
 
 use super::NodeHandle;
 use super::applier_thread::now_us;
-use super::raft_thread::RaftThread;
 use super::recover::{OpenError, Store};
+use crate::command::KeepChanges;
 use crate::command::time::PLAUSIBLE_FROM_US;
-use crate::command::{Action, Command, KeepChanges, codec};
 use crate::config::{CDC_OFF, ChangesConfig, Config};
 use crate::db::changes::{Delivery, INDEX_END, Wanted};
 use crate::sys::random;
@@ -31,7 +30,7 @@ const BLIND_SKIP: u64 = 1 << 36;
 /// The part of the node's state that belongs to this module.
 #[derive(Default)]
 pub struct ChangeList {
-    wanted: OnceLock<Wanted>,
+    pub(super) wanted: OnceLock<Wanted>,
     /// At the applied index; `None`: there is no list. The applier writes it.
     pub delivery: Mutex<Option<Delivery>>,
 }
@@ -71,40 +70,6 @@ impl NodeHandle {
     /// Call it before anybody can write.
     pub(crate) fn require_changes(&self, wanted: Wanted) {
         let _ = self.state.added().change_list.wanted.set(wanted);
-    }
-}
-
-impl RaftThread {
-    /// Whether the changes of the next entry would be kept as the flags ask. If not, proposes what
-    /// is missing; ask again when more is applied.
-    pub(super) fn prepare_change_list(&mut self) -> bool {
-        let list = &self.state.added().change_list;
-        let (Some(wanted), Some(term_start)) = (list.wanted.get(), self.replica.term_start())
-        else {
-            return true;
-        };
-        if self.state.copy.quarantine.is_on() {
-            return true;
-        }
-        let applied = self.replica.applied_index();
-        // Entries of earlier leaders may turn it on or off.
-        if applied < term_start {
-            return false;
-        }
-        let missing = match (*list.delivery.lock(), wanted.has_receiver) {
-            (None, _) => Action::KeepChanges(wanted.limits),
-            (Some(Delivery::Never), true) => Action::ChangesSent(applied),
-            (Some(Delivery::Stopped(sent)), true) => Action::ChangesSent(sent),
-            _ => return true,
-        };
-        if applied == self.replica.last().index {
-            let mut payload = Command::encode_unstamped(&missing, None);
-            let time_us = self.clock.next_time_at(self.state.added().upgrade.level());
-            codec::stamp(&mut payload, time_us, self.clock.next_seed());
-            // If it is refused, the next round tries again.
-            let _ = self.replica.propose(payload.as_slice().into());
-        }
-        false
     }
 }
 

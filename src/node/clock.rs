@@ -3,7 +3,7 @@
 use super::applier_thread::now_us;
 use crate::command::{Level, time};
 
-/// Belongs to the raft thread.
+/// Belongs to the consensus machine.
 pub struct EntryClock {
     last_us: i64,
     /// State of a SplitMix64 generator (Steele, Lea, Flood: Fast splittable pseudorandom number
@@ -19,22 +19,21 @@ impl EntryClock {
 
     /// Microseconds since the Unix epoch. Small steps back of the clock are smoothed.
     pub fn next_time_us(&mut self) -> i64 {
-        let now_us = now_us();
+        self.next_time_at(Level::NEWEST, now_us())
+    }
+
+    /// The same by the rules of a level, if the wall clock shows `now_us`. At the first level,
+    /// stamps never go back: release 0.1.0 must be able to read backups of that level.
+    pub(super) fn next_time_at(&mut self, level: Level, now_us: i64) -> i64 {
+        if level == Level::FIRST {
+            self.last_us = self.last_us.max(now_us);
+            return self.last_us;
+        }
         if now_us < time::PLAUSIBLE_FROM_US {
             // The replicas then keep the time of the entry before, which may be another leader's.
             return now_us;
         }
         self.last_us = time::after(self.last_us, now_us);
-        self.last_us
-    }
-
-    /// The same by the rules of a level. At the first, stamps never go back: release 0.1.0 must
-    /// be able to read backups of that level.
-    pub(super) fn next_time_at(&mut self, level: Level) -> i64 {
-        if level > Level::FIRST {
-            return self.next_time_us();
-        }
-        self.last_us = self.last_us.max(now_us());
         self.last_us
     }
 

@@ -26,7 +26,7 @@ const BYTES: usize = 56;
 
 /// How many entries are applied one by one after a process that did not stop in order: as many as a
 /// batch can have.
-const CAREFUL_ENTRIES: u64 = super::applier_thread::BATCH_ENTRIES_MAX as u64;
+const CAREFUL_ENTRIES: u64 = super::applier::BATCH_ENTRIES_MAX as u64;
 
 /// If the process has ended so often at an entry, the other nodes are asked before it is applied
 /// again.
@@ -154,6 +154,10 @@ impl CrashNote {
     /// Whether this entry must be applied alone, with a note before it.
     pub fn is_careful(&self, index: Index) -> bool {
         index <= self.careful_to
+    }
+
+    pub(super) fn careful_to(&self) -> Index {
+        self.careful_to
     }
 
     /// This entry is about to be applied.

@@ -16,10 +16,10 @@ pub(crate) struct Deviation {
 }
 
 impl Deviation {
-    pub(super) fn note(&self, index: Index) {
+    pub(super) fn note(&self, index: Index, now: Instant) {
         let mut last = self.last.lock();
-        if last.is_none_or(|(_, at)| at.elapsed() >= LOG_INTERVAL) {
-            *last = Some((index, Instant::now()));
+        if last.is_none_or(|(_, at)| now - at >= LOG_INTERVAL) {
+            *last = Some((index, now));
             log::error!(target: "store", "{}", text(index));
         }
     }

@@ -7,6 +7,7 @@ use super::state::NodeState;
 use crate::command::{Action, Command, codec};
 use crate::config::WriteLockTimes;
 use crate::db::{self, Outcome, Readers};
+use crate::sys::clock;
 use crossbeam_channel::SendTimeoutError;
 use raft::{Change, Envelope, Incarnation, Index, LogId, Member, NodeId, Term};
 use std::fmt;
@@ -122,7 +123,7 @@ impl fmt::Display for AdminError {
 /// See the module.
 #[derive(Clone)]
 pub struct NodeHandle {
-    pub(super) raft_tx: InboxSender<RaftInput>,
+    pub(crate) raft_tx: InboxSender<RaftInput>,
     pub(super) state: Arc<NodeState>,
     pub(super) readers: Arc<Readers>,
     pub(super) apply_timeout: Duration,
@@ -210,7 +211,7 @@ impl NodeHandle {
         }));
     }
 
-    /// Asks for a turn (`raft_turns`). `done` gets the index at which the transaction must begin,
+    /// Asks for a turn (`consensus::write_lock`). `done` gets the index at which the transaction must begin,
     /// which is enough for a linearizable read too. Never blocks.
     pub(crate) fn take_turn(&self, id: u64, done: ReadDone) {
         let node = self.without_waiting();
@@ -234,7 +235,7 @@ impl NodeHandle {
     /// How much longer the writes that wait for the write lock can wait. `None`: there are none.
     pub(crate) fn writes_can_wait(&self) -> Option<Duration> {
         let until = *self.state.added().writes_wait_until.lock();
-        until.map(|until| until.saturating_duration_since(Instant::now()))
+        until.map(|until| until.saturating_duration_since(clock::now()))
     }
 
     /// Changes the members.

@@ -143,6 +143,11 @@ impl<T> Inbox<T> {
         self.rx.try_recv().ok()
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rx.is_empty()
+    }
+
     /// Sets whether senders need not wake this thread (see [`InboxSender::send_timeout_unless`]).
     /// The receiver calls it before it waits, because each wait begins with a look into the inbox:
     /// that finds what was sent while the flag was set.

@@ -1,15 +1,18 @@
-//! One replica as threads: the raft thread decides what is committed, the WAL thread writes the log
-//! to disk, the applier runs the entries in SQLite.
+//! One replica. Two state machines decide: `consensus` what is committed, and `applier` how it gets
+//! into SQLite. Threads drive them, and a third writes the log to disk.
 //!
-//! Reading order: [`handle`] (the only way in), [`state`] (what the threads show), [`raft_thread`],
-//! [`wal_thread`], [`applier_thread`], [`open`] (the start). The threads talk through bounded
-//! channels. `docs/design.md` says which thread may wait for which.
+//! Reading order: [`handle`] (the only way in), [`state`] (what the parts show), `consensus`,
+//! `applier`, [`open`] (the start). The drivers are [`raft_thread`], [`wal_thread`] and
+//! [`applier_thread`]. They talk through bounded channels; `docs/design.md` says which thread may
+//! wait for which.
 
 pub mod applied;
+mod applier;
 pub mod applier_thread;
 pub mod backup;
 pub(crate) mod change_list;
 pub mod clock;
+pub(crate) mod consensus;
 pub mod crash_note;
 pub mod database;
 mod deviation;
@@ -19,26 +22,18 @@ pub mod extensions;
 pub mod foreign;
 pub mod handle;
 pub mod inbox;
-mod lag;
 pub mod log_read;
 pub mod maintenance;
 pub mod net_peers;
 pub mod open;
 pub mod outbox;
-pub mod pending;
 pub mod pins;
 pub mod quarantine;
-mod raft_admin;
-mod raft_commits;
 pub mod raft_peers;
-mod raft_proposals;
 pub mod raft_thread;
 #[cfg(test)]
 mod raft_thread_tests;
-mod raft_turns;
 pub mod recover;
-pub mod replay;
-mod skips;
 pub mod slow_log;
 pub mod snapshot_in;
 pub mod space;
@@ -47,13 +42,16 @@ pub mod state;
 pub mod status;
 pub mod suspect;
 pub(crate) mod upgrade;
-mod validator;
+pub(crate) mod validator;
 pub mod verify;
 pub mod wal_thread;
 
+pub(crate) use consensus::CROWDED_WAIT_MAX;
 pub use handle::{ApplyDone, NodeError, NodeHandle};
 pub use maintenance::{Maintenance, MaintenanceOptions, ReceiverOfChanges};
 pub use open::{Node, NodeOptions, Origin};
-pub(crate) use raft_proposals::CROWDED_WAIT_MAX;
 pub use recover::{OpenError, Store, known_incarnation, set_aside};
 pub use status::{PeerContact, RaftStatus};
+
+#[doc(hidden)]
+pub use crate::released::node::*;

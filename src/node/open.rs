@@ -11,7 +11,7 @@ use super::inbox::inbox;
 use super::net_peers::NetPeers;
 use super::outbox::Outbox;
 use super::quarantine::Quarantine;
-use super::raft_peers::PeerNotes;
+use super::raft_peers::{PeerNetwork, PeerNotes};
 use super::raft_thread::{LogBounds, RAFT_INBOX_MAX, RaftInput, RaftThread};
 use super::recover::{OpenError, Store};
 use super::space::{Disk, Space};
@@ -22,11 +22,13 @@ use super::state::{
 use super::status::RaftStatus;
 use super::suspect;
 use super::upgrade::UpgradeState;
+use super::validator::Group;
 use super::wal_thread::{WAL_INBOX_MAX, WalThread};
 use crate::config::{RaftTiming, SnapshotConfig};
 use crate::db::{ReaderOptions, Readers, Writer};
 use crate::net::{NetHandle, NetIdentity};
 use crate::sys::random;
+use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
 use raft::disk::FsDisk;
 use raft::{
@@ -178,12 +180,55 @@ pub fn create_durably(dir: &Path) -> io::Result<()> {
     std::fs::File::open(parent)?.sync_all()
 }
 
+/// The parts of a node, connected by their channels. The server gives each a thread; the simulator
+/// calls their steps itself.
+pub(crate) struct Parts {
+    pub handle: NodeHandle,
+    pub raft: RaftThread,
+    pub wal: WalThread,
+    pub applier: ApplierThread,
+    /// What the validator is asked.
+    pub groups: Receiver<Group>,
+}
+
 fn start(
     store: Store,
     recovered: RecoveredState,
     incarnation: Incarnation,
     net: NetHandle,
 ) -> Result<Node, OpenError> {
+    let (path, node_id) =
+        (store.options.data_dir.join(DATABASE_FILE), store.options.node_id.clone());
+    let peers = |node: &NodeHandle| -> Box<dyn PeerNetwork> {
+        net.identify(NetIdentity { cluster: node.state.facts.cluster, incarnation });
+        Box::new(NetPeers::new(net.clone(), path, node.raft_tx.clone(), Arc::clone(&node.state)))
+    };
+    let Parts { handle, raft, wal, applier, groups } =
+        assemble(store, recovered, incarnation, peers)?;
+    let suspect = *handle.state.copy.suspect.lock();
+    let (for_wal, for_validator) = (Arc::clone(&handle.state), handle.clone());
+    let threads = vec![
+        spawn_critical("wal", move || wal.run_with(&for_wal.added().gate))?,
+        spawn_critical("applier", move || applier.run())?,
+        spawn_critical("raft", move || raft.run())?,
+        spawn_critical("validate", move || {
+            let NodeHandle { raft_tx, readers, state, .. } = for_validator;
+            super::validator::run(&groups, &raft_tx, &readers, state);
+        })?,
+    ];
+    if let Some(suspect) = suspect {
+        suspect::watch(handle.clone(), net, node_id, suspect)?;
+    }
+    Ok(Node { handle, threads })
+}
+
+/// Builds a node that does not run yet. `peers` makes its network.
+pub(crate) fn assemble(
+    store: Store,
+    recovered: RecoveredState,
+    incarnation: Incarnation,
+    peers: impl FnOnce(&NodeHandle) -> Box<dyn PeerNetwork>,
+) -> Result<Parts, OpenError> {
     let Store { wal, found, mut writer, options, origin, skip, mut skips } = store;
     let path = options.data_dir.join(DATABASE_FILE);
     let path = path.as_path();
@@ -235,9 +280,13 @@ fn start(
     let is_set_back = is_sole_voter && !bounds.is_whole;
     state.added().is_set_back.store(is_set_back, Ordering::Relaxed);
     let clock = EntryClock::new(writer.applied().time_us, random::u64()?);
-    net.identify(NetIdentity { cluster: found.cluster_id, incarnation });
-    let peers = NetPeers::new(net.clone(), path.to_owned(), raft_tx.clone(), Arc::clone(&state));
-    let notes = PeerNotes::new(Box::new(peers), options.retires_when_removed);
+    let handle = NodeHandle {
+        raft_tx: raft_tx.clone(),
+        state: Arc::clone(&state),
+        readers: Arc::clone(&readers),
+        apply_timeout: options.apply_timeout,
+    };
+    let notes = PeerNotes::new(peers(&handle), options.retires_when_removed);
     let outbox = Outbox::new(wal_tx, applier_tx);
     let suspect = note.suspect().filter(|suspect| Some(suspect.entry) != skip);
     skips.suspect(suspect);
@@ -246,8 +295,7 @@ fn start(
         RaftThread::new(replica, raft_rx, outbox, Arc::clone(&state), clock, bounds, notes);
     raft.set_skips(skips);
     let (group_tx, groups) = crossbeam_channel::bounded(1);
-    raft.commits.validate_with(group_tx);
-    let for_validator = (raft_tx.clone(), Arc::clone(&readers), Arc::clone(&state));
+    raft.validate_with(group_tx);
     let wal = WalThread { wal, inbox: wal_rx, raft_tx: raft_tx.clone() };
     let policy = CompactionPolicy {
         entries: options.snapshot.entries,
@@ -257,32 +305,10 @@ fn start(
     // The log is dropped only when the database is durable. So the database is durable at least up
     // to the start of the log.
     let durable = found.first;
-    let mut applier = ApplierThread::new(
-        writer,
-        Arc::clone(&readers),
-        applier_rx,
-        raft_tx.clone(),
-        Arc::clone(&state),
-        policy,
-        note,
-    );
+    let mut applier = ApplierThread::new(writer, readers, applier_rx, raft_tx, state, policy, note);
     applier.is_durable_to(durable);
     skip.into_iter().for_each(|entry| applier.skip(entry));
-    let for_wal = Arc::clone(&state);
-    let threads = vec![
-        spawn_critical("wal", move || wal.run_with(&for_wal.added().gate))?,
-        spawn_critical("applier", move || applier.run())?,
-        spawn_critical("raft", move || raft.run())?,
-        spawn_critical("validate", move || {
-            let (raft_tx, readers, state) = for_validator;
-            super::validator::run(&groups, &raft_tx, &readers, state);
-        })?,
-    ];
-    let handle = NodeHandle { raft_tx, state, readers, apply_timeout: options.apply_timeout };
-    if let Some(suspect) = suspect {
-        suspect::watch(handle.clone(), net, options.node_id, suspect)?;
-    }
-    Ok(Node { handle, threads })
+    Ok(Parts { handle, raft, wal, applier, groups })
 }
 
 fn replica(

@@ -4,10 +4,10 @@
 //! Recovery uses only two facts: what the log holds (`raft::wal`), and what the database has
 //! applied (one row, which is written in the same transaction as the entries).
 
+use super::consensus::Skips;
 use super::crash_note;
 use super::database::Database;
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
-use super::skips::Skips;
 use super::space::Disk;
 use crate::command::{Command, Level};
 use crate::db::changes::Wanted;
@@ -22,6 +22,7 @@ use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Log bytes that one read brings into memory while the log is searched at start.
@@ -139,8 +140,17 @@ impl Store {
     /// See [`OpenError`]. Then nothing was changed, except that a torn end of the log was
     /// cut off, and that commits which the last process lost as it ended were applied again.
     pub fn open(lock: Lock, options: NodeOptions, origin: Origin) -> Result<Store, OpenError> {
+        Store::open_on(lock.disk, options, origin)
+    }
+
+    /// The same with the log on any disk.
+    pub(crate) fn open_on(
+        disk: Arc<dyn raft::disk::Disk>,
+        options: NodeOptions,
+        origin: Origin,
+    ) -> Result<Store, OpenError> {
         let path = options.data_dir.join(DATABASE_FILE);
-        let (mut wal, found) = open_wal(lock, &options, &origin, path.exists())?;
+        let (mut wal, found) = open_wal(disk, &options, &origin, path.exists())?;
         let writer_options =
             WriterOptions { foreign_keys: options.foreign_keys, cluster: found.cluster_id };
         let writer = Writer::open_if(&path, &writer_options, |applied| {
@@ -327,7 +337,7 @@ impl Store {
 /// If the log was lost and the database is still there, no new log may be created: this node would
 /// forget its votes.
 fn open_wal(
-    lock: Lock,
+    disk: Arc<dyn raft::disk::Disk>,
     options: &NodeOptions,
     origin: &Origin,
     database_exists: bool,
@@ -341,11 +351,11 @@ fn open_wal(
         segment_bytes: options.wal_segment_bytes,
         ..WalOptions::new(None, random::u64()?)
     };
-    match Wal::open(lock.disk.clone(), &wal_options) {
+    match Wal::open(disk.clone(), &wal_options) {
         Err(WalError::NoLog) => match fresh_id {
             Some(cluster_id) => {
                 let wal_options = WalOptions { cluster_id: Some(cluster_id), ..wal_options };
-                Ok(Wal::open(lock.disk, &wal_options)?)
+                Ok(Wal::open(disk, &wal_options)?)
             }
             None => Err(OpenError::Mismatch(format!(
                 "there is a database in {} but no raft log in its {WAL_DIR} directory: the log was lost. Restore both \

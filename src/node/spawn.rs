@@ -60,6 +60,8 @@ fn stop(what: &str, why: &dyn std::fmt::Display, waits: bool) -> ! {
 
 /// The same where the entry that is being applied may be the reason.
 pub fn end_process(what: &str, why: &dyn std::fmt::Display) -> ! {
+    #[cfg(test)]
+    assert!(crate::sys::clock::simulated::get().is_none(), "a simulated node ends: {what}: {why}");
     log::error!(target: "ferrolite", "fatal: {what}: {why}");
     log::logger().flush();
     std::process::exit(1)

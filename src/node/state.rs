@@ -15,6 +15,7 @@ use super::upgrade::UpgradeState;
 use super::verify::Hashes;
 use crate::db::{InForce, KeyRetention};
 use crate::sys::admission::Room;
+use crate::sys::clock;
 use parking_lot::{Condvar, Mutex};
 use raft::{ClusterId, Index, LogId, Member};
 use std::sync::Arc;
@@ -174,13 +175,13 @@ pub struct Started(pub Instant);
 
 impl Default for Started {
     fn default() -> Self {
-        Started(Instant::now())
+        Started(clock::now())
     }
 }
 
 impl Started {
     pub fn elapsed(self) -> Duration {
-        self.0.elapsed()
+        clock::since(self.0)
     }
 }
 

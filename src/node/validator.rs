@@ -1,5 +1,5 @@
-//! The thread `validate`: on the leader it runs the transactions that `raft_commits` sends it, and
-//! answers with their verdicts. Writes wait meanwhile, so it has a time budget.
+//! The thread `validate`: on the leader it runs the transactions that `consensus::commits` sends
+//! it, and answers with their verdicts. Writes wait meanwhile, so it has a time budget.
 
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
@@ -8,7 +8,7 @@ use crate::command::{Code, Commit, SqlError};
 use crate::db::Readers;
 use crate::db::session::layers::SPARE_TIME;
 use crate::db::session::validation::Validation;
-use crate::sys::cancel;
+use crate::sys::{cancel, clock};
 use crossbeam_channel::Receiver;
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const GROUP_TIME_MAX: Duration = Duration::from_millis(50);
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Transactions in the order in which they are to commit.
-pub(super) type Group = Vec<Arc<Commit>>;
+pub(crate) type Group = Vec<Arc<Commit>>;
 
 thread_local! {
     static NODE: OnceCell<Arc<NodeState>> = const { OnceCell::new() };
@@ -29,7 +29,7 @@ thread_local! {
 }
 
 fn is_late() -> bool {
-    DEADLINE.get().is_some_and(|deadline| Instant::now() >= deadline)
+    DEADLINE.get().is_some_and(|deadline| clock::now() >= deadline)
 }
 
 fn is_unwanted() -> bool {
@@ -50,18 +50,18 @@ pub(super) fn run(
     while let Some(group) = next {
         let _ = raft_tx.send(RaftInput::Validated(validate(readers, group)));
         next = groups.recv_timeout(SPARE_TIME).ok().or_else(|| {
-            readers.layers().close_spares(Instant::now());
+            readers.layers().close_spares(clock::now());
             groups.recv().ok()
         });
     }
 }
 
 /// The verdicts of the first transactions of the group; at least one.
-fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), SqlError>> {
-    let (began, mut validation) = (Instant::now(), Validation::new(readers));
+pub(crate) fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), SqlError>> {
+    let (began, mut validation) = (clock::now(), Validation::new(readers));
     let mut verdicts = Vec::with_capacity(group.len());
     for commit in group {
-        let now = Instant::now();
+        let now = clock::now();
         if !verdicts.is_empty() && now - began >= GROUP_TIME_MAX {
             break;
         }

@@ -10,6 +10,7 @@ use super::inbox::{Inbox, InboxSender, Quiet};
 use super::log_read::{LogPiece, LogReadDone, LogReadError};
 use super::raft_thread::RaftInput;
 use super::spawn::{stop_for_full_disk, stop_process};
+use crate::sys::clock;
 use crate::telemetry::metrics;
 use raft::wal::{Batch, Wal, WalError};
 use raft::{Append, Index, LogId, LogRange, LogRead};
@@ -58,6 +59,16 @@ pub enum WalInput {
     Stop,
 }
 
+/// What is written and not synced yet.
+pub(crate) struct Written {
+    /// The sequence number and the last entry of the last append.
+    last: Option<(u64, LogId)>,
+    entries: u64,
+    began: Instant,
+    /// The node stops.
+    pub is_last: bool,
+}
+
 /// See the module.
 pub struct WalThread {
     pub wal: Wal,
@@ -86,45 +97,42 @@ impl WalThread {
                 }
                 Err(Quiet::Disconnected) => break,
             };
-            let mut next = Some(first);
-            let (mut unsynced, mut entries, began) = (None, 0, Instant::now());
-            let mut stop = false;
-            // Everything that is already waiting shares one sync.
-            while let Some(input) = next.take() {
-                match input {
-                    WalInput::Append(append) => {
-                        unsynced = Some((append.seq, append.last));
-                        entries += append.entries.len() as u64;
-                        self.append(&append);
-                    }
-                    WalInput::Read(range) => self.read(range),
-                    WalInput::ReadForPeer(read) => self.read_for_peer(read),
-                    WalInput::ReadForArchive(range, done) => done(self.read_for_archive(range)),
-                    WalInput::Purge { kept_from, needless, archived, bytes_kept } => {
-                        self.purge(kept_from, needless, archived, bytes_kept)
-                    }
-                    WalInput::Stop => {
-                        stop = true;
-                        break;
-                    }
-                }
-                next = self.inbox.try_recv();
-            }
-            if let Some((seq, last)) = unsynced {
-                self.sync(seq, last, gate);
-                metrics::LOG_SYNC.took(began.elapsed());
-                metrics::LOG_ENTRIES.record(entries);
-            }
-            if stop {
-                return self.close();
+            let written = self.write(first);
+            self.sync(&written, gate);
+            if written.is_last {
+                break;
             }
         }
         self.close();
     }
 
+    /// Handles `first` and everything else that waits, so that all of it shares one sync.
+    pub(crate) fn write(&mut self, first: WalInput) -> Written {
+        let mut written = Written { last: None, entries: 0, began: clock::now(), is_last: false };
+        let mut next = Some(first);
+        while let Some(input) = next {
+            match input {
+                WalInput::Append(append) => {
+                    written.last = Some((append.seq, append.last));
+                    written.entries += append.entries.len() as u64;
+                    self.append(&append);
+                }
+                WalInput::Read(range) => self.read(range),
+                WalInput::ReadForPeer(read) => self.read_for_peer(read),
+                WalInput::ReadForArchive(range, done) => done(self.read_for_archive(range)),
+                WalInput::Purge { kept_from, needless, archived, bytes_kept } => {
+                    self.purge(kept_from, needless, archived, bytes_kept)
+                }
+                WalInput::Stop => return Written { is_last: true, ..written },
+            }
+            next = self.inbox.try_recv();
+        }
+        written
+    }
+
     /// Does work that nobody waits for: it creates the file of the next segment, and writes a mark.
     /// With the mark, the next start can distinguish damage in the last batch from a torn write.
-    fn idle(&mut self) {
+    pub(crate) fn idle(&mut self) {
         let done = self.wal.mark_durable().and_then(|()| self.wal.prepare_spare());
         if let Err(error) = done {
             stop("the raft log cannot be written", &error);
@@ -156,7 +164,8 @@ impl WalThread {
         })
     }
 
-    fn sync(&mut self, seq: u64, last: LogId, gate: &Gate) {
+    pub(crate) fn sync(&mut self, written: &Written, gate: &Gate) {
+        let Some((seq, last)) = written.last else { return };
         match self.wal.sync() {
             Ok(durable) => assert_eq!(durable.last, last, "the log holds what the replica gave it"),
             Err(error) => stop("the raft log cannot be made durable", &error),
@@ -165,6 +174,8 @@ impl WalThread {
         // The report comes first. So the raft thread knows of the commit before any read that
         // follows the answer to the write.
         let _ = self.raft_tx.send_before(durable, || gate.synced(seq));
+        metrics::LOG_SYNC.took(clock::since(written.began));
+        metrics::LOG_ENTRIES.record(written.entries);
     }
 
     fn read(&mut self, range: LogRange) {
@@ -225,7 +236,7 @@ impl WalThread {
         let _ = self.raft_tx.send(input);
     }
 
-    fn close(self) {
+    pub(crate) fn close(self) {
         if let Err(error) = self.wal.close() {
             stop("the raft log cannot be closed", &error);
         }

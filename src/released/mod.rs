@@ -1,5 +1,7 @@
-//! The paths that release 0.1.0 offered for what now lives elsewhere. New code does not use them.
-//! `.ci/full api` checks that none is lost.
+//! What releases offered and now lives elsewhere. New code does not use it. `.ci/full api` checks
+//! that none is lost.
+
+pub(crate) mod node;
 
 pub(crate) mod root {
     pub use crate::backup::storage;

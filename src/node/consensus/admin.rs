@@ -1,17 +1,10 @@
-//! What operators ask of the raft thread: to change the members, and to hand over the leadership.
-//! Part of `raft_thread`.
+//! What operators ask for: to change the members, and to hand over the leadership.
 
-use super::handle::{AdminError, AppliedEntry, ChangeDone, NodeError, TransferDone};
-use super::raft_thread::RaftThread;
+use super::Consensus;
+use crate::node::handle::{AdminError, AppliedEntry, ChangeDone, NodeError, TransferDone};
 use raft::{Change, ChangeError, NodeId, RoleChange, RoleKind, TransferError};
-use std::time::Instant;
 
-/// A transfer of the leadership that was begun here. `done` runs at its end.
-pub struct Transferring {
-    pub(super) done: TransferDone,
-}
-
-impl RaftThread {
+impl Consensus {
     pub(super) fn change_membership(&mut self, change: Change, done: ChangeDone) {
         match self.replica.change_membership(change) {
             // It is the last entry of the log, so it comes after all proposals.
@@ -26,9 +19,10 @@ impl RaftThread {
                         Err(_) => Err(AdminError::Unknown),
                     });
                 }),
-                Instant::now(),
+                self.now.at,
+                &mut self.effects,
             ),
-            Err(error) => done(Err(change_error(error))),
+            Err(error) => self.effects.answer(done, Err(change_error(error))),
         }
     }
 
@@ -36,29 +30,28 @@ impl RaftThread {
         match self.replica.transfer(target.as_ref()) {
             Ok(to) => {
                 log::info!(target: "store", "handing leadership over to node {to}");
-                if let Some(before) = self.transferring.replace(Transferring { done }) {
-                    (before.done)(Err(AdminError::Failed("overtaken by another transfer".into())));
-                }
+                self.end_transfer(Err(AdminError::Failed("overtaken by another transfer".into())));
+                self.transferring = Some(done);
             }
-            Err(error) => done(Err(transfer_error(error))),
+            Err(error) => self.effects.answer(done, Err(transfer_error(error))),
         }
     }
 
     pub(super) fn transfer_failed(&mut self, target: &NodeId) {
-        if let Some(waiting) = self.transferring.take() {
-            (waiting.done)(Err(AdminError::Failed(format!(
-                "node {target} did not take over leadership in time"
-            ))));
+        let why = format!("node {target} did not take over leadership in time");
+        self.end_transfer(Err(AdminError::Failed(why)));
+    }
+
+    /// If another leader is known, a transfer has succeeded.
+    pub(super) fn settle_transfer(&mut self, change: &RoleChange) {
+        if let Some(leader) = change.leader.clone().filter(|_| change.role != RoleKind::Leader) {
+            self.end_transfer(Ok(leader));
         }
     }
 
-    /// Another leader is known, so a transfer has succeeded.
-    pub(super) fn settle_transfer(&mut self, change: &RoleChange) {
-        let Some(leader) = change.leader.clone().filter(|_| change.role != RoleKind::Leader) else {
-            return;
-        };
-        if let Some(waiting) = self.transferring.take() {
-            (waiting.done)(Ok(leader));
+    pub(super) fn end_transfer(&mut self, result: Result<NodeId, AdminError>) {
+        if let Some(done) = self.transferring.take() {
+            self.effects.answer(done, result);
         }
     }
 }

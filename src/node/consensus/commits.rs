@@ -1,30 +1,28 @@
-//! The one place that decides whether an interactive transaction commits. Part of `raft_thread`.
+//! The one place that decides whether an interactive transaction commits.
 //!
 //! A commit names its base: the index against which its results are known to hold. If no write lies
 //! behind that index in the log, it is proposed at once. All others are validated in groups:
 //!
 //! 1. A window opens, and other writes wait.
-//! 2. When all proposed writes are applied, the thread `validate` runs the waiting transactions.
+//! 2. When all proposed writes are applied, the validator runs the waiting transactions.
 //! 3. The winners are proposed in that order, each naming the one before. The window closes.
 //!
 //! A loser gets no entry, unless an earlier attempt of it may be in the log. Then only the log can
 //! say that it is not committed, so it gets an entry without steps under its request id.
 
-use super::handle::{AppliedEntry, ApplyDone, NodeError};
-use super::raft_proposals::{Held, Unproposed};
-use super::raft_thread::RaftThread;
-use super::validator::Group;
+use super::proposals::{Held, Unproposed};
+use super::{Consensus, Effect, Effects};
 use crate::command::{Action, Command, Commit, RequestId, SqlError, codec};
-use crossbeam_channel::Sender;
+use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
+use crate::sys::mutant::mutant;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Belongs to the raft thread.
 #[derive(Default)]
 pub(super) struct Commits {
-    validator: Option<Sender<Group>>,
+    has_validator: bool,
     /// The last write that this node has proposed.
     last_write: LogId,
     /// In order of arrival.
@@ -55,10 +53,6 @@ enum Window {
 type Verdict = Result<(), SqlError>;
 
 impl Commits {
-    pub(super) fn validate_with(&mut self, validator: Sender<Group>) {
-        self.validator = Some(validator);
-    }
-
     pub(super) fn note_write(&mut self, id: LogId) {
         self.last_write = id;
     }
@@ -81,7 +75,7 @@ impl Commits {
     }
 
     /// Nothing of them is proposed. The validator may still answer, so its window stays.
-    pub(super) fn refuse_all(&mut self, error: &NodeError) {
+    pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
         let mut refused: Vec<_> = self.waiting.drain(..).collect();
         match std::mem::take(&mut self.window) {
             Window::Closed | Window::Draining => {}
@@ -91,7 +85,9 @@ impl Commits {
             }
             Window::Proposing { judged, .. } => refused.extend(judged.into_iter().map(|it| it.0)),
         }
-        refused.into_iter().for_each(|candidate| (candidate.done)(Err(error.clone())));
+        refused
+            .into_iter()
+            .for_each(|candidate| effects.answer(candidate.done, Err(error.clone())));
     }
 
     /// The validator has judged the first transactions of its group.
@@ -124,7 +120,12 @@ impl Candidate {
     }
 }
 
-impl RaftThread {
+impl Consensus {
+    /// The driver can carry out [`Effect::Validate`]. Otherwise such commits are refused.
+    pub fn enable_validation(&mut self) {
+        self.commits.has_validator = true;
+    }
+
     /// The last entry of the log that may change what a transaction reads. A new leader counts its
     /// whole log as written.
     fn last_write(&self) -> LogId {
@@ -134,25 +135,26 @@ impl RaftThread {
     }
 
     /// Takes a proposal if it is a commit, and otherwise gives it back.
-    pub(super) fn take_commit(&mut self, held: Held, now: Instant) -> Result<(), Held> {
+    pub(super) fn take_commit(&mut self, held: Held) -> Result<(), Held> {
         if !self.replica.is_leader() {
             return Err(held);
         }
         let candidate = Candidate::of(held)?;
         let current = self.last_write().index..=self.replica.last().index;
-        let waiting =
-            match !self.commits.is_window_open() && current.contains(&candidate.commit.base) {
-                true => self.propose_commit(candidate, Some(None), now).err().flatten(),
-                false => Some(candidate),
-            };
+        let holds =
+            current.contains(&candidate.commit.base) || mutant!("commit_without_validation");
+        let waiting = match !self.commits.is_window_open() && holds {
+            true => self.propose_commit(candidate, Some(None)).err().flatten(),
+            false => Some(candidate),
+        };
         self.commits.waiting.extend(waiting);
         Ok(())
     }
 
     /// Proposes what is validated. Call it before other proposals.
-    pub(super) fn finish_validation(&mut self, now: Instant) {
+    pub(super) fn finish_validation(&mut self) {
         if !self.replica.is_leader() && !self.commits.is_empty() {
-            self.commits.refuse_all(&NodeError::NotLeader);
+            self.commits.refuse_all(&NodeError::NotLeader, &mut self.effects);
             self.proposals.release_from_window();
         }
         if !matches!(self.commits.window, Window::Proposing { .. }) {
@@ -167,10 +169,11 @@ impl RaftThread {
             && let Some((candidate, verdict)) = judged.pop_front()
         {
             if verdict.is_err() && !candidate.commit.is_resent {
-                (candidate.done)(Ok(AppliedEntry { id: base, outcome: Commit::outcome(verdict) }));
+                let lost = AppliedEntry { id: base, outcome: Commit::outcome(verdict) };
+                self.effects.answer(candidate.done, Ok(lost));
                 continue;
             }
-            match self.propose_commit(candidate, verdict.is_ok().then_some(follows), now) {
+            match self.propose_commit(candidate, verdict.is_ok().then_some(follows)) {
                 Ok(index) => {
                     base = self.last_write();
                     follows = if verdict.is_ok() { Some(index) } else { follows };
@@ -202,14 +205,14 @@ impl RaftThread {
         if self.state.applier.applied.get() < base.index {
             return;
         }
-        let group = commits.waiting.iter().map(|it| Arc::clone(&it.commit)).collect();
         // The verdicts of a database that has diverged would be worthless.
-        let validator = commits.validator.as_ref().filter(|_| !self.state.copy.quarantine.is_on());
-        if validator.is_some_and(|validator| validator.try_send(group).is_ok()) {
+        if commits.has_validator && !self.state.copy.quarantine.is_on() {
+            let group = commits.waiting.iter().map(|it| Arc::clone(&it.commit)).collect();
+            self.effects.push(Effect::Validate(group));
             commits.window =
                 Window::Validating { base, group: commits.waiting.drain(..).collect() };
         } else {
-            commits.refuse_all(&NodeError::NotLeader);
+            commits.refuse_all(&NodeError::NotLeader, &mut self.effects);
             self.proposals.release_from_window();
         }
     }
@@ -220,13 +223,12 @@ impl RaftThread {
         &mut self,
         candidate: Candidate,
         winner: Option<Option<Index>>,
-        now: Instant,
     ) -> Result<Index, Option<Candidate>> {
         let Candidate { commit, request, done, since } = candidate;
         let entry = winner.map(|follows| commit.without_reads(follows));
         let entry = Action::Commit(entry.unwrap_or_default());
         let payload = Command::encode_unstamped(&entry, request.as_ref());
-        match self.try_propose(Held { payload, done, since }, now) {
+        match self.try_propose(Held { payload, done, since }) {
             Ok(index) => Ok(index),
             Err(Unproposed::NoRoom(Held { done, .. })) => {
                 Err(Some(Candidate { commit, request, done, since }))

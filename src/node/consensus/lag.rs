@@ -1,9 +1,8 @@
 //! What a leader concludes about peers that are behind: whether they advance, and whether the log
-//! or a snapshot is the cheaper way for them. The raft thread owns this.
+//! or a snapshot is the cheaper way for them.
 
 use raft::{Entry, Index};
 use std::collections::VecDeque;
-use std::path::Path;
 
 /// A peer that lacks entries and gets no closer for this long raises an alarm.
 const STALL_MS: u64 = 60_000;
@@ -72,14 +71,6 @@ impl Backlog {
         let worth = BACKLOG_BYTES_MIN.max(2 * database_bytes);
         marks.find(|(_, sum)| end - sum > worth).map_or(Index(0), |(index, _)| *index)
     }
-}
-
-/// Estimates the size of a database from its files. For the applier, which may wait for the disk.
-pub(super) fn database_bytes(path: &Path) -> u64 {
-    let mut wal = path.as_os_str().to_owned();
-    wal.push("-wal");
-    let bytes = |path: &Path| path.metadata().map_or(0, |file| file.len());
-    bytes(path).max(bytes(wal.as_ref()))
 }
 
 #[cfg(test)]

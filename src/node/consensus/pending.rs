@@ -1,14 +1,14 @@
 //! The proposals of this leader that are not committed yet, in log order, and who waits for them.
 
-use super::handle::{ApplyDone, NodeError};
+use super::Effects;
+use crate::node::handle::{ApplyDone, NodeError};
 use crate::telemetry::metrics;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::time::Instant;
 
-/// Belongs to the raft thread.
 #[derive(Default)]
-pub struct Pending {
+pub(crate) struct Pending {
     /// Each with the time at which it got its place in the log.
     waiting: VecDeque<(LogId, ApplyDone, Instant)>,
     /// Set when this node does not lead any more. At this time the clients hear that the outcome is
@@ -17,7 +17,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    pub fn push(&mut self, id: LogId, done: ApplyDone, now: Instant) {
+    pub fn push(&mut self, id: LogId, done: ApplyDone, now: Instant, effects: &mut Effects) {
         self.until = None;
         while self.waiting.back().is_some_and(|(last, ..)| last.index >= id.index) {
             let (last, done, _) = self.waiting.pop_back().expect("just looked at");
@@ -26,7 +26,7 @@ impl Pending {
                 "proposals of one term come in log order: {last} then {id}"
             );
             // Another leader has removed the entry from this log. Another log may still hold it.
-            done(Err(NodeError::LeadershipLost));
+            effects.answer(done, Err(NodeError::LeadershipLost));
         }
         self.waiting.push_back((id, done, now));
     }
@@ -34,7 +34,12 @@ impl Pending {
     /// The client that waits for this committed entry, if it was proposed here. Indexes come in
     /// order. If the term differs, another entry has taken its place, and the client's entry is
     /// never applied.
-    pub fn take(&mut self, committed: LogId, now: Instant) -> Option<ApplyDone> {
+    pub fn take(
+        &mut self,
+        committed: LogId,
+        now: Instant,
+        effects: &mut Effects,
+    ) -> Option<ApplyDone> {
         while let Some((id, ..)) = self.waiting.front() {
             if id.index > committed.index {
                 return None;
@@ -44,7 +49,7 @@ impl Pending {
                 metrics::WRITE_LOG.took(now.saturating_duration_since(since));
                 return Some(done);
             }
-            done(Err(NodeError::Overwritten));
+            effects.answer(done, Err(NodeError::Overwritten));
         }
         None
     }
@@ -60,10 +65,10 @@ impl Pending {
     /// Everything up to `index` is or will be applied without passing through [`Pending::take`]: it
     /// came in a copy of the database, or is read back from the log. The clients that wait for
     /// these entries hear that the outcome is unknown.
-    pub fn pass(&mut self, index: Index) {
+    pub fn pass(&mut self, index: Index, effects: &mut Effects) {
         while self.waiting.front().is_some_and(|(id, ..)| id.index <= index) {
             let (_, done, _) = self.waiting.pop_front().expect("just looked at");
-            done(Err(NodeError::LeadershipLost));
+            effects.answer(done, Err(NodeError::LeadershipLost));
         }
     }
 
@@ -75,17 +80,17 @@ impl Pending {
         }
     }
 
-    pub fn expire(&mut self, now: Instant) {
+    pub fn expire(&mut self, now: Instant, effects: &mut Effects) {
         if self.until.is_some_and(|until| now >= until) {
             self.until = None;
-            self.fail_all(&NodeError::LeadershipLost);
+            self.fail_all(&NodeError::LeadershipLost, effects);
         }
     }
 
     /// Answers all clients with `error`.
-    pub fn fail_all(&mut self, error: &NodeError) {
+    pub fn fail_all(&mut self, error: &NodeError, effects: &mut Effects) {
         for (_, done, _) in self.waiting.drain(..) {
-            done(Err(error.clone()));
+            effects.answer(done, Err(error.clone()));
         }
     }
 }
@@ -93,6 +98,7 @@ impl Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::pending::Pending;
     use crossbeam_channel::{Receiver, unbounded};
     use raft::Term;
 

@@ -1,4 +1,4 @@
-//! Decides when the raft thread proposes what clients have sent. Part of `raft_thread`.
+//! Decides when the leader proposes what clients have sent.
 //!
 //! While entries of this leader are on their way, new proposals wait for the next batch, as in
 //! Nagle's algorithm (RFC 896). When the last of those entries is committed, they wait a little
@@ -8,9 +8,10 @@
 //! load that is most of the cost of a write. A client that writes alone never waits, and no client
 //! waits longer than `GATHER_MAX`.
 
-use super::handle::{ApplyDone, CROWDED_BYTES, NodeError};
-use super::raft_thread::RaftThread;
-use crate::command::codec;
+use super::{Consensus, Effects};
+use crate::command::{Action, Command, codec};
+use crate::db::changes::Delivery;
+use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
 use crate::telemetry::metrics;
 use raft::{Index, ProposeError};
 use std::collections::VecDeque;
@@ -35,16 +36,15 @@ const TOGETHER_MIN: usize = 2;
 /// `-raft-apply-timeout` only.
 pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Belongs to the raft thread.
 #[derive(Default)]
-pub struct Proposals {
+pub(super) struct Proposals {
     /// In order of arrival.
     held: VecDeque<Held>,
     behind_turn: BehindTurn,
-    /// Writes that wait while transactions are validated (`raft_commits`).
+    /// Writes that wait while transactions are validated (`commits`).
     behind_window: VecDeque<Held>,
     batch: Option<Batch>,
-    /// The last time when the thread wanted to propose, it decided to wait until then.
+    /// The last time when proposals were due, it was decided to wait until then.
     waits_until: Option<Instant>,
 }
 
@@ -63,7 +63,7 @@ pub(super) enum Unproposed {
     Refused,
 }
 
-/// Writes that wait for the write lock (`raft_turns`).
+/// Writes that wait for the write lock (`write_lock`).
 #[derive(Default)]
 struct BehindTurn {
     writes: VecDeque<Held>,
@@ -114,12 +114,12 @@ impl Proposals {
         self.held.is_empty()
     }
 
-    /// When the thread must look at the proposals again. `gathers_until` is what
-    /// [`RaftThread::gathers_until`] says at `now`, before the thread sleeps.
+    /// When the proposals need the next round. `gathers_until` is what
+    /// [`Consensus::gathers_until`] says at the end of this one.
     ///
-    /// The pause may have ended since the thread wanted to propose. Nothing else would wake it for
-    /// what it has kept back then, so it must not sleep.
-    fn look_again(&self, gathers_until: Option<Instant>, now: Instant) -> Option<Instant> {
+    /// The pause may have ended during the round. Nothing else would start another for what was
+    /// kept back, so that one is due at once.
+    pub(super) fn due_at(&self, gathers_until: Option<Instant>, now: Instant) -> Option<Instant> {
         let is_kept_back = self.waits_until.is_some() && !self.held.is_empty();
         gathers_until.or(is_kept_back.then_some(now))
     }
@@ -143,23 +143,23 @@ impl Proposals {
         self.held.len() + self.behind_turn.writes.len() + self.behind_window.len()
     }
 
-    pub(super) fn refuse_all(&mut self, error: &NodeError) {
+    pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
         self.release_from_window();
         for held in self.held.drain(..) {
-            (held.done)(Err(error.clone()));
+            effects.answer(held.done, Err(error.clone()));
         }
     }
 }
 
-impl RaftThread {
+impl Consensus {
     /// Keeps a proposal until `propose_held` proposes it.
     pub(super) fn hold(&mut self, payload: Vec<u8>, done: ApplyDone) {
         if self.proposals.len() + self.commits.len() >= HELD_MAX {
-            return done(Err(NodeError::EnqueueTimeout));
+            return self.effects.answer(done, Err(NodeError::EnqueueTimeout));
         }
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.added().upgrade.is_founding());
-        let held = Held { payload, done, since: Instant::now() };
+        let held = Held { payload, done, since: self.now.at };
         let turn = codec::turn(&held.payload);
         let has_turn = turn.is_some_and(|id| self.turns.is_of(id));
         match goes_first {
@@ -175,20 +175,12 @@ impl RaftThread {
         }
     }
 
-    /// When the thread must look at the proposals again, if it sleeps now. Until then, new ones
-    /// need not wake it. `None`: nothing waits for a time.
-    pub(super) fn look_at_proposals_at(&mut self) -> Option<Instant> {
-        let now = Instant::now();
-        let gathers_until = self.gathers_until(now);
-        self.proposals.look_again(gathers_until, now)
-    }
-
     /// The time until which proposals wait for the next batch; `None`: they need not wait.
-    pub(super) fn gathers_until(&mut self, now: Instant) -> Option<Instant> {
+    pub(super) fn gathers_until(&mut self) -> Option<Instant> {
         if !self.replica.is_leader() {
             return None;
         }
-        let (commit, held) = (self.replica.commit(), self.proposals.held.len());
+        let (commit, held, now) = (self.replica.commit(), self.proposals.held.len(), self.now.at);
         self.proposals
             .batch
             .as_mut()
@@ -198,18 +190,18 @@ impl RaftThread {
 
     /// Proposes what can be proposed now.
     pub(super) fn propose_held(&mut self) {
-        let now = Instant::now();
-        self.finish_validation(now);
-        self.propose_in_order(now);
+        self.finish_validation();
+        self.propose_in_order();
         self.begin_validation();
     }
 
     /// Does nothing while proposals wait for the next batch, and stops when too much is
     /// uncommitted.
-    fn propose_in_order(&mut self, sent: Instant) {
+    fn propose_in_order(&mut self) {
+        let sent = self.now.at;
         // The winners of a validation have just begun a batch, and the writes behind them join it.
         let is_begun = self.proposals.batch.as_ref().is_some_and(|batch| batch.sent == sent);
-        self.proposals.waits_until = self.gathers_until(sent).filter(|_| !is_begun);
+        self.proposals.waits_until = self.gathers_until().filter(|_| !is_begun);
         if self.proposals.is_empty() || self.proposals.waits_until.is_some() {
             return;
         }
@@ -226,7 +218,7 @@ impl RaftThread {
                 self.proposals.held.push_front(held);
                 break;
             }
-            let Err(held) = self.take_commit(held, sent) else { continue };
+            let Err(held) = self.take_commit(held) else { continue };
             // An entry that is withheld would keep the window open until it is skipped.
             if self.commits.is_window_open()
                 && self.replica.is_leader()
@@ -234,24 +226,23 @@ impl RaftThread {
                 && codec::skipped(&held.payload).is_none()
             {
                 self.proposals.behind_window.push_back(held);
-            } else if let Err(Unproposed::NoRoom(back)) = self.try_propose(held, sent) {
+            } else if let Err(Unproposed::NoRoom(back)) = self.try_propose(held) {
                 self.proposals.held.push_front(back);
                 break;
             }
         }
     }
 
-    /// Returns the index of the entry. Entries with the same `now` are one batch.
-    pub(super) fn try_propose(&mut self, held: Held, now: Instant) -> Result<Index, Unproposed> {
-        let Held { mut payload, done, since } = held;
+    /// Returns the index of the entry. The entries of one round are one batch.
+    pub(super) fn try_propose(&mut self, held: Held) -> Result<Index, Unproposed> {
+        let (Held { mut payload, done, since }, now) = (held, self.now.at);
         if self.replica.is_leader() {
-            let time_us = self.clock.next_time_at(self.state.added().upgrade.level());
-            codec::stamp(&mut payload, time_us, self.clock.next_seed());
+            self.stamp(&mut payload);
         }
         match self.replica.propose(payload.as_slice().into()) {
             Ok(id) => {
                 metrics::WRITE_WAIT.took(now.saturating_duration_since(since));
-                self.pending.push(id, done, now);
+                self.pending.push(id, done, now, &mut self.effects);
                 if codec::is_write(&payload) {
                     self.commits.note_write(id);
                 }
@@ -265,16 +256,51 @@ impl RaftThread {
                 return Err(Unproposed::NoRoom(Held { payload, done, since }));
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring { .. }) => {
-                done(Err(NodeError::NotLeader))
+                self.effects.answer(done, Err(NodeError::NotLeader))
             }
             Err(ProposeError::TooLarge { bytes_max }) => {
-                done(Err(NodeError::TooLarge {
-                    bytes: payload.len(),
-                    bytes_max: bytes_max as usize,
-                }));
+                let (bytes, bytes_max) = (payload.len(), bytes_max as usize);
+                self.effects.answer(done, Err(NodeError::TooLarge { bytes, bytes_max }));
             }
         }
         Err(Unproposed::Refused)
+    }
+
+    /// Writes the time and the random seed into a command.
+    fn stamp(&mut self, payload: &mut [u8]) {
+        let time_us = self.clock.next_time_at(self.state.added().upgrade.level(), self.now.wall_us);
+        codec::stamp(payload, time_us, self.clock.next_seed());
+    }
+
+    /// Whether the changes of the next entry would be kept as the flags ask. If not, proposes what
+    /// is missing; ask again when more is applied.
+    fn prepare_change_list(&mut self) -> bool {
+        let list = &self.state.added().change_list;
+        let (Some(wanted), Some(term_start)) = (list.wanted.get(), self.replica.term_start())
+        else {
+            return true;
+        };
+        if self.state.copy.quarantine.is_on() {
+            return true;
+        }
+        let applied = self.replica.applied_index();
+        // Entries of earlier leaders may turn it on or off.
+        if applied < term_start {
+            return false;
+        }
+        let missing = match (*list.delivery.lock(), wanted.has_receiver) {
+            (None, _) => Action::KeepChanges(wanted.limits),
+            (Some(Delivery::Never), true) => Action::ChangesSent(applied),
+            (Some(Delivery::Stopped(sent)), true) => Action::ChangesSent(sent),
+            _ => return true,
+        };
+        if applied == self.replica.last().index {
+            let mut payload = Command::encode_unstamped(&missing, None);
+            self.stamp(&mut payload);
+            // If it is refused, the next round tries again.
+            let _ = self.replica.propose(payload.as_slice().into());
+        }
+        false
     }
 }
 
@@ -288,15 +314,11 @@ mod tests {
         let held = Held { payload: Vec::new(), done: Box::new(|_| {}), since: now };
         let mut proposals =
             Proposals { held: [held].into(), waits_until: Some(now), ..Proposals::default() };
-        assert_eq!(proposals.look_again(None, now), Some(now));
+        assert_eq!(proposals.due_at(None, now), Some(now));
         let later = now + GATHER_MAX;
-        assert_eq!(proposals.look_again(Some(later), now), Some(later));
+        assert_eq!(proposals.due_at(Some(later), now), Some(later));
         proposals.waits_until = None;
-        assert_eq!(
-            proposals.look_again(None, now),
-            None,
-            "they wait for the applier, not for a time"
-        );
+        assert_eq!(proposals.due_at(None, now), None, "they wait for the applier, not for a time");
     }
 
     #[test]

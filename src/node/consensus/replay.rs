@@ -1,14 +1,14 @@
 //! Keeps the order of what goes to the applier while some entries must first be read back from the
-//! log. It belongs to the raft thread.
+//! log.
 //!
 //! It must never hold much of the log in memory. So it asks for the next piece only when most of
 //! the earlier ones are applied. This happens not only after a start: a node that applies slowly
 //! drops committed entries from memory and reads them again later.
 
-use super::applier_thread::{ApplierInput, Committed};
-use super::handle::NodeError;
-use super::outbox::Outbox;
-use super::wal_thread::{READ_BYTES_MAX, WalInput};
+use super::{Effect, Effects};
+use crate::node::applier::{ApplierInput, Committed};
+use crate::node::handle::NodeError;
+use crate::node::wal_thread::{READ_BYTES_MAX, WalInput};
 use raft::{Entry, Index, LogRange};
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -17,9 +17,8 @@ use std::time::Instant;
 /// applied.
 const UNAPPLIED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// See the module.
 #[derive(Default)]
-pub struct Replay {
+pub(crate) struct Replay {
     /// The first step is a range of the log, which must be read before the rest can go; or the
     /// queue is empty.
     queue: VecDeque<Step>,
@@ -37,9 +36,9 @@ enum Step {
 
 impl Replay {
     /// Passes `input` on, after everything before it.
-    pub fn send(&mut self, input: ApplierInput, outbox: &mut Outbox) {
+    pub fn send(&mut self, input: ApplierInput, effects: &mut Effects) {
         if self.queue.is_empty() {
-            outbox.send_applier(input);
+            effects.push(Effect::Apply(input));
         } else {
             self.queue.push_back(Step::Input(input));
         }
@@ -52,7 +51,7 @@ impl Replay {
     }
 
     /// The WAL thread has read these entries.
-    pub fn took(&mut self, entries: Vec<Entry>, outbox: &mut Outbox) {
+    pub fn took(&mut self, entries: Vec<Entry>, since: Instant, effects: &mut Effects) {
         assert!(std::mem::take(&mut self.reading), "entries come only when asked for");
         let Some(Step::InLog(range)) = self.queue.front_mut() else {
             unreachable!("a range is being read")
@@ -77,15 +76,14 @@ impl Replay {
         } else {
             self.queue.pop_front();
         }
-        let since = Instant::now();
         let committed =
             entries.into_iter().map(|entry| Committed { entry, done: None, since }).collect();
-        outbox.send_applier(ApplierInput::Committed(committed));
+        effects.push(Effect::Apply(ApplierInput::Committed(committed)));
     }
 
     /// Everything up to `applied` is applied: passes on what can go now, and asks for the next
     /// piece if there is room.
-    pub fn go_on(&mut self, applied: Index, outbox: &mut Outbox) {
+    pub fn go_on(&mut self, applied: Index, effects: &mut Effects) {
         while let Some((last, bytes)) = self.unapplied.front().copied()
             && last <= applied
         {
@@ -98,23 +96,24 @@ impl Replay {
                 Some(Step::InLog(range)) => {
                     if !self.reading && self.unapplied_bytes < UNAPPLIED_BYTES_MAX {
                         self.reading = true;
-                        outbox.send_wal(WalInput::Read(*range));
+                        effects.push(Effect::Log(WalInput::Read(*range)));
                     }
                     return;
                 }
                 Some(Step::Input(_)) => {}
             }
             if let Some(Step::Input(input)) = self.queue.pop_front() {
-                outbox.send_applier(input);
+                effects.push(Effect::Apply(input));
             }
         }
     }
 
     /// The node stops. Answers the clients that still wait here.
-    pub fn refuse(self, error: &NodeError) {
-        for step in self.queue {
+    pub fn refuse(&mut self, error: &NodeError, effects: &mut Effects) {
+        for step in self.queue.drain(..) {
             if let Step::Input(input) = step {
-                input.refuse(error);
+                let error = error.clone();
+                effects.push(Effect::Answer(Box::new(move || input.refuse(&error))));
             }
         }
     }
@@ -127,8 +126,10 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
-    use super::super::inbox::{Inbox, inbox};
     use super::*;
+    use crate::node::inbox::{Inbox, inbox};
+    use crate::node::outbox::Outbox;
+    use crate::node::replay::Replay;
     use raft::{EntryKind, LogId, Term};
 
     const ENTRY_BYTES: u64 = 100_000;

@@ -1,12 +1,12 @@
 //! Some entries of the log say that an earlier entry must fail. This is the list of them, and how
-//! far the applier may go meanwhile. It belongs to the raft thread.
+//! far the applier may go meanwhile.
 //!
 //! Before an entry is applied, it must be known whether it fails. So if a later entry names it, it
 //! is withheld until that later entry is committed (then it fails) or replaced by another one (then
 //! it is applied). All nodes have the same log, so all of them do the same.
 
-use super::crash_note::Suspect;
 use crate::command::codec;
+use crate::node::crash_note::Suspect;
 use raft::{Append, Entry, Index, LogId};
 
 /// The entry `at` says that `entry` must fail.

@@ -1,18 +1,19 @@
 //! The write lock: the leader lets one transaction at a time have its turn on the newest data, and
-//! holds other writes back meanwhile. Part of `raft_thread`.
+//! holds other writes back meanwhile.
 //!
 //! The lock only prevents conflicts. A transaction that does not get it, or loses it, goes on and
-//! is validated (`raft_commits`). So nothing here is stored or replicated.
+//! is validated (`commits`). So nothing here is stored or replicated.
 //!
 //! Only the node of a transaction knows whether its client is silent or waits for us. That node
 //! renews a lease, and gives the lock back. The leader takes it away for two reasons: the lease has
 //! run out, or a write cannot wait any longer.
 
-use super::handle::{NodeError, ReadDone};
-use super::raft_thread::RaftThread;
+use super::Consensus;
 use crate::command::Level;
 use crate::config::WriteLockTimes;
 use crate::net::call::ANY_TURN;
+use crate::node::handle::{NodeError, ReadDone};
+use crate::sys::mutant::mutant;
 use raft::Index;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -22,9 +23,8 @@ const LEASE: Duration = Duration::from_secs(3);
 /// If the queue is full, a transaction goes on without the lock.
 const QUEUE_MAX: usize = 4096;
 
-/// Belongs to the raft thread.
 #[derive(Default)]
-pub struct Turns {
+pub(super) struct Turns {
     queue: VecDeque<Asked>,
     current: Option<Turn>,
     /// What the node's state says of the writes that wait.
@@ -58,24 +58,24 @@ impl Turns {
         self.current.as_ref().is_some_and(|turn| turn.id == id)
     }
 
-    pub(super) fn renew(&mut self, id: u64) {
+    pub(super) fn renew(&mut self, id: u64, now: Instant) {
         let lease = match &mut self.current {
             Some(turn) if turn.id == id => turn.lease_ends.as_mut(),
             _ => self.queue.iter_mut().find(|it| it.id == id).map(|it| &mut it.lease_ends),
         };
         if let Some(ends) = lease {
-            *ends = Instant::now() + LEASE;
+            *ends = now + LEASE;
         }
     }
 
-    /// When the thread must look at the lock again.
-    pub(super) fn look_at(&self) -> Option<Instant> {
+    /// When a lease or a wait ends next.
+    pub(super) fn due_at(&self) -> Option<Instant> {
         let waited = self.queue.front().map(|asked| asked.waits_until);
         self.current.iter().filter_map(|turn| turn.lease_ends).chain(waited).min()
     }
 }
 
-impl RaftThread {
+impl Consensus {
     pub(super) fn lock_times(&self) -> WriteLockTimes {
         *self.state.added().write_lock_times.lock()
     }
@@ -87,7 +87,7 @@ impl RaftThread {
         if self.turns.queue.len() >= QUEUE_MAX {
             return self.let_go_on(done);
         }
-        let now = Instant::now();
+        let now = self.now.at;
         let (waits_until, lease_ends) = (now + self.lock_times().wait, now + LEASE);
         self.turns.queue.push_back(Asked { id, waits_until, lease_ends, done });
         if self.turns.current.is_none() {
@@ -96,8 +96,9 @@ impl RaftThread {
     }
 
     /// Lets a transaction begin without the lock.
-    fn let_go_on(&self, done: ReadDone) {
-        done(Ok(self.readable(self.replica.commit())));
+    fn let_go_on(&mut self, done: ReadDone) {
+        let index = self.readable(self.replica.commit());
+        self.effects.answer(done, Ok(index));
     }
 
     /// The transaction is over, or does not wait for the lock any longer.
@@ -119,7 +120,7 @@ impl RaftThread {
         self.proposals.release_from_turn();
         while let Some(Asked { id, lease_ends, done, .. }) = self.turns.queue.pop_front() {
             // Below level 4, a node may have a build that renews nothing while it waits.
-            if Instant::now() >= lease_ends && self.state.added().upgrade.level() >= Level::FOURTH {
+            if self.now.at >= lease_ends && self.state.added().upgrade.level() >= Level::FOURTH {
                 self.let_go_on(done);
                 continue;
             }
@@ -136,7 +137,7 @@ impl RaftThread {
         if !self.replica.is_leader() {
             return self.refuse_turns(&NodeError::NotLeader);
         }
-        let now = Instant::now();
+        let now = self.now.at;
         while let Some(asked) = self.turns.queue.pop_front_if(|asked| now >= asked.waits_until) {
             self.let_go_on(asked.done);
         }
@@ -157,9 +158,10 @@ impl RaftThread {
             turn.after = Some(self.replica.last().index);
         }
         let commit = self.replica.commit();
-        if let Some(done) = turn.done.take_if(|_| turn.after.is_some_and(|last| last <= commit)) {
-            turn.lease_ends = Some(Instant::now() + LEASE);
-            done(Ok(commit));
+        let is_committed = |last| last <= commit || mutant!("lock_before_earlier_writes");
+        if let Some(done) = turn.done.take_if(|_| turn.after.is_some_and(is_committed)) {
+            turn.lease_ends = Some(self.now.at + LEASE);
+            self.effects.answer(done, Ok(commit));
         }
     }
 
@@ -167,7 +169,7 @@ impl RaftThread {
         let (queue, current) = (std::mem::take(&mut self.turns.queue), self.turns.current.take());
         let waiting = queue.into_iter().map(|asked| asked.done);
         for done in current.and_then(|turn| turn.done).into_iter().chain(waiting) {
-            done(Err(error.clone()));
+            self.effects.answer(done, Err(error.clone()));
         }
         self.proposals.release_from_turn();
     }

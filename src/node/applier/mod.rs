@@ -1,0 +1,423 @@
+//! The applier: owns the only SQLite connection that writes. [`Schedule`] decides what it does
+//! next, and [`Applier`] does that and leaves [`Effect`]s. Neither has a clock, a thread or a
+//! channel: `node::applier_thread` drives them, in the server and in the simulator.
+
+mod input;
+mod schedule;
+
+pub use input::{ApplierInput, Committed};
+pub use schedule::CompactionPolicy;
+pub(crate) use schedule::{BATCH_ENTRIES_MAX, Schedule, Task};
+
+use super::consensus::{ArrivedCopy, RaftInput};
+use super::crash_note::CrashNote;
+use super::database::Database;
+use super::handle::{AppliedEntry, ApplyDone, SnapshotDone};
+use super::pins::Pin;
+use super::quarantine::Hash;
+use super::space;
+use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
+use super::state::NodeState;
+use crate::command::{Action, Command, Level, Outcome, Settings};
+use crate::db::{Fatal, HashSource, Incoming, Item, Readers, pace};
+use crate::telemetry::{metrics, vars};
+use raft::{Index, LogId, Suffrage};
+use schedule::Batch;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// How long reads under way may go on when the database is to be replaced.
+const READERS_GRACE: Duration = Duration::from_secs(1);
+
+/// Entries that stay in the log after a load. The parts of the database are a megabyte each, so a
+/// follower that is far behind gets a copy of the database sooner.
+const TRAILING_LOADED: u64 = 64;
+
+/// What the driver must do after a task, in order.
+pub(crate) enum Effect {
+    /// The database holds this index. Continues the reads that wait for it.
+    Publish(Index),
+    /// The database is a snapshot of the leader's, so it can be trusted again.
+    Installed,
+    /// The snapshot needs extensions that this node lacks, so the process must end.
+    Unusable(String),
+    Report(RaftInput),
+    /// Answers a client whose entry was handed over at `since`.
+    Applied {
+        done: ApplyDone,
+        applied: AppliedEntry,
+        since: Instant,
+    },
+    /// The continuation of another caller, together with its result.
+    Answer(Box<dyn FnOnce() + Send>),
+    /// Hashes this snapshot for the divergence check.
+    Hash(HashSource, Pin),
+    /// Reports how long the task has taken.
+    Took(Work),
+}
+
+pub(crate) enum Work {
+    Batch,
+    Sync,
+    Snapshot(LogId),
+    Load(LogId),
+}
+
+pub(crate) struct Applier {
+    pub schedule: Schedule,
+    pub effects: Vec<Effect>,
+    writer: Database,
+    readers: Arc<Readers>,
+    state: Arc<NodeState>,
+    note: CrashNote,
+}
+
+impl Applier {
+    pub fn new(
+        writer: Database,
+        readers: Arc<Readers>,
+        state: Arc<NodeState>,
+        policy: CompactionPolicy,
+        note: CrashNote,
+    ) -> Applier {
+        let schedule = Schedule::new(policy, note.careful_to(), state.facts.started.0);
+        Applier { schedule, effects: Vec::new(), writer, readers, state, note }
+    }
+
+    pub fn next_task(&mut self, now: Instant) -> Option<Task> {
+        self.schedule.next(now, self.writer.applied().id.index)
+    }
+
+    /// `await_log` returns when all entries that the applier has are durable (`node::early`).
+    pub fn run(&mut self, task: Task, now: Instant, await_log: &dyn Fn()) {
+        match task {
+            Task::Announce(entry) => {
+                await_log();
+                self.note.begin(entry);
+            }
+            Task::Apply(batch) => self.apply(batch, now, await_log),
+            Task::Skip(committed) => {
+                await_log();
+                self.skip_entry(committed);
+            }
+            Task::Unreadable { entry, why } => {
+                stop_process(&format!("log entry {entry} cannot be read"), &why)
+            }
+            Task::Tidy => self.tidy(),
+            Task::Install(snapshot) => self.install(*snapshot),
+            Task::CaughtUp => self.state.applier.caught_up.store(true, Ordering::Release),
+            Task::MakeDurable { trailing, done } => self.make_durable(trailing, done),
+            Task::Stop => unreachable!("the driver calls `close`"),
+        }
+    }
+
+    fn apply(&mut self, Batch { items, waiters }: Batch, now: Instant, await_log: &dyn Fn()) {
+        let (last, item) = items.last().expect("a batch has an entry");
+        let outcomes = match item.may_exchange() && self.exchange_for(*last, item) {
+            true => vec![Outcome::default()],
+            false => self.apply_items(&items, now, await_log),
+        };
+        assert_eq!(outcomes.len(), items.len(), "an outcome for each entry");
+        for ((outcome, waiter), (id, _)) in outcomes.into_iter().zip(waiters).zip(&items) {
+            if let Some((done, since)) = waiter {
+                let applied = AppliedEntry { id: *id, outcome };
+                self.effects.push(Effect::Applied { done, applied, since });
+            }
+        }
+        if let Item::Command(Command { action: Action::Hash, .. }) = item {
+            self.hash_copy(*last);
+        }
+    }
+
+    fn apply_items(
+        &mut self,
+        items: &[(LogId, Item)],
+        now: Instant,
+        await_log: &dyn Fn(),
+    ) -> Vec<Outcome> {
+        let (last, item) = items.last().expect("a batch has an entry");
+        if let Some(lack) = self.writer.lack_for(items).map(str::to_owned) {
+            self.take_copy_for(&lack);
+        }
+        if let Item::Command(Command { action, .. }) = item {
+            match action {
+                Action::Verdict { index, hash } => self.hear_verdict(*index, hash),
+                Action::Skip { entry } => self.hear_skip(*entry),
+                Action::Configure(settings) => self.hear_settings(*settings, items),
+                _ => {}
+            }
+        }
+        // A follower that catches up writes as fast as the disk allows. The Raft logs on the same
+        // disk (its own, and those of other nodes on the machine) must get their turn in between:
+        // if a log waits too long, the leader loses its leadership. Clients wait for the leader's
+        // applier, so only followers pause.
+        pace(!self.state.raft.is_leader.load(Ordering::Acquire));
+        let outcomes = self.writer.apply_batch_when(items, await_log);
+        let outcomes = outcomes.unwrap_or_else(|fatal| self.stop(&fatal));
+        if item.reconnects() {
+            self.show_setup();
+        }
+        if let Some(index) = self.writer.take_deviation() {
+            self.state.added().deviation.note(index, now);
+        }
+        self.publish(*last);
+        metrics::APPLY_ENTRIES.record(items.len() as u64);
+        self.effects.push(Effect::Took(Work::Batch));
+        outcomes
+    }
+
+    fn tidy(&mut self) {
+        let last = self.writer.applied().id;
+        // Some file systems need room to overwrite, and a failure in the middle would stop reads.
+        let has_room = || self.state.space.level() == space::Level::Ample;
+        let squashed = self.writer.squash_wal(|| has_room() && self.note.may_set_back(last));
+        let is_pinned = self.state.copy.pins.is_any();
+        if let Err(fatal) = squashed.and_then(|()| self.writer.tidy_up(is_pinned)) {
+            self.stop(&fatal);
+        }
+    }
+
+    /// For the divergence check: hashes the database as it is after exactly this entry.
+    fn hash_copy(&mut self, id: LogId) {
+        self.state.copy.hashes.begin(id.index);
+        let Some(pin) = self.state.copy.pins.take() else {
+            return self.state.copy.hashes.end(id.index, None);
+        };
+        match HashSource::pin(self.writer.path()) {
+            Ok(source) => {
+                assert_eq!(source.applied(), id, "nobody else writes this database");
+                self.effects.push(Effect::Hash(source, pin));
+            }
+            // For example, there are no file descriptors left. Then this node has no hash in this
+            // check.
+            Err(fatal) => {
+                self.state.copy.hashes.end(id.index, None);
+                log::warn!(target: "store", "the database cannot be hashed at {id}: {fatal}");
+            }
+        }
+    }
+
+    /// Compares this node's hash with the majority's. Call it before the verdict is applied: if the
+    /// process ends in between, it reads the verdict again.
+    fn hear_verdict(&mut self, index: Index, hash: &Hash) {
+        if self.state.copy.hashes.get(index).is_some_and(|own| own != *hash) {
+            self.distrust(&format!("the database differs from the majority's at index {index}"));
+        }
+    }
+
+    /// The cluster has let an earlier entry fail. Checks that it failed here too. Call it before
+    /// the skip is applied, for the same reason.
+    fn hear_skip(&mut self, entry: LogId) {
+        match self.writer.has_skipped(entry) {
+            Ok(true) => {}
+            Ok(false) => self
+                .distrust(&format!("entry {entry} was applied here, and the cluster let it fail")),
+            Err(fatal) => self.stop(&fatal),
+        }
+    }
+
+    /// At level 1 this node applies the log by its own `-fk`. If the cluster turns out to have the
+    /// other value, the results may be wrong. Call it before the settings are applied.
+    fn hear_settings(&mut self, agreed: Settings, batch: &[(LogId, Item)]) {
+        let (own, raft) = (self.writer.settings(), &self.state.raft);
+        let Settings { level, foreign_keys, .. } = agreed;
+        log::info!(target: "store", "the cluster is at feature level {level}, with -fk={foreign_keys}");
+        let has_data = self.writer.applied().changed > Index(0)
+            || batch.iter().any(|(_, item)| item.has_sql());
+        // The only voter could get a snapshot from nobody.
+        let voters = raft.members.lock().iter().filter(|it| it.suffrage == Suffrage::Voter).count();
+        let is_sole_voter =
+            voters <= 1 && (raft.status.lock().voter || raft.is_leader.load(Ordering::Acquire));
+        if own.level == Level::FIRST
+            && own.foreign_keys != foreign_keys
+            && has_data
+            && !is_sole_voter
+        {
+            self.distrust("writes were applied here with another value of -fk than the cluster's");
+        }
+    }
+
+    /// These entries need extensions of SQLite that this node does not have, for example earlier
+    /// versions. Their result is in the leader's database.
+    fn take_copy_for(&mut self, lack: &str) {
+        if self.state.raft.members.lock().len() <= 1 {
+            stop_process("the log cannot be applied", &lack);
+        }
+        self.distrust(lack);
+        self.writer.ignore_lack();
+    }
+
+    fn show_setup(&self) {
+        *self.state.applier.extensions.lock() = self.writer.extensions().clone();
+        self.state.applier.extensions_changed.notify_all();
+        self.state.added().upgrade.show(self.writer.settings());
+    }
+
+    fn distrust(&mut self, why: &str) {
+        self.state.copy.quarantine.begin(why);
+        // No other node may get a copy of this database, and its hashes are useless.
+        self.state.copy.pins.cancel();
+        self.effects.push(Effect::Report(RaftInput::Distrust));
+    }
+
+    /// Takes over a copy of the leader's database. Running reads finish first, new ones wait. If it
+    /// fails in the middle, the process ends, and the next start finds either the old database or
+    /// the new one.
+    fn install(&mut self, copy: ArrivedCopy) {
+        let ArrivedCopy { meta, incoming, done } = copy;
+        let applied = self.exchange(incoming);
+        assert_eq!(applied, meta.last, "the copy is what was offered");
+        self.state.copy.hashes.begin_at(applied.index);
+        self.publish(applied);
+        self.effects.push(Effect::Installed);
+        if let Some(lack) = self.writer.lack() {
+            return self.effects.push(Effect::Unusable(lack.to_owned()));
+        }
+        self.effects.push(Effect::Took(Work::Snapshot(applied)));
+        vars::store::NUM_RESTORES.add(1);
+        self.effects.push(Effect::Report(RaftInput::CopyInstalled(meta)));
+        self.effects.push(Effect::Answer(Box::new(move || done(Ok(())))));
+    }
+
+    /// Replaces the database with a loaded one, if this entry asks for it and all parts are there.
+    /// `false`: apply the entry like any other.
+    fn exchange_for(&mut self, id: LogId, item: &Item) -> bool {
+        let incoming = match self.writer.take_load(id, item) {
+            Ok(Some(incoming)) => incoming,
+            Ok(None) => return false,
+            Err(fatal) => self.stop(&fatal),
+        };
+        let applied = self.exchange(incoming);
+        assert_eq!(applied, id, "the loaded database holds the entry that brought it");
+        self.publish(applied);
+        self.effects.push(Effect::Took(Work::Load(applied)));
+        let is_alone = self.state.raft.members.lock().len() <= 1;
+        let trailing = (!is_alone).then_some(TRAILING_LOADED);
+        self.effects
+            .push(Effect::Report(RaftInput::DatabaseDurable { durable: applied, trailing }));
+        true
+    }
+
+    /// Replaces the database, and returns the last entry that the new one holds. Running reads
+    /// finish first, new ones wait.
+    fn exchange(&mut self, incoming: Incoming) -> LogId {
+        self.state.copy.pins.clear();
+        self.readers.hold(READERS_GRACE);
+        if let Err(fatal) = self.writer.replace_with(incoming) {
+            self.stop(&fatal);
+        }
+        self.readers.reopen();
+        self.state.copy.pins.allow();
+        self.show_skipped();
+        self.show_setup();
+        let applied = self.writer.applied().id;
+        self.schedule.made_durable(applied.index);
+        applied
+    }
+
+    fn skip_entry(&mut self, committed: Committed) {
+        let Committed { entry, done, since } = committed;
+        // The entry may not even be readable.
+        let command = Command::decode(&entry.payload).ok();
+        let outcome = match self.writer.skip(entry.id, command.as_ref()) {
+            Ok(outcome) => outcome,
+            Err(fatal) => self.stop(&fatal),
+        };
+        // The log does not hold an operator's decision, so a replay would execute the entry.
+        if let Err(fatal) = self.writer.commit_full() {
+            self.stop(&fatal);
+        }
+        log::warn!(
+            target: "store",
+            "entry {} was not applied but failed: it had ended the nodes that tried. If -skip-entry is set, do the same on \
+             every node of the cluster, and leave the flag out from now on",
+            entry.id
+        );
+        self.show_skipped();
+        self.publish(entry.id);
+        if let Some(done) = done {
+            let applied = AppliedEntry { id: entry.id, outcome };
+            self.effects.push(Effect::Applied { done, applied, since });
+        }
+    }
+
+    fn show_skipped(&self) {
+        match self.writer.skipped() {
+            Ok(skipped) => *self.state.applier.skipped.lock() = skipped,
+            Err(fatal) => self.stop(&fatal),
+        }
+    }
+
+    fn publish(&mut self, last: LogId) {
+        let state = &self.state;
+        let applied = self.writer.applied();
+        state.applier.last_entry_time_us.store(applied.time_us, Ordering::Relaxed);
+        state.applier.changed_index.store(applied.changed.0, Ordering::Relaxed);
+        state.applier.last_vacuum_us.store(applied.vacuum_us, Ordering::Relaxed);
+        state.applier.last_optimize_us.store(applied.optimize_us, Ordering::Relaxed);
+        state.applier.created_us.store(applied.created_us, Ordering::Relaxed);
+        state.applier.applied_term.store(last.term.0, Ordering::Relaxed);
+        *state.added().change_list.delivery.lock() = self.writer.delivery();
+        *state.added().key_retention.lock() = self.writer.key_retention();
+        self.effects.push(Effect::Publish(last.index));
+    }
+
+    /// Commits with a sync, so that the database alone holds everything applied. Then the log
+    /// before it can be dropped.
+    fn make_durable(&mut self, trailing: Option<u64>, done: Option<SnapshotDone>) {
+        let is_new = !self.schedule.is_durable_to(self.writer.applied().id.index);
+        if is_new {
+            let durable = self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
+            self.schedule.made_durable(durable.index);
+            *self.state.added().database_size.lock() =
+                (durable.index, database_bytes(self.writer.path()));
+            vars::store::NUM_SNAPSHOTS.add(1);
+            self.effects.push(Effect::Took(Work::Sync));
+            self.effects.push(Effect::Report(RaftInput::DatabaseDurable { durable, trailing }));
+        }
+        if let Some(done) = done {
+            self.effects.push(Effect::Answer(Box::new(move || done(Ok(is_new)))));
+        }
+    }
+
+    pub fn close(mut self) {
+        if !self.schedule.is_durable_to(self.writer.applied().id.index)
+            && let Err(fatal) = self.writer.commit_full()
+        {
+            self.stop(&fatal);
+        }
+        // So that the database file of a stopped node is complete without its WAL.
+        if let Err(fatal) = self.writer.checkpoint() {
+            self.stop(&fatal);
+        }
+        self.note.close();
+    }
+
+    fn stop(&self, fatal: &Fatal) -> ! {
+        let what = format!("the database {} cannot be kept", self.writer.path().display());
+        let why = format!("{fatal}; {}", fatal.advice());
+        if fatal.is_of_temporary_files() {
+            stop_for_temporary_files(&what, &why);
+        }
+        if fatal.is_of_full_disk() {
+            stop_for_full_disk(&what, &why);
+        }
+        if fatal.is_of_machine() {
+            stop_process(&what, &why);
+        }
+        if fatal.is_damage() {
+            self.note.damaged();
+        }
+        end_process(&what, &why)
+    }
+}
+
+/// Estimates the size of a database from its files.
+fn database_bytes(path: &Path) -> u64 {
+    let mut wal = path.as_os_str().to_owned();
+    wal.push("-wal");
+    let bytes = |path: &Path| path.metadata().map_or(0, |file| file.len());
+    bytes(path).max(bytes(wal.as_ref()))
+}

@@ -1,0 +1,212 @@
+//! Decides what the applier does next: which entries share a SQLite transaction, what must wait for
+//! them, and when the database is made durable. A state machine without clock, thread or database.
+
+use super::{ApplierInput, Committed};
+use crate::command::Action;
+use crate::db::Item;
+use crate::node::consensus::ArrivedCopy;
+use crate::node::handle::{ApplyDone, SnapshotDone};
+use raft::{Index, LogId};
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// One SQLite transaction takes at most this many entries, and at most this many bytes. This limits
+/// how long the first entry waits for the last.
+pub(crate) const BATCH_ENTRIES_MAX: usize = 1024;
+const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// After so many applied bytes, the database is made durable at once, without waiting for the next
+/// check.
+const UNCOMPACTED_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// When the database is made durable and the log before it is dropped (spec: `-raft-snap*`).
+#[derive(Clone, Debug)]
+pub struct CompactionPolicy {
+    pub entries: u64,
+    /// 0: this trigger is off.
+    pub log_bytes: u64,
+    pub interval: Duration,
+}
+
+/// One piece of work on the database.
+pub(crate) enum Task {
+    /// Notes that this entry comes next and alone, because it may have ended the last process.
+    Announce(LogId),
+    Apply(Batch),
+    /// The entry fails instead of being applied.
+    Skip(Committed),
+    Unreadable {
+        entry: LogId,
+        why: String,
+    },
+    /// Shortens SQLite's WAL after a batch, when its clients have their answers.
+    Tidy,
+    Install(Box<ArrivedCopy>),
+    CaughtUp,
+    /// `done` hears whether there was anything new.
+    MakeDurable {
+        trailing: Option<u64>,
+        done: Option<SnapshotDone>,
+    },
+    Stop,
+}
+
+/// Entries for one transaction. One that may replace the database is alone, and one after which the
+/// database is checked is the last.
+#[derive(Default)]
+pub(crate) struct Batch {
+    pub items: Vec<(LogId, Item)>,
+    /// For each entry: its client, and when it was handed over.
+    pub waiters: Vec<Option<(ApplyDone, Instant)>>,
+}
+
+pub(crate) struct Schedule {
+    policy: CompactionPolicy,
+    entries: VecDeque<Committed>,
+    /// What came after the entries. Nothing else is taken before it is done.
+    behind: Option<ApplierInput>,
+    /// These entries fail instead of being applied: the nodes have agreed on it, or the operator
+    /// wants it.
+    skips: Vec<LogId>,
+    /// Entries up to here are applied one by one (`node::crash_note`).
+    careful_to: Index,
+    announced: Option<LogId>,
+    is_untidy: bool,
+    /// The last entry whose result in the database survives a power cut.
+    durable: Index,
+    bytes_since_durable: u64,
+    check_at: Instant,
+}
+
+impl Schedule {
+    pub fn new(policy: CompactionPolicy, careful_to: Index, now: Instant) -> Schedule {
+        Schedule {
+            check_at: now + policy.interval,
+            policy,
+            entries: VecDeque::new(),
+            behind: None,
+            skips: Vec::new(),
+            careful_to,
+            announced: None,
+            is_untidy: false,
+            durable: Index(0),
+            bytes_since_durable: 0,
+        }
+    }
+
+    /// Whether it takes another input before the next task.
+    pub fn has_capacity(&self) -> bool {
+        self.behind.is_none() && self.entries.len() < BATCH_ENTRIES_MAX
+    }
+
+    pub fn push(&mut self, input: ApplierInput) {
+        assert!(self.behind.is_none(), "inputs keep their order");
+        match input {
+            ApplierInput::Committed(entries) => self.entries.extend(entries),
+            other => self.behind = Some(other),
+        }
+    }
+
+    pub fn skip(&mut self, entry: LogId) {
+        self.skips.push(entry);
+    }
+
+    pub fn is_durable_to(&self, index: Index) -> bool {
+        index <= self.durable
+    }
+
+    /// The database survives a power cut up to here, and holds nothing more.
+    pub fn made_durable(&mut self, index: Index) {
+        (self.durable, self.bytes_since_durable) = (index, 0);
+    }
+
+    /// When a task may be due without a new input.
+    pub fn due_at(&self) -> Instant {
+        self.check_at
+    }
+
+    /// `applied` is the index of the database, after the task before.
+    pub fn next(&mut self, now: Instant, applied: Index) -> Option<Task> {
+        if std::mem::take(&mut self.is_untidy) && !self.is_durable_to(applied) {
+            return Some(Task::Tidy);
+        }
+        if let Some(first) = self.entries.front() {
+            return Some(self.task_for(first.entry.id));
+        }
+        match self.behind.take() {
+            Some(ApplierInput::Committed(_)) => unreachable!("entries have their own queue"),
+            Some(ApplierInput::Skip(entry)) => self.skip(entry),
+            Some(ApplierInput::Install(snapshot)) => return Some(Task::Install(snapshot)),
+            Some(ApplierInput::CaughtUp) => return Some(Task::CaughtUp),
+            Some(ApplierInput::Snapshot { trailing, done }) => {
+                return Some(Task::MakeDurable { trailing, done: Some(done) });
+            }
+            Some(ApplierInput::Stop) => return Some(Task::Stop),
+            None => {}
+        }
+        self.needs_sync(now, applied).then_some(Task::MakeDurable { trailing: None, done: None })
+    }
+
+    fn needs_sync(&mut self, now: Instant, applied: Index) -> bool {
+        let (entries, bytes) = (applied.0 - self.durable.0, self.bytes_since_durable);
+        let is_due = now >= self.check_at;
+        if is_due {
+            self.check_at = now + self.policy.interval;
+        }
+        let CompactionPolicy { entries: entries_max, log_bytes, .. } = self.policy;
+        let is_enough = entries >= entries_max || (log_bytes > 0 && bytes >= log_bytes);
+        entries > 0 && (bytes >= UNCOMPACTED_BYTES_MAX || (is_due && is_enough))
+    }
+
+    fn task_for(&mut self, first: LogId) -> Task {
+        if self.skips.contains(&first) {
+            self.skips.retain(|skip| *skip != first);
+            return Task::Skip(self.entries.pop_front().expect("it is the first"));
+        }
+        let is_careful = first.index <= self.careful_to;
+        // Before the entry is decoded: that may end the process too.
+        if is_careful && self.announced.replace(first) != Some(first) {
+            return Task::Announce(first);
+        }
+        self.batch(if is_careful { 1 } else { self.entries.len().min(BATCH_ENTRIES_MAX) })
+    }
+
+    /// At least one entry. It stops before an entry that must fail.
+    fn batch(&mut self, entries_max: usize) -> Task {
+        let (mut batch, mut bytes) = (Batch::default(), 0);
+        batch.items.reserve_exact(entries_max);
+        batch.waiters.reserve_exact(entries_max);
+        while let Some(Committed { entry, .. }) = self.entries.front() {
+            let is_first = batch.items.is_empty();
+            bytes += entry.payload.len();
+            if !is_first && (bytes > BATCH_BYTES_MAX || self.skips.contains(&entry.id)) {
+                break;
+            }
+            let item = match Item::decode(entry) {
+                Ok(item) if item.may_exchange() && !is_first => break,
+                Ok(item) => item,
+                Err(why) => return Task::Unreadable { entry: entry.id, why: why.to_string() },
+            };
+            let is_last = is_check(&item) || item.may_exchange();
+            let Committed { entry, done, since } = self.entries.pop_front().expect("just seen");
+            self.bytes_since_durable += entry.payload.len() as u64;
+            batch.items.push((entry.id, item));
+            batch.waiters.push(done.map(|done| (done, since)));
+            if is_last || batch.items.len() == entries_max {
+                break;
+            }
+        }
+        self.is_untidy = true;
+        Task::Apply(batch)
+    }
+}
+
+/// Whether the database is checked after this entry, or the entry tells the result of a check.
+fn is_check(item: &Item) -> bool {
+    let is_word = |action: &Action| matches!(action, Action::Verdict { .. } | Action::Skip { .. });
+    item.ends_batch() || matches!(item, Item::Command(command) if is_word(&command.action))
+}
+
+#[cfg(test)]
+#[path = "schedule_tests.rs"]
+mod tests;

@@ -1,0 +1,55 @@
+//! What the consensus machine asks its driver to do.
+
+use crate::node::applier::ApplierInput;
+use crate::node::validator::Group;
+use crate::node::wal_thread::WalInput;
+use raft::{Contact, Envelope, NodeId};
+use std::time::Instant;
+
+/// The driver carries them out in order.
+pub(crate) enum Effect {
+    Log(WalInput),
+    Apply(ApplierInput),
+    /// The applier must not commit anything until this append is durable (`node::early`).
+    CloseGate {
+        append: u64,
+    },
+    /// Answered by `RaftInput::Validated`.
+    Validate(Group),
+    /// The nodes to which connections are kept from now on.
+    Connect(Vec<Contact>),
+    Send(Envelope),
+    /// Answered by `RaftInput::CopyBegun` and `RaftInput::CopyEnded`.
+    SendSnapshot {
+        peer: NodeId,
+        address: String,
+    },
+    /// The continuation of a caller, together with its result.
+    Answer(Box<dyn FnOnce() + Send>),
+}
+
+#[derive(Default)]
+pub(crate) struct Effects(Vec<Effect>);
+
+impl Effects {
+    pub fn push(&mut self, effect: Effect) {
+        self.0.push(effect);
+    }
+
+    pub fn answer<T: Send + 'static>(&mut self, done: Box<dyn FnOnce(T) + Send>, result: T) {
+        self.push(Effect::Answer(Box::new(move || done(result))));
+    }
+
+    pub fn drain(&mut self) -> impl Iterator<Item = Effect> {
+        self.0.drain(..)
+    }
+}
+
+/// When the next round is due, if no input comes first.
+pub(crate) struct Wait {
+    pub until: Instant,
+    /// It is also due when the applier has advanced.
+    pub for_applied: bool,
+    /// New proposals would only wait for the next batch, so they need no round of their own.
+    pub gathers: bool,
+}

@@ -1,0 +1,131 @@
+//! Hands entries to the log and, when they are committed, to the applier.
+
+use super::{Consensus, Effect};
+use crate::command::codec;
+use crate::node::applier::{ApplierInput, Committed};
+use crate::node::wal_thread::WalInput;
+use raft::{Append, Entry, EntryKind, LogRange, Standing, Suffrage};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long the only voter waits at its start until the unacknowledged end of its log is applied.
+const TAIL_WAIT_MAX: Duration = Duration::from_millis(500);
+
+impl Consensus {
+    pub(super) fn append(&mut self, append: Append) {
+        self.skips.appended(&append);
+        self.append_last = append.seq;
+        let early = self.early_entries(&append);
+        self.effects.push(Effect::Log(WalInput::Append(append)));
+        early.into_iter().for_each(|entries| self.send_applier(entries));
+    }
+
+    /// The entries of this append for the applier, if it may have them before they are durable
+    /// (`node::early`). Call it before the log gets the append.
+    fn early_entries(&mut self, append: &Append) -> Option<ApplierInput> {
+        let first = append.entries.first()?.id;
+        // The gate is closed only for these entries, so the applier must be done with all others.
+        let is_next = self.state.applier.applied.get().next() == first.index;
+        let has_sql =
+            |entry: &Entry| entry.kind == EntryKind::Command && codec::has_sql(&entry.payload);
+        if !(is_next
+            && self.replica.commits_when_durable(first)
+            && append.entries.iter().all(has_sql))
+        {
+            return None;
+        }
+        self.effects.push(Effect::CloseGate { append: append.seq });
+        self.early_to = append.last.index;
+        let since = self.now.at;
+        let entries = append.entries.iter().map(|entry| Committed {
+            entry: entry.clone(),
+            done: self.pending.take_early(entry.id),
+            since,
+        });
+        Some(ApplierInput::Committed(entries.collect()))
+    }
+
+    /// Looks for entries that must fail. Call it before anything is handed to the applier.
+    pub(super) fn settle_skips(&mut self) {
+        for entry in self.skips.decided(self.replica.commit(), self.replica.handed_over()) {
+            self.send_applier(ApplierInput::Skip(entry));
+        }
+        self.replica.withhold_from(self.skips.withheld_from());
+        if !self.skips.is_waiting() && self.state.copy.suspect.lock().is_some() {
+            *self.state.copy.suspect.lock() = None;
+        }
+    }
+
+    /// `in_log` comes first, and must be read back from the log.
+    pub(super) fn hand_over(&mut self, in_log: Option<LogRange>, committed: Vec<Entry>) {
+        if let Some(range) = in_log {
+            self.pending.pass(range.last, &mut self.effects);
+            let first = range.first.max(self.early_to.next());
+            if first <= range.last {
+                self.replay.read_back(LogRange { first, ..range });
+            }
+        }
+        if committed.is_empty() {
+            return;
+        }
+        self.peers.backlog.add(&committed);
+        let since = self.now.at;
+        let with_waiters = committed.into_iter().map(|entry| {
+            let done = self.pending.take(entry.id, since, &mut self.effects);
+            Committed { entry, done, since }
+        });
+        let new: Vec<_> = with_waiters.filter(|it| it.entry.id.index > self.early_to).collect();
+        if !new.is_empty() {
+            self.send_applier(ApplierInput::Committed(new));
+        }
+    }
+
+    pub(super) fn send_applier(&mut self, input: ApplierInput) {
+        self.replay.send(input, &mut self.effects);
+    }
+
+    /// Once the log that was there at the start is with the applier, reads do not show the past any
+    /// more.
+    pub(super) fn check_caught_up(&mut self) {
+        if self.caught_up {
+            return;
+        }
+        // Another leader may have removed entries that were never committed.
+        let goal = self.log.last_at_start.min(self.replica.last().index);
+        let settled = match self.replica.is_leader() {
+            true => self.replica.commit() > self.log.last_at_start,
+            false => {
+                self.replica.leader().is_some()
+                    && self.replica.commit() >= goal
+                    && self.takes_part()
+            }
+        };
+        let tail_until = self.tail_until.take();
+        if settled && self.log.is_whole && self.is_sole_voter() {
+            // No client has an answer to a write that is not applied here. So reads need not wait
+            // until the rest of the log is applied, which may take minutes. They wait a moment
+            // nevertheless: a client without an answer looks for its write, and repeats it if it
+            // does not find it.
+            let until = tail_until.unwrap_or(self.now.at + TAIL_WAIT_MAX);
+            if self.state.applier.applied.get() < goal && self.now.at < until {
+                self.tail_until = Some(until);
+                return;
+            }
+            self.caught_up = true;
+            self.state.applier.caught_up.store(true, Ordering::Release);
+        } else if settled && self.replica.handed_over() >= goal {
+            self.caught_up = true;
+            self.send_applier(ApplierInput::CaughtUp);
+        }
+    }
+
+    pub(super) fn is_sole_voter(&self) -> bool {
+        self.replica.is_leader()
+            && self.replica.membership().is_some_and(|(_, m)| m.voters().count() == 1)
+    }
+
+    /// Whether the leader counts this node as a full member, not as one that still catches up.
+    fn takes_part(&self) -> bool {
+        matches!(self.replica.standing(), Standing::Member(Suffrage::Voter | Suffrage::NonVoter))
+    }
+}

@@ -1,0 +1,352 @@
+//! The decisions of a node around its [`Replica`], as a state machine without clock, thread or
+//! socket. A round takes the time and the inputs that have arrived, and leaves [`Effect`]s.
+//! `node::raft_thread` drives it, in the server and in the simulator.
+//!
+//! It also reads what the other parts show in [`NodeState`], and shows its own state there before
+//! any effect of the round is carried out.
+//!
+//! Reading order: `input`, `effects`, [`Consensus::round`]. Then the way of a write: `proposals`,
+//! `pending`, `handover`. Then `reads`, `write_lock` and `commits` (transactions), `peers`,
+//! `snapshots`, `admin`.
+
+mod admin;
+mod commits;
+mod effects;
+mod handover;
+mod input;
+mod lag;
+mod peers;
+pub(crate) mod pending;
+mod proposals;
+mod reads;
+pub(crate) mod replay;
+mod skips;
+mod snapshots;
+#[cfg(test)]
+mod tests;
+mod write_lock;
+
+pub(crate) use effects::{Effect, Effects, Wait};
+pub use input::{ArrivedCopy, RaftInput};
+pub(crate) use input::{Links, Now};
+pub(crate) use proposals::CROWDED_WAIT_MAX;
+pub use skips::Skips;
+
+use super::applier::ApplierInput;
+use super::clock::EntryClock;
+use super::handle::{AdminError, NodeError, TransferDone};
+use super::state::NodeState;
+use super::wal_thread::WalInput;
+use crate::sys::mutant::mutant;
+use raft::{Index, LogId, NodeId, Replica, RoleChange, RoleKind, Suffrage};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// How long a node that has lost the leadership waits for the outcome of the entries that it had
+/// proposed.
+const OUTCOME_WAIT: Duration = Duration::from_secs(3);
+
+/// The longest time between two rounds.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// Where the log on disk begins and how large it is, for `/status` and compaction.
+pub struct LogBounds {
+    pub purged_to: LogId,
+    pub bytes: u64,
+    /// The last entry that the database is known to hold durably.
+    pub database_durable: LogId,
+    /// Entries that are kept for slow followers although the database holds them durably.
+    pub trailing_entries: u64,
+    /// The last entry that was in the log at start: reads wait until it is applied.
+    pub last_at_start: Index,
+    /// At the start, the database held everything that this node had ever applied.
+    pub is_whole: bool,
+}
+
+pub(crate) struct Consensus {
+    replica: Replica,
+    state: Arc<NodeState>,
+    now: Now,
+    effects: Effects,
+    clock: EntryClock,
+    log: LogBounds,
+    proposals: proposals::Proposals,
+    pending: pending::Pending,
+    reads: reads::Reads,
+    turns: write_lock::Turns,
+    commits: commits::Commits,
+    peers: peers::Peers,
+    snapshots: snapshots::Snapshots,
+    /// Waits for the end of a transfer of the leadership that was begun here.
+    transferring: Option<TransferDone>,
+    /// Keeps the order of what goes to the applier.
+    replay: replay::Replay,
+    /// The last entry that the applier got before it was committed (`node::early`).
+    early_to: Index,
+    skips: Skips,
+    caught_up: bool,
+    /// Until when the only voter waits at its start for the end of its log to be applied.
+    tail_until: Option<Instant>,
+    /// Sequence numbers of the last append that was asked for, and of the last that was reported
+    /// durable.
+    append_last: u64,
+    durable_last: u64,
+}
+
+impl Consensus {
+    /// With `retires_when_removed`, a removed node says that it is shut down.
+    pub fn new(
+        replica: Replica,
+        state: Arc<NodeState>,
+        clock: EntryClock,
+        log: LogBounds,
+        retires_when_removed: bool,
+    ) -> Consensus {
+        let started = state.facts.started.0;
+        Consensus {
+            replica,
+            state,
+            now: Now { at: started, wall_us: 0 },
+            effects: Effects::default(),
+            clock,
+            log,
+            proposals: Default::default(),
+            pending: Default::default(),
+            reads: Default::default(),
+            turns: Default::default(),
+            commits: Default::default(),
+            peers: peers::Peers::new(started, retires_when_removed),
+            snapshots: snapshots::Snapshots::new(started),
+            transferring: None,
+            replay: Default::default(),
+            early_to: Index(0),
+            skips: Skips::default(),
+            caught_up: false,
+            tail_until: None,
+            append_last: 0,
+            durable_last: 0,
+        }
+    }
+
+    /// Sets the entries that must not be applied, as the log and the last process tell.
+    pub fn set_skips(&mut self, skips: Skips) {
+        self.skips = skips;
+    }
+
+    /// Call it once, before the first round.
+    pub fn start(&mut self, now: Now) {
+        self.now = now;
+        self.replica.expect_ordered_appends();
+        self.replica.tick(0);
+        if self.state.copy.quarantine.is_on() {
+            self.state.copy.pins.cancel();
+            self.replica.distrust_state_machine();
+        }
+        self.follow_replica();
+    }
+
+    pub fn round(
+        &mut self,
+        now: Now,
+        inputs: impl Iterator<Item = RaftInput>,
+        links: &dyn Links,
+    ) -> Wait {
+        self.now = now;
+        // Inputs come before timeouts: after a pause of this node, the answers that keep it the
+        // leader are among them.
+        match mutant!("timeouts_before_the_inbox") {
+            false => self.replica.set_time(self.now_ms()),
+            true => self.replica.tick(self.now_ms()),
+        }
+        inputs.for_each(|input| self.take(input, links));
+        self.replica.tick(self.now_ms());
+        self.tell_applied();
+        self.expire_turns();
+        self.propose_held();
+        self.follow_replica();
+        self.grant_turn();
+        self.pending.expire(now.at, &mut self.effects);
+        self.poll_contacts(links);
+        self.wait()
+    }
+
+    /// What the driver must do. Call it after `start`, each round, and `stop`.
+    pub fn effects(&mut self) -> impl Iterator<Item = Effect> {
+        self.effects.drain()
+    }
+
+    /// Whether the applier has advanced since the last round.
+    pub fn has_news_of_applier(&self) -> bool {
+        self.state.applier.applied.get() > self.replica.applied_index()
+    }
+
+    /// Answers everybody who still waits.
+    pub fn stop(&mut self) {
+        let stopped = NodeError::Stopped;
+        // Others may have these entries, and will apply them.
+        self.pending.fail_all(&NodeError::LeadershipLost, &mut self.effects);
+        self.refuse_turns(&stopped);
+        self.commits.refuse_all(&stopped, &mut self.effects);
+        self.proposals.refuse_all(&stopped, &mut self.effects);
+        self.end_transfer(Err(AdminError::Unknown));
+        self.reads.refuse_all(&stopped, &mut self.effects);
+        self.replay.refuse(&stopped, &mut self.effects);
+    }
+
+    fn wait(&mut self) -> Wait {
+        let gathers_until = self.gathers_until();
+        let propose_at = self.proposals.due_at(gathers_until, self.now.at);
+        let left_ms = self.replica.next_deadline_ms().saturating_sub(self.now_ms());
+        let tick_at = self.now.at + Duration::from_millis(left_ms.max(1)).min(SLEEP_MAX);
+        let others =
+            [propose_at, self.tail_until, self.turns.due_at(), self.proposals.needs_lock_at()];
+        Wait {
+            until: others.into_iter().flatten().fold(tick_at, Instant::min),
+            for_applied: (!self.proposals.is_empty() && gathers_until.is_none())
+                || self.commits.waits_for_applied()
+                || self.tail_until.is_some()
+                || self.replay.waits_for_applied()
+                || self.replica.waits_for_applied(),
+            gathers: self.append_last > self.durable_last || propose_at.is_some(),
+        }
+    }
+
+    /// The applied index may be higher than the index handed over: a snapshot has just been
+    /// installed, and the replica does not know it yet.
+    fn tell_applied(&mut self) {
+        let applied = self.state.applier.applied.get().min(self.replica.handed_over());
+        self.replica.applied(applied);
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now.at.saturating_duration_since(self.state.facts.started.0).as_millis() as u64
+    }
+
+    fn take(&mut self, input: RaftInput, links: &dyn Links) {
+        match input {
+            RaftInput::Propose { payload, done } => self.hold(payload, done),
+            RaftInput::ReadIndex(done) => self.read_index(done),
+            RaftInput::TakeTurn(id, done) => self.ask_for_turn(id, done),
+            RaftInput::RenewTurn(id) => self.turns.renew(id, self.now.at),
+            RaftInput::EndTurn(id) => self.end_turn(id),
+            RaftInput::Validated(verdicts) => self.commits.take_verdicts(verdicts),
+            RaftInput::ChangeMembership { change, done } => self.change_membership(change, done),
+            RaftInput::Transfer { target, done } => self.transfer(target, done),
+            RaftInput::Message(envelope, address) => self.message(envelope, &address, links),
+            RaftInput::HeardOf { id, incarnation, address } => {
+                self.replica.heard_of(&id, incarnation, &address)
+            }
+            RaftInput::HearCommit { term, index } => self.replica.hear_commit(term, index),
+            RaftInput::LostContact(peer) => self.replica.lost_contact(&peer),
+            RaftInput::Snapshot { trailing, done } => {
+                self.send_applier(ApplierInput::Snapshot { trailing, done })
+            }
+            RaftInput::Durable { seq, last, log_bytes } => {
+                self.log.bytes = log_bytes;
+                self.durable_last = seq;
+                self.replica.durable(seq, last);
+            }
+            RaftInput::ReadLog { range, done } => {
+                self.effects.push(Effect::Log(WalInput::ReadForArchive(range, done)))
+            }
+            RaftInput::Entries(entries) => {
+                self.replay.took(entries, self.now.at, &mut self.effects)
+            }
+            RaftInput::PeerEntries { peer, entries } => self.replica.log_read(&peer, entries),
+            RaftInput::Purged { purged_to, log_bytes } => {
+                self.log.bytes = log_bytes;
+                self.log.purged_to = purged_to;
+                self.replica.purged(purged_to);
+            }
+            RaftInput::DatabaseDurable { durable, trailing } => {
+                self.database_durable(durable, trailing)
+            }
+            RaftInput::Applied => {}
+            RaftInput::CopyWanted(peer) => self.want_copy(peer),
+            RaftInput::CopyBegun { peer, last } => self.copy_begun(peer, last),
+            RaftInput::CopyEnded { peer, sent } => self.copy_ended(peer, sent),
+            RaftInput::CopyArrived(copy) => self.copy_arrived(*copy),
+            RaftInput::CopyInstalled(meta) => self.copy_installed(meta),
+            RaftInput::Distrust => self.replica.distrust_state_machine(),
+            RaftInput::TryAgain => self.skips.suspect(None),
+            RaftInput::Stop => unreachable!("the driver calls `stop`"),
+        }
+    }
+
+    /// Turns what the replica asks for into effects.
+    fn follow_replica(&mut self) {
+        self.settle_skips();
+        let mut asked = self.replica.take_effects();
+        self.state.raft.term.store(self.replica.term().0, Ordering::Release);
+        if let Some(append) = asked.append.take() {
+            self.append(append);
+        }
+        self.hand_over(asked.committed_in_log, std::mem::take(&mut asked.committed));
+        self.answer_reads(&asked);
+        self.serve_peers(&mut asked);
+        if let Some(change) = asked.role.take() {
+            self.role_changed(&change);
+        }
+        if let Some(target) = asked.transfer_failed.take() {
+            self.transfer_failed(&target);
+        }
+        self.check_caught_up();
+        self.replay.go_on(self.replica.applied_index(), &mut self.effects);
+        self.publish();
+    }
+
+    fn role_changed(&mut self, change: &RoleChange) {
+        let leads = change.role == RoleKind::Leader;
+        if leads {
+            let id = self.replica.id();
+            log::info!(target: "store", "this node (ID={id}, addr={}) is now Leader", self.address_of(id));
+            // At the start, a node that is alone lacks nothing; see `check_caught_up`.
+            let lacks_nothing = !self.caught_up && self.log.is_whole && self.is_sole_voter();
+            let term_start = self.replica.term_start().filter(|_| !lacks_nothing);
+            let leads_from = term_start.unwrap_or_default();
+            self.state.raft.leads_from.store(leads_from.0, Ordering::Release);
+        } else if self.state.raft.is_leader.load(Ordering::Acquire) {
+            // The next leader may still commit the entries. So wait a while for the outcome.
+            self.pending.give_until(self.now.at + OUTCOME_WAIT);
+        }
+        self.settle_transfer(change);
+        self.show_leader();
+        self.state.raft.is_leader.store(leads, Ordering::Release);
+    }
+
+    /// The address of a node; empty if it is not known.
+    fn address_of(&self, id: &NodeId) -> String {
+        self.replica.address_of(id).map_or_else(String::new, |address| address.to_string())
+    }
+
+    fn publish(&self) {
+        let replica = &self.replica;
+        let mut status = self.state.raft.status.lock();
+        status.state = if self.peers.is_retired() { "Shutdown" } else { role_name(replica.role()) };
+        status.term = replica.term().0;
+        let last = replica.last();
+        status.last_log_index = last.index.0;
+        status.last_log_term = last.term.0;
+        status.commit_index = replica.commit().0;
+        status.last_snapshot_index = self.log.database_durable.index.0;
+        status.last_snapshot_term = self.log.database_durable.term.0;
+        status.log_bytes = self.log.bytes;
+        if let Some((index, membership)) = replica.membership() {
+            let own = membership.get(replica.id());
+            let voters = membership.voters().count() as u64;
+            status.voter = own.is_some_and(|m| m.suffrage == Suffrage::Voter);
+            status.configuration_index = index.0;
+            status.num_peers = if status.voter { voters - 1 } else { 0 };
+        }
+    }
+}
+
+/// The words that clients of `/status` expect (spec: `store.raft.state`).
+fn role_name(role: RoleKind) -> &'static str {
+    match role {
+        RoleKind::Leader => "Leader",
+        RoleKind::Follower => "Follower",
+        RoleKind::PreCandidate | RoleKind::Candidate => "Candidate",
+    }
+}

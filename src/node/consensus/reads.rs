@@ -1,0 +1,60 @@
+//! Linearizable reads: the leader confirms with a quorum that it still leads, and names the index
+//! that the reader must have applied.
+
+use super::{Consensus, Effects};
+use crate::node::handle::{NodeError, ReadDone};
+use crate::sys::mutant::mutant;
+use raft::{Index, ReadError, ReadToken};
+use std::collections::VecDeque;
+
+#[derive(Default)]
+pub(super) struct Reads {
+    waiting: VecDeque<(ReadToken, ReadDone)>,
+    token_last: u64,
+}
+
+impl Reads {
+    /// Tokens come back nearly in order.
+    fn take(&mut self, token: ReadToken) -> ReadDone {
+        let at = self.waiting.iter().position(|(waiting, _)| *waiting == token);
+        at.and_then(|at| self.waiting.remove(at)).expect("the replica answers what was asked").1
+    }
+
+    pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
+        self.waiting.drain(..).for_each(|(_, done)| effects.answer(done, Err(error.clone())));
+    }
+}
+
+impl Consensus {
+    pub(super) fn read_index(&mut self, done: ReadDone) {
+        self.reads.token_last += 1;
+        let token = ReadToken(self.reads.token_last);
+        match self.replica.read_index(token) {
+            Ok(()) => self.reads.waiting.push_back((token, done)),
+            Err(ReadError::NotLeader { .. }) => {
+                self.effects.answer(done, Err(NodeError::NotLeader))
+            }
+            Err(ReadError::Busy) => self.effects.answer(done, Err(NodeError::EnqueueTimeout)),
+        }
+    }
+
+    pub(super) fn answer_reads(&mut self, asked: &raft::Effects) {
+        for (token, index) in &asked.readable {
+            let index = self.readable(*index);
+            self.effects.answer(self.reads.take(*token), Ok(index));
+        }
+        for token in &asked.failed_reads {
+            self.effects.answer(self.reads.take(*token), Err(NodeError::NotLeader));
+        }
+    }
+
+    /// What a read on any node must see, if the replica says `commit`. When a second voter is added
+    /// while early entries are synced, the replica waits for it, but the entries are applied and
+    /// acknowledged. They are safe, because that voter cannot lead without this one.
+    pub(super) fn readable(&self, commit: Index) -> Index {
+        match mutant!("read_index_without_early_entries") {
+            false => commit.max(self.state.applier.applied.get()),
+            true => commit,
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Snapshots for peers that need entries from before the start of the log, and the compaction that
+//! drops those entries.
+
+use super::{ArrivedCopy, Consensus, Effect};
+use crate::node::applier::ApplierInput;
+use crate::node::space::Level;
+use crate::node::wal_thread::{LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, WalInput};
+use raft::{Index, LogId, NodeId, SnapshotMeta};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Copies that this node sends at the same time. Each reads the whole database.
+const COPIES_USUAL: usize = 2;
+/// Copies over slow links must not hold up the others. So one more begins after each such time, up
+/// to `COPIES_MAX`.
+const EXTRA_COPY_INTERVAL: Duration = Duration::from_secs(2);
+const COPIES_MAX: usize = 16;
+/// Between two attempts to send a copy to the same peer.
+const COPY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// After a copy, the log is kept for the peer. But if the peer makes no progress for this time, the
+/// log is dropped.
+const COPIED_PATIENCE: Duration = Duration::from_secs(30);
+/// The log is also dropped if the peer has not caught up after this time: it is slower than the
+/// writes, and the log must not grow for ever.
+const COPIED_TIME_MAX: Duration = Duration::from_secs(600);
+
+pub(super) struct Snapshots {
+    /// Copies that are being sent, and the last entry in each. Its receiver needs the log after
+    /// that entry.
+    copies: BTreeMap<NodeId, Option<LogId>>,
+    /// Peers that wait for a copy, and the time from which they may get it.
+    copies_wanted: BTreeMap<NodeId, Instant>,
+    /// Peers that have taken over a copy and now need the log after it.
+    copied: BTreeMap<NodeId, Copied>,
+    /// Peers to which a copy could not be sent, and the time until which they wait.
+    resting: BTreeMap<NodeId, Instant>,
+    extra_copy_from: Instant,
+}
+
+impl Snapshots {
+    pub(super) fn new(now: Instant) -> Snapshots {
+        Snapshots {
+            copies: BTreeMap::new(),
+            copies_wanted: BTreeMap::new(),
+            copied: BTreeMap::new(),
+            resting: BTreeMap::new(),
+            extra_copy_from: now,
+        }
+    }
+
+    /// The peer gets closer to the end of the log, if only by a part of a large entry.
+    pub(super) fn note_progress(&mut self, peer: &NodeId, now: Instant) {
+        if let Some(copied) = self.copied.get_mut(peer) {
+            copied.seen = now;
+        }
+    }
+}
+
+/// A peer that has installed a snapshot.
+struct Copied {
+    matched: Index,
+    seen: Instant,
+    until: Instant,
+}
+
+impl Copied {
+    fn new(last: Index, now: Instant) -> Copied {
+        Copied { matched: last, seen: now, until: now + COPIED_TIME_MAX }
+    }
+
+    /// Whether the log after `self.matched` must be kept for this peer. The log from
+    /// `kept_anyway_from` on is kept in any case.
+    fn needs_log(&mut self, matched: Index, kept_anyway_from: Index, now: Instant) -> bool {
+        if matched > self.matched {
+            (self.matched, self.seen) = (matched, now);
+        }
+        self.matched < kept_anyway_from
+            && now.saturating_duration_since(self.seen) < COPIED_PATIENCE
+            && now < self.until
+    }
+}
+
+impl Consensus {
+    pub(super) fn want_copy(&mut self, peer: NodeId) {
+        if !self.snapshots.copies.contains_key(&peer) {
+            let from = self.snapshots.resting.remove(&peer).unwrap_or(self.now.at);
+            self.snapshots.copies_wanted.insert(peer, from);
+        }
+    }
+
+    pub(super) fn begin_copies(&mut self) {
+        let now = self.now.at;
+        while self.snapshots.copies.len() < COPIES_USUAL
+            || (self.snapshots.copies.len() < COPIES_MAX && now >= self.snapshots.extra_copy_from)
+        {
+            let next = self
+                .snapshots
+                .copies_wanted
+                .iter()
+                .filter(|(_, at)| **at <= now)
+                .min_by_key(|(_, at)| **at)
+                .map(|(peer, _)| peer.clone());
+            let Some(peer) = next else { return };
+            self.snapshots.copies_wanted.remove(&peer);
+            let address = self.address_of(&peer);
+            if !self.replica.is_leader() || address.is_empty() {
+                continue;
+            }
+            log::info!(target: "store", "sending a copy of the database to node {peer} at {address}");
+            self.snapshots.copies.insert(peer.clone(), None);
+            self.snapshots.extra_copy_from = now + EXTRA_COPY_INTERVAL;
+            self.effects.push(Effect::SendSnapshot { peer, address });
+        }
+    }
+
+    /// The receivers of copies need the log from this index on, while a copy is sent and until they
+    /// have caught up. If the next compaction dropped it, they would need another copy, and under a
+    /// steady load that would never end.
+    fn log_needed_from(&mut self) -> Option<Index> {
+        let now = self.now.at;
+        let log = &self.log;
+        let status = self.replica.status();
+        self.snapshots.copied.retain(|id, copied| {
+            let peer = status.peers.iter().find(|peer| peer.id == *id);
+            let kept_anyway_from =
+                Index(log.database_durable.index.0.saturating_sub(log.trailing_entries));
+            peer.is_some_and(|peer| copied.needs_log(peer.matched, kept_anyway_from, now))
+        });
+        let under_way = self.snapshots.copies.values().flatten().map(|last| last.index);
+        under_way.chain(self.snapshots.copied.values().map(|copied| copied.matched)).min()
+    }
+
+    pub(super) fn copy_begun(&mut self, peer: NodeId, last: LogId) {
+        self.snapshots.copies.insert(peer, Some(last));
+    }
+
+    pub(super) fn copy_ended(&mut self, peer: NodeId, sent: Result<LogId, String>) {
+        self.snapshots.copies.remove(&peer);
+        match sent {
+            Ok(last) => {
+                log::info!(target: "store", "node {peer} has taken over a copy of the database up to {last}");
+                self.replica.snapshot_sent(&peer, last);
+                self.snapshots.copied.insert(peer, Copied::new(last.index, self.now.at));
+                self.state.signals.verify_wanted.store(true, Ordering::Release);
+            }
+            Err(error) => {
+                log::warn!(target: "store", "a copy of the database did not get through to node {peer}: {error}");
+                self.replica.snapshot_failed(&peer);
+                // The replica asks again when it hears from the peer.
+                self.snapshots.resting.insert(peer, self.now.at + COPY_RETRY_INTERVAL);
+            }
+        }
+    }
+
+    /// A complete copy has arrived. The applier takes it over if the replica agrees.
+    pub(super) fn copy_arrived(&mut self, copy: ArrivedCopy) {
+        match self.replica.offer_snapshot(&copy.meta) {
+            Ok(()) => self.send_applier(ApplierInput::Install(Box::new(copy))),
+            Err(error) => {
+                let why = format!("the copy up to {} is of no use here: {error:?}", copy.meta.last);
+                self.effects.answer(copy.done, Err(why));
+            }
+        }
+    }
+
+    /// The applier has taken the copy over.
+    pub(super) fn copy_installed(&mut self, meta: SnapshotMeta) {
+        // Set it before the log is reset. Otherwise the entries that are only in the copy would
+        // seem to be lost.
+        self.log.database_durable = meta.last;
+        self.pending.pass(meta.last.index, &mut self.effects);
+        self.replica.snapshot_installed(meta);
+    }
+
+    /// Drops the log that neither the database nor a peer needs any more.
+    pub(super) fn database_durable(&mut self, durable: LogId, trailing: Option<u64>) {
+        self.log.database_durable = durable;
+        // The replica must know what is applied before the WAL thread drops it.
+        self.tell_applied();
+        // While this node is alone, no other node needs the tail of the log. A node that joins
+        // later gets the database.
+        let alone = self.replica.membership().is_none_or(|(_, m)| m.members().len() <= 1);
+        let keep = trailing.unwrap_or(if alone { 0 } else { self.log.trailing_entries });
+        let known = durable.index.min(self.replica.applied_index());
+        let needless = self.log_needed_from().unwrap_or(known).min(known);
+        let kept_from = Index(durable.index.0.saturating_sub(keep)).min(needless);
+        if needless > self.log.purged_to.index {
+            let archived = match self.state.archive_needs_from.load(Ordering::Acquire) {
+                0 => Index(u64::MAX),
+                from => Index(from - 1),
+            };
+            let bytes_kept = match self.state.space.level() {
+                Level::Ample => LOG_BYTES_KEPT,
+                _ => LOG_BYTES_KEPT_TIGHT,
+            };
+            let purge = WalInput::Purge { kept_from, needless, archived, bytes_kept };
+            self.effects.push(Effect::Log(purge));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_not_taken_from_under_a_peer_that_follows_a_copy() {
+        let now = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut copied = Copied::new(Index(1000), now);
+        assert!(
+            copied.needs_log(Index(0), Index(5000), now + second),
+            "it has acknowledged nothing yet"
+        );
+        assert_eq!(copied.matched, Index(1000));
+        assert!(copied.needs_log(Index(2000), Index(6000), now + 20 * second));
+        assert!(
+            copied.needs_log(Index(2000), Index(6000), now + 45 * second),
+            "it moved 25 seconds ago"
+        );
+        assert!(!copied.needs_log(Index(2000), Index(6000), now + 51 * second), "it is gone");
+        let mut copied = Copied::new(Index(1000), now);
+        assert!(!copied.needs_log(Index(6000), Index(6000), now + second), "it has caught up");
+        let mut copied = Copied::new(Index(1000), now);
+        let falls_back = (1..700).find(|s| {
+            !copied.needs_log(Index(1000 + s), Index(5000 + 10 * s), now + *s as u32 * second)
+        });
+        assert_eq!(falls_back, Some(COPIED_TIME_MAX.as_secs()), "the log does not grow for ever");
+    }
+}
