@@ -8,7 +8,8 @@ use super::Error;
 use crate::auth::Operation;
 use crate::command::{Action, Command, Step};
 use crate::db::session::kind;
-use crate::net::call::{Call, CallFailure, FailureKind, WriteCall};
+use crate::net::CallError;
+use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
 
 /// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
 /// each other with it (copies and hashes of the database), or because everybody may know the answer
@@ -106,6 +107,17 @@ pub(super) fn failed(failure: CallFailure, operation: Operation) -> Error {
         FailureKind::Refused | FailureKind::Unknown | FailureKind::NotReady => {
             Error::Request(failure.text)
         }
+    }
+}
+
+/// The error of a client for whom the leader was asked to do `operation`, when the answer is not
+/// the one that was hoped for.
+pub(super) fn error_of(answer: Result<CallAnswer, CallError>, operation: Operation) -> Error {
+    match answer {
+        Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,
+        Ok(CallAnswer::Failed(failure)) => failed(failure, operation),
+        Ok(_) => Error::Request("the leader gave an answer to another question".into()),
+        Err(error) => Error::Request(error.into_text()),
     }
 }
 

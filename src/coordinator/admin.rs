@@ -1,6 +1,7 @@
 //! What operators ask for: a snapshot, another leader, the removal of a node.
 
-use super::leader::{Place, error_of};
+use super::access::error_of;
+use super::leader::Place;
 use super::{Coordinator, Done, Error};
 use crate::auth::{Credentials, Operation};
 use crate::net::CallError;

@@ -5,7 +5,8 @@
 //! makes it from its own copy, however old that is.
 
 use super::leader::Place;
-use super::{Coordinator, Done, Error, Level, ReadOptions, ReadPurpose, ServeReads, read};
+use super::machine::read::check_ready;
+use super::{Coordinator, Done, Error, Level, ReadOptions, ReadPurpose, ServeReads};
 use crate::auth::{Credentials, Operation};
 use crate::db::LogicalHash;
 use crate::db::backup::BackupOptions;
@@ -77,8 +78,8 @@ impl ServeBackups for Coordinator {
         let Some((place, done)) = self.place_for_client(redirect.then_some(timeout), done) else {
             return;
         };
-        if let Place::Leader(leader) = place {
-            let (net, address) = (leader.net.clone(), leader.address);
+        if let (Place::Leader(leader), Some(net)) = (place, self.net()) {
+            let (net, address) = (net.clone(), leader.address);
             return done(Ok(Box::new(move || fetch(&net, &address, &wish, caller, timeout))));
         }
         // A node that does not lead any more lacks what another leader has acknowledged since.
@@ -148,7 +149,7 @@ impl Coordinator {
         if !node.is_leader() {
             return Err(Error::NotLeader);
         }
-        read::check_ready(node)?;
+        check_ready(node.state())?;
         let (confirmed_tx, confirmed_rx) = crossbeam_channel::bounded(1);
         node.apply_committed(Box::new(move |index| drop(confirmed_tx.send(index))));
         match confirmed_rx.recv_timeout(APPLY_TIME_MAX) {

@@ -5,7 +5,8 @@
 //! that it knows. Before anything else, this node checks whether the clients in whose name the call
 //! is made may do it.
 
-use super::{Coordinator, Error, ReportStatus, access, read};
+use super::machine::read::check_ready;
+use super::{Coordinator, Error, ReportStatus, access};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Level, codec};
 use crate::db::extensions;
@@ -227,7 +228,7 @@ impl Coordinator {
             Ok(node) => node,
             Err(answer) => return reply.send(*answer),
         };
-        if let Err(error) = read::check_ready(node) {
+        if let Err(error) = check_ready(node.state()) {
             return reply.send(not_ready(&error.to_string()));
         }
         let coordinator = self.shared_self();

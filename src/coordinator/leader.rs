@@ -4,22 +4,34 @@
 //!
 //! Answers of other nodes arrive on the network's threads.
 
+use super::machine::{Destination, ElectionWait};
 use super::timer::TimerKey;
-use super::{Coordinator, Done, Error, ReportStatus, access};
-use crate::auth::Operation;
+use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::call::{Call, CallAnswer, CallWithCredentials};
 use crate::net::{CallError, NetHandle};
 use crate::node::NodeHandle;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// While an answer is awaited, this node looks so often whether the leader still leads. The time is
 /// a small part of an election, because it is added to every request that waits.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Called exactly once with the answer of another node, or with the reason why there is none.
-pub(super) type Answered = Box<dyn FnOnce(Result<CallAnswer, CallError>) + Send>;
+pub(crate) type Answered = Box<dyn FnOnce(Result<CallAnswer, CallError>) + Send>;
+
+/// Calls to other nodes: the transport, or the simulator's network.
+pub(crate) trait Calls: Send + Sync {
+    /// See [`NetHandle::call`].
+    fn call(&self, address: &str, call: CallWithCredentials, timeout: Duration, done: Answered);
+}
+
+impl Calls for NetHandle {
+    fn call(&self, address: &str, call: CallWithCredentials, timeout: Duration, done: Answered) {
+        NetHandle::call(self, address, call, timeout, done);
+    }
+}
 
 /// Who serves a request that needs the leader.
 pub(super) enum Place<'a> {
@@ -29,10 +41,19 @@ pub(super) enum Place<'a> {
     Leader(Leader<'a>),
 }
 
+impl Place<'_> {
+    pub(super) fn destination(&self) -> Destination {
+        match self {
+            Place::Here(_) => Destination::Here,
+            Place::Leader(_) => Destination::Leader,
+        }
+    }
+}
+
 /// The node that leads, as far as this one knows.
 pub(super) struct Leader<'a> {
     pub(super) address: String,
-    pub(super) net: &'a NetHandle,
+    calls: &'a dyn Calls,
     coordinator: &'a Coordinator,
 }
 
@@ -49,18 +70,16 @@ impl Coordinator {
         if node.is_leader() {
             return Ok(Place::Here(node));
         }
-        match (self.leader(), self.net()) {
-            (Some((_, address)), Some(net)) => {
-                Ok(Place::Leader(Leader { address, net, coordinator: self }))
+        match (self.leader(), self.calls.get()) {
+            (Some((_, address)), Some(calls)) => {
+                Ok(Place::Leader(Leader { address, calls: &**calls, coordinator: self }))
             }
             _ => Err(Error::LeaderNotFound),
         }
     }
 
-    /// Whether a request that has lost its leader shall look for the next one again. `lost_at`
-    /// belongs to the request: since when it knows none.
-    pub(super) fn awaits_leader(&self, lost_at: &mut Option<Instant>) -> bool {
-        lost_at.get_or_insert_with(Instant::now).elapsed() < self.settings.election_wait
+    pub(super) fn election_wait(&self) -> ElectionWait {
+        ElectionWait::new(self.settings.election_wait)
     }
 
     /// As [`Coordinator::place`], for a client. `redirect` is set when the client wants to go to
@@ -90,7 +109,7 @@ impl Leader<'_> {
         timeout: Duration,
         answered: Answered,
     ) {
-        self.net.call(&self.address, call, timeout, answered);
+        self.calls.call(&self.address, call.into(), timeout, answered);
     }
 
     /// Asks the leader, and stops waiting as soon as this node knows another leader: `answered`
@@ -125,7 +144,7 @@ impl Leader<'_> {
     }
 
     /// Asks the leader for the URL of its API, and sends the client there.
-    fn redirect<T: 'static>(&self, timeout: Duration, done: Done<T>) {
+    pub(super) fn redirect<T: 'static>(&self, timeout: Duration, done: Done<T>) {
         let answered = Box::new(move |answer| {
             done(Err(match answer {
                 Ok(CallAnswer::Meta(meta)) if !meta.api_url.is_empty() => {
@@ -167,16 +186,5 @@ fn look_later(coordinator: Arc<Coordinator>, waiting: Arc<Mutex<Waiting>>, addre
             drop(state);
             timer.cancel(key);
         }
-    }
-}
-
-/// The error of a client for whom the leader was asked to do `operation`, when the answer is not
-/// the one that was hoped for.
-pub(super) fn error_of(answer: Result<CallAnswer, CallError>, operation: Operation) -> Error {
-    match answer {
-        Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,
-        Ok(CallAnswer::Failed(failure)) => access::failed(failure, operation),
-        Ok(_) => Error::Request("the leader gave an answer to another question".into()),
-        Err(error) => Error::Request(error.into_text()),
     }
 }

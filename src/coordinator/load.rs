@@ -3,7 +3,8 @@
 //! applied once, even when the leader changes meanwhile.
 
 use super::leader::Place;
-use super::{Coordinator, Done, Error, Written, read};
+use super::machine::read::check_ready;
+use super::{Coordinator, Done, Error, Written};
 use crate::auth::Callers;
 use crate::command::{Action, Extensions, LoadChunk, LoadCommit};
 use crate::db::extensions;
@@ -175,6 +176,6 @@ impl Coordinator {
 fn may_lead_a_load(node: &NodeHandle) -> Result<(), Error> {
     match node.is_quarantined() {
         true => Err(Error::Quarantined),
-        false => read::check_ready(node),
+        false => check_ready(node.state()),
     }
 }

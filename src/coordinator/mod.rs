@@ -1,8 +1,9 @@
 //! The service layer between the fronts (HTTP, queued writes, other nodes) and the node. The fronts
 //! ask here; only this module and `cluster` ask the node.
 //!
-//! Reading order: [`leader`](self) (who serves a request), `write`, `submit`, `read`, then one file
-//! for each other kind of request. `inbound` answers other nodes.
+//! Reading order: [`leader`](self) (who serves a request), `machine` (the decisions about writes
+//! and reads), their drivers `write`, `submit` and `read`, then one file for each other kind of
+//! request. `inbound` answers other nodes.
 //!
 //! A call that waits for the log or for another node takes a continuation and returns at once. The
 //! continuation runs on the thread that has the answer. It must not block and must not do real
@@ -19,6 +20,7 @@ mod leader;
 mod leaderless;
 mod links;
 pub mod load;
+mod machine;
 pub mod options;
 mod outside;
 pub mod peers;
@@ -46,6 +48,7 @@ pub use backup::{
     BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
 };
 pub use error::Error;
+pub(crate) use leader::Calls;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
 pub use options::{Level, ReadOptions, ReadPurpose};
 pub use peers::ReportNodes;
@@ -149,6 +152,7 @@ pub struct Coordinator {
     /// The node while it gets the data with which its cluster begins. It serves nobody yet.
     preparing: OnceLock<NodeHandle>,
     net: OnceLock<NetHandle>,
+    calls: OnceLock<Box<dyn Calls>>,
     verifier: OnceLock<VerifierHandle>,
     membership: OnceLock<Arc<dyn Membership>>,
     relay: OnceLock<relay::RelayReceiver>,
@@ -172,6 +176,7 @@ impl Coordinator {
             term: OnceLock::new(),
             preparing: OnceLock::new(),
             net: OnceLock::new(),
+            calls: OnceLock::new(),
             verifier: OnceLock::new(),
             membership: OnceLock::new(),
             relay: OnceLock::new(),
@@ -183,7 +188,13 @@ impl Coordinator {
 
     /// From now on other nodes can be asked.
     pub fn attach_net(&self, net: NetHandle) {
-        assert!(self.net.set(net).is_ok(), "a network is attached once");
+        let _ = self.net.set(net.clone());
+        self.attach_calls(Box::new(net));
+    }
+
+    /// The part of the network that writes and reads need.
+    pub(crate) fn attach_calls(&self, calls: Box<dyn Calls>) {
+        assert!(self.calls.set(calls).is_ok(), "a network is attached once");
     }
 
     /// From now on the divergence check can be made.

@@ -167,7 +167,7 @@ impl Coordinator {
             vars::cluster::NUM_GET_NODE_API_REQ_LOCAL.add(1);
             return done(answered(&member, leads, self.meta(), started.elapsed()));
         }
-        let Some(net) = self.net() else {
+        let Some(calls) = self.calls.get() else {
             return done(unanswered(&member, "the network is not open yet".to_owned()));
         };
         let Ok(own_cluster) = self.node().map(|node| node.state().facts.cluster) else {
@@ -193,7 +193,7 @@ impl Coordinator {
                 Err(error) => unanswered(&member, CallError::into_text(error)),
             });
         });
-        net.call(&address, Call::Meta, timeout, told);
+        calls.call(&address, Call::Meta.into(), timeout, told);
     }
 }
 

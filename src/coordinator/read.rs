@@ -1,26 +1,26 @@
 //! Reads: first the permission to read, which depends on the level, then the read itself. A node
 //! always reads its own copy.
 //!
-//! A node that does not lead asks the leader for one number: the index that its copy must have
-//! applied, so that the read keeps the promise of the level. Results never travel between nodes.
+//! `machine::read` decides what a read waits for. Results never travel between nodes.
 
-use super::leader::{Place, error_of};
+use super::leader::{Leader, Place};
+use super::machine::read::{Read, Step, check_fresh, leader_level};
 use super::timer::TimerKey;
-use super::{Coordinator, Done, Error, Level, ReadOptions, ReportStatus, access};
+use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose};
+use crate::auth::Callers;
 use crate::command::{Action, Request, ResultSink};
 use crate::db::ReadError;
-use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer, CallWithCredentials, FailureKind, ReadLevel};
+use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
+use crate::node::NodeHandle;
 use crate::node::applied::WaitKey;
-use crate::node::{NodeError, NodeHandle};
+use crate::node::state::NodeState;
+use crate::sys::clock;
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Between two questions to the leader.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest wait of a read with `min_index`, whatever `timeout` says. The request keeps its memory
 /// meanwhile, and the index may never come.
 const MIN_INDEX_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -82,28 +82,23 @@ impl ServeReads for Coordinator {
         if node.is_quarantined() {
             return done(Err(Error::Quarantined));
         }
-        let level = match options.level {
-            Level::Auto if node.state().raft.status.lock().voter => ReadLevel::Weak,
-            Level::None | Level::Auto => {
-                if let Some(net) = self.net() {
-                    net.note_freshness(options.freshness);
-                }
-                return done(check_fresh(node, options).map(|()| ReadPermit::default()));
+        let now = clock::now();
+        let Some(level) = leader_level(options.level, node.state()) else {
+            if let Some(net) = self.net() {
+                net.note_freshness(options.freshness);
             }
-            Level::Weak => ReadLevel::Weak,
-            Level::Linearizable => ReadLevel::Linearizable,
-            Level::Strong => ReadLevel::Strong,
+            return done(check_fresh(now, node.state(), options).map(|()| ReadPermit::default()));
         };
-        let redirect = options.redirect.then_some(options.timeout);
-        let Some((place, done)) = self.place_for_client(redirect, done) else { return };
-        match (place, level) {
-            (Place::Leader(_), level) => self.ask_leader(level, options, done),
-            (Place::Here(node), ReadLevel::Strong) => permit_strong(node, done),
-            (Place::Here(node), level) => match check_ready(node) {
-                Err(error) => done(Err(error)),
-                Ok(()) if level == ReadLevel::Weak => self.permit_weak(node, options, done),
-                Ok(()) => self.permit_linearizable(node, options, done),
-            },
+        let mut read = Read::new(now, level, options, self.election_wait());
+        // Most reads end here, and need no memory of their own.
+        match self.route(&mut read, now) {
+            (Step::Finish(permit), _) => done(permit),
+            (step, leader) => {
+                let (callers, purpose) = (options.callers.clone(), options.purpose);
+                let coordinator = self.shared_self();
+                Box::new(Reading { coordinator, read, callers, purpose, done })
+                    .carry_out(step, leader);
+            }
         }
     }
 
@@ -126,7 +121,7 @@ impl Coordinator {
             true => self.settings.read_timeout,
             false => options.db_timeout.min(self.settings.read_timeout),
         };
-        Instant::now() + limit
+        clock::now() + limit
     }
 
     /// With `min_index`, a read of any level also waits until this node has applied so much. The
@@ -223,58 +218,16 @@ impl Coordinator {
         }
     }
 
-    fn ask_leader(&self, level: ReadLevel, options: &ReadOptions, done: PermitDone) {
-        let deadline = Instant::now() + options.timeout;
-        let coordinator = self.shared_self();
-        // Only these options still matter after the leader's answer. `done` takes care of
-        // `min_index`.
-        let options = ReadOptions {
-            linearizable_timeout: options.linearizable_timeout,
-            callers: options.callers.clone(),
-            purpose: options.purpose,
-            ..ReadOptions::default()
-        };
-        Question { coordinator, level, deadline, options, attempts: 0, lost_at: None, done }.ask();
+    /// The next step of a read that must know who leads, and the leader if that is another node.
+    fn route(&self, read: &mut Read, now: Instant) -> (Step, Option<Leader<'_>>) {
+        let place = self.place();
+        let destination = place.as_ref().map(Place::destination).map_err(Error::clone);
+        let step = read.routed(now, destination, self.reading_node().state());
+        (step, if let Ok(Place::Leader(leader)) = place { Some(leader) } else { None })
     }
 
-    /// A new leader may not have applied yet what the one before it has acknowledged.
-    fn permit_weak(&self, node: &NodeHandle, options: &ReadOptions, done: PermitDone) {
-        let leads_from = node.leads_from();
-        if node.applied() >= leads_from {
-            return done(Ok(ReadPermit::default()));
-        }
-        let (timeout, deadline) = (options.timeout, Instant::now() + options.timeout);
-        let (coordinator, options) = (self.shared_self(), options.clone());
-        let applied = Box::new(move |applied| match applied {
-            Ok(()) => {
-                // Another node may lead by now. `done` takes care of `min_index`.
-                let timeout = deadline.saturating_duration_since(Instant::now());
-                coordinator.permit_read(&ReadOptions { timeout, min_index: 0, ..options }, done);
-            }
-            Err(error) => done(Err(error)),
-        });
-        self.when_applied(leads_from, timeout, applied);
-    }
-
-    /// Asks a majority whether this node still leads.
-    fn permit_linearizable(&self, node: &NodeHandle, options: &ReadOptions, done: PermitDone) {
-        let (coordinator, options) = (self.shared_self(), options.clone());
-        node.read_index(Box::new(move |index| match index {
-            Ok(index) => {
-                let done = Box::new(move |applied: Result<(), Error>| {
-                    done(applied.map(|()| ReadPermit::default()));
-                });
-                coordinator.when_applied(index, options.linearizable_timeout, done);
-            }
-            Err(NodeError::NotLeader) if coordinator.leader().is_none() => {
-                done(Err(Error::LeaderNotFound))
-            }
-            // Another node leads now, and can be asked.
-            Err(NodeError::NotLeader) if !options.redirect => {
-                coordinator.ask_leader(ReadLevel::Linearizable, &options, done);
-            }
-            Err(error) => done(Err(error.into())),
-        }));
+    fn reading_node(&self) -> &NodeHandle {
+        self.node.get().expect("a read begins only when the store is open")
     }
 }
 
@@ -285,133 +238,57 @@ struct Wait {
     key: Option<WaitKey>,
 }
 
-/// A read that waits for the leader's answer. The leader may be asked any number of times.
-struct Question {
+/// Drives a [`Read`] that has to wait.
+struct Reading {
     coordinator: Arc<Coordinator>,
-    level: ReadLevel,
-    deadline: Instant,
-    /// How long this node may take to apply the index (`linearizable_timeout`), who reads, and what
-    /// for.
-    options: ReadOptions,
-    attempts: u32,
-    /// Since when no leader is known.
-    lost_at: Option<Instant>,
+    read: Read,
+    callers: Callers,
+    purpose: ReadPurpose,
     done: PermitDone,
 }
 
-impl Question {
-    fn ask(mut self) {
-        self.attempts += 1;
+impl Reading {
+    fn route(mut self: Box<Self>) {
         let coordinator = Arc::clone(&self.coordinator);
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        let leader = match coordinator.place() {
-            Ok(Place::Leader(leader)) => leader,
-            Ok(Place::Here(_)) => return self.permit_here(left),
-            // An election is under way. The first attempt does not wait for it.
-            Err(error) if self.attempts == 1 => return (self.done)(Err(error)),
-            Err(error) if coordinator.awaits_leader(&mut self.lost_at) => return self.later(error),
-            Err(error) => return self.fail(error),
-        };
-        self.lost_at = None;
-        let call = Call::ReadIndex { level: self.level, purpose: self.options.purpose };
-        let call = call.in_name_of(self.options.callers.clone());
-        if self.attempts == 1 {
-            access::count_remote(self.options.purpose.into(), false);
-        }
-        let address = leader.address.clone();
-        let answered = Box::new(move |answer| self.answered(answer, address));
-        leader.call_while_it_leads(call, left, answered);
+        let (step, leader) = coordinator.route(&mut self.read, clock::now());
+        self.carry_out(step, leader);
     }
 
-    /// This node was elected meanwhile.
-    fn permit_here(self, timeout: Duration) {
-        let level = match self.level {
-            ReadLevel::Weak => Level::Weak,
-            ReadLevel::Linearizable => Level::Linearizable,
-            ReadLevel::Strong => Level::Strong,
-        };
-        let options = ReadOptions { level, timeout, ..self.options };
-        self.coordinator.permit_read(&options, self.done);
+    /// Gives the read an event.
+    fn take(mut self: Box<Self>, event: impl FnOnce(&mut Read, &NodeState) -> Step) {
+        let step = event(&mut self.read, self.coordinator.reading_node().state());
+        self.carry_out(step, None);
     }
 
-    fn answered(self, answer: Result<CallAnswer, CallError>, leader: String) {
-        match answer {
-            Ok(CallAnswer::Readable { term, index, logged }) => {
-                if let Ok(node) = self.coordinator.node() {
-                    node.hear_commit(term, index);
-                }
-                let permit = ReadPermit { raft_index: logged, served_by: Some(leader) };
-                let done = self.done;
-                let applied =
-                    Box::new(move |applied: Result<(), Error>| done(applied.map(|()| permit)));
-                self.coordinator.when_applied(index, self.options.linearizable_timeout, applied);
+    fn carry_out(self: Box<Self>, step: Step, leader: Option<Leader<'_>>) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let node = coordinator.reading_node();
+        let leader = || leader.expect("only a read that was routed to the leader goes there");
+        match step {
+            Step::Route => self.route(),
+            Step::RouteAt(at) => drop(coordinator.timer().at(at, || self.route())),
+            Step::Redirect { timeout } => leader().redirect(timeout, self.done),
+            Step::Confirm => node.read_index(Box::new(|index| {
+                self.take(|read, node| read.confirmed(clock::now(), index, node));
+            })),
+            Step::Barrier => permit_strong(node, self.done),
+            Step::Ask { level, timeout } => {
+                let (leader, call) = (leader(), Call::ReadIndex { level, purpose: self.purpose });
+                let (address, call) =
+                    (leader.address.clone(), call.in_name_of(self.callers.clone()));
+                let answered = Box::new(|answer| {
+                    self.take(|read, _| read.answered(clock::now(), answer, address));
+                });
+                leader.call_while_it_leads(call, timeout, answered);
             }
-            Ok(CallAnswer::NotLeader { .. }) => self.later(Error::NotLeader),
-            Ok(CallAnswer::Failed(failure)) => match failure.kind {
-                FailureKind::Refused | FailureKind::Unauthorized | FailureKind::NoSpace => {
-                    (self.done)(Err(access::failed(failure, self.options.purpose.into())));
-                }
-                FailureKind::Unknown | FailureKind::NotReady => {
-                    self.later(Error::Request(failure.text))
-                }
-            },
-            Ok(answer) => (self.done)(Err(error_of(Ok(answer), self.options.purpose.into()))),
-            Err(error) => self.later(Error::Request(error.into_text())),
+            Step::Await { index, term, timeout } => {
+                term.inspect(|term| node.hear_commit(*term, index));
+                let applied = Box::new(|applied| self.take(|read, _| read.applied(applied)));
+                coordinator.when_applied(index, timeout, applied);
+            }
+            Step::Finish(permit) => (self.done)(permit),
         }
     }
-
-    /// Asks again soon. If no time is left, fails with `why`.
-    fn later(self, why: Error) {
-        if Instant::now() + RETRY_INTERVAL >= self.deadline {
-            return self.fail(why);
-        }
-        let timer = self.coordinator.timer().clone();
-        timer.after(RETRY_INTERVAL, move || self.ask());
-    }
-
-    fn fail(self, why: Error) {
-        access::count_remote(self.options.purpose.into(), true);
-        (self.done)(Err(why));
-    }
-}
-
-/// After a start, the log that was there must be applied first: reads would show the past before
-/// that.
-///
-/// # Errors
-/// `Error::StoreNotReady`: it is not applied yet.
-pub(super) fn check_ready(node: &NodeHandle) -> Result<(), Error> {
-    match node.state().applier.caught_up.load(Ordering::Acquire) {
-        true => Ok(()),
-        false => Err(Error::StoreNotReady),
-    }
-}
-
-/// A read of level none may set a limit to the age of the copy.
-fn check_fresh(node: &NodeHandle, options: &ReadOptions) -> Result<(), Error> {
-    if node.state().added().is_set_back.load(Ordering::Relaxed) {
-        check_ready(node)?;
-    }
-    if options.freshness.is_zero() || node.is_leader() {
-        return Ok(());
-    }
-    let state = node.state();
-    let heard_ago = match state.raft.leader_heard_ms.load(Ordering::Relaxed) {
-        0 => Duration::MAX,
-        heard_ms => state.facts.started.elapsed().saturating_sub(Duration::from_millis(heard_ms)),
-    };
-    if heard_ago > options.freshness {
-        return Err(Error::StaleRead);
-    }
-    if !options.freshness_strict {
-        return Ok(());
-    }
-    let applied = node.applied().0;
-    let is_behind = applied > 0 && applied < state.raft.status.lock().last_log_index;
-    let lag_us = state.applier.applied_time_us.load(Ordering::Relaxed)
-        - state.applier.last_entry_time_us.load(Ordering::Relaxed);
-    let lag = Duration::from_micros(u64::try_from(lag_us).unwrap_or(0));
-    if is_behind && lag > options.freshness { Err(Error::StaleRead) } else { Ok(()) }
 }
 
 fn permit_strong(node: &NodeHandle, done: PermitDone) {

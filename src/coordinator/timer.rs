@@ -4,6 +4,7 @@
 //! Adding a job never blocks, because the raft thread does it too: the lock on the jobs is held
 //! only for moments.
 
+use crate::sys::clock;
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::io;
@@ -30,6 +31,16 @@ struct State {
     /// When the thread wakes up by itself. `None`: it is awake.
     wakes_at: Option<Instant>,
     is_closed: bool,
+}
+
+impl State {
+    fn due_at(&self) -> Option<Instant> {
+        self.jobs.first_key_value().map(|(first, _)| first.when)
+    }
+
+    fn take_due(&mut self, now: Instant) -> Option<Job> {
+        self.jobs.first_entry().filter(|first| first.key().when <= now).map(|first| first.remove())
+    }
 }
 
 #[derive(Default)]
@@ -99,7 +110,7 @@ impl TimerHandle {
 
     /// Runs `job` after `wait`, as [`TimerHandle::at`] does.
     pub fn after(&self, wait: Duration, job: impl FnOnce() + Send + 'static) -> TimerKey {
-        self.at(Instant::now() + wait, job)
+        self.at(clock::now() + wait, job)
     }
 
     /// Cancels a job, unless it runs already or has run.
@@ -110,16 +121,34 @@ impl TimerHandle {
     }
 }
 
+/// A timer without a thread, whose jobs the simulator runs.
+#[cfg(test)]
+impl TimerHandle {
+    pub(crate) fn manual() -> TimerHandle {
+        TimerHandle { shared: Arc::default() }
+    }
+
+    pub(crate) fn due_at(&self) -> Option<Instant> {
+        self.shared.state.lock().due_at()
+    }
+
+    pub(crate) fn take_due(&self, now: Instant) -> Option<Job> {
+        self.shared.state.lock().take_due(now)
+    }
+
+    /// Drops all jobs, also later ones.
+    pub(crate) fn close(&self) {
+        let closed = State { is_closed: true, ..State::default() };
+        let before = std::mem::replace(&mut *self.shared.state.lock(), closed);
+        drop(before);
+    }
+}
+
 fn run(shared: &Shared) {
     let mut state = shared.state.lock();
     loop {
         let now = Instant::now();
-        let due = state
-            .jobs
-            .first_entry()
-            .filter(|first| first.key().when <= now)
-            .map(|first| first.remove());
-        if let Some(job) = due {
+        if let Some(job) = state.take_due(now) {
             drop(state);
             job();
             state = shared.state.lock();
@@ -128,10 +157,7 @@ fn run(shared: &Shared) {
         if state.is_closed {
             break;
         }
-        let wakes_at = state
-            .jobs
-            .first_key_value()
-            .map_or(now + SLEEP_MAX, |(first, _)| first.when.min(now + SLEEP_MAX));
+        let wakes_at = state.due_at().map_or(now + SLEEP_MAX, |at| at.min(now + SLEEP_MAX));
         state.wakes_at = Some(wakes_at);
         shared.bell.wait_until(&mut state, wakes_at);
         state.wakes_at = None;

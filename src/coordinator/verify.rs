@@ -1,6 +1,7 @@
 //! The divergence check on demand. The leader makes it, whichever node is asked.
 
-use super::leader::{Place, error_of};
+use super::access::error_of;
+use super::leader::Place;
 use super::{Coordinator, Done, Error};
 use crate::auth::{Credentials, Operation};
 use crate::net::call::{Call, CallAnswer};

@@ -2,16 +2,14 @@
 //! the leader that this node asks.
 
 use super::leader::Place;
-use super::submit::{Submission, lock_wait_max};
+use super::machine::write::{lock_wait_max, written};
+use super::submit::{Submission, random_id};
 use super::{Coordinator, Done, Error, ReadOptions, Session, temporary};
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
-use crate::command::{
-    Action, Level, Outcome, Repeat, Request, RequestId, SessionState, StatementResult,
-};
+use crate::command::{Action, Level, Request, RequestId, SessionState, StatementResult};
 use crate::node::handle::{AppliedEntry, ApplyDone};
-use crate::sys::random;
-use raft::{Index, LogId};
+use raft::Index;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -170,16 +168,11 @@ impl Coordinator {
                 Ok(id) => id,
                 Err(error) => return done(Err(Error::Request(error.to_string()))),
             },
-            None => {
-                let random = match random::bytes() {
-                    Ok(random) => random,
-                    Err(error) => {
-                        return done(Err(Error::Request(format!("no random numbers: {error}"))));
-                    }
-                };
+            None => match random_id() {
                 // The id is new, so no entry up to the applied one can carry it.
-                RequestId::from_server(random, node.applied(), &action)
-            }
+                Ok(random) => RequestId::from_server(random, node.applied(), &action),
+                Err(error) => return done(Err(error)),
+            },
         };
         Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt();
     }
@@ -194,22 +187,6 @@ fn answer(done: WriteDone) -> ApplyDone {
                 .and_then(|AppliedEntry { id, outcome }| written(id, outcome)),
         );
     })
-}
-
-/// What the client is told about the entry `id`, which is applied.
-///
-/// # Errors
-/// The write failed as a whole.
-pub(super) fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
-    match (outcome.request_error, outcome.repeat) {
-        (Some(why), Repeat::Expired) => Err(Error::OutcomeUnknown { why, key: None }),
-        (Some(text), _) => Err(Error::Request(text)),
-        (None, repeat) => {
-            // A repeat changed nothing. The write that it repeats has its own place in the log.
-            let at = if let Repeat::Of(first) = repeat { first } else { id };
-            Ok(Written { results: outcome.results, raft_index: at.index, served_by: None })
-        }
-    }
 }
 
 /// The limit that goes into the log entry: the client's, but never more than the server's. 0: there

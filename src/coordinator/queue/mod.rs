@@ -13,7 +13,7 @@ mod thread;
 
 use crate::auth::Credentials;
 use crate::command::{Parameter, Statement, Value};
-use crate::coordinator::submit::lock_wait_max;
+use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::CROWDED_WAIT_MAX;
 use crate::node::spawn::spawn_critical;

@@ -12,17 +12,16 @@ use crate::command::{
     self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId, SqlError,
     StatementResult, Step, StepResult, StepRows,
 };
-use crate::coordinator::submit::lock_wait_max;
+use crate::coordinator::machine::write::lock_wait_max;
+use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
 use crate::coordinator::{Coordinator, Error, Level, ReadOptions, ServeReads, Written, access};
 use crate::db::session::kind::{Control, Kind, Mode};
 use crate::db::session::statement::no_transaction;
 use crate::node::NodeHandle;
+use crate::sys::clock;
 use crate::telemetry::metrics::Ending;
 use raft::Index;
-use std::time::{Duration, Instant};
-
-/// Between two looks for a leader.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+use std::time::Instant;
 
 /// See the module.
 pub struct Job {
@@ -43,8 +42,7 @@ pub struct Job {
     /// No step before this one begins a log entry.
     unlogged_until: usize,
     need: Need,
-    /// Since when no leader is found.
-    lost_at: Option<Instant>,
+    election: ElectionWait,
     began: Instant,
 }
 
@@ -120,6 +118,7 @@ impl Job {
         options: ReadOptions,
     ) -> Box<Job> {
         let mut job = Box::new(Job {
+            election: session.coordinator.election_wait(),
             session,
             kinds: steps.iter().map(|step| Kind::of(&step.statement.sql)).collect(),
             results: Vec::with_capacity(steps.len()),
@@ -132,8 +131,7 @@ impl Job {
             permit: None,
             unlogged_until: 0,
             need: Need::Permit,
-            lost_at: None,
-            began: Instant::now(),
+            began: clock::now(),
         });
         job.turn_of_request().inspect(|turn| turn.begin_request());
         let depth = Condition::DEPTH_MAX;
@@ -180,9 +178,10 @@ impl Job {
     /// Drivers do not retry, so an election is waited out here. After these errors nothing was
     /// done.
     fn waits_for_leader(&mut self, error: &Error) -> bool {
+        let now = clock::now();
         matches!(error, Error::LeaderNotFound | Error::NotLeader | Error::StoreNotReady)
-            && self.began.elapsed() < self.options.timeout
-            && self.session.coordinator.awaits_leader(&mut self.lost_at)
+            && now - self.began < self.options.timeout
+            && self.election.goes_on(now)
     }
 
     fn stopped(&self) -> Error {
@@ -223,7 +222,7 @@ impl Job {
             }
             Need::Turn => {
                 let timeout = self.options.timeout;
-                let waits_until = Instant::now() + lock_wait_max(timeout);
+                let waits_until = clock::now() + lock_wait_max(timeout);
                 let done = Box::new(move |taken: Result<_, _>| answered(taken.map(|()| None)));
                 let turn = self.transaction().turn.as_ref().expect("it has queued");
                 return turn.take(waits_until, timeout, done);
@@ -271,7 +270,7 @@ impl Job {
     }
 
     fn take(&mut self, answer: Result<Option<Written>, Error>) {
-        self.lost_at = None;
+        self.election.end();
         self.has_used_key |= matches!(self.need, Need::Entry { .. } | Need::Vacuum | Need::Commit);
         let unavailable = |error: Error| match SqlError::from(error) {
             SqlError { code: Code::ERROR, message } => SqlError::new(Code::UNAVAILABLE, message),

@@ -16,10 +16,11 @@ use crate::db::session::layers::{Base, OpenLayer, Start};
 use crate::db::session::statement::conflict;
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
-use crate::sys::random;
+use crate::sys::mutant::mutant;
+use crate::sys::{clock, random};
 use crate::telemetry::metrics::{self, Ending, OpenTransaction};
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How often the limits of open transactions are checked.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -148,7 +149,7 @@ impl Transaction {
     /// What is sent to the leader, after the COMMIT has run on the layer.
     pub fn commit(&self, level: Level) -> Action {
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
-        if level < Level::FOURTH {
+        if level < Level::FOURTH || mutant!("replica_decides_a_commit") {
             let digests = self.steps.iter().map(|step| step.digest).collect();
             let steps = self.steps.iter().map(|step| Step::new(step.statement.clone())).collect();
             let told = Some(Told { time_us, seed, digests });
@@ -192,7 +193,7 @@ impl Coordinator {
     fn watch_layers(&self, node: NodeHandle) {
         let coordinator = self.shared_self();
         self.timer().after(WATCH_INTERVAL, move || {
-            if node.readers().layers().enforce_limits(Instant::now()) {
+            if node.readers().layers().enforce_limits(clock::now()) {
                 coordinator.watch_layers(node);
             }
         });

@@ -1,22 +1,21 @@
-//! Asks the leader for the write lock, keeps it and gives it back: see `node::raft_turns`.
+//! Asks the leader for the write lock, keeps it and gives it back: drives `machine::lease`.
 //!
 //! The timer renews the lease, so that no wait for this node counts as silence of the client.
 
 use crate::auth::{Callers, Operation};
-use crate::coordinator::leader::{Place, error_of};
+use crate::coordinator::access::error_of;
+use crate::coordinator::leader::Place;
+use crate::coordinator::machine::lease::Lease;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::net::call::{ANY_TURN, Call, CallAnswer, TurnStep};
-use crate::sys::admission;
+use crate::sys::mutant::mutant;
+use crate::sys::{admission, clock};
 use parking_lot::Mutex;
+use raft::Index;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Far below the lease, also below the 1.2 s of a leader of release 0.2.0.
-const RENEW_INTERVAL: Duration = Duration::from_millis(400);
-/// The applier first tries an entry inside a batch, for about 2 s at most. The rest allows for the
-/// time until the next renewal.
-const APPLY_MARGIN_MAX: Duration = Duration::from_secs(3);
 /// For a call whose answer no client awaits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -32,12 +31,7 @@ struct Claim {
 
 #[derive(Default)]
 struct State {
-    /// When the lock is given up: the transaction has waited too long, or its client is silent.
-    ends: Option<Instant>,
-    /// During a silence: [`admission::overloads`] at the last renewal.
-    overloads: Option<u64>,
-    /// How long the transaction's finished writes have taken, and since when one runs.
-    work: (Duration, Option<Instant>),
+    lease: Lease,
     /// Set as long as the leader may have the transaction on its list.
     renewal: Option<TimerKey>,
 }
@@ -52,13 +46,15 @@ impl Turn {
     /// `waits_until` the transaction leaves the queue and begins without the lock.
     pub fn take(&self, waits_until: Instant, timeout: Duration, done: Done<()>) {
         let mut state = self.0.state.lock();
-        state.ends = Some(waits_until);
+        state.lease.wait(waits_until);
         self.0.renew_later(&mut state);
         drop(state);
         let claim = Arc::clone(&self.0);
         let granted = move |index: Result<_, Error>| match index {
             Ok(index) => {
-                claim.state.lock().ends = None;
+                claim.state.lock().lease.resume();
+                let index =
+                    if mutant!("lock_before_the_node_has_applied") { Index(0) } else { index };
                 claim.coordinator.when_applied(index, timeout, done);
             }
             Err(error) => done(Err(error)),
@@ -87,26 +83,22 @@ impl Turn {
 
     /// A request of the client has begun.
     pub fn begin_request(&self) {
-        let mut state = self.0.state.lock();
-        (state.ends, state.overloads) = (None, None);
+        self.0.state.lock().lease.resume();
     }
 
     /// Runs a write of the transaction. The applier will need about as long for it.
     pub fn timing<T>(&self, write: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        self.0.state.lock().work.1 = Some(began);
+        self.0.state.lock().lease.begin_write(clock::now());
         let result = write();
-        let mut state = self.0.state.lock();
-        state.work = (state.work.0 + began.elapsed(), None);
+        self.0.state.lock().lease.end_write(clock::now());
         result
     }
 
     /// The request is answered, and the client's silence begins.
     pub fn end_request(&self) {
         let Ok(node) = self.0.coordinator.node() else { return };
-        let mut state = self.0.state.lock();
-        state.ends = Some(Instant::now() + node.write_lock_times().idle);
-        state.overloads = Some(admission::overloads());
+        let until = clock::now() + node.write_lock_times().idle;
+        self.0.state.lock().lease.pause(until, admission::overloads());
     }
 
     /// The transaction goes on without the lock.
@@ -132,8 +124,7 @@ impl Drop for Turn {
 impl Claim {
     fn renew_later(self: &Arc<Self>, state: &mut State) {
         let (timer, claim) = (self.coordinator.timer(), Arc::downgrade(self));
-        let next = Instant::now() + RENEW_INTERVAL;
-        let renewal = timer.at(state.ends.map_or(next, |ends| ends.min(next)), move || {
+        let renewal = timer.at(state.lease.due_at(clock::now()), move || {
             claim.upgrade().inspect(Claim::renew);
         });
         state.renewal.replace(renewal).inspect(|earlier| timer.cancel(*earlier));
@@ -144,26 +135,15 @@ impl Claim {
         if state.renewal.take().is_none() {
             return;
         }
-        // While no HTTP worker is free, the client's next request may be waiting for one.
-        let overloads = state.overloads.map(|_| admission::overloads());
-        if std::mem::replace(&mut state.overloads, overloads) != overloads {
-            state.ends = state.ends.map(|ends| ends + RENEW_INTERVAL);
-        }
-        let goes_on = state.ends.is_none_or(|ends| Instant::now() < ends);
-        if goes_on {
-            self.renew_later(&mut state);
-        }
-        let (finished, running) = state.work;
-        drop(state);
-        if !goes_on {
+        let Some(needed) = state.lease.renew(clock::now(), admission::overloads()) else {
+            drop(state);
             return self.end();
-        }
-        // After a commit, the writes that wait must still wait until the applier has done this
-        // work.
-        let work = finished + running.map_or(Duration::ZERO, |since| since.elapsed());
+        };
+        self.renew_later(&mut state);
+        drop(state);
         let claim = Arc::clone(self);
         self.coordinator.tell_leader(self.id, TurnStep::Renew, &self.callers, move |left| {
-            if left < work + work.min(APPLY_MARGIN_MAX) {
+            if left < needed {
                 claim.end();
             }
         });

@@ -1,0 +1,69 @@
+//! The side of a transaction in the write lock: whether its node renews the lease or gives the lock
+//! back. `node::consensus::write_lock` is the leader's side.
+
+use std::time::{Duration, Instant};
+
+/// Far below the lease, also below the 1.2 s of a leader of release 0.2.0.
+const RENEW_INTERVAL: Duration = Duration::from_millis(400);
+/// The applier first tries an entry inside a batch, for about 2 s at most. The rest allows for the
+/// time until the next renewal.
+const APPLY_MARGIN_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub struct Lease {
+    /// When the lock is given up: the transaction has waited too long, or its client is silent.
+    ends: Option<Instant>,
+    /// During a silence: how often no HTTP worker was free, at the last renewal.
+    overloads: Option<u64>,
+    /// How long the transaction's finished writes have taken.
+    work: Duration,
+    writes_since: Option<Instant>,
+}
+
+impl Lease {
+    /// The transaction queues for the lock, until `until` at most.
+    pub fn wait(&mut self, until: Instant) {
+        self.ends = Some(until);
+    }
+
+    /// The lock is granted, or a request of the client has begun.
+    pub fn resume(&mut self) {
+        (self.ends, self.overloads) = (None, None);
+    }
+
+    /// A request is answered. The client may be silent until `until`.
+    pub fn pause(&mut self, until: Instant, overloads: u64) {
+        (self.ends, self.overloads) = (Some(until), Some(overloads));
+    }
+
+    pub fn begin_write(&mut self, now: Instant) {
+        self.writes_since = Some(now);
+    }
+
+    pub fn end_write(&mut self, now: Instant) {
+        (self.work, self.writes_since) = (self.work(now), None);
+    }
+
+    fn work(&self, now: Instant) -> Duration {
+        self.work + self.writes_since.map_or(Duration::ZERO, |since| now - since)
+    }
+
+    /// When [`Lease::renew`] is due next.
+    pub fn due_at(&self, now: Instant) -> Instant {
+        let next = now + RENEW_INTERVAL;
+        self.ends.map_or(next, |ends| ends.min(next))
+    }
+
+    /// `None`: the lock is given back. Otherwise the lease is renewed, but the transaction must
+    /// give way if other writes cannot wait as long as the result says: after its commit they must
+    /// still wait until the applier has repeated its work.
+    pub fn renew(&mut self, now: Instant, overloads: u64) -> Option<Duration> {
+        // While no HTTP worker is free, the client's next request may be waiting for one.
+        if self.overloads.is_some_and(|seen| seen != overloads) {
+            self.overloads = Some(overloads);
+            self.ends = self.ends.map(|ends| ends + RENEW_INTERVAL);
+        }
+        let work = self.work(now);
+        self.ends.is_none_or(|ends| now < ends).then(|| work + work.min(APPLY_MARGIN_MAX))
+    }
+}

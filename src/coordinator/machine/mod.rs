@@ -1,0 +1,49 @@
+//! The decisions about a request, as state machines without clock, thread or socket: where it goes,
+//! what it waits for, and when it is tried again. Each takes the time and an event, and returns its
+//! next step. `coordinator::{submit, read, session}` carry the steps out.
+
+pub mod lease;
+pub mod read;
+pub mod write;
+
+use std::time::{Duration, Instant};
+
+/// Between two attempts. An election takes about a second, but a leader's address that is out of
+/// date is corrected much sooner.
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Who leads, as far as this node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    Here,
+    Leader,
+}
+
+/// How long a request that has lost its leader waits for the next one.
+#[derive(Clone, Copy)]
+pub struct ElectionWait {
+    time_max: Duration,
+    /// Since when no leader is known.
+    lost_at: Option<Instant>,
+}
+
+impl ElectionWait {
+    pub fn new(time_max: Duration) -> ElectionWait {
+        ElectionWait { time_max, lost_at: None }
+    }
+
+    /// No leader is known. Whether the request shall ask again.
+    pub fn goes_on(&mut self, now: Instant) -> bool {
+        now - *self.lost_at.get_or_insert(now) < self.time_max
+    }
+
+    /// A leader is known.
+    pub fn end(&mut self) {
+        self.lost_at = None;
+    }
+}
+
+/// When to try again; `None`: no time is left.
+fn retry_at(now: Instant, deadline: Instant) -> Option<Instant> {
+    Some(now + RETRY_INTERVAL).filter(|at| *at < deadline)
+}

@@ -1,0 +1,243 @@
+//! What a read must wait for, so that it keeps the promise of its level.
+//!
+//! A node that does not lead asks the leader for one number: the index that it must have applied.
+//! The leader may be asked any number of times.
+
+use super::{Destination, ElectionWait, retry_at};
+use crate::coordinator::options::{Level, ReadOptions, ReadPurpose};
+use crate::coordinator::{Error, ReadPermit, access};
+use crate::net::CallError;
+use crate::net::call::{CallAnswer, FailureKind, ReadLevel};
+use crate::node::NodeError;
+use crate::node::state::NodeState;
+use crate::sys::mutant::mutant;
+use raft::{Index, Term};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Finds out who leads; [`Read::routed`] follows.
+    Route,
+    /// The same at a later time.
+    RouteAt(Instant),
+    /// Sends the client to the leader.
+    Redirect {
+        timeout: Duration,
+    },
+    /// Asks a quorum whether this node leads; [`Read::confirmed`] follows.
+    Confirm,
+    /// Puts an empty entry through the log, and finishes when that is applied.
+    Barrier,
+    /// Asks the leader; [`Read::answered`] follows.
+    Ask {
+        level: ReadLevel,
+        timeout: Duration,
+    },
+    /// Waits until this node has applied `index`; [`Read::applied`] follows. If the leader has
+    /// named the index, it is committed in `term` or before.
+    Await {
+        index: Index,
+        term: Option<Term>,
+        timeout: Duration,
+    },
+    Finish(Result<ReadPermit, Error>),
+}
+
+pub struct Read {
+    level: ReadLevel,
+    purpose: ReadPurpose,
+    redirect: bool,
+    timeout: Duration,
+    deadline: Instant,
+    /// How long this node may take to apply the leader's index.
+    apply_timeout: Duration,
+    /// How often the leader was asked.
+    attempts: u32,
+    election: ElectionWait,
+    /// What the end of the wait for an index gives. `None`: the read begins again.
+    permit: Option<ReadPermit>,
+}
+
+/// The level of a read that needs the leader; `None`: it needs nobody.
+pub fn leader_level(level: Level, node: &NodeState) -> Option<ReadLevel> {
+    match level {
+        Level::Auto if node.raft.status.lock().voter => Some(ReadLevel::Weak),
+        Level::None | Level::Auto => None,
+        Level::Weak => Some(ReadLevel::Weak),
+        Level::Linearizable => Some(ReadLevel::Linearizable),
+        Level::Strong => Some(ReadLevel::Strong),
+    }
+}
+
+impl Read {
+    /// Its first step is [`Step::Route`].
+    pub fn new(
+        now: Instant,
+        level: ReadLevel,
+        options: &ReadOptions,
+        election: ElectionWait,
+    ) -> Read {
+        Read {
+            level,
+            purpose: options.purpose,
+            redirect: options.redirect,
+            timeout: options.timeout,
+            deadline: now + options.timeout,
+            apply_timeout: options.linearizable_timeout,
+            attempts: 0,
+            election,
+            permit: None,
+        }
+    }
+
+    pub fn routed(
+        &mut self,
+        now: Instant,
+        destination: Result<Destination, Error>,
+        node: &NodeState,
+    ) -> Step {
+        let timeout = self.deadline.saturating_duration_since(now);
+        match destination {
+            Ok(Destination::Here) => self.serve_here(timeout, node),
+            Ok(Destination::Leader) if self.redirect => Step::Redirect { timeout },
+            Ok(Destination::Leader) => {
+                if self.attempts == 0 {
+                    access::count_remote(self.purpose.into(), false);
+                }
+                self.attempts += 1;
+                self.election.end();
+                Step::Ask { level: self.level, timeout }
+            }
+            Err(Error::LeaderNotFound) if self.redirect => {
+                Step::Finish(Err(Error::RedirectUnknown))
+            }
+            // An election is under way. The first attempt does not wait for it.
+            Err(error) if self.attempts == 0 => Step::Finish(Err(error)),
+            Err(error) if self.election.goes_on(now) => self.later(now, error),
+            Err(error) => self.fail(error),
+        }
+    }
+
+    fn serve_here(&mut self, timeout: Duration, node: &NodeState) -> Step {
+        self.attempts = 0;
+        self.election.end();
+        let leads_from = Index(node.raft.leads_from.load(Ordering::Acquire));
+        let is_current =
+            node.applier.applied.get() >= leads_from || mutant!("weak_read_of_a_new_leader");
+        match (self.level, check_ready(node)) {
+            _ if node.copy.quarantine.is_on() => Step::Finish(Err(Error::Quarantined)),
+            (ReadLevel::Strong, _) => Step::Barrier,
+            (_, Err(error)) => Step::Finish(Err(error)),
+            (ReadLevel::Linearizable, _) => Step::Confirm,
+            (ReadLevel::Weak, _) if is_current => Step::Finish(Ok(ReadPermit::default())),
+            // A new leader may not have applied yet what the one before it has acknowledged.
+            (ReadLevel::Weak, _) => Step::Await { index: leads_from, term: None, timeout },
+        }
+    }
+
+    pub fn confirmed(
+        &mut self,
+        now: Instant,
+        index: Result<Index, NodeError>,
+        node: &NodeState,
+    ) -> Step {
+        match index {
+            Ok(index) => self.await_index(index, None, ReadPermit::default()),
+            Err(NodeError::NotLeader) if node.raft.leader.lock().is_none() => {
+                Step::Finish(Err(Error::LeaderNotFound))
+            }
+            // Another node leads now, and can be asked.
+            Err(NodeError::NotLeader) if !self.redirect => {
+                self.deadline = now + self.timeout;
+                Step::Route
+            }
+            Err(error) => Step::Finish(Err(error.into())),
+        }
+    }
+
+    /// The answer of the node at the address `leader`.
+    pub fn answered(
+        &mut self,
+        now: Instant,
+        answer: Result<CallAnswer, CallError>,
+        leader: String,
+    ) -> Step {
+        match answer {
+            Ok(CallAnswer::Readable { term, index, logged }) => {
+                let permit = ReadPermit { raft_index: logged, served_by: Some(leader) };
+                self.await_index(index, Some(term), permit)
+            }
+            Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
+            Ok(CallAnswer::Failed(failure))
+                if matches!(failure.kind, FailureKind::Unknown | FailureKind::NotReady) =>
+            {
+                self.later(now, Error::Request(failure.text))
+            }
+            Ok(answer) => Step::Finish(Err(access::error_of(Ok(answer), self.purpose.into()))),
+            Err(error) => self.later(now, Error::Request(error.into_text())),
+        }
+    }
+
+    fn await_index(&mut self, index: Index, term: Option<Term>, permit: ReadPermit) -> Step {
+        self.permit = Some(permit);
+        Step::Await { index, term, timeout: self.apply_timeout }
+    }
+
+    pub fn applied(&mut self, applied: Result<(), Error>) -> Step {
+        match (applied, self.permit.take()) {
+            (Err(error), _) => Step::Finish(Err(error)),
+            (Ok(()), Some(permit)) => Step::Finish(Ok(permit)),
+            // Another node may lead by now.
+            (Ok(()), None) => Step::Route,
+        }
+    }
+
+    /// Asks again soon. If no time is left, fails with `why`.
+    fn later(&self, now: Instant, why: Error) -> Step {
+        retry_at(now, self.deadline).map_or_else(|| self.fail(why), Step::RouteAt)
+    }
+
+    fn fail(&self, why: Error) -> Step {
+        access::count_remote(self.purpose.into(), true);
+        Step::Finish(Err(why))
+    }
+}
+
+/// After a start, the log that was there must be applied first: reads would show the past before
+/// that.
+///
+/// # Errors
+/// `Error::StoreNotReady`: it is not applied yet.
+pub fn check_ready(node: &NodeState) -> Result<(), Error> {
+    match node.applier.caught_up.load(Ordering::Acquire) {
+        true => Ok(()),
+        false => Err(Error::StoreNotReady),
+    }
+}
+
+/// A read of level none may set a limit to the age of the copy.
+pub fn check_fresh(now: Instant, node: &NodeState, options: &ReadOptions) -> Result<(), Error> {
+    if node.added().is_set_back.load(Ordering::Relaxed) {
+        check_ready(node)?;
+    }
+    if options.freshness.is_zero() || node.raft.is_leader.load(Ordering::Acquire) {
+        return Ok(());
+    }
+    let heard_ago = match node.raft.leader_heard_ms.load(Ordering::Relaxed) {
+        0 => Duration::MAX,
+        heard_ms => (now - node.facts.started.0).saturating_sub(Duration::from_millis(heard_ms)),
+    };
+    if heard_ago > options.freshness {
+        return Err(Error::StaleRead);
+    }
+    if !options.freshness_strict {
+        return Ok(());
+    }
+    let applied = node.applier.applied.get().0;
+    let is_behind = applied > 0 && applied < node.raft.status.lock().last_log_index;
+    let lag_us = node.applier.applied_time_us.load(Ordering::Relaxed)
+        - node.applier.last_entry_time_us.load(Ordering::Relaxed);
+    let lag = Duration::from_micros(u64::try_from(lag_us).unwrap_or(0));
+    if is_behind && lag > options.freshness { Err(Error::StaleRead) } else { Ok(()) }
+}

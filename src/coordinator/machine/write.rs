@@ -1,0 +1,261 @@
+//! A write that must be applied exactly once, whichever node leads: it is tried until its outcome
+//! is known or its time is over.
+//!
+//! A write may be tried again because it carries a request id. The database keeps the ids and
+//! outcomes of recent entries, and an entry whose id is known changes nothing. If an attempt
+//! certainly never reached a log, it is always safe to try again. If an attempt is still open at
+//! the deadline, the client is told that the outcome is unknown.
+
+use super::{Destination, ElectionWait, retry_at};
+use crate::command::{Action, Command, Outcome, Repeat, RequestId, codec};
+use crate::coordinator::{Error, Written, access};
+use crate::net::CallError;
+use crate::net::call::{CallAnswer, FailureKind};
+use crate::node::NodeError;
+use crate::node::handle::AppliedEntry;
+use crate::sys::mutant::mutant;
+use crate::telemetry::vars;
+use raft::{Index, LogId};
+use std::time::{Duration, Instant};
+
+/// What a write needs after it has waited for the write lock.
+const LOG_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// How long a request that may take `timeout` waits for the write lock. The rest of its time is for
+/// the log. A `timeout` of zero is no limit.
+pub fn lock_wait_max(timeout: Duration) -> Duration {
+    let for_log = (timeout / 6).max(LOG_TIME_MIN).min(timeout / 2);
+    if timeout.is_zero() { Duration::from_secs(3600) } else { timeout - for_log }
+}
+
+pub enum Step {
+    /// Proposes here; [`Write::applied_here`] follows. Only the first attempt `may_block`.
+    Propose {
+        payload: Vec<u8>,
+        may_block: bool,
+    },
+    /// Sends it to the leader; [`Write::answered`] follows.
+    Forward {
+        payload: Vec<u8>,
+        timeout: Duration,
+    },
+    /// [`Write::attempt`] follows at this time.
+    RetryAt(Instant),
+    /// Draws random bytes for [`Write::renew_id`].
+    DrawId {
+        after: Index,
+    },
+    Finish(Result<Written, Error>),
+}
+
+pub struct Write {
+    action: Action,
+    request: RequestId,
+    deadline: Instant,
+    /// Then the holder of the write lock must give way.
+    needs_lock_at: Instant,
+    attempts: u32,
+    election: ElectionWait,
+    /// The leader was another node, at least once.
+    is_remote: bool,
+    /// An attempt may have reached a log, and may still be applied.
+    open: bool,
+    /// The index that this node had applied before the first attempt. Every attempt has a later
+    /// one.
+    began_at: Index,
+}
+
+impl Write {
+    pub fn new(
+        now: Instant,
+        (action, request): (Action, RequestId),
+        timeout: Duration,
+        election: ElectionWait,
+        applied: Index,
+    ) -> Write {
+        Write {
+            action,
+            request,
+            deadline: now + timeout,
+            needs_lock_at: now + lock_wait_max(timeout),
+            attempts: 0,
+            election,
+            is_remote: false,
+            open: false,
+            began_at: applied,
+        }
+    }
+
+    /// Makes one attempt, here or on the leader.
+    pub fn attempt(&mut self, now: Instant, destination: Result<Destination, Error>) -> Step {
+        self.attempts += 1;
+        let is_first = self.attempts == 1;
+        if !is_first {
+            vars::cluster::NUM_CLIENT_RETRIES.add(1);
+        }
+        match destination {
+            Ok(Destination::Here) => {
+                Step::Propose { payload: self.payload(now), may_block: is_first }
+            }
+            Ok(Destination::Leader) => self.forward(now),
+            Err(Error::Quarantined) => self.later(now, Error::Quarantined),
+            // An election is under way. The first attempt does not wait for it.
+            Err(Error::LeaderNotFound) if !is_first && self.election.goes_on(now) => {
+                self.later(now, Error::LeaderNotFound)
+            }
+            Err(error) => self.fail(error),
+        }
+    }
+
+    fn payload(&self, now: Instant) -> Vec<u8> {
+        let mut payload = Command::encode_unstamped(&self.action, Some(&self.request));
+        codec::limit_wait(&mut payload, self.needs_lock_at.saturating_duration_since(now));
+        payload
+    }
+
+    fn forward(&mut self, now: Instant) -> Step {
+        self.election.end();
+        if let Some(operation) = access::of_action(&self.action).filter(|_| !self.is_remote) {
+            access::count_remote(operation, false);
+        }
+        self.is_remote = true;
+        let timeout = self.deadline.saturating_duration_since(now);
+        if timeout.is_zero() {
+            return self.fail(Error::Request("timeout waiting for the leader".into()));
+        }
+        Step::Forward { payload: self.payload(now), timeout }
+    }
+
+    /// The answer of the node at the address `leader`.
+    pub fn answered(
+        &mut self,
+        now: Instant,
+        answer: Result<CallAnswer, CallError>,
+        leader: String,
+    ) -> Step {
+        match answer {
+            Ok(CallAnswer::Written { id, outcome }) => match Outcome::decode(&outcome) {
+                Ok(outcome) => self.applied(AppliedEntry { id, outcome }, Some(leader)),
+                Err(error) => self
+                    .fail(Error::Request(format!("the leader's answer cannot be read: {error}"))),
+            },
+            Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
+            Ok(CallAnswer::Failed(failure)) => match failure.kind {
+                FailureKind::Refused => self.finish(Err(Error::Request(failure.text))),
+                FailureKind::NoSpace => self.fail(Error::NoSpace(failure.text)),
+                // An earlier attempt may have reached a leader that knows the caller.
+                FailureKind::Unauthorized => {
+                    let refused = access::of_action(&self.action).map(Error::Unauthorized);
+                    self.fail(refused.unwrap_or(Error::Request(failure.text)))
+                }
+                FailureKind::NotReady => self.later(now, Error::Request(failure.text)),
+                FailureKind::Unknown => self.lost(now, Error::Request(failure.text)),
+            },
+            Ok(_) => {
+                self.fail(Error::Request("the leader gave an answer to another question".into()))
+            }
+            Err(CallError::NotSent(text)) => self.later(now, Error::Request(text)),
+            Err(CallError::Unknown(text)) => self.lost(now, Error::Request(text)),
+        }
+    }
+
+    pub fn applied_here(&mut self, now: Instant, applied: Result<AppliedEntry, NodeError>) -> Step {
+        match applied {
+            Ok(applied) => self.applied(applied, None),
+            Err(NodeError::NotLeader | NodeError::Overwritten) => self.later(now, Error::NotLeader),
+            Err(NodeError::LeadershipLost) => self.lost(now, Error::LeadershipLost),
+            Err(NodeError::EnqueueTimeout) if self.attempts > 1 => {
+                self.later(now, Error::EnqueueTimeout)
+            }
+            Err(error) => self.fail(error.into()),
+        }
+    }
+
+    fn applied(&mut self, AppliedEntry { id, outcome }: AppliedEntry, by: Option<String>) -> Step {
+        // The leader says that this id is older than the ids that it still keeps. But the id was
+        // drawn for this attempt. So this node is far behind the log, and nothing was applied.
+        if outcome.repeat == Repeat::Expired && !self.open && !self.request.is_from_client() {
+            return Step::DrawId { after: id.index };
+        }
+        self.finish(written(id, outcome).map(|written| Written { served_by: by, ..written }))
+    }
+
+    /// Tries again under a new id, which the log up to `after` cannot contain.
+    pub fn renew_id(
+        &mut self,
+        now: Instant,
+        random: Result<[u8; 16], Error>,
+        after: Index,
+    ) -> Step {
+        match random {
+            Ok(random) => self.request = RequestId::from_server(random, after, &self.action),
+            Err(error) => return self.fail(error),
+        }
+        self.later(now, Error::Request("the leader keeps request ids for too short a time".into()))
+    }
+
+    /// Nobody knows what became of the attempt.
+    fn lost(&mut self, now: Instant, why: Error) -> Step {
+        self.open = true;
+        if mutant!("resent_under_a_new_id") && self.is_remote && !self.request.is_from_client() {
+            return Step::DrawId { after: self.began_at };
+        }
+        self.later(now, why)
+    }
+
+    /// Tries again soon. If no time is left, fails with `why`.
+    fn later(&mut self, now: Instant, why: Error) -> Step {
+        if self.open && self.request.issued_after == Index(0) {
+            // An earlier attempt may have been applied, and its id forgotten since. Then the next
+            // attempt must be refused, not applied. What the client did with its key before this
+            // request is not known here.
+            self.request.issued_after = self.began_at.max(Index(1));
+        }
+        if let Action::Commit(commit) = &mut self.action {
+            commit.is_resent = self.open;
+        }
+        retry_at(now, self.deadline).map_or_else(|| self.fail(why), Step::RetryAt)
+    }
+
+    fn fail(&self, why: Error) -> Step {
+        self.finish(Err(match self.open {
+            true => Error::OutcomeUnknown { why: why.to_string(), key: client_key(&self.request) },
+            false => why,
+        }))
+    }
+
+    fn finish(&self, result: Result<Written, Error>) -> Step {
+        if let Some(operation) = access::of_action(&self.action)
+            && self.is_remote
+            && result.is_err()
+        {
+            access::count_remote(operation, true);
+        }
+        Step::Finish(result)
+    }
+}
+
+/// What the client is told about the entry `id`, which is applied.
+///
+/// # Errors
+/// The write failed as a whole.
+pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
+    match (outcome.request_error, outcome.repeat) {
+        (Some(why), Repeat::Expired) => Err(Error::OutcomeUnknown { why, key: None }),
+        (Some(text), _) => Err(Error::Request(text)),
+        (None, repeat) => {
+            // A repeat changed nothing. The write that it repeats has its own place in the log.
+            let at = if let Repeat::Of(first) = repeat { first } else { id };
+            Ok(Written { results: outcome.results, raft_index: at.index, served_by: None })
+        }
+    }
+}
+
+/// The key as the client sent it.
+fn client_key(request: &RequestId) -> Option<String> {
+    request.is_from_client().then(|| String::from_utf8_lossy(&request.key()[1..]).into_owned())
+}
+
+#[cfg(test)]
+#[path = "write_tests.rs"]
+mod tests;
