@@ -65,6 +65,8 @@ pub mod node;
 pub mod otlp;
 mod released;
 pub mod server;
+#[cfg(test)]
+mod sim;
 pub mod sys;
 pub mod tabular;
 pub mod telemetry;

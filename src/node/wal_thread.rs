@@ -69,6 +69,13 @@ pub(crate) struct Written {
     pub is_last: bool,
 }
 
+#[cfg(test)]
+impl Written {
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.last.is_some()
+    }
+}
+
 /// See the module.
 pub struct WalThread {
     pub wal: Wal,

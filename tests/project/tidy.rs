@@ -78,11 +78,12 @@ const LAYERS: &[&str] = &[
     "http",
     "server",
     "cli",
+    "sim",
 ];
 
 /// The same order between the parts of a group. `*` stands for the rest of the group.
 const PARTS: &[(&str, &[&str])] = &[
-    ("sys", &["random", "cancel", "reload", "durable", "machine", "admission"]),
+    ("sys", &["clock", "mutant", "random", "cancel", "reload", "durable", "machine", "admission"]),
     ("telemetry", &["vars", "metrics", "logging"]),
     ("coordinator", &["*", "queue"]),
     ("backup", &["storage", "*", "periodic", "continuous", "rqlite"]),
@@ -143,9 +144,12 @@ fn collect(dir: &Path, paths: &mut Vec<PathBuf>) {
 }
 
 /// A file that is compiled for tests only: `tests.rs`, `foo_tests.rs`, or anything in a directory
-/// `tests`.
+/// `tests` or in the simulator of nodes.
 fn is_test_file(path: &str) -> bool {
-    path.ends_with("/tests.rs") || path.ends_with("_tests.rs") || path.contains("/tests/")
+    path.ends_with("/tests.rs")
+        || path.ends_with("_tests.rs")
+        || path.contains("/tests/")
+        || path.starts_with("src/sim/")
 }
 
 /// Leaves out comment lines and every item behind `#[cfg(test)]` or `#[test]`. It relies on

@@ -31,6 +31,8 @@ pub use extension::{Function, Library, replaced_collations};
 pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Volatility};
 pub use statement::{PreparedStatement, Step};
 pub(crate) use temporary::keep_temporary_files_in;
+#[cfg(test)]
+pub(crate) use vfs::HAS_SYNCED;
 pub use vfs::{
     bytes_written, disk_failed, forget_disk_failure, localtime_is_utc, register_clock_vfs,
     temporary_files_fill_disk,

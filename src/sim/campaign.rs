@@ -1,0 +1,236 @@
+//! Runs that are drawn from seeds: clients work while faults come, then the cluster must recover,
+//! and the history is judged.
+
+use super::client::{integers, options};
+use super::faults::Fault;
+use super::history::{self, Outcome};
+use super::rng::Rng;
+use super::workload::{ALL_ITEMS, PROBE, SCHEMA, Workload};
+use super::world::{Setup, World};
+use super::{ms, secs};
+use crate::config::SnapshotConfig;
+use crate::coordinator::Level;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+/// The seeds of every test run.
+pub const SEEDS: Range<u64> = 0..48;
+/// `FIRST..END`, or one seed, whose trace is then printed.
+const SEEDS_VARIABLE: &str = "FERROLITE_SEEDS";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// No faults, but disks, links and appliers of different speeds.
+    Calm,
+    /// A single voter gets a second one and loses it again, many times.
+    Growing,
+    Faulty,
+}
+
+impl Kind {
+    pub fn of(seed: u64) -> Kind {
+        match seed % 8 {
+            0 => Kind::Calm,
+            1 => Kind::Growing,
+            _ => Kind::Faulty,
+        }
+    }
+}
+
+struct Plan {
+    kind: Kind,
+    setup: Setup,
+    faults: Vec<Fault>,
+    /// The longest time between two faults.
+    interval: Duration,
+    duration: Duration,
+}
+
+impl Plan {
+    fn of(seed: u64) -> Plan {
+        let (kind, mut rng) = (Kind::of(seed), Rng(!seed));
+        let (voters, replicas) = match kind {
+            Kind::Calm => (3, 1),
+            Kind::Growing => (2, 0),
+            Kind::Faulty => {
+                rng.pick(&[(1, 0), (1, 1), (2, 0), (3, 0), (3, 0), (3, 0), (3, 1), (5, 0)])
+            }
+        };
+        let entries = rng.pick(&[8, 30, 8192]);
+        let snapshot = SnapshotConfig { entries, wal_bytes: None, interval: ms(200) };
+        let stall = rng.pick(&[ms(1), ms(20)]);
+        let setup = Setup { replicas, snapshot, stall, ..Setup::voters(voters) };
+        // A few kinds at a time reach deeper than all at once.
+        let some = (0..2 + rng.below(5)).map(|_| rng.pick(&Fault::ALL)).collect();
+        let (faults, interval, duration) = match kind {
+            Kind::Calm => (Vec::new(), secs(9), secs(2)),
+            Kind::Growing => (vec![Fault::Membership], ms(150), secs(4)),
+            Kind::Faulty => (some, ms(1000), secs(5)),
+        };
+        Plan { kind, setup, faults, interval, duration }
+    }
+}
+
+/// What a run has reached.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    trace: u64,
+    succeeded: usize,
+    unknown: usize,
+    transactions: usize,
+    snapshots: u64,
+}
+
+/// # Errors
+/// The property that did not hold, or the assertion that failed in a node.
+pub fn run(seed: u64) -> Result<Report, String> {
+    catch_unwind(AssertUnwindSafe(|| simulate(seed))).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
+    })
+}
+
+fn simulate(seed: u64) -> Report {
+    let plan = Plan::of(seed);
+    let mut world = World::new(seed, plan.setup.clone());
+    world.note(format!("{:?} {:?} {:?}", plan.kind, plan.faults, plan.setup));
+    let leader = world.await_leader();
+    for sql in SCHEMA {
+        world.write(leader, sql);
+    }
+    world.await_replicas();
+    world.probe = Some(PROBE);
+    vary_speeds(&mut world, plan.kind);
+
+    let end = world.now + plan.duration;
+    let mut time = Duration::ZERO;
+    while !plan.faults.is_empty() && time < plan.duration {
+        let fault = world.rng.pick(&plan.faults);
+        world.after(time, move |world| world.inject(fault));
+        time += world.rng.time(Duration::ZERO, plan.interval);
+    }
+    let think = if plan.kind == Kind::Faulty { ms(100) } else { ms(30) };
+    let mut workload = Workload::new(5, think, plan.kind == Kind::Calm);
+    workload.poll(&mut world, true);
+    while world.step(end) {
+        workload.poll(&mut world, true);
+    }
+    world.until("the responses to all requests", |world| {
+        workload.poll(world, false);
+        workload.is_idle().then_some(())
+    });
+    recover(&mut world);
+
+    let leader = world.await_leader();
+    let rows = world.query(leader, ALL_ITEMS, options(Level::Strong));
+    let rows = world.wait(rows).unwrap();
+    let items: Vec<_> = integers(&rows, 0).into_iter().zip(integers(&rows, 1)).collect();
+    if let Err(anomaly) = history::check(&workload.history, &items) {
+        panic!("{anomaly}");
+    }
+    world.assert_equal_replicas();
+    let with = |outcome| workload.history.iter().filter(move |it| it.outcome == outcome);
+    Report {
+        trace: world.trace(),
+        succeeded: with(Outcome::Succeeded).count(),
+        unknown: with(Outcome::Unknown).count(),
+        transactions: with(Outcome::Succeeded)
+            .filter(|it| it.reads.len().min(it.writes.len()) > 0)
+            .count(),
+        snapshots: world.snapshots,
+    }
+}
+
+/// Widens the windows between a sync, a commit and its effect on each replica.
+fn vary_speeds(world: &mut World, kind: Kind) {
+    for at in 0..world.hosts.len() {
+        let (sync_time, apply_time) = match kind {
+            Kind::Growing => (if at == 0 { ms(15) } else { ms(60) }, ms(0)),
+            _ => (world.rng.pick(&[ms(1), ms(10)]), world.rng.pick(&[ms(0), ms(0), ms(10)])),
+        };
+        (world.hosts[at].sync_time, world.hosts[at].apply_time) = (sync_time, apply_time);
+    }
+}
+
+/// When the faults have ended, every node must serve writes and linearizable reads again.
+fn recover(world: &mut World) {
+    world.run_for(secs(7));
+    let last_voter = world.setup.voters - 1;
+    retry(world, "all members to be back", |world| {
+        world.set_member(last_voter, Some(true));
+        world.nodes().all(|(_, node)| node.members().len() == world.hosts.len())
+    });
+    for at in 0..world.hosts.len() {
+        retry(world, &format!("n{at} to serve"), |world| {
+            let write = world.execute(at, &["UPDATE docs SET body = body"], options(Level::Weak));
+            world.wait(write).is_ok() && {
+                let read = world.query(at, "SELECT 1", options(Level::Linearizable));
+                world.wait(read).is_ok()
+            }
+        });
+    }
+    world.await_replicas();
+}
+
+fn retry(world: &mut World, what: &str, mut succeeds: impl FnMut(&mut World) -> bool) {
+    let deadline = world.now + secs(30);
+    while !succeeds(world) {
+        assert!(world.now < deadline, "progress: waited in vain for {what}");
+        world.run_for(ms(200));
+    }
+}
+
+fn seeds() -> Range<u64> {
+    let Ok(text) = std::env::var(SEEDS_VARIABLE) else { return SEEDS };
+    let number = |text: &str| text.parse::<u64>().expect("FERROLITE_SEEDS is N or FIRST..END");
+    match text.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(&text)..number(&text) + 1,
+    }
+}
+
+/// Whether the trace is printed.
+pub fn is_replay() -> bool {
+    static IS_REPLAY: LazyLock<bool> = LazyLock::new(|| seeds().count() == 1);
+    *IS_REPLAY
+}
+
+/// Runs every second seed, so that two tests share the work.
+fn run_seeds(parity: u64) {
+    let mut sum = Report::default();
+    for seed in seeds().filter(|seed| (seed + seed / 8) % 2 == parity) {
+        let report = run(seed).unwrap_or_else(|violation| {
+            panic!(
+                "seed {seed}: {violation}\nreplay it with: {SEEDS_VARIABLE}={seed} cargo test --lib sim::campaign::seeded -- --nocapture"
+            )
+        });
+        sum.succeeded += report.succeeded;
+        sum.unknown += report.unknown;
+        sum.transactions += report.transactions;
+        sum.snapshots += report.snapshots;
+    }
+    println!("{sum:?}");
+    let reaches_enough =
+        sum.succeeded > 1000 && sum.transactions > 50 && sum.unknown > 0 && sum.snapshots > 0;
+    assert!(reaches_enough || seeds() != SEEDS, "the runs show too little: {sum:?}");
+}
+
+#[test]
+fn seeded_runs_keep_every_promise_first_half() {
+    run_seeds(0);
+}
+
+#[test]
+fn seeded_runs_keep_every_promise_second_half() {
+    run_seeds(1);
+}
+
+#[test]
+fn a_seed_gives_the_same_run_every_time() {
+    let (first, other) = (run(2).unwrap(), run(3).unwrap());
+    assert_eq!(run(2).unwrap(), first);
+    assert_eq!(std::thread::spawn(|| run(3)).join().unwrap().unwrap(), other);
+    assert_ne!(first.trace, other.trace);
+}

@@ -1,0 +1,143 @@
+//! The faults of a seeded run. Each undoes itself after a while.
+
+use super::host::Host;
+use super::network::Link;
+use super::world::World;
+use super::{ms, secs};
+use raft::Change;
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Stop,
+    Kill,
+    PowerCut,
+    /// All hosts at once.
+    Blackout,
+    Partition,
+    /// One direction of one link.
+    OneWay,
+    BrokenConnections,
+    Pause,
+    NarrowLink,
+    SlowDisk,
+    SlowApplier,
+    WrongClock,
+    Transfer,
+    /// The last voter is removed, or added again.
+    Membership,
+}
+
+impl Fault {
+    pub const ALL: [Fault; 14] = {
+        use Fault::*;
+        [
+            Stop,
+            Kill,
+            PowerCut,
+            Blackout,
+            Partition,
+            OneWay,
+            BrokenConnections,
+            Pause,
+            NarrowLink,
+            SlowDisk,
+            SlowApplier,
+            WrongClock,
+            Transfer,
+            Membership,
+        ]
+    };
+}
+
+impl World {
+    pub fn inject(&mut self, fault: Fault) {
+        let count = self.hosts.len();
+        let at =
+            self.leader().filter(|_| self.rng.percent(60)).unwrap_or_else(|| self.rng.index(count));
+        let other = (at + 1 + self.rng.index(count.max(2) - 1)) % count;
+        let most = self.rng.pick(&[ms(300), secs(1), secs(3)]);
+        let time = self.rng.time(ms(10), most);
+        self.note(format!("{fault:?} at n{at} (n{other}) for {time:?}"));
+        match fault {
+            Fault::Stop | Fault::Kill | Fault::PowerCut => {
+                match fault {
+                    Fault::Stop => self.stop(at),
+                    Fault::Kill => self.kill(at),
+                    _ => self.cut_power(at),
+                }
+                self.after(time, move |world| world.start(at));
+            }
+            Fault::Blackout => {
+                for at in 0..count {
+                    self.cut_power(at);
+                    let time = self.rng.time(ms(10), ms(500));
+                    self.after(time, move |world| world.start(at));
+                }
+            }
+            Fault::Partition => {
+                let side =
+                    if count > 3 && self.rng.percent(50) { vec![at, other] } else { vec![at] };
+                self.isolate(&side);
+                self.after(time, |world| world.network.heal());
+            }
+            Fault::OneWay => {
+                let (from, to) = self.rng.pick(&[(at, other), (other, at)]);
+                self.network.link(from, to).is_up = false;
+                self.after(time, move |world| world.network.link(from, to).is_up = true);
+            }
+            Fault::BrokenConnections => {
+                for _ in 0..10 {
+                    let delay = self.rng.time(Duration::ZERO, time);
+                    self.after(delay, move |world| world.break_connections(at, other));
+                }
+            }
+            Fault::Pause => self.pause(at, time),
+            Fault::NarrowLink => {
+                let (rate, latency) =
+                    (self.rng.pick(&[2_000, 16_000, 128_000]), self.rng.time(ms(1), ms(150)));
+                self.set_link(at, other, Some(rate), latency);
+                self.after(2 * time, move |world| world.set_link(at, other, None, Link::LATENCY));
+            }
+            Fault::SlowDisk => {
+                self.hosts[at].sync_time = self.rng.pick(&[ms(20), ms(200), ms(1500)]);
+                self.after(time, move |world| world.hosts[at].sync_time = Host::SYNC_TIME);
+            }
+            Fault::SlowApplier => {
+                self.hosts[at].apply_time = self.rng.pick(&[ms(20), ms(300)]);
+                self.after(time, move |world| world.hosts[at].apply_time = Duration::ZERO);
+            }
+            Fault::WrongClock => {
+                let (clock, year_us) = (&mut self.hosts[at].clock, 365 * 86_400_000_000);
+                clock.wall_error_us =
+                    self.rng.pick(&[-50 * year_us, -year_us, -5_000_000, 5_000_000, year_us]);
+                clock.skip(self.rng.time(Duration::ZERO, time));
+                clock.set_speed(self.now, self.rng.pick(&[500, 900, 1100, 2000]));
+                self.after(2 * time, move |world| world.hosts[at].clock.set_speed(world.now, 1000));
+            }
+            Fault::Transfer => {
+                drop(self.request(at, |process, done| process.node.transfer(None, done)));
+            }
+            Fault::Membership => self.set_member(self.setup.voters - 1, None),
+        }
+    }
+
+    /// Sets both directions.
+    pub fn set_link(&mut self, one: usize, other: usize, rate: Option<u32>, latency: Duration) {
+        for (from, to) in [(one, other), (other, one)] {
+            let link = self.network.link(from, to);
+            (link.bytes_per_second, link.latency) = (rate, latency);
+        }
+    }
+
+    /// Asks the leader once to make the host a member or none; `None`: what it is not now.
+    pub fn set_member(&mut self, at: usize, wanted: Option<bool>) {
+        let (Some(leader), member) = (self.leader(), self.member(at)) else { return };
+        drop(self.request(leader, move |process, done| {
+            let is_member = process.node.members().iter().any(|it| it.id == member.id);
+            let adds = wanted.unwrap_or(!is_member);
+            let change = if adds { Change::Add(member) } else { Change::Remove(member.id) };
+            process.node.change_membership(change, done);
+        }));
+    }
+}

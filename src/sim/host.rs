@@ -1,0 +1,216 @@
+//! A machine: its clocks and its disk, and the start and the end of the node on it.
+
+use super::files::Image;
+use super::process::Process;
+use super::world::World;
+use super::{secs, us};
+use crate::db::sqlite::HAS_SYNCED;
+use crate::node::{NodeOptions, Origin, Store, crash_note};
+use crate::sys::clock::simulated::{self, Time};
+use raft::disk::SimDisk;
+use raft::{Incarnation, Member, NodeId, Suffrage};
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+/// Far ahead of the real clock, so that no virtual deadline passes in real time.
+static EPOCH: LazyLock<Instant> = LazyLock::new(|| Instant::now() + secs(10_000_000));
+const WALL_EPOCH_US: i64 = 1_800_000_000_000_000;
+
+pub struct Clock {
+    /// Its speed; 1000 is right.
+    permille: u32,
+    /// It showed `shown` at the true time `at`.
+    shown: Duration,
+    at: Duration,
+    /// How wrong the wall clock is besides.
+    pub wall_error_us: i64,
+}
+
+impl Clock {
+    fn elapsed(&self, now: Duration) -> Duration {
+        self.shown + (now - self.at) * self.permille / 1000
+    }
+
+    pub fn instant(&self, now: Duration) -> Instant {
+        *EPOCH + self.elapsed(now)
+    }
+
+    /// The true time from `now` until it shows `instant`.
+    pub fn time_until(&self, now: Duration, instant: Instant) -> Duration {
+        instant.saturating_duration_since(self.instant(now)) * 1000 / self.permille + us(1)
+    }
+
+    pub fn skip(&mut self, time: Duration) {
+        self.shown += time;
+    }
+
+    pub fn set_speed(&mut self, now: Duration, permille: u32) {
+        (self.shown, self.at, self.permille) = (self.elapsed(now), now, permille);
+    }
+}
+
+pub struct Host {
+    pub id: NodeId,
+    pub address: String,
+    pub incarnation: Incarnation,
+    pub origin: Origin,
+    pub clock: Clock,
+    pub process: Option<Process>,
+    /// Counts the starts.
+    pub run: u64,
+    pub paused_until: Duration,
+    /// Without power it does not even refuse connections.
+    pub has_power: bool,
+    /// The longest sync of the log, and the longest delay of the applier.
+    pub sync_time: Duration,
+    pub apply_time: Duration,
+    pub log: SimDisk,
+    /// Each run has a new one, so that nothing that is left of a process can touch it.
+    pub dir: PathBuf,
+    /// What the next start finds.
+    pub files: Image,
+    /// The files when SQLite last synced.
+    synced: Image,
+}
+
+impl Host {
+    pub const SYNC_TIME: Duration = us(2000);
+
+    pub fn new(at: usize) -> Host {
+        Host {
+            id: NodeId(format!("n{at}").into()),
+            address: format!("n{at}:4002"),
+            incarnation: Incarnation(100 + at as u64),
+            origin: Origin::Existing,
+            clock: Clock { permille: 1000, shown: secs(at as u64), at: secs(0), wall_error_us: 0 },
+            process: None,
+            run: 0,
+            paused_until: Duration::ZERO,
+            has_power: true,
+            sync_time: Host::SYNC_TIME,
+            apply_time: Duration::ZERO,
+            log: SimDisk::new(),
+            dir: PathBuf::new(),
+            files: Image::default(),
+            synced: Image::default(),
+        }
+    }
+
+    pub fn member(&self, suffrage: Suffrage) -> Member {
+        let (id, address) = (self.id.clone(), self.address.as_str().into());
+        Member { id, incarnation: self.incarnation, suffrage, address }
+    }
+
+    /// Call it after code of the node has run.
+    pub fn note_syncs(&mut self) {
+        if HAS_SYNCED.take() {
+            self.synced = Image::of(&self.dir);
+        }
+    }
+}
+
+impl World {
+    /// The code that runs next sees the clocks of this host.
+    pub fn show_clock(&self, at: usize) {
+        let clock = &self.hosts[at].clock;
+        let wall_us = WALL_EPOCH_US + self.now.as_micros() as i64 + clock.wall_error_us;
+        simulated::set(Some(Time { now: clock.instant(self.now), wall_us, step: Duration::ZERO }));
+    }
+
+    pub fn node_options(&self, at: usize) -> NodeOptions {
+        let host = &self.hosts[at];
+        NodeOptions {
+            data_dir: host.dir.clone(),
+            node_id: host.id.to_string(),
+            raft_address: host.address.clone(),
+            foreign_keys: false,
+            readers_max: 0,
+            read_timeout: secs(60),
+            wal_segment_bytes: raft::wal::SEGMENT_BYTES_MIN,
+            apply_timeout: Duration::ZERO,
+            retires_when_removed: false,
+            timing: self.setup.timing,
+            snapshot: self.setup.snapshot,
+            skip_entry: None,
+            is_archived: false,
+            disk_free_min: 0,
+        }
+    }
+
+    /// Starts the node, unless it runs.
+    pub fn start(&mut self, at: usize) {
+        if self.hosts[at].process.is_some() {
+            return;
+        }
+        self.note(format!("n{at} starts"));
+        if !std::mem::replace(&mut self.hosts[at].has_power, true) {
+            self.close_connections(at);
+        }
+        let host = &mut self.hosts[at];
+        host.run += 1;
+        host.dir = self.root.0.join(format!("n{at}-{}", host.run));
+        host.files.write_to(&host.dir);
+        self.show_clock(at);
+        let (host, options) = (&self.hosts[at], self.node_options(at));
+        let store = Store::open_on(Arc::new(host.log.clone()), options, host.origin.clone());
+        let store = store.unwrap_or_else(|error| panic!("n{at} does not start: {error}"));
+        self.hosts[at].process = Some(Process::start(self, at, store));
+        self.settle(at);
+    }
+
+    /// Ends the node in order, as a signal does.
+    pub fn stop(&mut self, at: usize) {
+        self.note(format!("n{at} stops"));
+        self.show_clock(at);
+        if let Some(process) = &mut self.hosts[at].process {
+            process.stop();
+            self.settle(at);
+        }
+        self.end_process(at);
+        self.close_connections(at);
+    }
+
+    /// Kills the process. What it has written survives in the kernel.
+    pub fn kill(&mut self, at: usize) {
+        self.note(format!("n{at} is killed"));
+        self.end_process(at);
+        self.close_connections(at);
+    }
+
+    /// Cuts the power. Of the log, any part of what was not synced is lost. The database loses all
+    /// or nothing of it.
+    pub fn cut_power(&mut self, at: usize) {
+        self.note(format!("n{at} loses power"));
+        self.end_process(at);
+        let (host, rng) = (&mut self.hosts[at], &mut self.rng);
+        host.has_power = false;
+        let kept = rng.pick(&[0, 0, 50, 100]);
+        host.log.crash(&mut |_| rng.percent(kept));
+        if rng.percent(75) {
+            host.files.set_back_to(&host.synced);
+        }
+        host.synced = host.files.clone();
+        // The note is never synced. An empty one tells of another boot, as the real one would.
+        host.files.0.entry(crash_note::FILE.into()).and_modify(Vec::clear);
+    }
+
+    /// Nothing of the node runs for this time, as under `SIGSTOP`.
+    pub fn pause(&mut self, at: usize, time: Duration) {
+        self.note(format!("n{at} is paused for {time:?}"));
+        self.hosts[at].paused_until = self.now + time;
+    }
+
+    fn end_process(&mut self, at: usize) {
+        let Some(pid) = self.pid(at) else { return };
+        self.show_clock(at);
+        let host = &mut self.hosts[at];
+        // Before SQLite can tidy up as its connections close.
+        host.files = Image::of(&host.dir);
+        host.paused_until = Duration::ZERO;
+        host.process = None;
+        self.forget_events_of(pid);
+        HAS_SYNCED.set(false);
+        let _ = std::fs::remove_dir_all(&self.hosts[at].dir);
+    }
+}

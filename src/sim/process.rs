@@ -1,0 +1,278 @@
+//! A running node: its real parts, and the order in which their threads would get a processor.
+
+use super::network::{Pending, Transport};
+use super::world::World;
+use super::{ms, secs, us};
+use crate::auth::AccessControl;
+use crate::command::Statement;
+use crate::coordinator::inbound::Inbound;
+use crate::coordinator::timer::TimerHandle;
+use crate::coordinator::{Coordinator, CoordinatorSettings, Session};
+use crate::node::open::{Parts, assemble};
+use crate::node::raft_thread::RaftInput;
+use crate::node::wal_thread::Written;
+use crate::node::{NodeHandle, Store, validator};
+use crate::sys::clock::{self, simulated};
+use parking_lot::Mutex;
+use raft::Contact;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+type Job = Box<dyn FnOnce(&mut World) + Send>;
+
+/// How code of a node reaches the world: the jobs run in order, when that code has returned. `None`
+/// once the process has ended.
+#[derive(Clone)]
+pub struct Post(Arc<Mutex<Option<Vec<Job>>>>);
+
+impl Post {
+    pub fn send(&self, job: impl FnOnce(&mut World) + Send + 'static) {
+        let mut job: Option<Job> = Some(Box::new(job));
+        // A job that is refused must be dropped without the lock.
+        self.0.lock().iter_mut().for_each(|jobs| jobs.extend(job.take()));
+    }
+
+    fn take(&self) -> Vec<Job> {
+        self.0.lock().as_mut().map(std::mem::take).unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Thread {
+    Raft,
+    Wal,
+    Applier,
+    Validator,
+    Timer,
+}
+
+const THREADS: [Thread; 5] =
+    [Thread::Raft, Thread::Wal, Thread::Applier, Thread::Validator, Thread::Timer];
+
+/// Why a thread runs next.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Wake {
+    #[default]
+    Never,
+    /// Its deadline, on the clock of the host.
+    At(Instant),
+    /// It has work.
+    Soon,
+}
+
+pub struct Process {
+    pub node: NodeHandle,
+    pub coordinator: Arc<Coordinator>,
+    pub inbound: Arc<Inbound>,
+    pub access: Arc<AccessControl>,
+    pub post: Post,
+    /// The nodes that it keeps connections to.
+    pub contacts: Vec<Contact>,
+    pub calls: BTreeMap<u64, Pending>,
+    /// Those in which no request runs.
+    pub sessions: BTreeMap<u64, Session>,
+    pub is_receiving_snapshot: bool,
+    /// `None` after an orderly stop.
+    parts: Option<Parts>,
+    timer: TimerHandle,
+    unsynced: Option<Written>,
+    /// For each thread: its deadline, and the wake-up that is in the queue with its number.
+    deadlines: [Option<Instant>; 5],
+    queued: [(Wake, u64); 5],
+}
+
+impl Process {
+    pub fn start(world: &World, at: usize, mut store: Store) -> Process {
+        let host = &world.hosts[at];
+        let post = Post(Arc::new(Mutex::new(Some(Vec::new()))));
+        let transport = Transport { from: at, post: post.clone() };
+        let recovered = store.recovered().unwrap();
+        let parts = assemble(store, recovered, host.incarnation, |_| Box::new(transport.clone()));
+        let mut parts = parts.unwrap_or_else(|error| panic!("n{at} does not start: {error}"));
+        let node = parts.handle.clone();
+        *node.state().added().write_lock_times.lock() = world.setup.write_lock;
+        parts.raft.start();
+
+        let (timer, access) = (TimerHandle::manual(), Arc::new(AccessControl::off()));
+        let settings = CoordinatorSettings {
+            data_dir: host.dir.clone(),
+            read_timeout: secs(60),
+            write_steps_max: None,
+            election_wait: secs(10),
+            api_url: format!("http://{}", host.id),
+            node_id: host.id.to_string(),
+            version: String::new(),
+        };
+        let coordinator = Coordinator::new(settings, timer.clone());
+        coordinator.attach_calls(Box::new(transport));
+        coordinator.attach_node(node.clone());
+        Process {
+            node,
+            inbound: Inbound::new(Arc::clone(&coordinator), Arc::clone(&access)),
+            coordinator,
+            access,
+            post,
+            contacts: Vec::new(),
+            calls: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+            is_receiving_snapshot: false,
+            parts: Some(parts),
+            timer,
+            unsynced: None,
+            deadlines: [Some(clock::now()), None, Some(clock::now()), None, None],
+            queued: Default::default(),
+        }
+    }
+
+    /// Has the threads finish their work and close their files.
+    pub fn stop(&mut self) {
+        let Some(Parts { raft, mut wal, mut applier, .. }) = self.parts.take() else { return };
+        let gate = &self.node.state().added().gate;
+        raft.stop();
+        self.unsynced.take().inspect(|written| wal.sync(written, gate));
+        while let Some(first) = wal.inbox.try_recv() {
+            let written = wal.write(first);
+            wal.sync(&written, gate);
+        }
+        wal.close();
+        while applier.step(None).is_some() {}
+        applier.close();
+    }
+
+    fn wake(&self, thread: Thread) -> Wake {
+        let Some(parts) = &self.parts else { return Wake::Never };
+        let has_work = match thread {
+            Thread::Raft => !parts.raft.inbox.is_empty(),
+            Thread::Wal => self.unsynced.is_some() || !parts.wal.inbox.is_empty(),
+            // It would wait before its COMMIT, and nobody sees what it does until then.
+            Thread::Applier if !self.node.state().added().gate.is_open() => return Wake::Never,
+            Thread::Applier => !parts.applier.inbox.is_empty(),
+            Thread::Validator => !parts.groups.is_empty(),
+            Thread::Timer => return self.timer.due_at().map_or(Wake::Never, Wake::At),
+        };
+        if has_work {
+            Wake::Soon
+        } else {
+            self.deadlines[thread as usize].map_or(Wake::Never, Wake::At)
+        }
+    }
+
+    /// Runs one step of a thread, and returns its next deadline.
+    fn run(&mut self, thread: Thread) -> Option<Instant> {
+        let parts = self.parts.as_mut()?;
+        match thread {
+            Thread::Raft => return parts.raft.step(None),
+            Thread::Applier => return parts.applier.step(None),
+            Thread::Wal => {
+                if let Some(written) = self.unsynced.take() {
+                    parts.wal.sync(&written, &self.node.state().added().gate);
+                } else if let Some(first) = parts.wal.inbox.try_recv() {
+                    self.unsynced = Some(parts.wal.write(first)).filter(Written::needs_sync);
+                } else {
+                    parts.wal.idle();
+                    return None;
+                }
+                return Some(clock::now() + secs(1));
+            }
+            Thread::Validator => {
+                let group = parts.groups.try_recv().expect("it was woken for one");
+                let verdicts = validator::validate(self.node.shared_readers(), group);
+                assert!(self.node.raft_tx.try_send(RaftInput::Validated(verdicts)).is_ok());
+            }
+            Thread::Timer => self.timer.take_due(clock::now()).into_iter().for_each(|job| job()),
+        }
+        None
+    }
+}
+
+/// Continuations hold the parts that hold them, so these cycles must be cut.
+impl Drop for Process {
+    fn drop(&mut self) {
+        let jobs = self.post.0.lock().take();
+        drop(jobs);
+        self.timer.close();
+        self.calls.clear();
+        self.sessions.clear();
+        if let Some(parts) = &self.parts {
+            while parts.raft.inbox.try_recv().is_some() || parts.applier.inbox.try_recv().is_some()
+            {
+            }
+        }
+        self.node.state().applier.applied.forget_all();
+        if !std::thread::panicking() {
+            self.node.readers().close(Duration::ZERO);
+        }
+    }
+}
+
+impl World {
+    pub fn process(&mut self, at: usize) -> &mut Process {
+        self.hosts[at].process.as_mut().expect("its events end with it")
+    }
+
+    /// After code of a node has run: does what it has posted, and wakes its threads.
+    pub fn settle(&mut self, at: usize) {
+        let Some(post) = self.hosts[at].process.as_ref().map(|it| it.post.clone()) else { return };
+        while let jobs = post.take()
+            && !jobs.is_empty()
+        {
+            jobs.into_iter().for_each(|job| job(self));
+        }
+        self.hosts[at].note_syncs();
+        THREADS.into_iter().for_each(|thread| self.schedule(at, thread));
+    }
+
+    fn schedule(&mut self, at: usize, thread: Thread) {
+        let process = self.process(at);
+        let (wake, is_syncing) = (process.wake(thread), process.unsynced.is_some());
+        if wake == process.queued[thread as usize].0 {
+            return;
+        }
+        let ticket = self.serial();
+        self.process(at).queued[thread as usize] = (wake, ticket);
+        let host = &self.hosts[at];
+        let delay = match (wake, thread) {
+            (Wake::Never, _) => return,
+            (Wake::At(instant), _) => host.clock.time_until(self.now, instant),
+            (Wake::Soon, Thread::Wal) if is_syncing => {
+                self.rng.time(host.sync_time / 4, host.sync_time)
+            }
+            (Wake::Soon, Thread::Applier) => self.rng.time(host.apply_time / 4, host.apply_time),
+            (Wake::Soon, Thread::Validator) => self.rng.time(us(100), ms(3)),
+            (Wake::Soon, _) => Duration::ZERO,
+        };
+        let delay = delay + self.wake_up_time();
+        self.on(at, delay, move |world| {
+            if world.process(at).queued[thread as usize].1 == ticket {
+                world.run_thread(at, thread);
+            }
+        });
+    }
+
+    fn run_thread(&mut self, at: usize, thread: Thread) {
+        // A validator that is slow ends its group early.
+        if matches!(thread, Thread::Validator) && self.rng.percent(20) {
+            simulated::set(simulated::get().map(|time| simulated::Time { step: ms(5), ..time }));
+        }
+        let process = self.process(at);
+        process.queued[thread as usize] = Default::default();
+        process.deadlines[thread as usize] = process.run(thread);
+        let (now, clock) = (self.now, &mut self.hosts[at].clock);
+        clock.skip(clock::now().saturating_duration_since(clock.instant(now)));
+        if matches!(thread, Thread::Applier) {
+            self.compare_replica(at);
+        }
+    }
+
+    /// Checks that all replicas answer the probe alike after the same write.
+    fn compare_replica(&mut self, at: usize) {
+        let (Some(sql), Some(node)) = (self.probe, self.node(at)) else { return };
+        let changed = node.state().applier.changed_index.load(Ordering::Relaxed);
+        let statement = Statement { sql: sql.to_owned(), parameters: Vec::new() };
+        let result = node.readers().step(&statement, clock::now() + secs(60)).unwrap();
+        let first = self.probed.entry(changed).or_insert_with(|| result.clone());
+        assert!(*first == result, "equal replicas: n{at} differs after the write at {changed}");
+    }
+}

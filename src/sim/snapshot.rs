@@ -1,0 +1,81 @@
+//! Carries a snapshot of the database to a peer in one piece. The server streams it over a socket
+//! (`node::net_peers`, `node::snapshot_in`).
+
+use super::network::Lane;
+use super::secs;
+use super::world::World;
+use crate::db::{CopyMeta, CopySource, CopyTarget};
+use crate::node::open::DATABASE_FILE;
+use crate::node::raft_peers::ArrivedCopy;
+use crate::node::raft_thread::RaftInput;
+use raft::{Membership, NodeId, SnapshotMeta};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+type Taken = Result<(), String>;
+
+impl World {
+    pub fn send_snapshot(&mut self, from: usize, peer: NodeId, address: &str) {
+        let mut source = CopySource::open(&self.hosts[from].dir.join(DATABASE_FILE)).unwrap();
+        let (meta, mut bytes, mut chunk) = (source.meta().clone(), Vec::new(), Vec::new());
+        while (bytes.len() as u64) < meta.bytes() {
+            source.read(bytes.len() as u64 / u64::from(meta.page_bytes), &mut chunk).unwrap();
+            bytes.extend_from_slice(&chunk);
+        }
+        let (checksum, last) = (source.checksum().expect("all of it was read"), meta.applied);
+        self.note(format!("n{from} sends a snapshot up to {last} to {peer}"));
+        let raft_tx = self.process(from).node.raft_tx.clone();
+        let _ = raft_tx.try_send(RaftInput::CopyBegun { peer: peer.clone(), last });
+        let has_ended = Arc::new(AtomicBool::new(false));
+        let end = move |taken: Taken| {
+            if !has_ended.swap(true, Ordering::Relaxed) {
+                let _ = raft_tx.try_send(RaftInput::CopyEnded { peer, sent: taken.map(|()| last) });
+            }
+        };
+        let give_up = end.clone();
+        let travel = self.host_at(address).map_or(secs(0), |to| {
+            // Pages compress well.
+            self.transmit((from, to), Lane::Snapshot, bytes.len() / 8, move |world| {
+                world.receive_snapshot((from, to), &meta, &bytes, checksum, end);
+            })
+        });
+        self.on(from, travel + secs(2), |_| give_up(Err("the peer is silent".to_owned())));
+    }
+
+    fn receive_snapshot(
+        &mut self,
+        (from, at): (usize, usize),
+        meta: &CopyMeta,
+        bytes: &[u8],
+        checksum: [u8; 32],
+        end: impl FnOnce(Taken) + Send + 'static,
+    ) {
+        if std::mem::replace(&mut self.process(at).is_receiving_snapshot, true) {
+            return;
+        }
+        let mut target = CopyTarget::create(&self.hosts[at].dir, meta).unwrap().without_pauses();
+        target.write(bytes).unwrap();
+        let incoming = target.finish(checksum).unwrap();
+        // That sync was not of the node's database.
+        crate::db::sqlite::HAS_SYNCED.set(false);
+        let membership = Membership::decode(&meta.membership).unwrap();
+        let meta = SnapshotMeta {
+            last: meta.applied,
+            membership_index: meta.membership_index,
+            membership,
+        };
+        let post = self.process(at).post.clone();
+        let done = Box::new(move |taken: Taken| {
+            post.send(move |world| {
+                world.process(at).is_receiving_snapshot = false;
+                if taken.is_ok() {
+                    world.snapshots += 1;
+                    // The exchange syncs the files without SQLite.
+                    crate::db::sqlite::HAS_SYNCED.set(true);
+                }
+                world.transmit((at, from), Lane::Snapshot, 0, |_| end(taken));
+            });
+        });
+        self.process(at).node.copy_arrived(ArrivedCopy { meta, incoming, done });
+    }
+}
