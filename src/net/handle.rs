@@ -47,7 +47,15 @@ impl Net {
         options: NetOptions,
         service: Arc<dyn Service>,
     ) -> io::Result<Net> {
-        let shared = Arc::new(NetState::new(options)?);
+        Net::start_with(listeners, NetState::new(options)?, service)
+    }
+
+    pub(super) fn start_with(
+        listeners: Vec<TcpListener>,
+        state: NetState,
+        service: Arc<dyn Service>,
+    ) -> io::Result<Net> {
+        let shared = Arc::new(state);
         let (stopped, alive) = io::pipe()?;
         let net = Net { handle: NetHandle { shared: Arc::clone(&shared) }, alive: Some(alive) };
         for listener in &listeners {

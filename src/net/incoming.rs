@@ -15,7 +15,7 @@ use super::limits::{
     BATCH_BYTES_MAX, BULK_FRAME_BYTES_MAX, CALL_CONNECTIONS_MAX, CALL_FRAME_BYTES_MAX,
     CONNECTIONS_MAX, CONNECTIONS_PER_LANE_MAX, CONNECTIONS_SPARE, CONTROL_FRAME_BYTES_MAX,
     GREETING_PATIENCE, HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_LOOK_INTERVAL,
-    RIVAL_WAIT_MAX, STRANGER_CALL_BYTES_MAX, WRITE_STALL_MAX,
+    STRANGER_CALL_BYTES_MAX, WRITE_STALL_MAX,
 };
 use super::names::{Claim, Name, Names, Rival, TakeOver};
 use super::outgoing::process_at;
@@ -51,7 +51,6 @@ pub struct NetAcceptor {
 }
 
 /// All incoming connections by number, oldest first.
-#[derive(Default)]
 struct Table {
     next: u64,
     connections: BTreeMap<u64, Entry>,
@@ -130,7 +129,8 @@ type Connections = Mutex<Table>;
 
 impl NetAcceptor {
     pub fn run(self) {
-        let table = Arc::new(Connections::default());
+        let names = Names::new(self.shared.rival_times.silence);
+        let table = Arc::new(Mutex::new(Table { next: 0, connections: BTreeMap::new(), names }));
         while !self.shared.is_stopping() {
             let mut fds: Vec<PollFd<'_>> = self
                 .listeners
@@ -397,7 +397,7 @@ impl Connection {
         {
             return self.refuse_copy(hello, &there);
         }
-        let until = Instant::now() + RIVAL_WAIT_MAX;
+        let until = Instant::now() + self.shared.rival_times.wait;
         loop {
             let Err(rival) = self.seat.table.lock().claim(self.seat.number, &claim) else {
                 return Ok(());
@@ -670,5 +670,38 @@ fn count_call(call: &Call) {
         Call::Remove { .. } => vars::cluster::NUM_REMOVE_NODE_REQ.add(1),
         Call::StepDown { .. } => vars::cluster::NUM_STEPDOWN_REQ.add(1),
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::stream::Streams;
+
+    #[test]
+    fn a_full_table_closes_its_oldest_silent_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let socket = TcpStream::connect(listener.local_addr().expect("it is bound"));
+        let stream = accept(&Arc::new(Streams::new(None)), socket.expect("it listens"));
+        let stream = stream.expect("it is open");
+        let (overdue, young) =
+            (Instant::now() - 2 * GREETING_PATIENCE, Instant::now() + IDLE_IN_MAX);
+        // A peer, one that still has time for its handshake, and silent ones.
+        let entry = |number| Entry {
+            stream: Arc::clone(&stream),
+            since: if number == 1 { young } else { overdue },
+            is_leaving: false,
+            from: (number == 0).then(|| (NodeId("a".into()), Lane::Control)),
+            speaker: None,
+        };
+        let mut table =
+            Table { next: 0, connections: BTreeMap::new(), names: Names::new(Duration::ZERO) };
+        for number in 0..CONNECTIONS_MAX as u64 {
+            assert!(table.has_room());
+            table.connections.insert(number, entry(number));
+        }
+        let leaving = table.connections.iter().filter(|(_, entry)| entry.is_leaving);
+        assert!(leaving.map(|(number, _)| *number).eq(2..2 + CONNECTIONS_SPARE as u64));
+        assert!(!table.has_room(), "they count until their threads have ended");
     }
 }

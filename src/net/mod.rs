@@ -55,6 +55,8 @@ pub mod limits;
 mod link;
 mod links;
 mod names;
+#[cfg(test)]
+mod names_tests;
 mod outgoing;
 mod pacer;
 mod packed_call;

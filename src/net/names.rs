@@ -21,10 +21,10 @@
 //! as messages for the node reach only one of them: they are sent to one address, and a process
 //! votes and acknowledges only when asked.
 
-use super::limits::{NAMES_MAX, RIVAL_SILENCE};
+use super::limits::{NAMES_MAX, RIVAL_LOOK_MAX, RIVAL_SILENCE, RIVAL_WAIT_MAX};
 use raft::{Incarnation, NodeId};
 use std::collections::HashMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A node id with its incarnation. A directory and its copies have the same one.
 pub type Name = (NodeId, Incarnation);
@@ -45,6 +45,20 @@ pub struct Rival {
     pub address: String,
 }
 
+/// The times that decide between two processes. Only tests use others than those in `limits`.
+#[derive(Clone, Copy)]
+pub(super) struct RivalTimes {
+    pub probe: Duration,
+    pub silence: Duration,
+    pub wait: Duration,
+}
+
+impl Default for RivalTimes {
+    fn default() -> RivalTimes {
+        RivalTimes { probe: RIVAL_LOOK_MAX, silence: RIVAL_SILENCE, wait: RIVAL_WAIT_MAX }
+    }
+}
+
 struct Holder {
     run: u64,
     address: String,
@@ -53,8 +67,9 @@ struct Holder {
 }
 
 /// The processes that speak for their nodes.
-#[derive(Default)]
 pub struct Names {
+    /// How long the connections of a process must be silent before it is replaced.
+    silence: Duration,
     holders: HashMap<Name, Holder>,
 }
 
@@ -69,6 +84,10 @@ pub enum TakeOver {
 }
 
 impl Names {
+    pub fn new(silence: Duration) -> Names {
+        Names { silence, holders: HashMap::new() }
+    }
+
     pub fn is_held_by(&self, claim: &Claim) -> bool {
         self.holders.get(&claim.name).is_some_and(|holder| holder.run == claim.run)
     }
@@ -114,7 +133,7 @@ impl Names {
         };
         let is_silent = received.is_none_or(|received| match holder.watched {
             Some((before, since)) if before == received => {
-                now.saturating_duration_since(since) >= RIVAL_SILENCE
+                now.saturating_duration_since(since) >= self.silence
             }
             _ => {
                 holder.watched = Some((received, now));
@@ -149,7 +168,7 @@ mod tests {
 
     #[test]
     fn the_first_process_speaks_for_a_node_and_may_connect_again() {
-        let mut names = Names::default();
+        let mut names = Names::new(RIVAL_SILENCE);
         assert_eq!(names.claim(&claim("a", 1, 10), nobody), Ok(()));
         assert_eq!(names.claim(&claim("a", 1, 10), nobody), Ok(()));
         let held = Err(Rival { run: 10, address: "10:1".to_owned() });
@@ -161,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_process_is_replaced_when_it_has_no_connections_or_is_silent() {
-        let mut names = Names::default();
+        let mut names = Names::new(RIVAL_SILENCE);
         let now = Instant::now();
         let (first, second, third) = (claim("a", 1, 10), claim("a", 1, 11), claim("a", 1, 12));
         names.claim(&first, nobody).expect("free");
@@ -183,7 +202,7 @@ mod tests {
 
     #[test]
     fn the_table_is_bounded_and_forgets_processes_without_connections() {
-        let mut names = Names::default();
+        let mut names = Names::new(RIVAL_SILENCE);
         for number in 0..3 * NAMES_MAX as u64 {
             names.claim(&claim("a", number + 1, 1), |name, _| name.1.0 == 1).expect("free");
             assert!(names.holders.len() <= NAMES_MAX);

@@ -148,7 +148,7 @@ fn failed(address: &str, error: &io::Error) -> DialError {
 
 /// Returns the run and incarnation of the process that answers at `address`, if it is node `id`.
 pub fn process_at(shared: &NetState, address: &str, id: &NodeId) -> Option<(u64, Incarnation)> {
-    let deadline = Instant::now() + RIVAL_LOOK_MAX;
+    let deadline = Instant::now() + shared.rival_times.probe;
     let found = connect(shared, address, Lane::Probe, Some(id), deadline, &|| shared.is_stopping());
     found.ok().map(|connected| (connected.run, connected.incarnation))
 }

@@ -10,6 +10,7 @@ use super::limits::{
     CONNECT_TIMEOUT_MAX, IDENTITY_LOOK_INTERVAL, IDENTITY_WAIT_MAX, LOG_INTERVAL, STACK_BYTES,
 };
 use super::links::Links;
+use super::names::RivalTimes;
 use super::peer::PeerLanes;
 use super::service::{NetIdentity, NetOptions};
 use super::stream::Streams;
@@ -31,6 +32,7 @@ pub struct NetState {
     /// The random number of this process. It distinguishes it from all other processes on this
     /// directory or its copies.
     pub run: u64,
+    pub(super) rival_times: RivalTimes,
     pub identity: RwLock<Option<NetIdentity>>,
     is_stopping: AtomicBool,
     pub streams: Arc<Streams>,
@@ -63,6 +65,7 @@ impl NetState {
             own,
             builds: Builds::default(),
             run: random::u64()?,
+            rival_times: RivalTimes::default(),
             identity: RwLock::default(),
             is_stopping: AtomicBool::new(false),
             streams,

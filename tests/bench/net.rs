@@ -98,10 +98,15 @@ fn large_append(a: &TestNode, b: &TestNode) {
     let before = b.seen.entry_bytes.load(Ordering::SeqCst);
     let began = Instant::now();
     a.handle.send(append("a", "b", &payload));
-    until("the large append", || {
-        b.seen.entry_bytes.load(Ordering::SeqCst) - before >= BYTES as u64
-    });
-    println!("one append of 200 MiB: {:.0} ms", began.elapsed().as_secs_f64() * 1e3);
+    let mut slowest = Duration::ZERO;
+    while b.seen.entry_bytes.load(Ordering::SeqCst) - before < BYTES as u64 {
+        let (sent, count) = (Instant::now(), b.seen.heartbeat_count.load(Ordering::SeqCst));
+        a.handle.send(heartbeat("a", "b", 1));
+        until("the heartbeat", || b.seen.heartbeat_count.load(Ordering::SeqCst) > count);
+        slowest = slowest.max(sent.elapsed());
+    }
+    let ms = began.elapsed().as_secs_f64() * 1e3;
+    println!("one append of 200 MiB: {ms:.0} ms; the slowest heartbeat meanwhile: {slowest:.0?}");
 }
 
 fn snapshot(a: &TestNode, b: &TestNode) {

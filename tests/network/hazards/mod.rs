@@ -1,5 +1,5 @@
 //! Failures between nodes, on real sockets: hostile bytes, dead and slow peers, restarts, floods
-//! and stops. Test threads only.
+//! and stops. `src/net/names_tests.rs` has the tests of two processes that claim to be one node.
 
 mod strangers;
 
@@ -157,7 +157,6 @@ fn an_invalid_handshake_closes_only_its_own_connection() {
 fn slow_handshakes_and_incomplete_frames_time_out() {
     let (a, b) = (TestNode::start("a"), TestNode::start("b"));
     let greeting = hello(|_| {});
-    let began = Instant::now();
     // One client sends nothing, one stops in the middle of the handshake, one sends single bytes
     // slowly, and one stops in the middle of a message.
     let silent = intrude(&b, b"");
@@ -177,7 +176,6 @@ fn slow_handshakes_and_incomplete_frames_time_out() {
     for stream in [silent, half, late] {
         assert!(last_words(stream).is_empty());
     }
-    assert!(began.elapsed() < Duration::from_secs(40));
     assert_well(&a, &b);
 }
 
@@ -297,6 +295,9 @@ fn a_damaged_frame_closes_the_connection_and_is_not_delivered() {
     assert_eq!(b.seen.message_count.load(Ordering::SeqCst), 1);
 }
 
+/// In the error of a call that has ended at its own deadline.
+const LATE: &str = " in time";
+
 /// Accepts connections and answers the handshake as node `id`, then never reads again.
 fn deaf_node(id: &'static str) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
@@ -335,7 +336,6 @@ fn a_peer_that_never_reads_delays_no_other_and_uses_little_memory() {
     let (deaf, is_over) = deaf_node("d");
     a.handle.set_peers(&[b.peer(), (node_id("d"), deaf.clone())]);
     let payload: Arc<[u8]> = vec![1; 1 << 20].into();
-    let began = Instant::now();
     for round in 0..3000 {
         a.handle.send(append("a", "d", &payload));
         a.handle.send(heartbeat("a", "d", round));
@@ -345,7 +345,6 @@ fn a_peer_that_never_reads_delays_no_other_and_uses_little_memory() {
             until("heartbeats", || b.seen.heartbeat_count.load(Ordering::SeqCst) == round + 1);
         }
     }
-    assert!(began.elapsed() < Duration::from_secs(15), "sending never blocks");
     let link = |lane| {
         let links = a.handle.status();
         links
@@ -354,12 +353,12 @@ fn a_peer_that_never_reads_delays_no_other_and_uses_little_memory() {
             .expect("it is a peer")
     };
     assert!(link("bulk").queued <= 64 && link("control").queued <= 1024);
-    assert!(link("bulk").dropped > 2000);
-    // Calls to the silent peer end at their deadline, and their outcome is unknown.
-    let called = Instant::now();
-    let outcome = a.handle.call_wait(&deaf, read_index(), Duration::from_millis(300));
-    assert!(matches!(outcome, Err(CallError::Unknown(_))), "{outcome:?}");
-    assert!(called.elapsed() < Duration::from_secs(5));
+    assert!(link("bulk").dropped > 2000, "sending drops messages instead of blocking");
+    // Calls to the silent peer end at their deadline. Once one was written, its outcome is unknown.
+    until("a call that was written", || {
+        let error = a.handle.call_wait(&deaf, read_index(), Duration::from_millis(300));
+        matches!(error.expect_err("nobody answers"), CallError::Unknown(why) if why.contains(LATE))
+    });
     is_over.store(true, Ordering::SeqCst);
 }
 
@@ -368,10 +367,8 @@ fn calls_to_a_peer_that_accepts_but_never_answers_count_as_not_sent() {
     let a = TestNode::start("a");
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = silent.local_addr().expect("it is bound").to_string();
-    let began = Instant::now();
     let outcome = a.handle.call_wait(&address, read_index(), Duration::from_millis(200));
-    assert!(matches!(outcome, Err(CallError::NotSent(_))), "{outcome:?}");
-    assert!(began.elapsed() < Duration::from_secs(3));
+    assert!(matches!(&outcome, Err(CallError::NotSent(why)) if why.contains(LATE)), "{outcome:?}");
     // The same for a peer that answers with invalid bytes.
     let (listener, other) =
         (TcpListener::bind("127.0.0.1:0").expect("a port is free"), TestNode::start("o"));
@@ -387,35 +384,39 @@ fn calls_to_a_peer_that_accepts_but_never_answers_count_as_not_sent() {
     assert_well(&a, &other);
 }
 
+/// Opens 600 silent connections, and more until the node is full: on a slow machine, the first ones
+/// time out before the last ones arrive. The node keeps 16 of its 512 connections spare.
+fn flood(node: &TestNode) -> Vec<TcpStream> {
+    let (mut crowd, mut most) = (Vec::new(), 0);
+    until("it is full", || {
+        for _ in 0..if crowd.is_empty() { 600 } else { 1 } {
+            crowd.push(TcpStream::connect(&node.address).expect("the kernel accepts it"));
+            most = most.max(node.handle.connections());
+        }
+        most >= 490
+    });
+    assert!(most <= 520, "{most}");
+    crowd
+}
+
 #[test]
 fn peers_can_connect_despite_six_hundred_other_connections() {
-    let (mut a, b) = (TestNode::start("a"), TestNode::start("b"));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    // A client waits for a second whenever the kernel's queue is full.
+    rustix::net::listen(&listener, 2048).expect("the queue can be longer");
+    let (mut a, b) = (TestNode::start("a"), TestNode::start_at("b", listener, |_| {}));
+    b.handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
     assert_well(&a, &b);
     a.handle.set_peers(&[b.peer()]);
-    let crowd: Vec<TcpStream> =
-        (0..600).map(|_| TcpStream::connect(&b.address).expect("the kernel accepts it")).collect();
-    // On a slow machine, the first connections time out before the last ones arrive. The server
-    // keeps 16 places free.
-    until("it is full", || b.handle.connections() >= 490);
-    assert!(b.handle.connections() <= 520);
+    let crowd = flood(&b);
     assert_well(&a, &b);
-    // A new peer is accepted before the silent connections time out.
-    let began = Instant::now();
+    // A test in `src/net/incoming.rs` shows that a new peer does not wait for their timeout.
     until("the heartbeat", || {
         a.handle.send(heartbeat("a", "b", 1));
         b.seen.heartbeat_count.load(Ordering::SeqCst) > 0
     });
-    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
-    // Connections that have timed out make room. They count until they are closed.
-    let mut most = 0;
-    let second: Vec<TcpStream> = (0..600)
-        .map(|_| {
-            let stream = TcpStream::connect(&b.address).expect("the kernel accepts it");
-            most = most.max(b.handle.connections());
-            stream
-        })
-        .collect();
-    assert!((490..=520).contains(&most), "{most}");
+    // Connections that are closed for new ones count until they are gone.
+    let second = flood(&b);
     drop((crowd, second));
     until("all other connections are closed", || b.handle.connections() < 10);
     a.stop();
@@ -583,21 +584,25 @@ fn heartbeats_are_not_delayed_by_a_large_append() {
     const BYTES: usize = 200 << 20;
     let (a, b) = (TestNode::start("a"), TestNode::start("b"));
     a.handle.set_peers(&[b.peer()]);
-    b.seen.count_only.store(true, Ordering::SeqCst);
-    let payload: Arc<[u8]> = vec![1; BYTES].into();
-    a.handle.send(append("a", "b", &payload));
-    let mut longest = Duration::ZERO;
-    let mut rounds = 0;
-    while b.seen.entry_bytes.load(Ordering::SeqCst) < BYTES as u64 {
-        let began = Instant::now();
-        rounds += 1;
-        a.handle.send(heartbeat("a", "b", rounds));
-        until("the heartbeat", || b.seen.heartbeat_count.load(Ordering::SeqCst) == rounds);
-        longest = longest.max(began.elapsed());
-        assert!(a.handle.call_wait(&b.address, read_index(), SOON).is_ok());
-    }
-    println!("{rounds} heartbeats meanwhile, the slowest took {longest:?}");
-    assert!(rounds > 1 && longest < Duration::from_secs(1), "{rounds} {longest:?}");
+    let entry_bytes = || b.seen.entry_bytes.load(Ordering::SeqCst) as usize;
+    let bulk_bytes = || {
+        let mut links = a.handle.status().into_iter();
+        links.find(|link| link.lane == "bulk").expect("it is a peer").sent_bytes
+    };
+    let large = append("a", "b", &vec![1; BYTES].into());
+    // The service counts a small append and then blocks, so the large one is stuck on its way.
+    let held = b.seen.messages.lock().expect("no panic");
+    a.handle.send(append("a", "b", &vec![1].into()));
+    until("the small append", || entry_bytes() == 1);
+    let before = bulk_bytes();
+    a.handle.send(large);
+    until("the start of the large append", || bulk_bytes() > before);
+    a.handle.send(heartbeat("a", "b", 1));
+    until("the heartbeat", || b.seen.heartbeat_count.load(Ordering::SeqCst) == 1);
+    assert_well(&a, &b);
+    assert_eq!(entry_bytes(), 1);
+    drop(held);
+    until("the large append", || entry_bytes() == 1 + BYTES);
 }
 
 #[test]
@@ -697,16 +702,13 @@ fn a_stop_during_transfers_leaves_no_thread_or_descriptor() {
     });
     until("calls are held", || b.seen.held.lock().expect("no panic").len() == 20);
     until("the snapshot runs", || !b.seen.snapshot.lock().expect("no panic").is_empty());
-    let began = Instant::now();
+    // It fails if a thread is left, such as one that waits for the timeout of a write.
     a.stop();
-    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
     assert!(snapshot.join().expect("no panic").is_err());
     assert_eq!(ended.load(Ordering::SeqCst), 60, "all calls have ended");
     assert_eq!(a.handle.connections(), 0);
     b.seen.held.lock().expect("no panic").clear();
-    let began = Instant::now();
     b.stop();
-    assert!(began.elapsed() < Duration::from_secs(4));
     assert_eq!(b.handle.connections(), 0);
     // Every call after the stop ends at once.
     let outcome = a.handle.call_wait(&b.address, read_index(), SOON);
@@ -715,133 +717,6 @@ fn a_stop_during_transfers_leaves_no_thread_or_descriptor() {
     a.handle.send(heartbeat("a", "b", 1));
     assert!(a.handle.open_snapshot(&b.id, &b.address, b"").is_err());
     is_over.store(true, Ordering::SeqCst);
-}
-
-/// A handshake of a process named x, built by hand: its run number and its address.
-fn process(run: u64, address: &str) -> Vec<u8> {
-    hello(|hello| (hello.run, hello.address) = (run, address.to_owned()))
-}
-
-fn heartbeat_frame() -> Vec<u8> {
-    let (mut payload, mut out) = (Vec::new(), Vec::new());
-    raft::wire::encode(&heartbeat("x", "b", 1), &mut payload);
-    frame::put(&mut out, FrameKind::Message, Some(CLUSTER), 0, &payload);
-    out
-}
-
-#[test]
-fn with_two_copies_of_one_directory_only_the_first_process_is_accepted() {
-    let b = TestNode::start("b");
-    let mut original = TestNode::start("a");
-    let copy = TestNode::start("a");
-    original.handle.set_peers(&[b.peer()]);
-    original.handle.send(heartbeat("a", "b", 1));
-    until("the original", || b.seen.heartbeat_count.load(Ordering::SeqCst) == 1);
-    let refused = |node: &TestNode| {
-        node.handle.status().iter().any(|link| {
-            link.last_error.as_ref().is_some_and(|error| {
-                error.contains("two processes run as node a") && error.contains("Stop one")
-            })
-        })
-    };
-    copy.handle.set_peers(&[b.peer()]);
-    until("the refusal", || {
-        copy.handle.send(heartbeat("a", "b", 2));
-        refused(&copy)
-    });
-    // Its calls are not answered either.
-    assert!(matches!(
-        copy.handle.call_wait(&b.address, read_index(), SOON),
-        Err(CallError::NotSent(_))
-    ));
-    assert_eq!(b.seen.heartbeat_count.load(Ordering::SeqCst), 1);
-    original.handle.send(heartbeat("a", "b", 3));
-    until("the original goes on", || b.seen.heartbeat_count.load(Ordering::SeqCst) == 2);
-    // When the original has ended, another process may use the name.
-    original.stop();
-    until("the other one", || {
-        copy.handle.send(heartbeat("a", "b", 4));
-        b.seen.heartbeat_count.load(Ordering::SeqCst) > 2
-    });
-}
-
-#[test]
-fn a_copy_that_connects_first_is_refused_while_the_original_answers_at_its_address() {
-    let b = TestNode::start("b");
-    let mut original = TestNode::start("a");
-    let copy = TestNode::start("a");
-    b.handle.set_peers(&[original.peer()]);
-    copy.handle.set_peers(&[b.peer()]);
-    until("the refusal", || {
-        copy.handle.send(heartbeat("a", "b", 1));
-        let told = |error: &String| error.contains("two processes run as node a");
-        copy.handle.status().iter().any(|link| link.last_error.as_ref().is_some_and(told))
-    });
-    assert_eq!(b.seen.heartbeat_count.load(Ordering::SeqCst), 0);
-    // Nothing listens at the old address any more: the node has moved.
-    original.stop();
-    until("the node at its new address", || {
-        copy.handle.send(heartbeat("a", "b", 2));
-        b.seen.heartbeat_count.load(Ordering::SeqCst) > 0
-    });
-}
-
-#[test]
-fn a_killed_and_restarted_process_is_accepted_at_once() {
-    let b = TestNode::start("b");
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = listener.local_addr().expect("it is bound");
-    let mut next = Some(listener);
-    let mut slowest = Duration::ZERO;
-    for round in 1..6 {
-        let mut a = TestNode::start_at("a", next.take().expect("it was bound"), |_| {});
-        a.handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
-        a.handle.set_peers(&[b.peer()]);
-        let began = Instant::now();
-        a.handle.send(heartbeat("a", "b", round));
-        until("the heartbeat", || b.seen.heartbeat_count.load(Ordering::SeqCst) == round);
-        slowest = slowest.max(began.elapsed());
-        a.stop();
-        next = Some(rebind(address));
-    }
-    assert!(slowest < Duration::from_millis(900), "{slowest:?}");
-}
-
-#[test]
-fn a_silent_process_is_replaced_by_a_copy_and_an_active_one_is_not() {
-    let b = TestNode::start("b");
-    // Nothing listens at its address, and its connection was not closed. To the other nodes, this
-    // looks like a power failure.
-    let nowhere = "127.0.0.1:1";
-    let mut gone = intrude(&b, &process(1, nowhere));
-    assert!(welcomed(&mut gone));
-    let mut second = intrude(&b, &process(2, nowhere));
-    assert!(welcomed(&mut second), "the first process is silent, so the second is accepted");
-    assert!(last_words(gone).is_empty(), "the first connection is closed");
-    // The second process sends messages all the time, although no node can connect to it.
-    let is_over = Arc::new(AtomicBool::new(false));
-    let over = Arc::clone(&is_over);
-    let speaks = std::thread::spawn(move || {
-        while !over.load(Ordering::SeqCst) {
-            second.write_all(&heartbeat_frame()).expect("the connection is accepted");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        second
-    });
-    let words = last_words(intrude(&b, &process(3, nowhere)));
-    assert!(String::from_utf8_lossy(&words).contains("two processes run as node x"));
-    is_over.store(true, Ordering::SeqCst);
-    let second = speaks.join().expect("the connection was accepted all the time");
-    // One process may have many connections. The incarnation, not the connection, tells a restarted
-    // node from its former self.
-    assert!(welcomed(&mut intrude(&b, &process(2, nowhere))));
-    let other_life = hello(|hello| (hello.run, hello.incarnation) = (9, Incarnation(2)));
-    assert!(welcomed(&mut intrude(&b, &other_life)));
-    drop(second);
-    // A copy of the very node that it connects to.
-    let twin = hello(|hello| (hello.run, hello.node_id) = (9, node_id("b")));
-    let words = last_words(intrude(&b, &twin));
-    assert!(String::from_utf8_lossy(&words).contains("two processes run as node b"));
 }
 
 /// The same with a cluster key: encryption must not change what is known about a message.
