@@ -7,9 +7,10 @@
 
 mod kit;
 
-use kit::{Client, Honest, Server, random_bytes, serve_if_asked};
+use crate::support::poll;
+use kit::{Client, Honest, NEVER_MS, PATIENCE, Server, random_bytes, serve_if_asked};
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Not a test: this function runs the server process, see `hazards`.
 #[test]
@@ -19,7 +20,7 @@ fn server_process() {
 
 #[test]
 fn plain_requests_are_answered() {
-    let mut server = Server::start("");
+    let mut server = Server::start("linger_ms=500");
     let mut client = Client::connect(server.address);
     let first = client.get("/what?a=b");
     assert_eq!((first.status, first.text()), (200, "GET /what a=b 0"));
@@ -89,7 +90,7 @@ fn http_1_0_is_understood() {
 
 #[test]
 fn status_100_is_sent_only_for_bodies_that_are_accepted() {
-    let mut server = Server::start("");
+    let mut server = Server::start("linger_ms=500");
     let expecting = |path: &str, length: &str| {
         format!(
             "POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\nExpect: 100-continue\r\n\r\n"
@@ -170,7 +171,7 @@ fn refused_requests_get_a_status_and_the_connection_closes() {
         assert!(client.is_closed(), "{start:?}");
     }
     honest.check("refused requests");
-    assert_eq!(server.counter("bad"), cases.len() as u64);
+    server.wait_for("bad", |count| count == cases.len() as u64);
     server.check_nothing_left();
 }
 
@@ -267,45 +268,58 @@ fn large_bodies_are_spooled_to_a_file_and_read_back_complete() {
     }
     client.say("0\r\n\r\n");
     assert!(client.answer().body == body[..3_000_000]);
-    drop(client);
     honest.check("large bodies");
+    drop(client);
+    server.check_nothing_left();
+}
+
+/// Connects so many clients. Each sends the text for its number.
+fn crowd<T: AsRef<[u8]>>(server: &Server, count: usize, text: impl Fn(usize) -> T) -> Vec<Client> {
+    let connect = |number| {
+        let mut client = Client::connect(server.address);
+        client.say(text(number));
+        client
+    };
+    (0..count).map(connect).collect()
+}
+
+/// The clients send single bytes slowly, until the server has counted `late` missed deadlines.
+fn trickle(server: &mut Server, clients: &mut [Client], late: u64) {
+    poll("the deadlines", PATIENCE, || {
+        clients.iter_mut().for_each(|client| client.say("b"));
+        std::thread::sleep(Duration::from_millis(100));
+        (server.counter("late") == late).then_some(())
+    });
+}
+
+const HALF_A_HEAD: &str = "GET / HTTP/1.1\r\nHost: x\r\nA: ";
+
+#[test]
+fn incomplete_heads_occupy_no_worker() {
+    let mut server = Server::start("workers_max=2");
+    let honest = Honest::start(server.address);
+    let clients = crowd(&server, 2_000, |_| HALF_A_HEAD);
+    honest.check("half-sent heads");
+    drop(clients);
     server.check_nothing_left();
 }
 
 #[test]
-fn incomplete_heads_occupy_no_worker_and_time_out() {
-    let mut server = Server::start("");
+fn incomplete_heads_time_out() {
+    let mut server = Server::start("head_ms=500 linger_ms=100");
     let honest = Honest::start(server.address);
-    let mut clients: Vec<Client> = (0..2_000).map(|_| Client::connect(server.address)).collect();
-    let start = Instant::now();
-    for client in &mut clients {
-        client.say("GET / HTTP/1.1\r\nHost: x\r\nA: ");
-    }
-    // Half of the clients send single bytes slowly.
-    while start.elapsed() < Duration::from_millis(1_500) {
-        for client in clients.iter_mut().step_by(2) {
-            client.say("b");
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let mut clients = crowd(&server, 2_000, |_| HALF_A_HEAD);
+    trickle(&mut server, &mut clients[..1_000], 2_000);
     for client in &mut clients {
         client.drain();
     }
-    assert!(
-        start.elapsed() < Duration::from_secs(8),
-        "not closed at the deadline: {:?}",
-        start.elapsed()
-    );
-    drop(clients);
-    honest.check("half-sent heads");
-    assert_eq!(server.counter("late"), 2_000);
-    assert_eq!(server.counter("workers"), 2);
+    honest.check("late heads");
     server.check_nothing_left();
 }
 
 #[test]
 fn large_incomplete_heads_use_bounded_memory() {
-    let mut server = Server::start("head_ms=3000");
+    let mut server = Server::start("");
     let honest = Honest::start(server.address);
     let mut clients: Vec<Client> = (0..1_000).map(|_| Client::connect(server.address)).collect();
     let head = format!("GET / HTTP/1.1\r\nHost: x\r\nA: {}", "b".repeat(60_000));
@@ -319,74 +333,90 @@ fn large_incomplete_heads_use_bounded_memory() {
     server.check_nothing_left();
 }
 
+fn start_of_a_body(number: usize) -> String {
+    let rest = ["Content-Length: 100000\r\n\r\n", "Transfer-Encoding: chunked\r\n\r\n186a0\r\n"];
+    format!("POST /echo HTTP/1.1\r\nHost: x\r\n{}x", rest[number % 2])
+}
+
 #[test]
-fn slow_bodies_occupy_no_worker_and_time_out() {
-    let mut server = Server::start("");
+fn slow_bodies_occupy_no_worker() {
+    let mut server = Server::start("workers_max=2");
     let honest = Honest::start(server.address);
-    let mut clients: Vec<Client> = (0..200).map(|_| Client::connect(server.address)).collect();
-    for (number, client) in clients.iter_mut().enumerate() {
-        let framing =
-            if number % 2 == 0 { "Content-Length: 100000" } else { "Transfer-Encoding: chunked" };
-        client.say(format!("POST /echo HTTP/1.1\r\nHost: x\r\n{framing}\r\n\r\n"));
-        client.say(if number % 2 == 0 { "" } else { "186a0\r\n" });
-    }
-    let start = Instant::now();
-    while start.elapsed() < Duration::from_millis(1_500) {
-        for client in &mut clients {
-            client.say("x");
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    for client in &mut clients {
+    let clients = crowd(&server, 200, start_of_a_body);
+    honest.check("slow bodies");
+    drop(clients);
+    server.check_nothing_left();
+}
+
+#[test]
+fn slow_bodies_time_out() {
+    let mut server = Server::start("window_ms=500");
+    let honest = Honest::start(server.address);
+    let mut clients = crowd(&server, 200, start_of_a_body);
+    trickle(&mut server, &mut clients, 200);
+    for mut client in clients {
         assert_eq!(client.answer().status, 408);
         client.drain();
     }
-    honest.check("slow bodies");
-    assert_eq!(server.counter("workers"), 2);
+    honest.check("late bodies");
     server.check_nothing_left();
 }
 
 #[test]
 fn slow_readers_time_out_and_use_bounded_memory() {
     // Each worker may hold one answer in memory, so the number of workers matters here.
-    let mut server = Server::start("workers_max=6");
+    let mut server = Server::start("workers_max=6 window_ms=500");
     let honest = Honest::start(server.address);
     // A hundred clients do not read their answers of 6 MB. That would be 600 MB if they stayed in
     // memory.
-    let mut clients: Vec<Client> = (0..100).map(|_| Client::connect(server.address)).collect();
-    for client in &mut clients {
-        client.say("GET /large?6000000 HTTP/1.1\r\nHost: x\r\n\r\n");
-    }
-    server.wait_for("requests", |count| count >= 100);
-    let start = Instant::now();
-    // One client reads steadily, but too slowly to finish in time.
-    let mut slow = Client::connect(server.address);
-    slow.say("GET /large?10000000 HTTP/1.1\r\nHost: x\r\n\r\n");
-    server.wait_for("cut", |count| count >= 100);
-    assert!(start.elapsed() < Duration::from_secs(8));
+    let mut clients = crowd(&server, 100, |_| "GET /large?6000000 HTTP/1.1\r\nHost: x\r\n\r\n");
+    server.wait_for("cut", |count| count == 100);
     let total: usize = clients.iter_mut().map(Client::drain).sum();
     assert!(total < 100 * 6_000_000, "slow readers must be disconnected");
     honest.check("slow readers");
     assert!(server.counter("spooled") > 0);
-    drop((clients, slow));
+    drop(clients);
     server.check_nothing_left();
 }
 
 #[test]
+fn an_answer_that_takes_too_long_as_a_whole_is_cut() {
+    for (settings, path) in [("answer_ms=300", "/large"), ("stream_ms=300", "/stream")] {
+        let mut server = Server::start(settings);
+        let mut slow = Client::connect(server.address);
+        slow.say(format!("GET {path}?20000000 HTTP/1.1\r\nHost: x\r\n\r\n"));
+        server.wait_for("cut", |count| count == 1);
+        assert!(slow.drain() < 20_000_000);
+        server.check_nothing_left();
+    }
+}
+
+const LONG_STREAM: &str = "GET /stream?50000000 HTTP/1.1\r\nHost: x\r\n\r\n";
+
+#[test]
 fn slow_readers_of_streams_do_not_occupy_all_workers() {
     let mut server = Server::start("");
-    let honest = Honest::start(server.address);
-    let mut clients: Vec<Client> = (0..40).map(|_| Client::connect(server.address)).collect();
-    for client in &mut clients {
-        client.say("GET /stream?50000000 HTTP/1.1\r\nHost: x\r\n\r\n");
-    }
+    let clients = crowd(&server, 40, |_| LONG_STREAM);
+    server.wait_for("requests", |count| count == 40);
     let mut reader = Client::connect(server.address);
-    server.wait_for("cut", |count| count >= 8);
-    // Streams that had to wait for the slow clients are then served.
-    assert_eq!(reader.get("/stream?1000000").body.len(), 1_000_000);
+    reader.say("GET /stream?1000000 HTTP/1.1\r\nHost: x\r\n\r\n");
+    Honest::start(server.address).check("slow readers of streams");
+    // Streams that had to wait for the slow clients are served when those are gone.
     drop(clients);
+    assert_eq!(reader.answer().body.len(), 1_000_000);
     drop(reader);
-    honest.check("slow readers of streams");
+    server.check_nothing_left();
+}
+
+#[test]
+fn slow_readers_of_streams_time_out() {
+    // Eight streams run at a time, so the last one waits until another is cut.
+    let mut server = Server::start("window_ms=300");
+    let clients = crowd(&server, 8, |_| LONG_STREAM);
+    server.wait_for("requests", |count| count == 8);
+    assert_eq!(Client::connect(server.address).get("/stream?1000").body.len(), 1_000);
+    server.wait_for("cut", |count| count == 8);
+    drop(clients);
     server.check_nothing_left();
 }
 
@@ -398,7 +428,8 @@ fn clients_can_tell_a_failed_stream_from_a_complete_one() {
         client.say(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n"));
         assert!(client.try_answer(true).is_err(), "{path}");
     }
-    assert_eq!((server.counter("cut"), server.counter("panics")), (2, 1));
+    server.wait_for("cut", |count| count == 2);
+    server.wait_for("panics", |count| count == 1);
     server.check_nothing_left();
 }
 
@@ -432,7 +463,7 @@ fn ten_thousand_pipelined_requests_are_answered_in_order() {
 
 #[test]
 fn a_client_that_pipelines_without_reading_is_throttled() {
-    let mut server = Server::start("answer_ms=2000");
+    let mut server = Server::start("");
     let honest = Honest::start(server.address);
     let mut client = Client::connect(server.address);
     client.stream.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
@@ -482,13 +513,11 @@ fn the_server_survives_two_thousand_connection_resets() {
 
 #[test]
 fn the_server_survives_running_out_of_descriptors() {
-    crate::support::cores::alone();
     let mut server = Server::start("descriptors=64");
     // Open far more idle connections than the descriptor limit allows.
     let clients: Vec<Client> = (0..200).map(|_| Client::connect(server.address)).collect();
     let honest = Honest::start(server.address);
-    std::thread::sleep(Duration::from_millis(500));
-    let lost = honest.check_but_for_lost("descriptor limit");
+    let lost = honest.check_but_for_lost("descriptor limit", 200);
     assert!(lost < 20, "{lost} connections of the normal client were closed");
     drop(clients);
     // Afterwards the server works as before.
@@ -496,17 +525,20 @@ fn the_server_survives_running_out_of_descriptors() {
     server.check_nothing_left();
 }
 
+const BLOCK: &str = "GET /block HTTP/1.1\r\nHost: x\r\n\r\n";
+
 #[test]
 fn a_new_client_waits_until_busy_workers_have_closed_idle_connections() {
     let mut server = Server::start("descriptors=64 workers_max=2");
-    let mut busy: Vec<Client> = (0..2).map(|_| Client::connect(server.address)).collect();
-    for client in &mut busy {
-        client.say("GET /block?1500 HTTP/1.1\r\nHost: x\r\n\r\n");
-    }
+    let busy = crowd(&server, 2, |_| BLOCK);
     server.wait_for("requests", |count| count == 2);
     let idle: Vec<Client> = (0..64).map(|_| Client::connect(server.address)).collect();
-    assert_eq!(Client::connect(server.address).get("/").status, 200);
-    drop((busy, idle));
+    let mut new = Client::connect(server.address);
+    new.say("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    assert!(new.is_kept_waiting());
+    server.release();
+    assert_eq!(new.answer().status, 200);
+    drop((busy, idle, new));
     server.check_nothing_left();
 }
 
@@ -514,15 +546,13 @@ fn a_new_client_waits_until_busy_workers_have_closed_idle_connections() {
 fn at_the_connection_limit_idle_connections_close_first_then_new_ones_are_refused() {
     let mut server = Server::start("connections_max=20 workers_max=24");
     // Twenty connections with a running request leave no room ...
-    let mut busy: Vec<Client> = (0..20).map(|_| Client::connect(server.address)).collect();
-    for client in &mut busy {
-        client.say("GET /block?1500 HTTP/1.1\r\nHost: x\r\n\r\n");
-    }
+    let mut busy = crowd(&server, 20, |_| BLOCK);
     server.wait_for("requests", |count| count == 20);
     server.wait_for("connections", |count| count == 20);
     let mut late = Client::connect(server.address);
     assert_eq!(late.answer().status, 503);
     assert!(late.is_closed());
+    server.release();
     for client in &mut busy {
         assert_eq!(client.answer().status, 200);
     }
@@ -562,8 +592,13 @@ fn five_thousand_idle_connections_use_little_memory() {
 fn idle_connections_are_closed_after_a_timeout() {
     let mut server = Server::start("idle_ms=300");
     let mut fresh = Client::connect(server.address);
-    let mut used = Client::connect(server.address);
-    assert_eq!(used.get("/").status, 200);
+    // On a slow machine, a connection may time out before its first request.
+    let mut used = poll("an answer", PATIENCE, || {
+        let mut client = Client::connect(server.address);
+        client.say("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+        assert_eq!(client.try_answer(true).ok()?.status, 200);
+        Some(client)
+    });
     assert!(fresh.is_closed() && used.is_closed());
     server.check_nothing_left();
 }
@@ -578,7 +613,8 @@ fn a_panic_in_a_handler_is_answered_and_counted() {
         }
     }
     assert_eq!(client.get("/").status, 200);
-    assert_eq!((server.counter("panics"), server.counter("unanswered")), (20, 20));
+    server.wait_for("panics", |count| count == 20);
+    server.wait_for("unanswered", |count| count == 20);
     drop(client);
     server.check_nothing_left();
 }
@@ -586,59 +622,62 @@ fn a_panic_in_a_handler_is_answered_and_counted() {
 #[test]
 fn three_hundred_waiting_requests_do_not_delay_others() {
     let mut server = Server::start("");
-    let honest = Honest::start(server.address);
-    let mut clients: Vec<Client> = (0..300).map(|_| Client::connect(server.address)).collect();
+    let mut clients = crowd(&server, 300, |_| "GET /parked HTTP/1.1\r\nHost: x\r\n\r\n");
+    server.wait_for("requests", |count| count == 300);
+    Honest::start(server.address).check("waiting requests");
+    server.release();
     for _ in 0..10 {
         for client in &mut clients {
-            client.say("GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
-        }
-        for client in &mut clients {
             assert_eq!(client.answer().text(), "later");
+            client.say("GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
         }
     }
     drop(clients);
-    honest.check("waiting requests");
     server.check_nothing_left();
 }
 
 #[test]
 fn the_worker_pool_grows_up_to_its_limit_when_handlers_block() {
     let mut server = Server::start("workers_max=16");
-    let honest = Honest::start(server.address);
-    let mut clients: Vec<Client> = (0..12).map(|_| Client::connect(server.address)).collect();
-    for client in &mut clients {
-        client.say("GET /block?1000 HTTP/1.1\r\nHost: x\r\n\r\n");
-    }
+    let mut clients = crowd(&server, 12, |_| BLOCK);
+    server.wait_for("requests", |count| count == 12);
+    Honest::start(server.address).check("blocked handlers");
+    let workers = server.counter("workers");
+    assert!((12..=16).contains(&workers), "{workers}");
+    server.release();
     for client in &mut clients {
         assert_eq!(client.answer().text(), "blocked");
     }
-    honest.check("blocked handlers");
-    let workers = server.counter("workers");
-    assert!((12..=16).contains(&workers), "{workers}");
     drop(clients);
     server.check_nothing_left();
 }
 
 #[test]
-fn a_stop_lets_requests_finish_until_its_deadline() {
+fn a_stop_lets_requests_finish() {
     let mut server = Server::start("");
     let mut idle = Client::connect(server.address);
     assert_eq!(idle.get("/").status, 200);
-    let mut half = Client::connect(server.address);
-    half.say("GET / HTTP/1.1\r\nHost");
-    let mut quick = Client::connect(server.address);
-    quick.say("GET /block?300 HTTP/1.1\r\nHost: x\r\n\r\n");
+    let mut blocked = Client::connect(server.address);
+    blocked.say(BLOCK);
     let mut waiting = Client::connect(server.address);
-    waiting.say("GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
-    let mut long = Client::connect(server.address);
-    long.say("GET /block?3000 HTTP/1.1\r\nHost: x\r\n\r\n");
-    server.wait_for("requests", |count| count >= 4);
-    let cut = server.stop(1_000);
-    assert_eq!(cut, 1);
-    assert!(idle.is_closed() && half.is_closed());
-    let answer = quick.answer();
+    waiting.say("GET /parked HTTP/1.1\r\nHost: x\r\n\r\n");
+    server.wait_for("requests", |count| count == 3);
+    server.begin_stop(NEVER_MS);
+    assert!(idle.is_closed());
+    server.release();
+    let answer = blocked.answer();
     assert_eq!((answer.text(), answer.header("connection")), ("blocked", Some("close")));
     assert_eq!(waiting.answer().text(), "later");
-    assert!(long.is_closed());
+    assert_eq!(server.wait_stopped(), 0);
+}
+
+#[test]
+fn a_stop_cuts_off_requests_at_its_deadline() {
+    let mut server = Server::start("");
+    let mut clients = crowd(&server, 2, |number| [HALF_A_HEAD, BLOCK][number]);
+    server.wait_for("requests", |count| count == 1);
+    server.begin_stop(100);
+    assert_eq!(server.wait_stopped(), 1);
+    assert!(clients.iter_mut().all(Client::is_closed));
     assert!(Client::try_connect(server.address).is_err());
 }

@@ -1,15 +1,16 @@
 //! Test clients. One sends exactly the given bytes and parses answers strictly. The other sends
-//! normal requests and measures their latency while other clients misbehave.
+//! normal requests while other clients misbehave.
 
+use crate::support::poll;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The longest time for an answer before a test fails.
-const PATIENCE: Duration = Duration::from_secs(15);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Client {
     pub stream: TcpStream,
@@ -136,7 +137,18 @@ impl Client {
 
     /// True if the server has closed the connection and no data are left. A reset counts as closed.
     pub fn is_closed(&mut self) -> bool {
-        self.received.is_empty() && !matches!(self.receive(), Ok(true))
+        self.received.is_empty()
+            && self
+                .receive()
+                .map_or_else(|error| error.kind() != ErrorKind::WouldBlock, |more| !more)
+    }
+
+    /// True if neither data nor the end of the connection arrive for a moment.
+    pub fn is_kept_waiting(&mut self) -> bool {
+        self.stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+        let is_silent = self.receive().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        is_silent
     }
 
     /// Reads and discards everything up to the end. Returns the number of bytes.
@@ -146,29 +158,30 @@ impl Client {
         while let Ok(count @ 1..) = self.stream.read(&mut room) {
             total += count;
         }
+        self.received.clear();
+        assert!(self.is_closed(), "the connection stays open");
         total
     }
 }
 
+/// The normal client opens a new connection after this many requests.
+const REQUESTS_PER_CONNECTION: usize = 20;
+
 /// Sends GET requests for `/` all the time, mostly on one connection and sometimes on a new one.
 pub struct Honest {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<(Vec<Duration>, usize)>,
+    served: Arc<AtomicUsize>,
+    thread: JoinHandle<usize>,
 }
 
 impl Honest {
     pub fn start(address: SocketAddr) -> Honest {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
+        let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let (stopped, count) = (Arc::clone(&stop), Arc::clone(&served));
         let thread = std::thread::spawn(move || {
-            let mut taken = Vec::new();
             let mut lost = 0;
             let mut client = Client::connect(address);
             while !stopped.load(Ordering::Relaxed) {
-                let start = Instant::now();
-                if taken.len() % 20 == 0 {
-                    client = Client::connect(address);
-                }
                 client.say("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
                 let answer = match client.try_answer(true) {
                     Ok(answer) => answer,
@@ -180,44 +193,36 @@ impl Honest {
                         client.get("/")
                     }
                 };
-                taken.push(start.elapsed());
                 assert_eq!(
                     (answer.status, answer.text()),
                     (200, "ok"),
                     "the normal client must be served"
                 );
+                if (count.fetch_add(1, Ordering::Relaxed) + 1) % REQUESTS_PER_CONNECTION == 0 {
+                    client = Client::connect(address);
+                }
                 std::thread::sleep(Duration::from_millis(2));
             }
-            (taken, lost)
+            lost
         });
-        Honest { stop, thread }
+        Honest { stop, served, thread }
     }
 
-    /// Stops the client. Every request must have been answered in time.
+    /// Waits until the client was served on an old and on a new connection, and stops it. Call it
+    /// while the other clients still misbehave: if they block it, it is never served.
     pub fn check(self, what: &str) {
-        let lost = self.check_but_for_lost(what);
+        let lost = self.check_but_for_lost(what, REQUESTS_PER_CONNECTION + 2);
         assert_eq!(lost, 0, "{what}: connections of the normal client were closed");
     }
 
-    /// Like the function above, but the server may have closed idle connections. Returns their
-    /// number.
-    pub fn check_but_for_lost(self, what: &str) -> usize {
+    /// Waits for so many further answers, and stops the client. Returns how many of its idle
+    /// connections the server has closed.
+    pub fn check_but_for_lost(self, what: &str, answers: usize) -> usize {
+        let served = || self.served.load(Ordering::Relaxed);
+        let goal = served() + answers;
+        poll(what, PATIENCE, || (served() >= goal || self.thread.is_finished()).then_some(()));
         self.stop.store(true, Ordering::Relaxed);
-        let (mut taken, lost) = self.thread.join().expect("the normal client was served");
-        taken.sort();
-        let at = |part: f64| taken[((taken.len() - 1) as f64 * part) as usize];
-        println!(
-            "{what}: {} honest requests, p50 {:?}, p99 {:?}, max {:?}",
-            taken.len(),
-            at(0.5),
-            at(0.99),
-            at(1.0)
-        );
-        // The limits are generous because other tests run at the same time. A blocked client would
-        // wait for seconds.
-        assert!(at(0.5) < Duration::from_millis(50), "{what}: p50 {:?}", at(0.5));
-        assert!(at(0.99) < Duration::from_millis(500), "{what}: p99 {:?}", at(0.99));
-        lost
+        self.thread.join().expect("the normal client was served")
     }
 }
 

@@ -1,6 +1,8 @@
 //! The server under test: the HTTP engine with a handler that answers at once, later, slowly, with
 //! a huge body, or not at all.
 
+use super::client::PATIENCE;
+use crate::support::poll;
 use ferrolite::http::engine::{
     Body, Deadlines, Engine, EngineConfig, Handler, HeadView, HttpRequest, Responder, Response,
     ResponseBody,
@@ -9,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 const ASKED: &str = "FERROLITE_HAZARD_SERVER";
@@ -17,6 +19,11 @@ const ASKED: &str = "FERROLITE_HAZARD_SERVER";
 const THREADS_AT_REST: usize = 3;
 /// The delay of `/later`.
 const LATER_MS: u64 = 50;
+/// The deadlines that a test does not set. They never pass, however slow the machine is.
+pub const NEVER_MS: u64 = 3_600_000;
+
+/// `/block` and `/parked` are answered only after [`Server::release`].
+static RELEASED: OnceLock<()> = OnceLock::new();
 
 /// Runs the server if this process was started for that. The process ends when its stdin closes.
 pub fn serve_if_asked() {
@@ -37,31 +44,35 @@ pub fn serve_if_asked() {
         encryption: None,
         workers_base: 2,
         workers_max: get("workers_max", 16) as usize,
-        workers_surplus_ms: 500,
+        workers_surplus_ms: 50,
         connections_max: get("connections_max", 10_000) as usize,
         body_bytes_max: 256 * 1024 * 1024,
         scratch_dir: std::env::temp_dir(),
         deadlines: Deadlines {
             handshake_ms: 400,
-            head_ms: get("head_ms", 1_000),
-            idle_ms: get("idle_ms", 30_000),
-            window_ms: get("window_ms", 1_000),
+            head_ms: get("head_ms", NEVER_MS),
+            idle_ms: get("idle_ms", NEVER_MS),
+            window_ms: get("window_ms", NEVER_MS),
             window_bytes: 1_000,
-            answer_ms: get("answer_ms", 3_000),
-            stream_ms: get("stream_ms", 3_000),
-            linger_ms: 500,
+            answer_ms: get("answer_ms", NEVER_MS),
+            stream_ms: get("stream_ms", NEVER_MS),
+            linger_ms: get("linger_ms", NEVER_MS),
         },
     };
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let engine = Engine::start(vec![listener], config, Arc::new(Routes::new())).unwrap();
     println!("\nserving {}", engine.addresses()[0]);
-    for line in std::io::stdin().lines() {
-        let line = line.unwrap();
+    let mut commands = std::io::stdin().lines().map(Result::unwrap);
+    while let Some(line) = commands.next() {
         match line.split_once(' ') {
             Some(("stop", ms)) => {
+                drop(commands);
+                // The only command during a stop is the release.
+                std::thread::spawn(|| std::io::stdin().lines().next().map(|_| RELEASED.set(())));
                 println!("cut {}", engine.stop(Duration::from_millis(ms.parse().unwrap())));
                 break;
             }
+            None if line == "release" => RELEASED.set(()).unwrap(),
             _ => {
                 let c = engine.counters();
                 let (memory, scratch) = engine.buffered_bytes();
@@ -94,17 +105,23 @@ pub fn raise_descriptor_limit() {
 }
 
 struct Routes {
-    later_tx: mpsc::Sender<(Instant, Responder)>,
+    /// An answer is due at its time, or else after the release.
+    later_tx: mpsc::Sender<(Option<Instant>, Responder)>,
 }
 
 impl Routes {
     fn new() -> Routes {
-        let (later_tx, later_rx) = mpsc::channel::<(Instant, Responder)>();
+        let (later_tx, later_rx) = mpsc::channel::<(Option<Instant>, Responder)>();
         std::thread::Builder::new()
             .name("applier".to_owned())
             .spawn(move || {
                 for (due, responder) in later_rx {
-                    std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                    match due {
+                        Some(due) => {
+                            std::thread::sleep(due.saturating_duration_since(Instant::now()))
+                        }
+                        None => *RELEASED.wait(),
+                    }
                     responder.send_with(|| text("later"));
                 }
             })
@@ -142,10 +159,11 @@ impl Handler for Routes {
             }
             "/later" => self
                 .later_tx
-                .send((Instant::now() + Duration::from_millis(LATER_MS), responder))
+                .send((Some(Instant::now() + Duration::from_millis(LATER_MS)), responder))
                 .unwrap(),
+            "/parked" => self.later_tx.send((None, responder)).unwrap(),
             "/block" => {
-                std::thread::sleep(Duration::from_millis(number as u64));
+                RELEASED.wait();
                 responder.send(text("blocked"));
             }
             "/large" => responder.send(text("x".repeat(number))),
@@ -223,18 +241,14 @@ impl Server {
         let mut server =
             Server { child, input, output, address, threads_at_start: 0, descriptors_at_start: 0 };
         // A new thread gets its name only after a moment.
-        let until = Instant::now() + Duration::from_secs(5);
-        while server.threads() < THREADS_AT_REST && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        poll("the threads", PATIENCE, || (server.threads() >= THREADS_AT_REST).then_some(()));
         server.threads_at_start = server.threads();
         assert_eq!(server.threads_at_start, THREADS_AT_REST);
         server.descriptors_at_start = server.descriptors();
         server
     }
 
-    fn ask(&mut self, line: &str) -> String {
-        writeln!(self.input, "{line}").unwrap();
+    fn read_line(&mut self) -> String {
         let mut answer = String::new();
         self.output.read_line(&mut answer).unwrap();
         answer
@@ -242,15 +256,26 @@ impl Server {
 
     /// Reads a counter of the server by name.
     pub fn counter(&mut self, name: &str) -> u64 {
-        let all = self.ask("counters");
+        writeln!(self.input, "counters").unwrap();
+        let all = self.read_line();
         let found =
             all.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
         found.unwrap_or_else(|| panic!("{name} in {all}")).parse().unwrap()
     }
 
-    /// Stops the server within `ms`. Returns the number of requests that were cut off.
-    pub fn stop(&mut self, ms: u64) -> usize {
-        let answer = self.ask(&format!("stop {ms}"));
+    /// Lets the requests for `/block` and `/parked` finish.
+    pub fn release(&mut self) {
+        writeln!(self.input, "release").unwrap();
+    }
+
+    /// Begins a stop that gives running requests `ms` to finish.
+    pub fn begin_stop(&mut self, ms: u64) {
+        writeln!(self.input, "stop {ms}").unwrap();
+    }
+
+    /// Waits for the end of the stop. Returns the number of requests that were cut off.
+    pub fn wait_stopped(&mut self) -> usize {
+        let answer = self.read_line();
         assert!(self.child.wait().unwrap().success());
         answer.trim().strip_prefix("cut ").unwrap().parse().unwrap()
     }
@@ -286,7 +311,7 @@ impl Server {
 
     /// Waits until a counter satisfies `is_right`.
     pub fn wait_for(&mut self, name: &str, is_right: impl Fn(u64) -> bool) {
-        let until = Instant::now() + Duration::from_secs(10);
+        let until = Instant::now() + PATIENCE;
         loop {
             let value = self.counter(name);
             if is_right(value) {
@@ -303,7 +328,7 @@ impl Server {
         self.wait_for("memory", |bytes| bytes == 0);
         self.wait_for("scratch", |bytes| bytes == 0);
         // Workers that are not needed any more end after some seconds, and later on a busy machine.
-        let until = Instant::now() + Duration::from_secs(30);
+        let until = Instant::now() + PATIENCE;
         loop {
             let (threads, descriptors) = (self.threads(), self.descriptors());
             if threads <= self.threads_at_start && descriptors <= self.descriptors_at_start {
