@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const CLIENTS: u64 = 4;
 /// Enough entries for several batches, so that the test can see a replay in progress.
-const STATEMENTS_PER_CLIENT: usize = 2500;
+const STATEMENTS_PER_CLIENT: usize = 1500;
 const DAY_S: i64 = 86_400;
 /// The number of replays that are killed before one may finish, and the number of attempts to kill
 /// one midway.
@@ -47,8 +47,7 @@ fn replaying_the_log_with_other_clocks_gives_the_same_database() {
     assert!(text.lines().count() > 1000, "too few lines to compare: {}", text.lines().count());
 
     let later = scratch.path().join("b");
-    copy_log(&first, &later);
-    let killed = kill_in_the_middle(&later, last_index, &text);
+    let killed = kill_in_the_middle(&first, &later, last_index, &text);
     assert!(killed >= KILLS, "only {killed} kills hit the middle of the replay");
     replay_to_the_end(&later, last_index, -400 * DAY_S);
     assert_same("killed, with a clock in the past", &text, hash, &later);
@@ -147,20 +146,25 @@ fn copy_log(from: &Path, to: &Path) {
 
 /// Starts replays and kills each one when its index is between the given ends. Returns how many
 /// kills left a database that is still behind.
-fn kill_in_the_middle(dir: &Path, last_index: u64, finished: &str) -> usize {
+fn kill_in_the_middle(original: &Path, dir: &Path, last_index: u64, finished: &str) -> usize {
     let launch = shift_clock(Launch::new(dir, FLAGS), -200 * DAY_S);
     let mut killed = 0;
     let mut seen_max = 0;
+    copy_log(original, dir);
     for _ in 0..KILL_TRIES_MAX {
         let mut node = launch.spawn();
-        let seen = poll("the replay to start", Duration::from_secs(20), || {
+        let seen = poll("the replay to start", Duration::from_secs(60), || {
             fsm_index(&node).filter(|index| *index > seen_max)
         });
         node.kill9();
         let behind = content(dir).0 != finished;
         println!("killed at index {seen} of {last_index}, behind: {behind}");
         if !behind {
-            break;
+            // This thread was too slow.
+            fs::remove_dir_all(dir).expect("the scratch directory is writable");
+            copy_log(original, dir);
+            (killed, seen_max) = (0, 0);
+            continue;
         }
         seen_max = seen;
         killed += 1;

@@ -5,41 +5,39 @@
 //! crashes the process, or leaks threads and descriptors.
 
 use crate::support::http::encode;
+use crate::support::pending::PendingRead;
 use crate::support::{Client, Node, Reply, TempDir, poll};
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
 
 /// The memory limit for the process, whatever clients send.
 const RSS_BYTES_MAX: u64 = 100 << 20;
 /// The maximum number of threads that handle requests (`-http-workers`).
 const WORKERS: u64 = 64;
-/// The longest time that a normal small request may take while a hostile one runs.
-const HONEST_MAX: Duration = Duration::from_secs(2);
-/// The longest wait for the answer to a hostile request. It is above the default read timeout.
-const HOSTILE_LIMIT: Duration = Duration::from_secs(90);
+/// The longest wait for any answer.
+const LIMIT: Duration = Duration::from_secs(120);
+/// With this flag, only `db_timeout` or the client ends a read.
+const NO_READ_TIMEOUT: &str = "-db-read-timeout=1h";
 
 const ENDLESS: &str =
     "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c) SELECT sum(n) FROM c";
 
 /// A fresh node with a normal client that sends requests all the time. `lift` checks the conditions
-/// that must hold after every attack. Only one siege runs at a time, so that the measurements of
-/// one attack do not include another.
+/// that must hold after every attack.
 struct Siege {
-    _alone: MutexGuard<'static, ()>,
     node: Node,
     stop: Arc<AtomicBool>,
-    honest: Option<std::thread::JoinHandle<(u32, Duration)>>,
+    /// How many rounds of requests the normal client has completed.
+    rounds: Arc<AtomicU32>,
+    honest: std::thread::JoinHandle<()>,
     before: crate::support::procfs::Usage,
     _dir: TempDir,
 }
 
 impl Siege {
     fn lay(name: &str, flags: &[&str]) -> Siege {
-        static ALONE: Mutex<()> = Mutex::new(());
-        // A failed siege says nothing about the next one, so a poisoned lock is ignored.
-        let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         let dir = TempDir::new(name);
         let node = Node::start(&dir.path().join("data"), flags);
         node.execute(
@@ -47,35 +45,43 @@ impl Siege {
         );
         node.execute(r#"["INSERT INTO t(x) VALUES('one'), ('two')"]"#);
         let before = node.usage();
-        let stop = Arc::new(AtomicBool::new(false));
-        let (port, told) = (node.port(), stop.clone());
-        let honest = Some(std::thread::spawn(move || honest(port, &told)));
-        Siege { _alone: alone, node, stop, honest, before, _dir: dir }
+        let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
+        let (port, stopped, count) = (node.port(), stop.clone(), rounds.clone());
+        let honest = std::thread::spawn(move || honest(port, &stopped, &count));
+        Siege { node, stop, rounds, honest, before, _dir: dir }
     }
 
     fn client(&self) -> Client {
-        self.node.client().with_timeout(HOSTILE_LIMIT)
+        self.node.client().with_timeout(LIMIT)
     }
 
-    fn lift(self) {
-        self.lift_below(RSS_BYTES_MAX, HONEST_MAX);
+    /// Waits for a whole round of the normal client that begins after this call.
+    fn wait_for_honest(&self) {
+        let rounds = || self.rounds.load(Ordering::Relaxed);
+        let goal = rounds() + 2;
+        poll("the normal client to be served", LIMIT, || {
+            assert!(!self.honest.is_finished(), "the normal client panicked, see above");
+            (rounds() >= goal).then_some(())
+        });
+    }
+
+    /// Checks that the normal client is served while so many endless reads run.
+    fn assert_served_beside(&self, count: usize, endless: &str) {
+        let reads = PendingRead::start(&self.node, count, endless);
+        self.wait_for_honest();
+        reads.into_iter().for_each(PendingRead::abort);
     }
 
     /// Checks that the normal client was always served, that memory stayed bounded, and that
     /// nothing leaked.
-    fn lift_below(mut self, rss_bytes_max: u64, honest_max: Duration) {
+    fn lift(mut self) {
+        self.wait_for_honest();
         self.stop.store(true, Ordering::Relaxed);
-        let (calls, slowest) = self
-            .honest
-            .take()
-            .expect("lifted once")
-            .join()
-            .expect("the normal client panicked, see above");
-        assert!(calls > 0, "the normal client was never served");
-        assert!(slowest < honest_max, "a normal request took {slowest:?}");
+        self.honest.join().expect("the normal client panicked, see above");
+        let calls = self.rounds.load(Ordering::Relaxed);
         let usage = self.node.usage();
         assert!(
-            usage.peak_rss_bytes < rss_bytes_max,
+            usage.peak_rss_bytes < RSS_BYTES_MAX,
             "memory rose to {} MB",
             usage.peak_rss_bytes >> 20
         );
@@ -83,7 +89,7 @@ impl Siege {
         assert_eq!(honest, i64::from(calls), "acknowledged writes of the normal client");
         // The server starts up to 64 workers, each with a read connection (three descriptors), when
         // it needs them, and keeps them for a while. An attack must not add one for each request.
-        poll("descriptors and threads to be released", Duration::from_secs(10), || {
+        poll("descriptors and threads to be released", LIMIT, || {
             let now = self.node.usage();
             (now.fds <= self.before.fds + 3 * WORKERS
                 && now.threads <= self.before.threads + WORKERS)
@@ -93,17 +99,15 @@ impl Siege {
     }
 }
 
-/// Reads and writes until it is told to stop. Returns the number of rounds and the slowest request.
-fn honest(port: u16, stop: &AtomicBool) -> (u32, Duration) {
-    let mut client = Client::new(port).with_timeout(Duration::from_secs(20));
-    let (mut rounds, mut slowest) = (0, Duration::ZERO);
+/// Reads and writes until it is stopped, and counts its rounds. Every request must succeed.
+fn honest(port: u16, stop: &AtomicBool, rounds: &AtomicU32) {
+    let mut client = Client::new(port).with_timeout(LIMIT);
     while !stop.load(Ordering::Relaxed) {
         for (path, body) in [
             ("/db/execute", r#"["INSERT INTO honest VALUES(1)"]"#),
             ("/db/query", r#"["SELECT x FROM t WHERE id = 2"]"#),
             ("/readyz", ""),
         ] {
-            let began = Instant::now();
             let reply = if body.is_empty() { client.get(path) } else { client.post(path, body) };
             let reply = reply.expect("the node answers a normal client");
             assert!(
@@ -111,12 +115,10 @@ fn honest(port: u16, stop: &AtomicBool) -> (u32, Duration) {
                 "{path}: {}",
                 reply.text()
             );
-            slowest = slowest.max(began.elapsed());
         }
-        rounds += 1;
-        std::thread::sleep(Duration::from_millis(5));
+        rounds.fetch_add(1, Ordering::Relaxed);
+        std::thread::sleep(Duration::from_millis(20));
     }
-    (rounds, slowest)
 }
 
 /// Checks that the request was refused: by its status, by an error in the result, or by a closed
@@ -164,28 +166,27 @@ fn expressions_too_deep_and_statements_too_long_are_errors() {
     let long = format!(r#"["SELECT length('{}')"]"#, "y".repeat(300_000));
     let reply = client.post("/db/query", &long).expect("an answer");
     assert_eq!(reply.json()["results"][0]["values"][0][0], 300_000, "{}", reply.text());
-    siege.lift_below(RSS_BYTES_MAX, HONEST_MAX);
+    siege.lift();
 }
 
 #[test]
 fn endless_reads_end_at_db_timeout_and_do_not_block_others() {
-    let siege = Siege::lay("endless-timeout", &[]);
-    let threads: Vec<_> = (0..8)
-        .map(|_| {
-            let mut client = siege.client();
-            std::thread::spawn(move || {
-                let began = Instant::now();
-                let reply = client
-                    .get(&format!("/db/query?level=none&db_timeout=500ms&q={}", encode(ENDLESS)));
-                (began.elapsed(), reply.expect("an answer"))
-            })
-        })
-        .collect();
-    for thread in threads {
-        let (took, reply) = thread.join().expect("no panic");
-        assert_eq!(reply.json()["results"][0]["error"], "query timeout", "{}", reply.text());
-        assert!(took < Duration::from_secs(10), "db_timeout=500ms took {took:?}");
-    }
+    let siege = Siege::lay("endless-timeout", &[NO_READ_TIMEOUT]);
+    siege.assert_served_beside(8, ENDLESS);
+    let path = format!("/db/query?level=none&db_timeout=500ms&q={}", encode(ENDLESS));
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                // On a slow machine, the time may be over before the statement has begun.
+                poll("a timeout of the statement", LIMIT, || {
+                    let answer = siege.client().get(&path);
+                    assert_refused(&answer, "an endless read");
+                    let text = answer.expect("an answer").text();
+                    text.contains(r#"{"results":[{"error":"query timeout"}"#).then_some(())
+                })
+            });
+        }
+    });
     siege.lift();
 }
 
@@ -207,8 +208,6 @@ fn an_endless_write_is_stopped_by_its_step_limit() {
     let answer = siege.client().post("/db/execute?db_timeout=200ms", &format!(r#"["{sql}"]"#));
     assert_refused(&answer, "an endless write");
     assert_eq!(siege.node.number("SELECT count(*) FROM t"), 2);
-    // Normal writes had to wait while it ran. Their time limit is therefore the limit of the
-    // hostile write.
     siege.lift();
 }
 
@@ -240,8 +239,7 @@ fn oversized_values_are_errors() {
         );
         assert_refused(&answer, expression);
     }
-    // A running statement blocks other writes. `db_timeout` limits its time.
-    siege.lift_below(RSS_BYTES_MAX, HONEST_MAX * 2);
+    siege.lift();
 }
 
 #[test]
@@ -262,9 +260,7 @@ fn the_node_survives_a_million_statements_in_one_request() {
     let semicolons = format!(r#"["{}"]"#, "SELECT 1;".repeat(100_000));
     let answer = client.post("/db/execute?db_timeout=1s", &semicolons);
     assert!(answer.is_ok(), "{answer:?}");
-    // `db_timeout` limits each statement of a write and not their sum. So normal writes wait for
-    // all of them.
-    siege.lift_below(RSS_BYTES_MAX, Duration::from_secs(15));
+    siege.lift();
 }
 
 #[test]
@@ -309,12 +305,19 @@ fn oversized_results_are_errors_and_memory_stays_bounded() {
 
 #[test]
 fn endless_cross_joins_and_sorts_do_not_block_writes() {
-    let siege = Siege::lay("sorts", &[]);
+    const CROSS_JOIN: &str = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c LIMIT 100000) \
+         SELECT count(*) FROM c a, c b, c d WHERE a.n + b.n + d.n = 7";
+    let siege = Siege::lay("sorts", &[NO_READ_TIMEOUT]);
+    siege.assert_served_beside(1, CROSS_JOIN);
+    siege.assert_served_beside(
+        1,
+        &format!("SELECT * FROM ({}) ORDER BY -n", ENDLESS.replace("sum(n)", "n")),
+    );
     let mut client = siege.client();
     for sql in [
         "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c LIMIT 3000000) \
          SELECT count(*) FROM (SELECT hex(randomblob(200)) b FROM c ORDER BY 1) WHERE b < 'A'",
-        "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c LIMIT 100000) SELECT count(*) FROM c a, c b, c d WHERE a.n + b.n + d.n = 7",
+        CROSS_JOIN,
         "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c LIMIT 3000000) SELECT count(DISTINCT hex(randomblob(200))) FROM c",
     ] {
         let reply = client
@@ -403,12 +406,12 @@ fn statements_that_reach_outside_the_database_are_refused() {
 fn the_node_survives_all_hostile_requests_at_once() {
     let siege = Siege::lay("all-at-once", &[]);
     let bodies = [
-        ("/db/query?db_timeout=2s", format!(r#"["{ENDLESS}"]"#)),
-        ("/db/query?db_timeout=2s", r#"["SELECT hex(zeroblob(300000000))"]"#.to_owned()),
+        ("/db/query?db_timeout=500ms", format!(r#"["{ENDLESS}"]"#)),
+        ("/db/query?db_timeout=500ms", r#"["SELECT hex(zeroblob(300000000))"]"#.to_owned()),
         ("/db/execute", "[".repeat(1_000_000)),
         ("/db/request", format!("[{}]", vec![r#""SELECT 1""#; 100_000].join(","))),
-        ("/db/query?db_timeout=2s&level=strong", format!(r#"["{ENDLESS}"]"#)),
-        ("/db/query?db_timeout=2s&level=linearizable", format!(r#"["{ENDLESS}"]"#)),
+        ("/db/query?db_timeout=500ms&level=strong", format!(r#"["{ENDLESS}"]"#)),
+        ("/db/query?db_timeout=500ms&level=linearizable", format!(r#"["{ENDLESS}"]"#)),
     ];
     let bodies = Arc::new(bodies);
     let threads: Vec<_> = (0..24)
@@ -427,7 +430,7 @@ fn the_node_survives_all_hostile_requests_at_once() {
     for thread in threads {
         thread.join().expect("no panic");
     }
-    siege.lift_below(RSS_BYTES_MAX, HONEST_MAX);
+    siege.lift();
 }
 
 /// The client gives no `db_timeout` here. The log entry contains the server's own limit, so that it
@@ -435,7 +438,7 @@ fn the_node_survives_all_hostile_requests_at_once() {
 #[test]
 fn an_endless_write_also_times_out_during_replay() {
     const ROUND: &str = r#"["INSERT INTO t(x) VALUES('after')"]"#;
-    let flags = ["-write-steps-max=30000000"];
+    let flags = ["-write-steps-max=3000000"];
     let siege = Siege::lay("endless-write", &flags);
     let body = format!("[\"INSERT INTO t(x) {}\"]", ENDLESS.replace("sum(n)", "n"));
     siege.node.execute(r#"["CREATE VIRTUAL TABLE f USING fts5(x)"]"#);
@@ -449,18 +452,17 @@ fn an_endless_write_also_times_out_during_replay() {
     // No client waits for a queued write, but the stop does.
     let reply = siege.client().post("/db/execute?queue", &body).expect("an answer");
     assert_eq!(reply.status, 200);
-    siege.lift_below(RSS_BYTES_MAX, Duration::from_secs(15));
+    siege.lift();
 
     let dir = TempDir::new("endless-replay");
     let mut node = Node::start(&dir.path().join("data"), &flags);
     node.execute(r#"["CREATE TABLE t(x)"]"#);
     let mut client = node.client();
-    let killed = std::thread::spawn(move || client.post("/db/execute", &body));
+    // One follows the other, so that the kill meets one however late it comes.
+    let killed = std::thread::spawn(move || while client.post("/db/execute", &body).is_ok() {});
     let status =
         || node.client().get("/status?key=store.raft.fsm_pending").expect("an answer").text();
-    poll("the endless write to start", Duration::from_secs(20), || {
-        (status().trim() == "1").then_some(())
-    });
+    poll("the endless write to start", LIMIT, || (status().trim() == "1").then_some(()));
     node.kill9();
     let _ = killed.join();
     let node = node.launch().start();

@@ -16,6 +16,7 @@ pub mod http;
 pub mod ledger;
 pub mod net_kit;
 pub mod node;
+pub mod pending;
 pub mod pki;
 pub mod procfs;
 pub mod relay;

@@ -125,12 +125,14 @@ fn a_view_that_is_changed_to_read_the_schema_is_detected() {
 fn a_deadline_during_any_step_of_a_schema_read_is_a_timeout() {
     let database = Database::new(&format!("{OWN_TABLE};{SCHEMA}"));
     let readers = database.readers();
-    let (mut answered, mut late) = (0, 0);
-    for round in 0..1000 {
+    let (mut answered, mut late, mut time_us) = (0, 0, 0);
+    for round in 0..100_000 {
+        // The time grows until it is enough on this machine, and then begins again.
+        time_us += 10 + time_us / 8;
         // Each read finds a changed schema and must process all of it again.
         database.writer.execute("CREATE TABLE x(a); DROP TABLE x").unwrap();
         let mut results: Vec<StatementResult> = Vec::new();
-        let deadline = Some(Instant::now() + Duration::from_micros(50 * (round % 100)));
+        let deadline = Some(Instant::now() + Duration::from_micros(time_us));
         match readers.query(
             &request(&["SELECT count(*) FROM sqlite_master"]),
             deadline,
@@ -140,7 +142,7 @@ fn a_deadline_during_any_step_of_a_schema_read_is_a_timeout() {
             outcome => outcome.unwrap(),
         }
         match &results[..] {
-            [StatementResult::Rows { .. }] => answered += 1,
+            [StatementResult::Rows { .. }] => (answered, time_us) = (answered + 1, round % 50),
             [StatementResult::Error { text, .. }] if text == "query timeout" => late += 1,
             other => panic!("{other:?}"),
         }
@@ -157,11 +159,11 @@ fn a_long_schema_read_ends_at_its_deadline_or_when_the_pool_closes() {
     let readers = database.readers();
     let endless = format!("SELECT name FROM sqlite_master UNION ALL {ENDLESS}");
     let endless = endless.replace("UNION ALL WITH", "UNION ALL SELECT * FROM (WITH") + ")";
-    let deadline = Some(Instant::now() + Duration::from_millis(100));
-    let mut results: Vec<StatementResult> = Vec::new();
-    readers
-        .query(&request(&[&endless, "SELECT count(*) FROM sqlite_master"]), deadline, &mut results)
-        .unwrap();
+    let results = super::with_deadline(|deadline| {
+        let mut results: Vec<StatementResult> = Vec::new();
+        let statements = request(&[&endless, "SELECT count(*) FROM sqlite_master"]);
+        readers.query(&statements, Some(deadline), &mut results).ok().map(|()| results)
+    });
     assert!(
         matches!(&results[0], StatementResult::Error { text, .. } if text == "query timeout"),
         "{results:?}"

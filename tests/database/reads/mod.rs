@@ -61,6 +61,13 @@ impl Drop for Database {
     }
 }
 
+/// Gives `read` a deadline that passes while it runs. It returns `None` if the deadline came too
+/// early for this machine, and then gets twice the time.
+fn with_deadline<T>(mut read: impl FnMut(std::time::Instant) -> Option<T>) -> T {
+    let mut times = (0..10).map(|n| std::time::Duration::from_millis(100 << n));
+    times.find_map(|time| read(std::time::Instant::now() + time)).expect("one is late enough")
+}
+
 fn request(statements: &[&str]) -> Request {
     let statement = |sql: &&str| Statement { sql: (*sql).to_owned(), parameters: Vec::new() };
     Request { statements: statements.iter().map(statement).collect(), ..Request::default() }

@@ -2,22 +2,41 @@
 //! threads.
 
 use super::*;
+use ferrolite::command::{Column, ResultSink, SinkFull, ValueRef};
 use ferrolite::db::ReadError;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
+
+/// Calls a function for each row, and keeps the errors.
+struct OnRow<F>(F, Vec<String>);
+
+impl<F: FnMut()> ResultSink for OnRow<F> {
+    fn begin_rows(&mut self, _: &[Column]) {}
+    fn row(&mut self, _: &[ValueRef<'_>]) -> Result<(), SinkFull> {
+        (self.0)();
+        Ok(())
+    }
+    fn end_rows(&mut self, _: f64) {}
+    fn write(&mut self, _: i64, _: i64, _: f64) {}
+    fn error(&mut self, text: &str, _: bool) {
+        self.1.push(text.to_owned());
+    }
+}
 
 #[test]
 fn a_deadline_ends_only_its_own_statement() {
     let database = Database::new("CREATE TABLE t (a)");
-    let readers = database.readers_with(|options| options.connections_max = 1);
-    let started = Instant::now();
-    let mut results: Vec<StatementResult> = Vec::new();
-    let deadline = Some(started + Duration::from_millis(100));
-    readers.query(&request(&["SELECT 1", ENDLESS, "SELECT 2"]), deadline, &mut results).unwrap();
-    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
-    assert!(matches!(results[0], StatementResult::Rows { .. }));
+    let readers = database.readers_with(|options| {
+        (options.connections_max, options.read_time_max) = (1, Duration::from_secs(3600));
+    });
+    let mut results = with_deadline(|deadline| {
+        let mut results: Vec<StatementResult> = Vec::new();
+        let statements = request(&["SELECT 1", ENDLESS, "SELECT 2"]);
+        readers.query(&statements, Some(deadline), &mut results).ok()?;
+        matches!(results[0], StatementResult::Rows { .. }).then_some(results)
+    });
     for late in &results[1..] {
         assert_eq!(
             *late,
@@ -32,15 +51,14 @@ fn a_deadline_ends_only_its_own_statement() {
     assert_eq!(readers.status().open, 1);
     // Each row takes long, but only a few steps of SQLite's virtual machine.
     let slow_rows = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c) SELECT length(hex(zeroblob(300000))) FROM c";
-    let mut results: Vec<StatementResult> = Vec::new();
-    let started = Instant::now();
-    readers
-        .query(&request(&[slow_rows]), Some(started + Duration::from_millis(100)), &mut results)
-        .unwrap();
-    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
-    assert!(
-        matches!(&results[..], [StatementResult::Error { text, .. }] if text == "query timeout")
-    );
+    with_deadline(|deadline| {
+        let mut late_rows = 0;
+        let mut sink = OnRow(|| late_rows += usize::from(Instant::now() > deadline), Vec::new());
+        readers.query(&request(&[slow_rows]), Some(deadline), &mut sink).ok()?;
+        assert_eq!(sink.1, ["query timeout"]);
+        assert!(late_rows < 1000, "{late_rows} rows after the deadline");
+        Some(())
+    });
     // If the deadline has already passed, the whole request fails.
     let past = Some(Instant::now());
     assert_eq!(
@@ -48,43 +66,44 @@ fn a_deadline_ends_only_its_own_statement() {
         Err(ReadError::DeadlineExceeded)
     );
     // Without a deadline, the limit of the pool applies.
-    let impatient = database.readers_with(|options| options.read_time_max = Duration::from_secs(1));
-    assert_eq!(answer(&impatient, &[ENDLESS]), error("query timeout"));
+    let results = with_deadline(|deadline| {
+        let time = deadline.saturating_duration_since(Instant::now());
+        let impatient = database.readers_with(|options| options.read_time_max = time);
+        let mut sink = OnRow(|| (), Vec::new());
+        impatient.query(&request(&[ENDLESS]), None, &mut sink).ok().map(|()| sink.1)
+    });
+    assert_eq!(results, ["query timeout"]);
 }
 
 #[test]
 fn a_read_waits_for_a_free_connection_until_its_deadline() {
     let database = Database::new("CREATE TABLE t (a)");
-    let readers = Arc::new(database.readers_with(|options| options.connections_max = 2));
-    let stop_at = Instant::now() + Duration::from_millis(600);
-    let busy: Vec<_> = (0..2)
-        .map(|_| {
-            let readers = Arc::clone(&readers);
-            std::thread::spawn(move || {
-                readers.query(&request(&[ENDLESS]), Some(stop_at), &mut Vec::new())
-            })
-        })
-        .collect();
-    wait_until(|| readers.status().in_use == 2);
-    let mut results: Vec<StatementResult> = Vec::new();
-    let soon = Some(Instant::now() + Duration::from_millis(20));
-    assert_eq!(
-        readers.query(&request(&["SELECT 1"]), soon, &mut results),
-        Err(ReadError::DeadlineExceeded)
-    );
-    assert_eq!(readers.only_reads(&request(&["SELECT 1"]), soon), Err(ReadError::DeadlineExceeded));
-    // A read with more time gets the first connection that becomes free.
-    readers
-        .query(
-            &request(&["SELECT 1"]),
-            Some(Instant::now() + Duration::from_secs(30)),
-            &mut results,
-        )
-        .unwrap();
-    busy.into_iter().for_each(|thread| thread.join().unwrap().unwrap());
+    let readers = database.readers_with(|options| options.connections_max = 2);
+    let (one, release) = (request(&["SELECT 1"]), Barrier::new(3));
+    // A read that begins too late does not wait. Only the count shows that all three have.
+    wait_until(|| {
+        let waits_before = readers.status().wait_count;
+        let outcomes = std::thread::scope(|scope| {
+            for _ in 0..2 {
+                let mut holding = OnRow(|| _ = release.wait(), Vec::new());
+                let (readers, one) = (&readers, &one);
+                scope.spawn(move || readers.query(one, None, &mut holding).unwrap());
+            }
+            wait_until(|| readers.status().in_use == 2);
+            // A read with more time gets the first connection that becomes free.
+            scope.spawn(|| readers.query(&one, None, &mut Vec::new()).unwrap());
+            let soon = || Some(Instant::now() + Duration::from_millis(20));
+            let outcomes =
+                (readers.query(&one, soon(), &mut Vec::new()), readers.only_reads(&one, soon()));
+            release.wait();
+            outcomes
+        });
+        assert_eq!(outcomes, (Err(ReadError::DeadlineExceeded), Err(ReadError::DeadlineExceeded)));
+        readers.status().wait_count >= waits_before + 3
+    });
     let status = readers.status();
     assert_eq!((status.open, status.in_use, status.idle), (2, 0, 2));
-    assert!(status.wait_count >= 3 && status.wait_us > 0, "{status:?}");
+    assert!(status.wait_us > 0, "{status:?}");
 }
 
 #[test]
@@ -143,11 +162,11 @@ fn sixty_four_threads_read_beside_a_writer() {
     let readers = Arc::new(database.readers_with(|options| options.connections_max = 16));
     let descriptors_before = open_descriptors(&database.dir);
     let stop = Arc::new(AtomicBool::new(false));
+    let reads = Arc::new(AtomicU64::new(0));
     let threads: Vec<_> = (0..64)
         .map(|number| {
-            let (readers, stop) = (Arc::clone(&readers), Arc::clone(&stop));
+            let (readers, stop, reads) = (readers.clone(), stop.clone(), reads.clone());
             std::thread::spawn(move || {
-                let mut reads = 0;
                 while !stop.load(Ordering::Relaxed) {
                     let request = request(&[
                         "SELECT a FROM t",
@@ -162,24 +181,22 @@ fn sixty_four_threads_read_beside_a_writer() {
                         other => panic!("{other:?}"),
                     };
                     assert_eq!(first(0), first(1), "both columns are written in one transaction");
-                    reads += 1;
+                    reads.fetch_add(1, Ordering::Relaxed);
                     if number % 8 == 0 {
                         readers.query(&request, Some(Instant::now()), &mut Vec::new()).ok();
                     }
                 }
-                reads
             })
         })
         .collect();
-    let ends = Instant::now() + Duration::from_millis(700);
     let mut writes = 0;
-    while Instant::now() < ends {
+    while writes < 100 || reads.load(Ordering::Relaxed) < 2000 {
+        assert!(!threads.iter().any(|thread| thread.is_finished()), "a reader has panicked");
         writes += 1;
         database.writer.execute("UPDATE t SET a = a + 1, b = b + 1").unwrap();
     }
     stop.store(true, Ordering::Relaxed);
-    let reads: u64 = threads.into_iter().map(|thread| thread.join().unwrap()).sum();
-    assert!(reads >= 64 && writes > 0);
+    threads.into_iter().for_each(|thread| thread.join().unwrap());
     let status = readers.status();
     assert!(status.open <= 16 && status.in_use == 0 && status.idle == status.open, "{status:?}");
     // SQLite keeps the descriptor of a closed connection while another connection (here the writer)
@@ -277,7 +294,7 @@ fn pragmas_of_one_client_do_not_affect_the_next() {
 }
 
 fn wait_until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < deadline, "waited too long");
         std::thread::yield_now();

@@ -100,7 +100,8 @@ impl Node {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Answer {
-        let answer = self.begin(method, target, headers, body).recv_timeout(Duration::from_secs(5));
+        let answer =
+            self.begin(method, target, headers, body).recv_timeout(Duration::from_secs(60));
         answer.unwrap_or_else(|_| panic!("{method} {target} was not answered"))
     }
 

@@ -239,7 +239,7 @@ fn a_handler_may_answer_from_another_thread() {
     assert!(pending.try_recv().is_err(), "the response must wait for the node");
     let done = node.backend.take_held();
     std::thread::spawn(done).join().expect("the continuation does not panic");
-    let answer = pending.recv_timeout(Duration::from_secs(5)).expect("an answer");
+    let answer = pending.recv_timeout(Duration::from_secs(60)).expect("an answer");
     assert_eq!(answer.body, r#"{"results":[{"last_insert_id":7,"rows_affected":1}]}"#);
 }
 

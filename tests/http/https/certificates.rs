@@ -6,7 +6,7 @@ use crate::support::{needs, poll};
 use ferrolite::client::{Client, ClientSettings, Proxies, TlsSettings};
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 /// A client that accepts any certificate.
 fn trusting() -> Client {
@@ -195,19 +195,17 @@ fn changed_files_are_used_without_a_failed_request() {
         run("sh", &["-c", &line]).1
     };
     let before = serial();
-    let stop = std::sync::atomic::AtomicBool::new(false);
-    let count = std::thread::scope(|scope| {
+    let (stop, count) = (AtomicBool::new(false), AtomicUsize::new(0));
+    std::thread::scope(|scope| {
         let load = scope.spawn(|| {
-            let mut count = 0;
-            while !stop.load(std::sync::atomic::Ordering::Relaxed) {
+            while !stop.load(Relaxed) {
                 // Each client makes a handshake, and then uses the connection again.
                 let client = client(&pki, None);
                 for _ in 0..3 {
                     get(&client, &server.url("/readyz"));
-                    count += 1;
+                    count.fetch_add(1, Relaxed);
                 }
             }
-            count
         });
         // Half of a change is an error, and the old pair stays in use.
         std::fs::copy(&next.certificate, &used.certificate).expect("writable");
@@ -226,10 +224,12 @@ fn changed_files_are_used_without_a_failed_request() {
             let text = get(&client(&pki, None), &server.url("/status?key=reload"));
             (!text.contains("does not belong")).then_some(())
         });
-        std::thread::sleep(Duration::from_millis(50));
-        stop.store(true, std::sync::atomic::Ordering::Relaxed);
+        let goal = count.load(Relaxed) + 10;
+        poll("more requests", LIMIT, || {
+            (count.load(Relaxed) > goal || load.is_finished()).then_some(())
+        });
+        stop.store(true, Relaxed);
         load.join().expect("no request failed")
     });
-    assert!(count > 10, "{count}");
     server.node.wait_for_log("reloading certificate at");
 }
