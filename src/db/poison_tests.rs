@@ -634,10 +634,9 @@ fn triggers_that_multiply_rows_do_not_fill_the_disk() {
         "WITH RECURSIVE n(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM n WHERE n < 100000)";
     let multiplied = format!("{numbers} INSERT INTO a SELECT hex(randomblob(20)) FROM n");
     let sorted = format!(
-        "{numbers} INSERT INTO c SELECT count(*) FROM (SELECT randomblob(4000) AS r FROM n ORDER BY r)"
+        "{numbers} INSERT INTO c SELECT count(*) FROM (SELECT random() || zeroblob(4000) AS r FROM n ORDER BY r)"
     );
     for hostile in [&multiplied, &sorted] {
-        let began = Instant::now();
         for action in [Action::Execute, Action::Request] {
             // The later statements of the request have no budget left either. Other requests do.
             let shown = show(&node.one(action(limited(&[
@@ -651,7 +650,6 @@ fn triggers_that_multiply_rows_do_not_fill_the_disk() {
             show(&node.one(Action::Execute(Request { transaction: true, ..limited(&[hostile]) }))),
             [TIMEOUT]
         );
-        println!("{:?}", began.elapsed());
         let wal = std::fs::metadata(node.scratch.dir().join("db.sqlite-wal")).unwrap().len();
         assert!(wal < 130_000_000, "{wal}");
     }

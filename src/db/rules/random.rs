@@ -59,13 +59,15 @@ impl Random {
         start[13] = (self.counter >> 32) as u32;
         let mut state = start;
         for _ in 0..DOUBLE_ROUNDS {
-            for column in 0..4 {
-                quarter_round(&mut state, [column, column + 4, column + 8, column + 12]);
-            }
-            for column in 0..4 {
-                let diagonal = |row: usize| 4 * row + (column + row) % 4;
-                quarter_round(&mut state, [diagonal(0), diagonal(1), diagonal(2), diagonal(3)]);
-            }
+            // The columns, then the diagonals.
+            quarter_round(&mut state, 0, 4, 8, 12);
+            quarter_round(&mut state, 1, 5, 9, 13);
+            quarter_round(&mut state, 2, 6, 10, 14);
+            quarter_round(&mut state, 3, 7, 11, 15);
+            quarter_round(&mut state, 0, 5, 10, 15);
+            quarter_round(&mut state, 1, 6, 11, 12);
+            quarter_round(&mut state, 2, 7, 8, 13);
+            quarter_round(&mut state, 3, 4, 9, 14);
         }
         for (word, start) in state.iter_mut().zip(start) {
             *word = word.wrapping_add(start);
@@ -76,11 +78,17 @@ impl Random {
     }
 }
 
-fn quarter_round(state: &mut [u32; BLOCK_WORDS], [a, b, c, d]: [usize; 4]) {
-    for (add, into, mix, bits) in [(b, a, d, 16), (d, c, b, 12), (b, a, d, 8), (d, c, b, 7)] {
-        state[into] = state[into].wrapping_add(state[add]);
-        state[mix] = (state[mix] ^ state[into]).rotate_left(bits);
-    }
+/// Without a loop, which would be slow in a debug build: tests draw hundreds of megabytes.
+#[inline(always)]
+fn quarter_round(state: &mut [u32; BLOCK_WORDS], a: usize, b: usize, c: usize, d: usize) {
+    state[a] = state[a].wrapping_add(state[b]);
+    state[d] = (state[d] ^ state[a]).rotate_left(16);
+    state[c] = state[c].wrapping_add(state[d]);
+    state[b] = (state[b] ^ state[c]).rotate_left(12);
+    state[a] = state[a].wrapping_add(state[b]);
+    state[d] = (state[d] ^ state[a]).rotate_left(8);
+    state[c] = state[c].wrapping_add(state[d]);
+    state[b] = (state[b] ^ state[c]).rotate_left(7);
 }
 
 #[cfg(test)]
