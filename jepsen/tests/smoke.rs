@@ -5,14 +5,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The faults come in turn, so that each is met even on a slow machine.
+/// Each fault comes once, however slow the machine is.
 const OPTIONS: [&str; 10] = [
     "run",
     "--nemesis",
     "smoke",
     "--in-turn",
-    "--seconds",
-    "40",
+    "--faults",
+    "4",
     "--clients",
     "64",
     "--seed",

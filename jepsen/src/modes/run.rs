@@ -28,6 +28,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     (setup.plan.proxied, setup.plan.spares) = (true, 1);
     let faults = nemesis::parse(&setup.option(args, "nemesis", "mix".to_owned())?)?;
     let seconds = setup.option(args, "seconds", 60u64)?;
+    let count = setup.option(args, "faults", 0usize)?;
     let in_turn = setup.option(args, "in-turn", false)?;
     let transactions = setup.option(args, "transactions", false)?;
     let seed = u64::from(std::process::id());
@@ -40,8 +41,13 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let crowd = start(&context, load.clients, &mut rng);
     let nemesis_rng = Rng::new(rng.next_u64());
     let mut nemesis = Nemesis::new(&mut cluster, &context, nemesis_rng);
-    let events =
-        torment(&mut nemesis, &faults, in_turn, Duration::from_secs(seconds), &mut rng, report);
+    let began = Instant::now();
+    let is_over = |done| match count {
+        0 => began.elapsed().as_secs() >= seconds,
+        _ => done == count,
+    };
+    let events = torment(&mut nemesis, &faults, in_turn, is_over, &mut rng, report);
+    let seconds = if count == 0 { seconds } else { began.elapsed().as_secs() };
     nemesis.heal();
     nemesis.failures.drain(..).for_each(|text| report.fail(text));
     let history = crowd.finish(FINISH_LIMIT);
@@ -57,14 +63,13 @@ fn torment(
     nemesis: &mut Nemesis,
     faults: &[Fault],
     in_turn: bool,
-    length: Duration,
+    is_over: impl Fn(usize) -> bool,
     rng: &mut Rng,
     report: &mut Report,
 ) -> Vec<Event> {
-    let end = Instant::now() + length;
     let mut events = Vec::new();
     std::thread::sleep(Duration::from_secs(2));
-    while Instant::now() < end {
+    while !is_over(events.len()) {
         let at = if in_turn { events.len() } else { rng.next_u64() as usize } % faults.len();
         let (fault, hold) = (faults[at], Duration::from_millis(rng.between(500, 6000)));
         nemesis.cluster.record_dead_nodes("before a fault");
