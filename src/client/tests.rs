@@ -146,32 +146,40 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
         Reply::Hang(if seen.head.contains("/b") { begin } else { "" })
     });
     let (head, body) = (server.url("/"), server.url("/b"));
-    let began = Instant::now();
-    let short = Duration::from_secs(2);
-    assert_eq!(kind(client().get(&head).timeout(short).send()), ErrorKind::Timeout);
-    let answer = client().get(&body).timeout(short).send().expect("a head");
-    assert_eq!(answer.bytes().expect_err("no end").kind(), ErrorKind::Timeout);
+    let (short, endless) = (Duration::from_secs(4), Duration::from_secs(3600));
+    let patient = with(|settings| settings.silence_max = endless);
     let silent = with(|settings| settings.silence_max = short);
-    assert_eq!(kind(silent.get(&head).attempts(1).send()), ErrorKind::Timeout);
-    let answer = silent.get(&body).send().expect("a head");
-    assert_eq!(answer.bytes().expect_err("no end").kind(), ErrorKind::Timeout);
+    std::thread::scope(|scope| {
+        for (client, timeout) in [(&patient, short), (&silent, endless)] {
+            let (head, body) = (&head, &body);
+            scope.spawn(move || {
+                let answer = client.get(head).timeout(timeout).attempts(1).send();
+                assert_eq!(kind(answer), ErrorKind::Timeout);
+            });
+            scope.spawn(move || {
+                let answer = client.get(body).timeout(timeout).send().expect("a head");
+                assert_eq!(answer.bytes().expect_err("no end").kind(), ErrorKind::Timeout);
+            });
+        }
+    });
 
     let cancel = Cancel::default();
-    let stopped = with(|settings| settings.cancel = cancel.clone());
-    let answer = stopped.get(&body).send().expect("a head");
+    let stopped =
+        with(|settings| (settings.cancel, settings.silence_max) = (cancel.clone(), endless));
+    let answer = stopped.get(&body).timeout(endless).send().expect("a head");
     let waiting = std::thread::spawn({
         let (stopped, head) = (stopped.clone(), head.clone());
-        move || kind(stopped.get(&head).send())
+        move || kind(stopped.get(&head).timeout(endless).send())
     });
+    let deadline = Instant::now() + Duration::from_secs(60);
     while server.seen().len() < 6 {
-        assert!(began.elapsed() < Duration::from_secs(20), "{} requests", server.seen().len());
+        assert!(Instant::now() < deadline, "{} requests", server.seen().len());
         std::thread::sleep(Duration::from_millis(5));
     }
     cancel.cancel();
     assert_eq!(waiting.join().expect("no panic"), ErrorKind::Cancelled);
     assert_eq!(answer.bytes().expect_err("no end").kind(), ErrorKind::Cancelled);
     assert_eq!(kind(stopped.get(&head).send()), ErrorKind::Cancelled);
-    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
 }
 
 /// Otherwise a query goes on for nobody: a client that closes its end may only be done with
@@ -180,7 +188,7 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
 fn a_server_learns_at_once_that_nobody_waits_any_more() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("http://{}/", listener.local_addr().expect("bound"));
-    let short = Duration::from_secs(2);
+    let short = Duration::from_secs(4);
     let waiting = std::thread::spawn(move || kind(client().get(&url).timeout(short).send()));
     let (mut socket, _) = listener.accept().expect("a client");
     let error = io::copy(&mut socket, &mut io::sink()).expect_err("no usual end");

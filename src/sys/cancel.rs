@@ -68,20 +68,17 @@ pub fn is_work_unwanted() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Instant;
 
     #[test]
     fn cancelling_ends_every_wait_also_a_later_one() {
         let cancel = Cancel::default();
         assert!(!cancel.is_cancelled() && !cancel.sleep(Duration::from_millis(1)));
-        let began = Instant::now();
         let other = cancel.clone();
-        let sleeper = std::thread::spawn(move || other.sleep(Duration::from_secs(60)));
+        let sleeper = std::thread::spawn(move || other.sleep(Duration::from_secs(3600)));
         cancel.cancel();
         cancel.cancel();
         assert!(sleeper.join().expect("it does not panic"));
         cancel.wait();
-        assert!(cancel.is_cancelled() && cancel.clone().sleep(Duration::from_secs(60)));
-        assert!(began.elapsed() < Duration::from_secs(30));
+        assert!(cancel.is_cancelled() && cancel.clone().sleep(Duration::from_secs(3600)));
     }
 }

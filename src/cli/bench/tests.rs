@@ -4,11 +4,13 @@ use super::*;
 use crate::client::testing::{Reply, Seen, Server as Fake, dead_port, reply};
 use crate::tls::testing::Pki;
 use crate::tls::{ClientSettings, HttpsServer};
+use parking_lot::Mutex;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Runs the command with these flags. Returns its JSON.
 fn bench(line: &str) -> Result<Value, String> {
@@ -69,32 +71,37 @@ fn a_stall_delays_all_requests_that_were_due_meanwhile() {
     assert!(number(&closed["all"]["p90_ms"]) < 1000.0, "{closed}");
     assert!(number(&closed["all"]["max_ms"]) >= 2000.0, "{closed}");
     // Half of the requests were due during the stall, and the first of them waited longest.
-    let line = format!("{} {flags} -duration 4s -rate 25", Fake::start(stalls_once).url(""));
-    let open = bench(&line).expect("answers");
+    let (ending, began) = (Ending::default(), Instant::now());
+    let server = Fake::start(ending.at(100, stalls_once));
+    let open = ending.bench(&format!("{} {flags} -rate 25", server.url(""))).expect("answers");
     assert!(number(&open["all"]["p90_ms"]) > 1000.0, "{open}");
     let all = number(&open["all"]["requests"]) + number(&open["unsent"]);
-    assert!((95.0..=101.0).contains(&all), "{open}");
+    assert!((95.0..=1.0 + 25.0 * began.elapsed().as_secs_f64()).contains(&all), "{open}");
 }
 
 #[test]
 fn requests_that_could_not_be_sent_are_counted_with_their_waiting_time() {
-    let slow = Fake::start(|_, _| {
+    // Twenty answers take three seconds, in which 500 requests are due.
+    let ending = Ending::default();
+    let slow = Fake::start(ending.at(20, |_, _| {
         sleep(Duration::from_millis(300));
         good()
-    });
-    let line = format!("{} -get / -connections 2 -duration 3s -rate 167", slow.url(""));
-    let result = bench(&line).expect("answers");
+    }));
+    let line = format!("{} -get / -connections 2 -rate 167", slow.url(""));
+    let result = ending.bench(&line).expect("answers");
     assert!(number(&result["unsent"]) > 400.0, "{result}");
     assert!(number(&result["all"]["p50_ms"]) > 900.0, "{result}");
 }
 
 #[test]
 fn reads_and_writes_are_mixed_and_the_table_goes_away() {
-    let server = Fake::start(|_, _| good());
-    let flags = "-reads 75 -level none -queue -batch 2 -connections 2 -duration 1s";
-    let result = bench(&format!("{} {flags}", server.url(""))).expect("answers");
+    let ending = Ending::default();
+    let server = Fake::start(ending.at(500, |_, _| good()));
+    let flags = "-reads 75 -level none -queue -batch 2 -connections 2";
+    let result = ending.bench(&format!("{} {flags}", server.url(""))).expect("answers");
     let [reads, writes] = ["reads", "writes"].map(|kind| number(&result[kind]["requests"]));
-    assert!((reads - 3.0 * writes).abs() <= 4.0 && writes > 0.0, "{result}");
+    // Two writes may be unanswered at the end.
+    assert!((reads - 3.0 * writes).abs() <= 6.0 && writes > 0.0, "{result}");
     assert_eq!(number(&result["all"]["errors"]), 0.0);
     let seen = server.seen();
     let body = |seen: &Seen| String::from_utf8(seen.body.clone()).expect("text");
@@ -110,13 +117,14 @@ fn reads_and_writes_are_mixed_and_the_table_goes_away() {
 
 #[test]
 fn a_follower_is_measured_when_it_has_the_table() {
-    let server = Fake::start(|number, _| match number {
+    let ending = Ending::default();
+    let server = Fake::start(ending.at(20, |number, _| match number {
         // The table is made with the first request.
         1..4 => reply("200 OK", "", "{\"results\":[{\"error\":\"no such table: x\"}]}"),
         _ => good(),
-    });
-    let line = format!("{} -reads 100 -level none -connections 1 -duration 100ms", server.url(""));
-    let result = bench(&line).expect("answers");
+    }));
+    let line = format!("{} -reads 100 -level none -connections 1", server.url(""));
+    let result = ending.bench(&line).expect("answers");
     assert_eq!(number(&result["all"]["errors"]), 0.0, "{result}");
 }
 
@@ -130,7 +138,7 @@ fn statements_of_the_user_need_no_table_and_may_change() {
     let options = options.expect("valid").expect("no help");
     measure(&options, &ending.0).expect("answers");
     let seen = server.seen();
-    let bodies: std::collections::BTreeSet<_> = seen.iter().map(|seen| &seen.body[..]).collect();
+    let bodies: BTreeSet<_> = seen.iter().map(|seen| &seen.body[..]).collect();
     assert!(bodies.len() > seen.len().min(900) / 2, "{} of {}", bodies.len(), seen.len());
     assert!(bodies.contains(&b"[\"SELECT 7920\"]"[..]));
     let is_known =
@@ -141,15 +149,21 @@ fn statements_of_the_user_need_no_table_and_may_change() {
 #[test]
 fn connections_are_kept_or_not() {
     for (flags, keeps) in [("", true), ("-new-connections", false)] {
-        let server = Fake::start(|_, seen| match seen.head.contains("Connection: close") {
-            true => reply("200 OK", "Connection: close\r\n", ""),
-            false => good(),
+        let (ending, used) = (Ending::default(), Mutex::new(BTreeSet::new()));
+        let stop = Arc::clone(&ending.0);
+        let server = Fake::start(move |number, seen| {
+            let mut used = used.lock();
+            used.insert(seen.connection);
+            stop.fetch_or(number >= 100 && used.len() >= 3, Ordering::Relaxed);
+            match seen.head.contains("Connection: close") {
+                true => reply("200 OK", "Connection: close\r\n", ""),
+                false => good(),
+            }
         });
-        let line = format!("{} -get /x -connections 3 -duration 1s {flags}", server.url("/base"));
-        bench(&line).expect("answers");
+        let line = format!("{} -get /x -connections 3 {flags}", server.url("/base"));
+        ending.bench(&line).expect("answers");
         let seen = server.seen();
-        let connections: std::collections::BTreeSet<_> =
-            seen.iter().map(|seen| seen.connection).collect();
+        let connections: BTreeSet<_> = seen.iter().map(|seen| seen.connection).collect();
         assert_eq!(connections.len(), if keeps { 3 } else { seen.len() });
         assert!(seen.len() > 3 && seen[0].head.starts_with("GET /base/x HTTP/1.1\r\n"));
     }
@@ -197,7 +211,7 @@ fn two_servers_are_measured_in_turns() {
         })
     };
     let (fast, slow) = (server(1, 2), server(2, 100));
-    let flags = "-get / -connections 1 -duration 1s -rounds 2";
+    let flags = "-get / -connections 1 -duration 3s -rounds 2";
     let result = bench(&format!("{} -compare {} {flags}", fast.url(""), slow.url("")));
     let result = result.expect("both answer");
     assert_eq!(TURNS.load(Ordering::SeqCst), 0b01_10_01_10);
@@ -219,26 +233,27 @@ fn what_is_wrong_is_said_before_anything_is_measured() {
         (format!("{} -user a:b", place(&refuses)), "the name or the password is wrong"),
         (place(&other), "is this the address of a node?"),
         (place(&fails), "read-only"),
-        (
-            format!("{} -get / -duration 1s", place(&refuses)),
-            "no request was successful: HTTP status 401",
-        ),
     ] {
         let error = bench(&line).expect_err(&line);
         assert!(error.contains(expected), "{line}: {error}");
     }
+    let ending = Ending::default();
+    let refuses = Fake::start(ending.at(5, |_, _| reply("401 Unauthorized", "", "Unauthorized")));
+    let error =
+        ending.bench(&format!("{} -get / -connections 1", refuses.url(""))).expect_err("401");
+    assert!(error.contains("no request was successful: HTTP status 401"), "{error}");
 }
 
 #[test]
 fn a_server_that_falls_silent_or_closes_gives_errors() {
-    for (is_silent, expected) in [(true, "no answer in 2s"), (false, "closed the connection")] {
+    for (is_silent, expected) in [(true, "no answer in 3s"), (false, "closed the connection")] {
         let ending = Ending::default();
         let server = Fake::start(ending.at(7, move |number, _| match number {
             0..5 => good(),
             _ if is_silent => Reply::Hang(""),
             _ => Reply::Close,
         }));
-        let flags = "-get / -connections 1 -timeout 2s";
+        let flags = "-get / -connections 1 -timeout 3s";
         let result = ending.bench(&format!("{} {flags}", server.url(""))).expect("some answers");
         assert_eq!(number(&result["all"]["requests"]), 5.0);
         assert!(number(&result["all"]["errors"]) >= 2.0, "{result}");

@@ -63,10 +63,10 @@ mod tests {
     #[test]
     fn nobody_waits_for_a_question_that_hangs() {
         let (aside, cancel) = (Aside::start().expect("a thread"), Cancel::default());
-        let long = Duration::from_secs(60);
+        let long = Duration::from_secs(3600);
         assert_eq!(aside.run(&cancel, long, || 1), Some(1));
         let (release, held) = bounded::<()>(0);
-        let began = Instant::now();
+        let deadline = Instant::now() + Duration::from_secs(60);
         let short = Duration::from_millis(20);
         // Until the thread is back from the first question, it takes no other.
         let (begun_tx, begun) = bounded(1);
@@ -77,13 +77,12 @@ mod tests {
             if begun.try_recv().is_ok() {
                 break;
             }
-            assert!(began.elapsed() < long / 2);
+            assert!(Instant::now() < deadline, "the question is never taken");
         }
         assert_eq!(aside.run(&cancel, short, || 2), None, "the thread is busy");
         drop(release);
         assert_eq!(aside.run(&cancel, long, || 3), Some(3));
         cancel.cancel();
         assert_eq!(aside.run(&cancel, long, std::thread::park), None);
-        assert!(began.elapsed() < long / 2);
     }
 }

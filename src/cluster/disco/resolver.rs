@@ -325,29 +325,31 @@ mod tests {
         (address, std::thread::spawn(serve))
     }
 
-    fn asking(servers: Vec<SocketAddr>) -> Resolver {
-        let timeout = Duration::from_secs(2);
+    fn asking(servers: Vec<SocketAddr>, timeout_ms: u64) -> Resolver {
+        let timeout = Duration::from_millis(timeout_ms);
         Resolver { servers, timeout, ..Resolver::parse("search found\noptions attempts:1") }
     }
 
     #[test]
     fn services_are_found_past_a_dead_server_and_in_search_domains() {
         let silent = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
-        let (good, thread) = server(2, 3);
-        let resolver = asking(vec![silent.local_addr().expect("it is bound"), good]);
-        let found = resolver.services("_x._tcp").expect("the second server answers");
+        let (dead, (good, thread)) = (silent.local_addr().expect("it is bound"), server(2, 4));
+        let found = asking(vec![dead, good], 4_000).services("_x._tcp.found.");
+        assert_eq!(found.expect("the second server answers").len(), 2);
+        let resolver = asking(vec![good], 60_000);
+        let found = resolver.services("_x._tcp").expect("it is in the search domain");
         assert_eq!(found, [("h.example".to_owned(), 1), ("h.example".to_owned(), 2)]);
         let error = resolver.services("_y._tcp.").expect_err("the name does not exist");
         assert_eq!(error, "lookup _y._tcp.: no such service");
         thread.join().expect("the server does not panic");
-        let error = resolver.services("_x._tcp.").expect_err("nobody answers");
+        let error = asking(vec![dead], 20).services("_x._tcp.").expect_err("nobody answers");
         assert!(error.starts_with("lookup _x._tcp.: name server 127.0.0.1:"), "{error}");
     }
 
     #[test]
     fn a_truncated_answer_is_fetched_over_tcp() {
         let (address, thread) = server(500, 1);
-        let found = asking(vec![address]).services("_x._tcp.found").expect("it is there");
+        let found = asking(vec![address], 60_000).services("_x._tcp.found").expect("it is there");
         assert_eq!(found.len(), 500);
         thread.join().expect("the server does not panic");
     }

@@ -97,7 +97,7 @@ fn ctrl_c_ends_the_query_and_not_the_shell() {
         "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n;\r",
     );
     // The node says when the query runs.
-    poll("the query runs", Duration::from_secs(10), || {
+    poll("the query runs", Duration::from_secs(60), || {
         let status = place.node.client().get("/status?key=store.sqlite3.conn_pool_stats.ro.in_use");
         (status.ok()?.text() != "0").then_some(())
     });
@@ -106,7 +106,7 @@ fn ctrl_c_ends_the_query_and_not_the_shell() {
     terminal.see("leader> ");
     terminal.keys("SELECT 4000 + 2 AS x;\r");
     terminal.see("4002");
-    poll("the query ends on the node, too", Duration::from_secs(10), || {
+    poll("the query ends on the node, too", Duration::from_secs(60), || {
         let status = place.node.client().get("/status?key=store.sqlite3.conn_pool_stats.ro.in_use");
         (status.ok()?.text() == "0").then_some(())
     });

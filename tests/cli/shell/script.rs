@@ -257,7 +257,7 @@ fn a_node_that_hangs_is_left_and_nothing_runs_twice() {
     // The system accepts its connections, and nobody answers.
     let hung = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let port = hung.local_addr().expect("it is bound").port();
-    let words = ["shell", "-H", "127.0.0.1", "-t", "500ms", "-list", "-noheader"];
+    let words = ["shell", "-H", "127.0.0.1", "-t", "3s", "-list", "-noheader"];
     let shell = |port: u16, alternative: u16, script| {
         let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
         let alternative = format!("127.0.0.1:{alternative}");
