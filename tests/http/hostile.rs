@@ -347,9 +347,12 @@ fn concurrent_reads_of_nested_views_use_bounded_memory() {
                 // much. The last read needs too much.
                 for (depth, is_answered) in [(9, true), (DEPTH, false)] {
                     let path = ["/db/query?db_timeout=60s", "/db/request?db_timeout=60s"][n % 2];
-                    let reply = client
-                        .post(path, &format!("[\"SELECT count(*) FROM v{depth}\"]"))
-                        .expect("an answer");
+                    let body = format!("[\"SELECT count(*) FROM v{depth}\"]");
+                    // Large reads run one at a time, and wait for each other only for a while.
+                    let reply = poll("the end of other large reads", LIMIT, || {
+                        let reply = client.post(path, &body).expect("an answer");
+                        (!reply.text().contains("busy with other large reads")).then_some(reply)
+                    });
                     let expected = match is_answered {
                         true => format!("[[{}]]", depth + 1),
                         false => "the read needs too much memory".to_owned(),
