@@ -4,9 +4,10 @@ use crate::command::Extensions;
 use crate::net::call::LeaderHint;
 use crate::node::handle::{ChangeDone, TransferDone};
 use crate::node::{NodeHandle, PeerContact};
+use crate::sys::clock;
 use raft::{Change, ClusterId, Member, NodeId, Suffrage};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// The result of `contacts` may be this old.
 pub const CONTACTS_AGE_MAX: Duration = Duration::from_millis(300);
@@ -59,13 +60,10 @@ impl NodeControl for NodeHandle {
     }
 
     fn age(&self) -> Duration {
-        match u64::try_from(self.state().applier.created_us.load(Ordering::Relaxed)) {
-            Ok(0) | Err(_) => self.state().facts.started.elapsed(),
-            Ok(created_us) => {
-                let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                // A clock that is far behind must not make an old cluster look new.
-                since_epoch.abs_diff(Duration::from_micros(created_us))
-            }
+        match self.state().applier.created_us.load(Ordering::Relaxed) {
+            ..=0 => self.state().facts.started.elapsed(),
+            // A clock that is far behind must not make an old cluster look new.
+            created_us => Duration::from_micros(clock::wall_us().abs_diff(created_us)),
         }
     }
 

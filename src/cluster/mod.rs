@@ -49,7 +49,7 @@ mod state;
 mod step;
 mod survivors;
 #[cfg(test)]
-mod tasks;
+pub(crate) mod tasks;
 #[cfg(test)]
 mod testing;
 

@@ -10,17 +10,19 @@ use super::{claimed, identity};
 use crate::coordinator::Coordinator;
 use crate::net::Claimant;
 use crate::node::quarantine::Quarantine;
-use crate::node::{OpenError, Origin, Store, known_incarnation, set_aside};
+use crate::node::{OpenError, Origin, Store, known_incarnation};
 use crate::telemetry::vars;
-use raft::{Index, LogId, Member, Suffrage};
+use raft::{Incarnation, Index, LogId, Member, NodeId, RecoveredState, Suffrage};
 use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The mark of a recovered node begins with this text if another node's log is longer.
 const BEHIND: &str = "recovered by hand, and missing what is only in the log of node ";
 
 /// The error is the last line in the log of the process.
-type Opened = Result<(Store, Formation), String>;
+pub(crate) type Opened = Result<(Store, Formation), String>;
 
 pub(crate) fn failed(error: impl Display) -> String {
     format!("failed to open store: {error}")
@@ -30,10 +32,18 @@ pub(crate) fn no_cluster(error: FormError) -> String {
     format!("clustering failure: {error}")
 }
 
+/// The log and the database of a node.
+pub(crate) trait Files: Send {
+    /// Opens them, or creates them.
+    fn open(&self, origin: Origin) -> Result<Store, OpenError>;
+
+    /// See [`crate::node::set_aside`].
+    fn set_aside(&self, name: &str) -> io::Result<PathBuf>;
+}
+
 /// See the module.
 pub(crate) struct Opener {
-    /// Opens the log and the database, or creates them.
-    pub store: Box<dyn Fn(Origin) -> Result<Store, OpenError> + Send>,
+    pub files: Box<dyn Files>,
     /// Answers clients and other nodes meanwhile.
     pub coordinator: Arc<Coordinator>,
 }
@@ -62,9 +72,9 @@ impl Opener {
         }
         cx.form(exists).then(cx, |cx, formed| {
             let formation = check!(formed.map_err(no_cluster));
-            match (self.store)(formation.origin.clone()) {
+            match self.files.open(formation.origin.clone()) {
                 Err(error) if error.is_damage() && cx.settings.flags.rejoin => {
-                    let aside = check!(set_aside(&cx.settings.data_dir, "damaged").map_err(failed));
+                    let aside = check!(self.files.set_aside("damaged").map_err(failed));
                     log::error!(
                         target: "store",
                         "{error}. As -rejoin says, log and database are moved to {} and this node joins its cluster anew",
@@ -82,7 +92,7 @@ impl Opener {
     /// Creates the log and the database of a new node.
     fn create(&self, formed: Formed) -> Opened {
         let formation = formed.map_err(no_cluster)?;
-        Ok(((self.store)(formation.origin.clone()).map_err(failed)?, formation))
+        Ok((self.files.open(formation.origin.clone()).map_err(failed)?, formation))
     }
 
     /// `peers.json` on a node without data: it joins when the nodes with data have a leader.
@@ -131,10 +141,10 @@ impl Opener {
         let is_blank = check!(store.is_blank().map_err(failed));
         let survey = cx.survey(&peers.members, store.cluster(), store.log_end(), is_blank);
         survey.then(cx, move |cx, survey| {
-            let (dir, survey) = (&cx.settings.data_dir, check!(survey.map_err(no_cluster)));
+            let survey = check!(survey.map_err(no_cluster));
             if let Some(other) = survey.yields_to {
                 drop(store);
-                let aside = check!(set_aside(dir, "mistaken").map_err(failed));
+                let aside = check!(self.files.set_aside("mistaken").map_err(failed));
                 log::warn!(
                     target: "store",
                     "[recovery] nobody has written to the cluster of this node, and node {other} belongs to another one: the files are moved to {}",
@@ -144,7 +154,7 @@ impl Opener {
             }
             if let SurvivorStanding::Late(address) = survey.standing {
                 drop(store);
-                let aside = check!(set_aside(dir, "overtaken").map_err(failed));
+                let aside = check!(self.files.set_aside("overtaken").map_err(failed));
                 log::error!(
                     target: "store",
                     "[recovery] the others have gone on without this node, which joins them as one without data. What it had is in {}",
@@ -164,7 +174,7 @@ impl Opener {
     fn follow_claim(self, cx: &Context, claim: Claimant, exists: bool) -> Step<Opened> {
         let dir = &cx.settings.data_dir;
         if exists {
-            let mut store = check!((self.store)(Origin::Existing).map_err(failed));
+            let mut store = check!(self.files.open(Origin::Existing).map_err(failed));
             if store.cluster() == claim.cluster {
                 drop(store);
                 check!(claimed::forget(dir).map_err(failed));
@@ -177,7 +187,7 @@ impl Opener {
                 return sleep(FOR_EVER).map(cx, |_, ()| Err(failed(why)));
             }
             drop(store);
-            let aside = check!(set_aside(dir, "mistaken").map_err(failed));
+            let aside = check!(self.files.set_aside("mistaken").map_err(failed));
             log::warn!(
                 target: "store",
                 "nobody has written to the cluster that this node made by itself: its files are moved to {}, and the node joins the \
@@ -222,4 +232,25 @@ fn recover(
     }
     store.recover_by_hand(members, true).map_err(failed)?;
     Ok(())
+}
+
+/// The last step before the node runs: binds its identity to the log. Returns what the store holds,
+/// and the incarnation of the node.
+pub(crate) fn settle(
+    dir: &Path,
+    name: &NodeId,
+    store: &mut Store,
+    formation: &mut Formation,
+    exists: bool,
+) -> Result<(RecoveredState, Incarnation), String> {
+    let recovered = store.recovered().map_err(failed)?;
+    let known = known_incarnation(&recovered, name);
+    let is_empty = recovered.memberships.is_empty();
+    let incarnation =
+        identity::settle(dir, name, store.cluster(), known, is_empty).map_err(failed)?;
+    if exists && !is_empty {
+        // The cluster was formed just before a crash.
+        formation.origin = Origin::Existing;
+    }
+    Ok((recovered, incarnation))
 }

@@ -621,7 +621,7 @@ fn is_joining(call: &Call) -> bool {
 /// Refuses calls that use the database or the membership if the caller is not a member. The address
 /// of a node may have been given to another cluster, and that cluster must not write here. The
 /// calls by which nodes form or join a cluster are open to all.
-fn refuse_non_member(
+pub(crate) fn refuse_non_member(
     call: &Call,
     theirs: Option<ClusterId>,
     ours: Option<ClusterId>,

@@ -76,6 +76,8 @@ pub use call::{Call, CallAnswer, CallWithCredentials};
 pub use fetch_out::Fetched;
 pub use handle::{Net, NetHandle};
 pub use hosts::Hosts;
+#[cfg(test)]
+pub(crate) use incoming::refuse_non_member;
 pub use links::Continuation;
 pub use service::{
     AnswerSender, CallError, Claimant, Feed, NetError, NetIdentity, NetOptions, PeerLink, Service,

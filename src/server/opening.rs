@@ -4,7 +4,7 @@
 use crate::backup::periodic::Restore;
 use crate::backup::rqlite::first_start;
 use crate::backup::{continuous, lineage};
-use crate::cluster::open::{Opener, failed, no_cluster};
+use crate::cluster::open::{Files, Opener, failed, no_cluster, settle};
 use crate::cluster::{Cluster, identity, peers_json};
 use crate::config::{AddedConfig, Config};
 use crate::coordinator::Coordinator;
@@ -14,9 +14,11 @@ use crate::db::sqlite::keep_temporary_files_in;
 use crate::net::Net;
 use crate::node::open::Lock;
 use crate::node::upgrade::Upgrade;
-use crate::node::{Node, NodeOptions, Origin, Store, known_incarnation};
+use crate::node::{Node, NodeOptions, OpenError, Origin, Store, set_aside};
 use crate::node::{change_list, extensions};
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +36,21 @@ pub struct Opening<'a> {
     pub restore: Option<Restore>,
     /// Continuous backups need the log.
     pub is_archived: bool,
+}
+
+struct DataDir {
+    lock: Lock,
+    options: NodeOptions,
+}
+
+impl Files for DataDir {
+    fn open(&self, origin: Origin) -> Result<Store, OpenError> {
+        Store::open(self.lock.clone(), self.options.clone(), origin)
+    }
+
+    fn set_aside(&self, name: &str) -> io::Result<PathBuf> {
+        set_aside(&self.options.data_dir, name)
+    }
 }
 
 impl Opening<'_> {
@@ -81,15 +98,7 @@ impl Opening<'_> {
             }
             None => {}
         }
-        let recovered = store.recovered().map_err(failed)?;
-        let known = known_incarnation(&recovered, &name);
-        let is_empty = recovered.memberships.is_empty();
-        let incarnation =
-            identity::settle(dir, &name, store.cluster(), known, is_empty).map_err(failed)?;
-        if exists && !is_empty {
-            // The cluster was formed just before a crash.
-            formation.origin = Origin::Existing;
-        }
+        let (recovered, incarnation) = settle(dir, &name, &mut store, &mut formation, exists)?;
         self.share_origin(store.cluster());
         let upgrade = Upgrade::introduce(&store, self.net.handle(), added).map_err(failed)?;
         let last_write_us = store.last_write_us();
@@ -155,9 +164,8 @@ impl Opening<'_> {
     }
 
     fn opener(&self) -> Opener {
-        let (lock, options) = (self.lock.clone(), self.node_options());
-        let store = Box::new(move |origin| Store::open(lock.clone(), options.clone(), origin));
-        Opener { store, coordinator: self.coordinator.shared_self() }
+        let files = Box::new(DataDir { lock: self.lock.clone(), options: self.node_options() });
+        Opener { files, coordinator: self.coordinator.shared_self() }
     }
 
     fn node_options(&self) -> NodeOptions {

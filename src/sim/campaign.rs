@@ -19,6 +19,8 @@ use std::time::Duration;
 pub const SEEDS: Range<u64> = 0..48;
 /// `FIRST..END`, or one seed, whose trace is then printed.
 const SEEDS_VARIABLE: &str = "FERROLITE_SEEDS";
+/// Every fault has ended after this time.
+const FAULT_TIME_MAX: Duration = secs(7);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -27,6 +29,8 @@ pub enum Kind {
     /// A single voter gets a second one and loses it again, many times.
     Growing,
     Faulty,
+    /// The cluster is formed under faults, and later loses disks or its quorum.
+    Rebuilding,
 }
 
 impl Kind {
@@ -34,6 +38,7 @@ impl Kind {
         match seed % 8 {
             0 => Kind::Calm,
             1 => Kind::Growing,
+            7 => Kind::Rebuilding,
             _ => Kind::Faulty,
         }
     }
@@ -42,6 +47,8 @@ impl Kind {
 struct Plan {
     kind: Kind,
     setup: Setup,
+    /// The leader removes members that are silent for a second.
+    reaps: bool,
     faults: Vec<Fault>,
     /// The longest time between two faults.
     interval: Duration,
@@ -54,6 +61,7 @@ impl Plan {
         let (voters, replicas) = match kind {
             Kind::Calm => (3, 1),
             Kind::Growing => (2, 0),
+            Kind::Rebuilding => rng.pick(&[(3, 0), (3, 0), (3, 1), (5, 0)]),
             Kind::Faulty => {
                 rng.pick(&[(1, 0), (1, 1), (2, 0), (3, 0), (3, 0), (3, 0), (3, 1), (5, 0)])
             }
@@ -63,13 +71,22 @@ impl Plan {
         let stall = rng.pick(&[ms(1), ms(20)]);
         let setup = Setup { replicas, snapshot, stall, ..Setup::voters(voters) };
         // A few kinds at a time reach deeper than all at once.
-        let some = (0..2 + rng.below(5)).map(|_| rng.pick(&Fault::ALL)).collect();
+        let mut some: Vec<_> = (0..2 + rng.below(5)).map(|_| rng.pick(&Fault::PHYSICAL)).collect();
+        let mut reaps = false;
+        if kind == Kind::Rebuilding {
+            some.truncate(2);
+            some.extend([Fault::LostDisk, Fault::LostQuorum]);
+        } else if kind == Kind::Faulty && rng.percent(40) {
+            some.push(rng.pick(&[Fault::Removal, Fault::Leave]));
+            reaps = rng.percent(50);
+        }
         let (faults, interval, duration) = match kind {
             Kind::Calm => (Vec::new(), secs(9), secs(2)),
             Kind::Growing => (vec![Fault::Membership], ms(150), secs(4)),
             Kind::Faulty => (some, ms(1000), secs(5)),
+            Kind::Rebuilding => (some, ms(1500), secs(8)),
         };
-        Plan { kind, setup, faults, interval, duration }
+        Plan { kind, setup, reaps, faults, interval, duration }
     }
 }
 
@@ -94,8 +111,9 @@ pub fn run(seed: u64) -> Result<Report, String> {
 
 fn simulate(seed: u64) -> Report {
     let plan = Plan::of(seed);
-    let mut world = World::new(seed, plan.setup.clone());
+    let mut world = World::empty(seed, plan.setup.clone());
     world.note(format!("{:?} {:?} {:?}", plan.kind, plan.faults, plan.setup));
+    form(&mut world, &plan);
     let leader = world.await_leader();
     for sql in SCHEMA {
         world.write(leader, sql);
@@ -105,13 +123,12 @@ fn simulate(seed: u64) -> Report {
     vary_speeds(&mut world, plan.kind);
 
     let end = world.now + plan.duration;
-    let mut time = Duration::ZERO;
-    while !plan.faults.is_empty() && time < plan.duration {
-        let fault = world.rng.pick(&plan.faults);
-        world.after(time, move |world| world.inject(fault));
-        time += world.rng.time(Duration::ZERO, plan.interval);
-    }
-    let think = if plan.kind == Kind::Faulty { ms(100) } else { ms(30) };
+    schedule_faults(&mut world, &plan.faults, plan.interval, plan.duration);
+    let think = match plan.kind {
+        Kind::Calm | Kind::Growing => ms(30),
+        Kind::Faulty => ms(100),
+        Kind::Rebuilding => ms(200),
+    };
     let mut workload = Workload::new(5, think, plan.kind == Kind::Calm);
     workload.poll(&mut world, true);
     while world.step(end) {
@@ -121,7 +138,7 @@ fn simulate(seed: u64) -> Report {
         workload.poll(world, false);
         workload.is_idle().then_some(())
     });
-    recover(&mut world);
+    recover(&mut world, plan.kind);
 
     let leader = world.await_leader();
     let rows = world.query(leader, ALL_ITEMS, options(Level::Strong));
@@ -143,6 +160,33 @@ fn simulate(seed: u64) -> Report {
     }
 }
 
+fn form(world: &mut World, plan: &Plan) {
+    let is_faulty = plan.kind == Kind::Rebuilding;
+    for at in 0..world.hosts.len() {
+        if plan.reaps {
+            let flags = ["-raft-reap-node-timeout=1s", "-raft-reap-read-only-node-timeout=1s"];
+            world.hosts[at].flags.extend(flags.map(String::from));
+        }
+        let delay = world.rng.time(Duration::ZERO, if is_faulty { secs(2) } else { ms(10) });
+        world.after(delay, move |world| world.start(at));
+    }
+    if is_faulty {
+        schedule_faults(world, &Fault::PHYSICAL, ms(400), secs(4));
+        world.run_for(secs(4) + FAULT_TIME_MAX);
+    }
+    world.await_complete();
+    world.configure();
+}
+
+fn schedule_faults(world: &mut World, faults: &[Fault], interval: Duration, duration: Duration) {
+    let mut time = Duration::ZERO;
+    while !faults.is_empty() && time < duration {
+        let fault = world.rng.pick(faults);
+        world.after(time, move |world| world.inject(fault));
+        time += world.rng.time(Duration::ZERO, interval);
+    }
+}
+
 /// Widens the windows between a sync, a commit and its effect on each replica.
 fn vary_speeds(world: &mut World, kind: Kind) {
     for at in 0..world.hosts.len() {
@@ -155,13 +199,24 @@ fn vary_speeds(world: &mut World, kind: Kind) {
 }
 
 /// When the faults have ended, every node must serve writes and linearizable reads again.
-fn recover(world: &mut World) {
-    world.run_for(secs(7));
-    let last_voter = world.setup.voters - 1;
-    retry(world, "all members to be back", |world| {
-        world.set_member(last_voter, Some(true));
-        world.nodes().all(|(_, node)| node.members().len() == world.hosts.len())
-    });
+fn recover(world: &mut World, kind: Kind) {
+    world.run_for(FAULT_TIME_MAX);
+    if kind == Kind::Growing {
+        retry(world, "the second voter to be back", |world| {
+            world.set_member(1, Some(true));
+            world.is_complete()
+        });
+    } else if kind == Kind::Faulty {
+        // A node that was removed while it ran comes back only with a new process.
+        let leader = world.await_leader();
+        let members = world.node(leader).unwrap().members();
+        for at in 0..world.hosts.len() {
+            if members.iter().all(|member| member.id != world.hosts[at].id) {
+                world.restart(at);
+            }
+        }
+    }
+    world.await_complete();
     for at in 0..world.hosts.len() {
         retry(world, &format!("n{at} to serve"), |world| {
             let write = world.execute(at, &["UPDATE docs SET body = body"], options(Level::Weak));

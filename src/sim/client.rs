@@ -73,7 +73,11 @@ impl World {
         at: usize,
         handle: impl FnOnce(&mut Process, Respond<T>) + 'static,
     ) -> Reply<T> {
-        let reply = Reply { response: Arc::default(), process: self.pid(at) };
+        // A node that is still starting is not offered to clients.
+        let reply = Reply { response: Arc::default(), process: self.node(at).and(self.pid(at)) };
+        if reply.process.is_none() {
+            return reply;
+        }
         let response = Arc::clone(&reply.response);
         let (respond, delay) = (move |value| *response.lock() = Some(value), self.wake_up_time());
         self.on(at, delay, move |world| handle(world.process(at), Box::new(respond)));

@@ -24,12 +24,22 @@ pub enum Fault {
     SlowApplier,
     WrongClock,
     Transfer,
-    /// The last voter is removed, or added again.
+    /// The last voter is removed, or added again, by the leader's replica alone. This is quick
+    /// enough for many promotions in one run.
     Membership,
+    /// An operator removes a node, and restarts it later.
+    Removal,
+    /// A node leaves its cluster, stops, and starts again.
+    Leave,
+    /// A node comes back with an empty disk.
+    LostDisk,
+    /// All nodes are recovered by `peers.json`, some with empty disks.
+    LostQuorum,
 }
 
 impl Fault {
-    pub const ALL: [Fault; 14] = {
+    /// Those that change no membership.
+    pub const PHYSICAL: [Fault; 13] = {
         use Fault::*;
         [
             Stop,
@@ -45,7 +55,6 @@ impl Fault {
             SlowApplier,
             WrongClock,
             Transfer,
-            Membership,
         ]
     };
 }
@@ -119,7 +128,41 @@ impl World {
                 drop(self.request(at, |process, done| process.node.transfer(None, done)));
             }
             Fault::Membership => self.set_member(self.setup.voters - 1, None),
+            Fault::Removal | Fault::Leave => {
+                let gone = self.rng.pick(&[at, other]);
+                match fault {
+                    Fault::Removal => drop(self.remove(at, gone)),
+                    _ => drop(self.leave(gone)),
+                }
+                self.after(time, move |world| world.restart(gone));
+            }
+            // The cluster survives the loss of a disk only if no other one is missing.
+            Fault::LostDisk | Fault::LostQuorum if !self.is_complete() => {}
+            Fault::LostDisk => {
+                self.lose_disk(at);
+                self.after(time, move |world| world.start(at));
+            }
+            Fault::LostQuorum => {
+                let lost = match self.sole_survivor().filter(|_| self.rng.percent(75)) {
+                    Some(survivor) => (0..count).filter(|at| *at != survivor).collect(),
+                    None => Vec::from_iter(self.rng.percent(50).then_some(at)),
+                };
+                self.lose_volumes(&lost);
+                for at in 0..count {
+                    let delay = self.rng.time(Duration::ZERO, time);
+                    self.after(delay, move |world| world.start(at));
+                }
+            }
         }
+    }
+
+    /// The leader, if it has certainly applied every write that a client may have seen.
+    fn sole_survivor(&self) -> Option<usize> {
+        let at = self.leader()?;
+        let leader = self.node(at)?;
+        let is_current = leader.applied().0 == leader.state().raft_status().last_log_index;
+        let agreeing = self.nodes().filter(|(_, node)| node.term() == leader.term()).count();
+        (is_current && agreeing == self.hosts.len()).then_some(at)
     }
 
     /// Sets both directions.

@@ -1,5 +1,6 @@
 //! The data directories of a run. They are real files, because SQLite is real.
 
+use super::joining::PEERS_FILE;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -34,7 +35,10 @@ impl Image {
     pub fn of(dir: &Path) -> Image {
         let files = fs::read_dir(dir).unwrap().map(Result::unwrap);
         let kept = files.filter(|it| it.path().is_file() && it.file_name() != "db.sqlite-shm");
-        Image(kept.map(|file| (file.file_name(), fs::read(file.path()).unwrap())).collect())
+        let names = kept.map(|file| file.file_name()).chain([PEERS_FILE.into()]);
+        Image(
+            names.filter_map(|name| Some((name.clone(), fs::read(dir.join(name)).ok()?))).collect(),
+        )
     }
 
     /// Replaces the database and its WAL with those of `earlier`.
@@ -46,7 +50,7 @@ impl Image {
     }
 
     pub fn write_to(&self, dir: &Path) {
-        fs::create_dir(dir).unwrap();
+        fs::create_dir_all(dir.join("raft")).unwrap();
         for (name, bytes) in &self.0 {
             fs::write(dir.join(name), bytes).unwrap();
         }

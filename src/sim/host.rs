@@ -1,16 +1,18 @@
 //! A machine: its clocks and its disk, and the start and the end of the node on it.
 
 use super::files::Image;
+use super::joining::PEERS_FILE;
 use super::process::Process;
 use super::world::World;
 use super::{secs, us};
 use crate::db::sqlite::HAS_SYNCED;
-use crate::node::{NodeOptions, Origin, Store, crash_note};
+use crate::node::{NodeOptions, crash_note};
 use crate::sys::clock::simulated::{self, Time};
 use raft::disk::SimDisk;
 use raft::{Incarnation, Member, NodeId, Suffrage};
+use std::ffi::OsStr;
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 /// Far ahead of the real clock, so that no virtual deadline passes in real time.
@@ -53,8 +55,14 @@ impl Clock {
 pub struct Host {
     pub id: NodeId,
     pub address: String,
+    /// Those about its cluster, for the next start.
+    pub flags: Vec<String>,
+    /// Known once the node has opened its store.
     pub incarnation: Incarnation,
-    pub origin: Origin,
+    /// A start may fail for other reasons than that no cluster was found.
+    pub may_fail: bool,
+    /// Why the last failed start has failed.
+    pub failure: Option<String>,
     pub clock: Clock,
     pub process: Option<Process>,
     /// Counts the starts.
@@ -81,8 +89,10 @@ impl Host {
         Host {
             id: NodeId(format!("n{at}").into()),
             address: format!("n{at}:4002"),
-            incarnation: Incarnation(100 + at as u64),
-            origin: Origin::Existing,
+            flags: Vec::new(),
+            incarnation: Incarnation(0),
+            may_fail: false,
+            failure: None,
             clock: Clock { permille: 1000, shown: secs(at as u64), at: secs(0), wall_error_us: 0 },
             process: None,
             run: 0,
@@ -100,6 +110,14 @@ impl Host {
     pub fn member(&self, suffrage: Suffrage) -> Member {
         let (id, address) = (self.id.clone(), self.address.as_str().into());
         Member { id, incarnation: self.incarnation, suffrage, address }
+    }
+
+    /// False while it looks for its cluster, or has a `peers.json` for its next start.
+    pub fn is_settled(&self) -> bool {
+        match &self.process {
+            Some(process) => process.node.get().is_some(),
+            None => !self.files.0.contains_key(OsStr::new(PEERS_FILE)),
+        }
     }
 
     /// Call it after code of the node has run.
@@ -138,7 +156,7 @@ impl World {
         }
     }
 
-    /// Starts the node, unless it runs.
+    /// Starts the node, unless it runs. One that has a log is open at once.
     pub fn start(&mut self, at: usize) {
         if self.hosts[at].process.is_some() {
             return;
@@ -152,10 +170,9 @@ impl World {
         host.dir = self.root.0.join(format!("n{at}-{}", host.run));
         host.files.write_to(&host.dir);
         self.show_clock(at);
-        let (host, options) = (&self.hosts[at], self.node_options(at));
-        let store = Store::open_on(Arc::new(host.log.clone()), options, host.origin.clone());
-        let store = store.unwrap_or_else(|error| panic!("n{at} does not start: {error}"));
-        self.hosts[at].process = Some(Process::start(self, at, store));
+        let seed = self.rng.below(u64::MAX);
+        self.hosts[at].process = Some(Process::start(self, at, seed));
+        self.open(at);
         self.settle(at);
     }
 
@@ -193,6 +210,16 @@ impl World {
         host.synced = host.files.clone();
         // The note is never synced. An empty one tells of another boot, as the real one would.
         host.files.0.entry(crash_note::FILE.into()).and_modify(Vec::clear);
+    }
+
+    /// Kills the process and empties its disk.
+    pub fn lose_disk(&mut self, at: usize) {
+        self.kill(at);
+        self.note(format!("n{at} loses its disk"));
+        let host = &mut self.hosts[at];
+        (host.log, host.files, host.synced) = (SimDisk::new(), Image::default(), Image::default());
+        // No member has this one.
+        host.incarnation = Incarnation(u64::MAX);
     }
 
     /// Nothing of the node runs for this time, as under `SIGSTOP`.

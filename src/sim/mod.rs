@@ -3,9 +3,9 @@
 //! files. It stands in for threads, clocks, sockets and HTTP. A run depends only on its seed.
 //!
 //! Reading order: `world` (the event queue), `host` and `process` (a machine and the node on it),
-//! `network`, `client` (requests). `scripts` tell one story each with these. `campaign` draws runs
-//! from seeds: `workload` and `faults` act, `history` judges, and `mutants` show that it would
-//! notice. `CONTRIBUTING.md` has the commands.
+//! `joining` (how it finds its cluster), `network`, `client` (requests). `scripts` tell one story
+//! each with these. `campaign` draws runs from seeds: `workload` and `faults` act, `history`
+//! judges, and `mutants` show that it would notice. `CONTRIBUTING.md` has the commands.
 
 mod campaign;
 mod client;
@@ -13,6 +13,7 @@ mod faults;
 mod files;
 mod history;
 mod host;
+mod joining;
 mod mutants;
 mod network;
 mod process;

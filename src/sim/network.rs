@@ -162,8 +162,11 @@ impl World {
         let (mut bytes, address) = (Vec::new(), self.hosts[from].address.as_str().into());
         wire::encode(envelope, &mut bytes);
         let lane = if is_bulk { Lane::Bulk } else { Lane::Control };
+        let cluster = self.cluster_of(from);
         self.transmit((from, to), lane, bytes.len(), move |world| {
-            world.process(to).inbound.message(wire::decode(&bytes).unwrap(), &address);
+            if world.accepts_peer(to, from, cluster) {
+                world.process(to).inbound.message(wire::decode(&bytes).unwrap(), &address);
+            }
         });
     }
 
@@ -186,7 +189,7 @@ impl World {
                 .on(from, 2 * Link::LATENCY, move |world| world.end_call(from, id, refused));
         }
         let bytes = if let Call::Write(write) = &call.call { write.payload.len() } else { 0 };
-        let caller = self.hosts[from].id.clone();
+        let (caller, cluster) = (self.hosts[from].id.clone(), self.cluster_of(from));
         self.transmit((from, to), Lane::Calls, bytes, move |world| {
             let post = world.process(to).post.clone();
             let reply = AnswerSender::to_function(move |answer| {
@@ -195,7 +198,10 @@ impl World {
                     world.transmit((to, from), Lane::Calls, 0, arrive);
                 });
             });
-            world.process(to).inbound.call(Some(caller), call, reply);
+            match world.screen_call((from, to), cluster, &call.call) {
+                Some(refusal) => reply.send(refusal),
+                None => world.process(to).inbound.call(Some(caller), call, reply),
+            }
         });
     }
 

@@ -4,7 +4,9 @@ use super::network::{Pending, Transport};
 use super::world::World;
 use super::{ms, secs, us};
 use crate::auth::AccessControl;
+use crate::cluster::tasks::Tasks;
 use crate::command::Statement;
+use crate::config::WriteLockTimes;
 use crate::coordinator::inbound::Inbound;
 use crate::coordinator::timer::TimerHandle;
 use crate::coordinator::{Coordinator, CoordinatorSettings, Session};
@@ -14,8 +16,9 @@ use crate::node::wal_thread::Written;
 use crate::node::{NodeHandle, Store, validator};
 use crate::sys::clock::{self, simulated};
 use parking_lot::Mutex;
-use raft::Contact;
+use raft::{Contact, Incarnation, RecoveredState};
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -46,10 +49,12 @@ enum Thread {
     Applier,
     Validator,
     Timer,
+    /// All threads of `cluster`.
+    Cluster,
 }
 
-const THREADS: [Thread; 5] =
-    [Thread::Raft, Thread::Wal, Thread::Applier, Thread::Validator, Thread::Timer];
+const THREADS: [Thread; 6] =
+    [Thread::Raft, Thread::Wal, Thread::Applier, Thread::Validator, Thread::Timer, Thread::Cluster];
 
 /// Why a thread runs next.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -62,8 +67,26 @@ enum Wake {
     Soon,
 }
 
+/// The node of a process. Only `get` may be used before its store is open.
+pub struct OpenNode(Option<NodeHandle>);
+
+impl OpenNode {
+    pub fn get(&self) -> Option<&NodeHandle> {
+        self.0.as_ref()
+    }
+}
+
+impl Deref for OpenNode {
+    type Target = NodeHandle;
+
+    fn deref(&self) -> &NodeHandle {
+        self.get().expect("the store is open")
+    }
+}
+
 pub struct Process {
-    pub node: NodeHandle,
+    pub node: OpenNode,
+    pub cluster: Tasks,
     pub coordinator: Arc<Coordinator>,
     pub inbound: Arc<Inbound>,
     pub access: Arc<AccessControl>,
@@ -74,27 +97,20 @@ pub struct Process {
     /// Those in which no request runs.
     pub sessions: BTreeMap<u64, Session>,
     pub is_receiving_snapshot: bool,
-    /// `None` after an orderly stop.
+    /// `None` before the store is open, and after an orderly stop.
     parts: Option<Parts>,
     timer: TimerHandle,
     unsynced: Option<Written>,
     /// For each thread: its deadline, and the wake-up that is in the queue with its number.
-    deadlines: [Option<Instant>; 5],
-    queued: [(Wake, u64); 5],
+    deadlines: [Option<Instant>; 6],
+    queued: [(Wake, u64); 6],
 }
 
 impl Process {
-    pub fn start(world: &World, at: usize, mut store: Store) -> Process {
+    pub fn start(world: &World, at: usize, seed: u64) -> Process {
         let host = &world.hosts[at];
         let post = Post(Arc::new(Mutex::new(Some(Vec::new()))));
         let transport = Transport { from: at, post: post.clone() };
-        let recovered = store.recovered().unwrap();
-        let parts = assemble(store, recovered, host.incarnation, |_| Box::new(transport.clone()));
-        let mut parts = parts.unwrap_or_else(|error| panic!("n{at} does not start: {error}"));
-        let node = parts.handle.clone();
-        *node.state().added().write_lock_times.lock() = world.setup.write_lock;
-        parts.raft.start();
-
         let (timer, access) = (TimerHandle::manual(), Arc::new(AccessControl::off()));
         let settings = CoordinatorSettings {
             data_dir: host.dir.clone(),
@@ -106,10 +122,11 @@ impl Process {
             version: String::new(),
         };
         let coordinator = Coordinator::new(settings, timer.clone());
-        coordinator.attach_calls(Box::new(transport));
-        coordinator.attach_node(node.clone());
+        coordinator.attach_calls(Box::new(transport.clone()));
+        coordinator.attach_membership(Arc::new(transport.clone()));
         Process {
-            node,
+            node: OpenNode(None),
+            cluster: world.cluster_tasks(at, transport, seed),
             inbound: Inbound::new(Arc::clone(&coordinator), Arc::clone(&access)),
             coordinator,
             access,
@@ -118,11 +135,31 @@ impl Process {
             calls: BTreeMap::new(),
             sessions: BTreeMap::new(),
             is_receiving_snapshot: false,
-            parts: Some(parts),
+            parts: None,
             timer,
             unsynced: None,
-            deadlines: [Some(clock::now()), None, Some(clock::now()), None, None],
+            deadlines: [None; 6],
             queued: Default::default(),
+        }
+    }
+
+    pub fn start_node(
+        &mut self,
+        at: usize,
+        store: Store,
+        recovered: RecoveredState,
+        incarnation: Incarnation,
+        write_lock: WriteLockTimes,
+    ) {
+        let transport = Transport { from: at, post: self.post.clone() };
+        let parts = assemble(store, recovered, incarnation, |_| Box::new(transport));
+        let mut parts = parts.unwrap_or_else(|error| panic!("n{at} does not start: {error}"));
+        *parts.handle.state().added().write_lock_times.lock() = write_lock;
+        parts.raft.start();
+        self.coordinator.attach_node(parts.handle.clone());
+        (self.node, self.parts) = (OpenNode(Some(parts.handle.clone())), Some(parts));
+        for thread in [Thread::Raft, Thread::Applier] {
+            self.deadlines[thread as usize] = Some(clock::now());
         }
     }
 
@@ -142,8 +179,15 @@ impl Process {
     }
 
     fn wake(&self, thread: Thread) -> Wake {
-        let Some(parts) = &self.parts else { return Wake::Never };
+        let parts = match (thread, &self.parts) {
+            (Thread::Cluster, _) => {
+                return self.cluster.next_deadline().map_or(Wake::Never, Wake::At);
+            }
+            (_, Some(parts)) => parts,
+            (_, None) => return Wake::Never,
+        };
         let has_work = match thread {
+            Thread::Cluster => unreachable!("it needs no open store"),
             Thread::Raft => !parts.raft.inbox.is_empty(),
             Thread::Wal => self.unsynced.is_some() || !parts.wal.inbox.is_empty(),
             // It would wait before its COMMIT, and nobody sees what it does until then.
@@ -182,6 +226,8 @@ impl Process {
                 assert!(self.node.raft_tx.try_send(RaftInput::Validated(verdicts)).is_ok());
             }
             Thread::Timer => self.timer.take_due(clock::now()).into_iter().for_each(|job| job()),
+            // `World::settle` polls its machines.
+            Thread::Cluster => {}
         }
         None
     }
@@ -200,9 +246,10 @@ impl Drop for Process {
             {
             }
         }
-        self.node.state().applier.applied.forget_all();
+        let Some(node) = self.node.get() else { return };
+        node.state().applier.applied.forget_all();
         if !std::thread::panicking() {
-            self.node.readers().close(Duration::ZERO);
+            node.readers().close(Duration::ZERO);
         }
     }
 }
@@ -215,9 +262,13 @@ impl World {
     /// After code of a node has run: does what it has posted, and wakes its threads.
     pub fn settle(&mut self, at: usize) {
         let Some(post) = self.hosts[at].process.as_ref().map(|it| it.post.clone()) else { return };
-        while let jobs = post.take()
-            && !jobs.is_empty()
-        {
+        loop {
+            let now = self.hosts[at].clock.instant(self.now);
+            self.process(at).cluster.poll(now);
+            let jobs = post.take();
+            if jobs.is_empty() {
+                break;
+            }
             jobs.into_iter().for_each(|job| job(self));
         }
         self.hosts[at].note_syncs();

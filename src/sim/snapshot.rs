@@ -32,11 +32,13 @@ impl World {
                 let _ = raft_tx.try_send(RaftInput::CopyEnded { peer, sent: taken.map(|()| last) });
             }
         };
-        let give_up = end.clone();
+        let (give_up, cluster) = (end.clone(), self.cluster_of(from));
         let travel = self.host_at(address).map_or(secs(0), |to| {
             // Pages compress well.
             self.transmit((from, to), Lane::Snapshot, bytes.len() / 8, move |world| {
-                world.receive_snapshot((from, to), &meta, &bytes, checksum, end);
+                if world.accepts_peer(to, from, cluster) {
+                    world.receive_snapshot((from, to), &meta, &bytes, checksum, end);
+                }
             })
         });
         self.on(from, travel + secs(2), |_| give_up(Err("the peer is silent".to_owned())));

@@ -8,10 +8,10 @@ use super::{ms, secs, us};
 use crate::command::{Action, Level, Settings, StepResult};
 use crate::config::{RaftTiming, SnapshotConfig, WriteLockTimes};
 use crate::db::HashSource;
+use crate::node::NodeHandle;
 use crate::node::open::DATABASE_FILE;
-use crate::node::{NodeHandle, Origin};
 use crate::sys::{clock, random};
-use raft::{ClusterId, Index, Membership, Suffrage};
+use raft::{Index, Suffrage};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::AtomicBool;
@@ -19,7 +19,6 @@ use std::time::Duration;
 
 /// Virtual time after which something that must happen has not.
 pub const PATIENCE: Duration = secs(90);
-pub const CLUSTER: ClusterId = ClusterId(7);
 
 /// The cluster of a run, and the flags of its nodes.
 #[derive(Clone, Debug)]
@@ -86,11 +85,11 @@ pub struct World {
 }
 
 impl World {
-    /// Hosts on which nothing runs yet.
+    /// Hosts on which nothing runs yet. Their flags let them form one cluster.
     pub fn empty(seed: u64, setup: Setup) -> World {
         random::simulated::seed(Some(seed));
         let count = setup.voters + setup.replicas;
-        World {
+        let mut world = World {
             setup,
             rng: Rng(seed),
             now: Duration::ZERO,
@@ -103,21 +102,22 @@ impl World {
             serial: 0,
             trace: DefaultHasher::new(),
             root: Root::new(),
+        };
+        for at in 0..count {
+            let role = match at < world.setup.voters {
+                true => format!("-bootstrap-expect={}", world.setup.voters),
+                false => "-raft-non-voter".to_owned(),
+            };
+            world.hosts[at].flags = vec![role, world.join_flag()];
         }
+        world
     }
 
     /// A cluster that serves, at its feature level.
     pub fn new(seed: u64, setup: Setup) -> World {
         let mut world = World::empty(seed, setup);
-        let members = (0..world.hosts.len()).map(|at| world.member(at)).collect();
-        let membership = Membership::new(members).unwrap();
-        for at in 0..world.hosts.len() {
-            world.hosts[at].origin = match at < world.setup.voters {
-                true => Origin::Formed { cluster: CLUSTER, membership: membership.clone() },
-                false => Origin::Joined { cluster: CLUSTER },
-            };
-            world.start(at);
-        }
+        (0..world.hosts.len()).for_each(|at| world.start(at));
+        world.await_complete();
         world.configure();
         world
     }
@@ -232,10 +232,10 @@ impl World {
     }
 
     pub fn node(&self, at: usize) -> Option<&NodeHandle> {
-        self.hosts[at].process.as_ref().map(|process| &process.node)
+        self.hosts[at].process.as_ref()?.node.get()
     }
 
-    /// The running nodes, with their hosts.
+    /// The nodes whose stores are open, with their hosts.
     pub fn nodes(&self) -> impl Iterator<Item = (usize, &NodeHandle)> {
         (0..self.hosts.len()).filter_map(|at| Some((at, self.node(at)?)))
     }
@@ -251,7 +251,7 @@ impl World {
         self.until("a leader", |world| world.leader())
     }
 
-    /// Waits until all running nodes know the leader and have applied its whole log.
+    /// Waits until all open nodes know the leader and have applied its whole log.
     #[track_caller]
     pub fn await_replicas(&mut self) {
         self.until("all replicas to catch up", |world| {

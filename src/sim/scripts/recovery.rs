@@ -1,0 +1,76 @@
+//! A cluster that has lost its quorum is recovered with `peers.json`.
+
+use super::membership::{assert_rows, joined};
+use crate::coordinator::Level;
+use crate::sim::joining::PEERS_FILE;
+use crate::sim::secs;
+
+#[test]
+fn peers_json_recovers_a_cluster_from_one_survivor() {
+    let mut world = joined(&[]);
+    (0..3).for_each(|at| world.kill(at));
+    world.put_peers_file(1, &[1]);
+    world.hosts[1].flags.clear();
+    world.start(1);
+    world.await_leader();
+    world.write(1, "INSERT INTO t VALUES(2)");
+    assert_eq!(world.read(1, Level::None, "SELECT x FROM t"), [1, 2]);
+    assert!(world.hosts[1].dir.join("raft/peers.info").exists());
+    assert!(!world.hosts[1].dir.join(PEERS_FILE).exists());
+}
+
+#[test]
+fn survivors_continue_with_the_longest_log() {
+    let mut world = joined(&[]);
+    world.isolate(&[1]);
+    world.write(0, "INSERT INTO t VALUES(2)");
+    world.lose_volumes(&[0]);
+    world.network.heal();
+    // Only n2 has the last write, and nobody goes on without it.
+    (0..2).for_each(|at| world.start(at));
+    world.run_for(secs(60));
+    assert_eq!(world.nodes().count(), 0);
+    world.start(2);
+    assert_rows(&mut world, &[1, 2]);
+}
+
+#[test]
+fn a_survivor_that_comes_late_joins_the_others() {
+    let mut world = joined(&[]);
+    world.lose_volumes(&[]);
+    (0..2).for_each(|at| world.start(at));
+    let leader = world.await_leader();
+    world.write(leader, "INSERT INTO t VALUES(2)");
+    world.start(2);
+    assert_rows(&mut world, &[1, 2]);
+}
+
+#[test]
+fn without_a_survivor_no_empty_cluster_begins() {
+    let mut world = joined(&[]);
+    world.lose_volumes(&[0, 1, 2]);
+    for at in 0..3 {
+        world.hosts[at].may_fail = true;
+        world.start(at);
+    }
+    world.run_for(secs(60));
+    assert_eq!(world.nodes().count(), 0);
+    let failure = world.hosts.iter().find_map(|host| host.failure.as_ref());
+    assert!(failure.expect("a node gives up").contains("restore a backup"), "{failure:?}");
+}
+
+#[test]
+fn a_cluster_that_began_on_the_lost_volumes_does_not_outvote_the_survivor() {
+    let mut world = joined(&[]);
+    let cluster = world.cluster_of(2);
+    world.kill(2);
+    (0..2).for_each(|at| world.lose_disk(at));
+    // With their usual flags, the first founds a cluster and the second joins it.
+    (0..2).for_each(|at| world.start(at));
+    world.until("the new cluster", |world| (world.node(1)?.members().len() == 2).then_some(()));
+    world.configure();
+    world.lose_volumes(&[]);
+    (0..3).for_each(|at| world.start(at));
+    assert_rows(&mut world, &[1]);
+    assert_eq!(world.cluster_of(0), cluster);
+}
