@@ -86,6 +86,11 @@ impl Cluster {
 
     fn perform<'a>(&'a self, effect: Effect, lock: &mut Option<MutexGuard<'a, ()>>) -> Outcome {
         match effect {
+            // The network may extend the timeout of a call on a slow link. `ask_all` does not.
+            Effect::Ask { mut calls, timeout } if calls.len() == 1 => {
+                let (address, call) = calls.remove(0);
+                Outcome::Answers(vec![self.ask.ask(&address, call, timeout)])
+            }
             Effect::Ask { calls, timeout } => Outcome::Answers(ask_all(&*self.ask, calls, timeout)),
             Effect::LookUp => Outcome::Targets(self.source.targets(&self.cancel)),
             Effect::Register { founder, is_voter } => {
