@@ -293,9 +293,10 @@ fn a_node_without_a_quorum_names_the_missing_members() {
             .ok()?;
         let why = status(group.node(1), "store.no_leader");
         assert!(reply.status != 503 || reply.text() == "leader not found\n");
-        why.as_str().filter(|why| why.contains("1 of 2 voters")).map(str::to_owned)
+        // The first error, that the connection was closed, has no address.
+        why.as_str().filter(|why| why.contains(&group.raft_address(0))).map(str::to_owned)
     });
-    assert!(told.contains("node n1 (") && told.contains(&group.raft_address(0)), "{told}");
+    assert!(told.contains("1 of 2 voters") && told.contains("node n1 ("), "{told}");
     group.node(1).wait_for_log("no leader: a majority is missing");
 }
 

@@ -207,7 +207,11 @@ impl Client {
         let stream =
             self.stream.as_mut().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         let mut chunk = [0u8; 64 << 10];
-        let n = stream.read(&mut chunk)?;
+        let n = match stream.read(&mut chunk) {
+            // This process was stopped for a while.
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => return Ok(()),
+            read => read?,
+        };
         if n == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
