@@ -103,7 +103,7 @@ impl AppliedIndex {
 
     /// Continuations that wait.
     #[cfg(test)]
-    fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.lock.lock().waiting.len()
     }
 }

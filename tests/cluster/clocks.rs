@@ -37,21 +37,16 @@ fn writes_follow_a_corrected_clock_but_not_one_that_was_never_set() {
 }
 
 #[test]
-fn a_jump_raises_an_alarm_and_expires_no_idempotency_key() {
+fn a_jump_raises_an_alarm_and_writes_follow_it() {
     let dir = TempDir::new("clocks-jump");
     let (file, next) = (dir.path().join("shift"), dir.path().join("next"));
     let launch = shift_clock(Launch::new(&dir.path().join("n1"), &[]), 0);
     let node = launch.env("CLOCK_SHIFT_FILE", &file).start();
-    node.execute(r#"["CREATE TABLE once(x)"]"#);
     for (shift_s, alarm) in [(0, "no alarms"), (DECADE_S, "days ahead of"), (0, "days behind")] {
         std::fs::write(&next, shift_s.to_string()).expect("writable");
         std::fs::rename(&next, &file).expect("writable");
         node.wait_for_alarms(alarm);
-        // Old keys are removed at every 256th entry.
-        (0..130).for_each(|_| assert_writes_are_ahead(&node, shift_s));
-        let (key, body) = ([("Idempotency-Key", "k")], br#"["INSERT INTO once VALUES(1)"]"#);
-        node.client().call("POST", "/db/execute", &key, body).expect("an answer");
-        assert_eq!(node.number("SELECT count(*) FROM once"), 1);
+        assert_writes_are_ahead(&node, shift_s);
     }
 }
 

@@ -1,6 +1,5 @@
 //! Databases and SQL dumps are loaded through any node of a cluster while clients write.
 
-use crate::frozen::Frozen;
 use crate::support::databases::{self, load};
 use crate::support::fault::hold_writes;
 use crate::support::group::{Group, LIMIT, local_rows, query, status};
@@ -323,9 +322,9 @@ fn a_node_that_hangs_while_it_gets_a_copy_does_not_hold_up_a_load() {
     let (launch, held) = hold_writes(group.launches[victim].clone(), "/db.sqlite.incoming", &hold);
     group.nodes[victim] = Some(launch.spawn());
     poll("the copy to begin", LIMIT, || held.fired());
-    let frozen = Frozen::new(group.node(victim));
+    group.node(victim).signal(libc::SIGSTOP);
     load_without_waiting(group.node(leader));
     std::fs::remove_file(&hold).expect("it is there");
-    drop(frozen);
+    group.node(victim).signal(libc::SIGCONT);
     group.assert_equal_copies(&["w", LARGE]);
 }

@@ -1,7 +1,7 @@
 //! Tests of a cluster of several real processes, from the view of its users.
 //!
-//! Faults under load, network partitions and long runs are tested in `jepsen/`. The simulator
-//! (`raft/src/sim`) tests every order of events.
+//! Faults under load, network partitions and long runs are tested in `jepsen/`. What depends on
+//! timing or on the order of events is tested in the simulator, `src/sim`.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -15,7 +15,6 @@ mod copies;
 mod deadly;
 mod encryption;
 mod forming;
-mod frozen;
 mod gaps;
 mod idempotency;
 mod leaving;

@@ -3,7 +3,7 @@
 use crate::support::group::{Group, LIMIT, applied, execute_until_done, local_rows, query, status};
 use crate::support::{Node, poll};
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 #[test]
 fn every_node_serves_reads_and_writes_and_all_copies_are_equal() {
@@ -136,67 +136,7 @@ fn leadership_is_transferred_on_request_and_at_a_clean_stop() {
     group.assert_equal_copies(&["t"]);
 }
 
-/// If a leader has nothing else to send, it reports a commit to its followers only after a delay.
-/// Here the delay is many seconds.
-#[test]
-fn a_follower_read_right_after_a_write_does_not_wait_for_a_heartbeat() {
-    let flags =
-        ["-raft-commit-timeout=30s", "-raft-heartbeat-timeout=60s", "-raft-election-timeout=60s"];
-    let group = Group::start("cluster-read-after-write", 3, &flags);
-    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
-    let mut writer = group.node(0).client();
-    let began = Instant::now();
-    let rounds = 20;
-    for round in 1..=rounds {
-        let reply = writer
-            .post("/db/execute?raft_index", r#"["INSERT INTO t VALUES(1)"]"#)
-            .expect("an answer")
-            .json();
-        let index = reply["raft_index"].as_u64().expect("the place in the log");
-        let params = if round % 2 == 0 {
-            "level=weak".to_owned()
-        } else {
-            format!("level=none&min_index={index}")
-        };
-        let answer = query(group.node(1 + round % 2), &params, "SELECT count(*) FROM t");
-        assert_eq!(answer["results"][0]["values"], json!([[round]]), "{params}");
-    }
-    assert!(
-        began.elapsed() < Duration::from_secs(20),
-        "{rounds} rounds took {:?}",
-        began.elapsed()
-    );
-}
-
-/// A write that every node needs a while to apply.
-const SLOW_WRITE: &str = "INSERT INTO t WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g LIMIT 4000000) SELECT count(*) FROM g";
-
-#[test]
-fn a_new_leader_serves_no_read_before_it_has_applied_what_was_acknowledged() {
-    let group = Group::start("cluster-late-leader", 3, &[]);
-    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
-    let late = group.follower();
-    let other = (0..3).find(|at| *at != late && *at != group.leader()).expect("there are three");
-    group.node(late).signal(libc::SIGSTOP);
-    for sql in [SLOW_WRITE, SLOW_WRITE, "INSERT INTO t VALUES('acknowledged')"] {
-        execute_until_done(group.node(other), sql);
-    }
-    group.node(late).signal(libc::SIGCONT);
-    let to_late = json!({ "id": format!("n{}", late + 1) }).to_string();
-    poll("the late node to lead", LIMIT, || {
-        let _ = group.node(other).client().post("/leader?wait", &to_late).ok()?;
-        (status(group.node(late), "store.raft.state") == "Leader").then_some(())
-    });
-    let count = |at: usize| {
-        let sql = "SELECT count(*) FROM t WHERE x = 'acknowledged'";
-        query(group.node(at), "", sql)["results"][0]["values"].clone()
-    };
-    std::thread::scope(|scope| {
-        let through_other = scope.spawn(|| count(other));
-        assert_eq!(count(late), json!([[1]]), "on the leader");
-        assert_eq!(through_other.join().expect("no panic"), json!([[1]]), "on a follower");
-    });
-}
+const ENDLESS_WRITE: &str = "INSERT INTO t WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n FROM g) SELECT count(*) FROM g";
 
 #[test]
 fn a_linearizable_read_waits_no_longer_for_the_database_than_the_client_wants() {
@@ -204,7 +144,7 @@ fn a_linearizable_read_waits_no_longer_for_the_database_than_the_client_wants() 
     let node = group.node(0);
     node.execute(r#"["CREATE TABLE t(x)"]"#);
     let index = status(node, "store.raft.commit_index").as_u64().expect("a number") + 1;
-    node.execute_in_background(&json!([SLOW_WRITE.replace(" LIMIT 4000000", "")]).to_string());
+    node.execute_in_background(&json!([ENDLESS_WRITE]).to_string());
     poll("a write that is never applied", LIMIT, || {
         (status(node, "store.raft.commit_index") == index).then_some(())
     });

@@ -1,4 +1,5 @@
-//! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed.
+//! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed: with slow
+//! statements, the write queue, flags and sockets. `src/sim/scripts/write_lock.rs` has the rest.
 
 use crate::kit::{
     LIMIT, Server, Socket, Stream, execute, integer, three_with_extension, unstable_extension,
@@ -30,60 +31,16 @@ fn insert(node: &Node, query: &str) -> Value {
 }
 
 #[test]
-fn the_lock_outlasts_a_silence_and_a_long_statement() {
-    let dir = TempDir::new("locks-silence");
-    let group = three_with_extension(&dir, &["-write-lock-idle=10s"]);
+fn a_statement_that_runs_longer_than_the_allowed_silence_keeps_the_lock() {
+    let dir = TempDir::new("locks-statement");
+    let group = three_with_extension(&dir, &["-write-lock-idle=3s"]);
     let mut holder = hold(group.node(group.follower()));
     scope(|scope| {
         let plain = scope.spawn(|| insert(group.node(group.leader()), ""));
-        // Each is longer than the lease, and both are longer than any turn at level 3.
-        sleep(Duration::from_millis(3500));
-        holder.run("SELECT pause(3500)");
-        holder.run("COMMIT");
-        assert_eq!(plain.join().unwrap(), 2);
-    });
-}
-
-#[test]
-fn a_statement_that_runs_longer_than_the_allowed_silence_keeps_the_lock() {
-    let dir = TempDir::new("locks-statement");
-    let [path, trust] = unstable_extension(&dir);
-    let server = Server::start(&[&path, &trust, "-write-lock-idle=3s"]);
-    let mut holder = hold(&server.node);
-    scope(|scope| {
-        let plain = scope.spawn(|| insert(&server.node, ""));
+        // It is longer than the lease too.
         holder.send(json!([execute("SELECT pause(4000)")]));
         holder.run("COMMIT");
         assert_eq!(plain.join().unwrap(), 2);
-    });
-}
-
-#[test]
-fn workers_that_queue_behind_a_long_write_get_different_jobs() {
-    let dir = TempDir::new("locks-jobs");
-    let group = three_with_extension(&dir, &["-write-lock-idle=3s"]);
-    let leader = group.node(group.leader());
-    leader
-        .execute(r#"["INSERT INTO t VALUES(1), (2), (3), (4), (5), (6)", "CREATE TABLE slow(a)"]"#);
-    let last = || status(leader, "store.raft.last_log_index").as_u64();
-    let before = last();
-    scope(|scope| {
-        scope.spawn(|| write(leader, "", "INSERT INTO slow VALUES(pause(4000))"));
-        poll("the long write", LIMIT, || (last() > before).then_some(()));
-        let work = |worker: usize| {
-            let mut stream = Stream::of(group.node(worker % 3));
-            scope.spawn(move || {
-                stream.run("BEGIN IMMEDIATE");
-                let job = integer(&stream.run("SELECT min(a) FROM t"));
-                stream.run(&format!("DELETE FROM t WHERE a = {job}"));
-                stream.run("COMMIT");
-                job
-            })
-        };
-        let workers: Vec<_> = (0..6).map(work).collect();
-        let mut jobs: Vec<_> = workers.into_iter().map(|it| it.join().unwrap()).collect();
-        jobs.sort_unstable();
-        assert_eq!(jobs, [1, 2, 3, 4, 5, 6]);
     });
 }
 
@@ -103,21 +60,21 @@ fn assert_holder_gives_way(node: &Node, wait: impl FnOnce() + Send) {
 }
 
 #[test]
-fn the_holder_gives_way_before_a_waiting_write_times_out() {
+fn the_holder_gives_way_before_a_queued_write_times_out() {
     let dir = TempDir::new("locks-timeouts");
     let group = three_with_extension(&dir, &["-write-lock-wait=5m"]);
     let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
     leader.execute(r#"["CREATE TABLE mine AS SELECT 0 AS a"]"#);
     let sql = "INSERT INTO t VALUES(random())";
-    assert_holder_gives_way(leader, || drop(write(follower, "timeout=8s", sql)));
     assert_holder_gives_way(leader, || {
         // The second one is behind a batch that may wait for long.
         let flushes = follower.counter("queue", "num_flush");
         write(follower, "queue", sql);
         poll("a batch", LIMIT, || (follower.counter("queue", "num_flush") > flushes).then_some(()));
-        write(follower, "timeout=8s&queue&wait", sql);
+        // A sixth of the timeout is left for the write, which must outlast a stall.
+        write(follower, "timeout=15s&queue&wait", sql);
     });
-    assert_eq!(leader.number("SELECT a FROM mine"), 2);
+    assert_eq!(leader.number("SELECT a FROM mine"), 1);
 }
 
 #[test]
@@ -236,16 +193,6 @@ fn a_closed_websocket_frees_the_lock_whether_it_holds_it_or_waits_for_it() {
     hold(node).run("COMMIT");
     sleep(Duration::from_millis(1500));
     witness.run("COMMIT");
-}
-
-#[test]
-fn the_lock_of_a_node_that_has_died_is_freed() {
-    let dir = TempDir::new("locks-dead");
-    let mut group = three_with_extension(&dir, &["-write-lock-wait=5m"]);
-    let (leader, follower) = (group.leader(), group.follower());
-    let _holder = hold(group.node(follower));
-    group.kill(follower);
-    assert_eq!(insert(group.node(leader), "timeout=1h"), 1);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! What a session does below the protocols: turns, its own state, and how transactions end.
 
-use crate::kit::{Server, Stream, create_table, execute, integer};
-use crate::support::group::Group;
+use crate::kit::{Server, Stream, execute, integer};
 use crate::support::{Node, TempDir};
 use serde_json::{Value, json};
 
@@ -20,35 +19,8 @@ fn ended(node: &Node, outcome: &str) -> String {
 }
 
 #[test]
-fn deferred_transactions_do_not_conflict_over_what_they_write() {
-    const ROUNDS: i64 = 5;
-    let group = Group::start("deferred", 3, &[]);
-    create_table(group.node(0));
-    group.node(0).execute(r#"["CREATE TABLE counter AS SELECT 0 AS n, 1 AS step"]"#);
-    let ports: Vec<_> = (0..3).map(|at| group.node(at).port()).collect();
-    std::thread::scope(|scope| {
-        for client in 0..16 {
-            let mut stream = Stream::over(&[ports[client % 3]]);
-            scope.spawn(move || {
-                for _ in 0..ROUNDS {
-                    stream.run("BEGIN");
-                    if client % 2 == 0 {
-                        assert_eq!(integer(&stream.run("SELECT step FROM counter")), 1);
-                    }
-                    let n = integer(&stream.run("UPDATE counter SET n = n + 1 RETURNING n"));
-                    stream.run(&format!("INSERT INTO t VALUES({n})"));
-                    stream.run("COMMIT");
-                }
-            });
-        }
-    });
-    assert_eq!(group.node(2).number("SELECT count(*) FROM t WHERE a = rowid"), 16 * ROUNDS);
-    group.assert_equal_copies(&["t", "counter"]);
-}
-
-#[test]
 fn a_silent_client_loses_its_turn_and_is_judged_by_what_it_was_told() {
-    let server = Server::start(&[]);
+    let server = Server::start(&["-write-lock-idle=1s"]);
     let mut stream = Stream::of(&server.node);
     stream.run("BEGIN IMMEDIATE");
     stream.run("INSERT INTO t VALUES(1)");

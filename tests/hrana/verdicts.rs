@@ -38,26 +38,6 @@ fn calls(node: &Node) -> u64 {
 }
 
 #[test]
-fn a_read_of_the_hidden_column_of_fts5_commits_on_restarted_followers_too() {
-    let dir = TempDir::new("verdicts-fts");
-    let mut group = three(&dir, &[]);
-    group.node(0).execute(
-        r#"["CREATE VIRTUAL TABLE docs USING fts5(body)", "INSERT INTO docs VALUES('hello')"]"#,
-    );
-    let mut stream = Stream::of(group.node(group.leader()));
-    for order in 1..=4 {
-        if order == 2 {
-            restart_followers(&mut group);
-        }
-        stream.run(if order < 4 { "BEGIN IMMEDIATE" } else { "BEGIN" });
-        stream.run("SELECT body, docs FROM docs WHERE docs MATCH 'hello'");
-        stream.run(&format!("INSERT INTO orders VALUES({order})"));
-        stream.run("COMMIT");
-    }
-    assert_orders(&group, &[1, 2, 3, 4]);
-}
-
-#[test]
 fn a_read_that_differs_on_every_call_commits_or_conflicts_on_all_replicas_and_in_a_restore() {
     let dir = TempDir::new("verdicts-unstable");
     let settings = dir.path().join("backup.json");
@@ -139,19 +119,6 @@ fn a_query_in_which_an_extension_writes_is_logged() {
 }
 
 #[test]
-fn a_transaction_that_conflicts_leaves_no_log_entry() {
-    let server = crate::kit::Server::start(&[]);
-    let mut stream = Stream::of(&server.node);
-    stream.run("BEGIN CONCURRENT");
-    stream.run("INSERT INTO t VALUES(1)");
-    server.node.execute(r#"["INSERT INTO t VALUES(2)"]"#);
-    let last = || status(&server.node, "store.raft.last_log_index");
-    let before = last();
-    assert_eq!(stream.error("COMMIT")["code"], "SQLITE_BUSY");
-    assert_eq!(last(), before);
-}
-
-#[test]
 fn a_write_with_another_result_commits_everywhere_and_raises_an_alarm() {
     let dir = TempDir::new("verdicts-deviation");
     let group = three(&dir, &[]);
@@ -165,40 +132,6 @@ fn a_write_with_another_result_commits_everywhere_and_raises_an_alarm() {
         let alarm = alarms(group.node(at)).expect("an alarm");
         assert!(alarm.contains("had another result here") && alarm.contains("/verify"), "{alarm}");
     }
-}
-
-#[test]
-fn concurrent_transactions_are_validated_on_each_other() {
-    const ROUNDS: i64 = 6;
-    let dir = TempDir::new("verdicts-groups");
-    let group = three(&dir, &[]);
-    group.node(0).execute(r#"["CREATE TABLE hot AS SELECT 0 AS n"]"#);
-    std::thread::scope(|scope| {
-        for client in 0..12 {
-            let mut stream = Stream::of(group.node(client % 3));
-            scope.spawn(move || {
-                let mut attempt = || {
-                    stream.run("BEGIN CONCURRENT");
-                    stream.run("UPDATE hot SET n = n + 1");
-                    if client % 2 == 0 {
-                        // It reads nothing, so it never conflicts.
-                        stream.run("COMMIT");
-                        return Some(());
-                    }
-                    let seen = integer(&stream.run("SELECT a FROM t"));
-                    stream.run(&format!("UPDATE t SET a = {}", seen + 1));
-                    let result = stream.send(json!([crate::kit::execute("COMMIT")]))[0].take();
-                    assert!(result["type"] == "ok" || result["error"]["code"] == "SQLITE_BUSY");
-                    (result["type"] == "ok").then_some(())
-                };
-                (0..ROUNDS).for_each(|_| poll("a commit", LIMIT, &mut attempt));
-            });
-        }
-    });
-    assert_eq!(group.node(1).number("SELECT n FROM hot"), 12 * ROUNDS);
-    assert_eq!(group.node(1).number("SELECT a FROM t"), 6 * ROUNDS);
-    group.assert_equal_copies(&["t", "hot"]);
-    (0..3).for_each(|at| assert_eq!(alarms(group.node(at)), None));
 }
 
 #[test]

@@ -1,5 +1,11 @@
 //! Stories about a cluster, one in each test. They take no real time, and end alike on every run.
 
+mod clocks;
+mod failover;
+mod kit;
 mod leadership;
 mod membership;
+mod reads;
 mod recovery;
+mod validation;
+mod write_lock;

@@ -1,0 +1,100 @@
+//! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed.
+
+use super::kit::{Client, cluster, is_conflict, run_clients, within};
+use crate::config::WriteLockTimes;
+use crate::coordinator::Level;
+use crate::sim::client::{Stream, options};
+use crate::sim::world::{Setup, World};
+use crate::sim::{ms, secs};
+use std::time::Duration;
+
+const INSERT: [&str; 1] = ["INSERT INTO t VALUES(0)"];
+
+/// Three voters with these values of `-write-lock-idle` and `-write-lock-wait`.
+fn three(idle: Duration, wait: Duration) -> (World, usize, usize) {
+    cluster(Setup { write_lock: WriteLockTimes { idle, wait }, ..Setup::voters(3) })
+}
+
+/// Begins a transaction that has seen rowid 1.
+fn hold(world: &mut World, at: usize) -> Stream {
+    let holder = world.open_stream(at);
+    world.run_all(holder, &["BEGIN IMMEDIATE"]);
+    assert_eq!(world.run(holder, INSERT[0]).unwrap().last_insert_rowid, Some(1));
+    holder
+}
+
+#[test]
+fn the_lock_outlasts_silences_that_are_longer_than_its_lease() {
+    let (mut world, leader, follower) = three(secs(10), secs(25));
+    let holder = hold(&mut world, follower);
+    let plain = world.execute(leader, &INSERT, options(Level::Weak));
+    for sql in ["SELECT 1", "COMMIT"] {
+        world.run_for(secs(9));
+        assert!(!plain.is_answered());
+        world.run_all(holder, &[sql]);
+    }
+    assert_eq!(world.rowid(plain), 2);
+}
+
+#[test]
+fn a_silent_holder_loses_the_lock_after_five_seconds_and_is_validated() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let holder = hold(&mut world, follower);
+    let began = world.now;
+    let plain = world.execute(leader, &INSERT, options(Level::Weak));
+    assert_eq!(world.rowid(plain), 1);
+    assert!((ms(4950)..ms(5050)).contains(&(world.now - began)), "{:?}", world.now - began);
+    assert!(is_conflict(&world.run(holder, "COMMIT").unwrap_err()));
+}
+
+#[test]
+fn workers_that_queue_behind_a_long_write_get_different_jobs() {
+    let (mut world, leader, _) = three(secs(3), secs(25));
+    world.write(leader, "INSERT INTO t VALUES(1), (2), (3), (4), (5), (6)");
+    world.await_replicas();
+    // Each applier needs longer for this write than a lease or a silence may last.
+    world.hosts.iter_mut().for_each(|host| host.apply_time = secs(16));
+    let long = world.execute(leader, &["CREATE TABLE slow(n)"], options(Level::Weak));
+    world.run_for(ms(200));
+    world.hosts.iter_mut().for_each(|host| host.apply_time = Duration::ZERO);
+    assert!(!long.is_answered());
+
+    let work = ["BEGIN IMMEDIATE", "SELECT min(n) FROM t", "DELETE FROM t WHERE n = $", "COMMIT"];
+    let mut workers = [0, 1, 2, 0, 1, 2].map(|at| Client::new(world.open_stream(at), 1, &work));
+    run_clients(&mut world, &mut workers);
+    let mut jobs: Vec<_> = workers.iter().flat_map(|worker| worker.numbers.clone()).collect();
+    jobs.sort_unstable();
+    assert_eq!(jobs, [1, 2, 3, 4, 5, 6]);
+    assert!(world.wait(long).is_ok());
+}
+
+#[test]
+fn the_holder_gives_way_before_a_waiting_write_times_out() {
+    let (mut world, leader, follower) = three(secs(5), secs(300));
+    world.write(leader, "CREATE TABLE mine AS SELECT 0 AS n");
+    let holder = world.open_stream(leader);
+    world.run_all(holder, &["BEGIN IMMEDIATE", "UPDATE mine SET n = n + 1"]);
+    let began = world.now;
+    let plain = world.execute(follower, &INSERT, within(secs(8), Level::Weak));
+    while !plain.is_answered() {
+        world.run_all(holder, &["SELECT n FROM mine"]);
+        world.run_for(ms(100));
+    }
+    assert_eq!(world.rowid(plain), 1);
+    assert!((secs(6)..secs(8)).contains(&(world.now - began)), "{:?}", world.now - began);
+    world.run_all(holder, &["COMMIT"]);
+    assert_eq!(world.read(leader, Level::Strong, "SELECT n FROM mine"), [1]);
+}
+
+#[test]
+fn the_lock_of_a_node_that_has_died_is_freed_when_its_lease_ends() {
+    for end in [World::kill, World::cut_power] {
+        let (mut world, leader, follower) = three(secs(10), secs(300));
+        hold(&mut world, follower);
+        end(&mut world, follower);
+        let began = world.now;
+        let plain = world.execute(leader, &INSERT, within(secs(3600), Level::Weak));
+        assert_eq!(world.rowid(plain), 1);
+        assert!(world.now - began < ms(3100), "{:?}", world.now - began);
+    }
+}
