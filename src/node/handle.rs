@@ -211,8 +211,8 @@ impl NodeHandle {
         }));
     }
 
-    /// Asks for a turn (`consensus::write_lock`). `done` gets the index at which the transaction must begin,
-    /// which is enough for a linearizable read too. Never blocks.
+    /// Asks for the write lock. `done` gets the index at which the transaction must begin, which
+    /// is enough for a linearizable read too. Never blocks.
     pub(crate) fn take_turn(&self, id: u64, done: ReadDone) {
         let node = self.without_waiting();
         // Before the turn, so that it does not hold up the others.

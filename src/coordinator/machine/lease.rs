@@ -67,3 +67,31 @@ impl Lease {
         self.ends.is_none_or(|ends| now < ends).then(|| work + work.min(APPLY_MARGIN_MAX))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn silence_ends_the_lease_unless_the_next_request_may_wait_for_a_worker() {
+        let (mut lease, until) = (Lease::default(), Instant::now() + SECOND);
+        lease.pause(until, 3);
+        assert_eq!(lease.due_at(until - RENEW_INTERVAL / 2), until);
+        assert!(lease.renew(until, 4).is_some());
+        assert_eq!(lease.renew(until + RENEW_INTERVAL, 4), None);
+        lease.resume();
+        assert!(lease.renew(until + 60 * SECOND, 4).is_some());
+    }
+
+    #[test]
+    fn other_writes_must_be_able_to_wait_until_the_applier_has_repeated_the_work() {
+        let (mut lease, now) = (Lease::default(), Instant::now());
+        lease.begin_write(now);
+        lease.end_write(now + SECOND);
+        assert_eq!(lease.renew(now + 2 * SECOND, 0), Some(2 * SECOND));
+        lease.begin_write(now + 2 * SECOND);
+        assert_eq!(lease.renew(now + 6 * SECOND, 0), Some(5 * SECOND + APPLY_MARGIN_MAX));
+    }
+}

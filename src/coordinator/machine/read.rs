@@ -241,3 +241,50 @@ pub fn check_fresh(now: Instant, node: &NodeState, options: &ReadOptions) -> Res
     let lag = Duration::from_micros(u64::try_from(lag_us).unwrap_or(0));
     if is_behind && lag > options.freshness { Err(Error::StaleRead) } else { Ok(()) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn read(now: Instant, level: ReadLevel) -> (Read, NodeState) {
+        let node = NodeState::default();
+        node.applier.caught_up.store(true, Ordering::Release);
+        let options =
+            ReadOptions { timeout: 5 * SECOND, linearizable_timeout: SECOND, ..Default::default() };
+        (Read::new(now, level, &options, ElectionWait::new(10 * SECOND)), node)
+    }
+
+    #[test]
+    fn a_deposed_leader_asks_its_successor_and_waits_for_the_index_that_it_names() {
+        let now = Instant::now();
+        let (mut read, node) = read(now, ReadLevel::Linearizable);
+        assert_eq!(read.routed(now, Ok(Destination::Here), &node), Step::Confirm);
+        *node.raft.leader.lock() = Some(("b".into(), "b:1".into()));
+        assert_eq!(read.confirmed(now, Err(NodeError::NotLeader), &node), Step::Route);
+        let ask = Step::Ask { level: ReadLevel::Linearizable, timeout: 5 * SECOND };
+        assert_eq!(read.routed(now, Ok(Destination::Leader), &node), ask);
+        let (term, index) = (Term(2), Index(9));
+        let step = read.answered(
+            now,
+            Ok(CallAnswer::Readable { term, index, logged: None }),
+            "b:1".into(),
+        );
+        assert_eq!(step, Step::Await { index, term: Some(term), timeout: SECOND });
+        let permit = ReadPermit { raft_index: None, served_by: Some("b:1".into()) };
+        assert_eq!(read.applied(Ok(())), Step::Finish(Ok(permit)));
+    }
+
+    #[test]
+    fn the_leader_is_asked_again_until_the_deadline() {
+        let now = Instant::now();
+        let (mut read, node) = read(now, ReadLevel::Weak);
+        read.routed(now, Ok(Destination::Leader), &node);
+        let lost = Err(CallError::Unknown("reset".into()));
+        assert!(matches!(read.answered(now, lost, String::new()), Step::RouteAt(_)));
+        let mut without_leader = |at| read.routed(at, Err(Error::LeaderNotFound), &node);
+        assert!(matches!(without_leader(now + 4 * SECOND), Step::RouteAt(_)));
+        assert_eq!(without_leader(now + 5 * SECOND), Step::Finish(Err(Error::LeaderNotFound)));
+    }
+}

@@ -1,1 +1,98 @@
-//! x
+//! When a write is sent again, under which id, and what its client is told in the end.
+
+use super::*;
+use crate::command::Request;
+use raft::Term;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn write(now: Instant, key: Option<&[u8]>) -> Write {
+    let action = Action::Execute(Request::default());
+    let id = match key {
+        Some(key) => RequestId::from_client(key, Index(0), &action).unwrap(),
+        None => RequestId::from_server([1; 16], Index(5), &action),
+    };
+    Write::new(now, (action, id), 30 * SECOND, ElectionWait::new(10 * SECOND), Index(5))
+}
+
+/// The request id of the next attempt.
+fn forward(write: &mut Write, now: Instant) -> RequestId {
+    let Step::Forward { payload, .. } = write.attempt(now, Ok(Destination::Leader)) else {
+        panic!("it goes to the leader");
+    };
+    Command::decode(&payload).unwrap().request.unwrap()
+}
+
+fn error(step: Step) -> String {
+    let Step::Finish(Err(error)) = step else { panic!("it fails") };
+    error.to_string()
+}
+
+fn expired() -> Result<CallAnswer, CallError> {
+    let outcome = Outcome::error("expired", Repeat::Expired).encode();
+    Ok(CallAnswer::Written { id: LogId { term: Term(1), index: Index(90) }, outcome })
+}
+
+#[test]
+fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
+    for (first, told) in [
+        (CallError::NotSent("refused".into()), "refused"),
+        (
+            CallError::Unknown("reset".into()),
+            "refused (outcome unknown: ask again with Idempotency-Key k)",
+        ),
+    ] {
+        let now = Instant::now();
+        let (mut write, is_open) = (write(now, Some(b"k")), told != "refused");
+        let id = forward(&mut write, now);
+        assert!(matches!(write.answered(now, Err(first), String::new()), Step::RetryAt(_)));
+        let again = forward(&mut write, now + SECOND);
+        assert_eq!(again.key(), id.key());
+        assert_eq!(
+            again.issued_after,
+            Index(if is_open { 5 } else { 0 }),
+            "a forgotten id is refused"
+        );
+        let refused = Err(CallError::NotSent("refused".into()));
+        assert_eq!(error(write.answered(now + 30 * SECOND, refused, String::new())), told);
+    }
+}
+
+#[test]
+fn an_id_that_is_too_old_is_replaced_only_if_no_attempt_may_have_been_applied() {
+    let now = Instant::now();
+    let mut write = write(now, None);
+    let first = forward(&mut write, now);
+    let Step::DrawId { after } = write.answered(now, expired(), String::new()) else {
+        panic!("nothing was applied");
+    };
+    assert!(matches!(write.renew_id(now, Ok([2; 16]), after), Step::RetryAt(_)));
+    let second = forward(&mut write, now);
+    assert!(second.key() != first.key() && second.issued_after == Index(90));
+    write.answered(now, Err(CallError::Unknown("reset".into())), String::new());
+    assert_eq!(forward(&mut write, now), second);
+    assert_eq!(error(write.answered(now, expired(), String::new())), "expired (outcome unknown)");
+}
+
+#[test]
+fn a_write_that_has_lost_its_leader_waits_for_an_election_but_a_new_one_does_not() {
+    let now = Instant::now();
+    assert_eq!(
+        error(write(now, None).attempt(now, Err(Error::LeaderNotFound))),
+        "leader not found"
+    );
+    let mut write = write(now, None);
+    assert!(matches!(
+        write.attempt(now, Ok(Destination::Here)),
+        Step::Propose { may_block: true, .. }
+    ));
+    assert!(matches!(write.applied_here(now, Err(NodeError::Overwritten)), Step::RetryAt(_)));
+    for waited in [0, 9] {
+        let step = write.attempt(now + waited * SECOND, Err(Error::LeaderNotFound));
+        assert!(matches!(step, Step::RetryAt(_)));
+    }
+    assert_eq!(
+        error(write.attempt(now + 10 * SECOND, Err(Error::LeaderNotFound))),
+        "leader not found"
+    );
+}
