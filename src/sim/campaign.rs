@@ -129,7 +129,7 @@ fn simulate(seed: u64) -> Report {
         Kind::Faulty => ms(100),
         Kind::Rebuilding => ms(200),
     };
-    let mut workload = Workload::new(5, think, plan.kind == Kind::Calm);
+    let mut workload = Workload::new(think, plan.kind == Kind::Calm);
     workload.poll(&mut world, true);
     while world.step(end) {
         workload.poll(&mut world, true);

@@ -23,10 +23,17 @@ pub const PROBE: &str = "SELECT * FROM items ORDER BY seq DESC LIMIT 1";
 const UNSTABLE_READ: &str = "SELECT docs % 2 FROM docs WHERE docs MATCH 'hello'";
 const LISTS: u64 = 6;
 const ATTEMPTS_MAX: u32 = 4;
+/// So many clients work at a time. Another steps in for one that has waited for `STUCK_TIME`, or a
+/// node that is cut off would soon hold all of them.
+const CLIENTS: usize = 5;
+const SPARE_CLIENTS: usize = 15;
+const STUCK_TIME: Duration = ms(250);
 
+/// Some are long, so that log segments fill up and narrow links matter.
 fn append((list, value): Item) -> String {
+    let padding = " ".repeat(if value % 3 == 0 { 3000 } else { 1 });
     format!(
-        "INSERT INTO items VALUES((SELECT coalesce(max(seq), 0) + 1 FROM items), {list}, {value}, \
+        "INSERT INTO items{padding}VALUES((SELECT coalesce(max(seq), 0) + 1 FROM items), {list}, {value}, \
          random(), unixepoch('subsec'))"
     )
 }
@@ -72,6 +79,7 @@ struct Transaction {
 struct Client {
     doing: Doing,
     operation: Operation,
+    began: Duration,
     rests_until: Duration,
     /// The last acknowledged plain write, and its index.
     written: Option<(Item, u64)>,
@@ -88,15 +96,16 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub fn new(clients: usize, think: Duration, is_calm: bool) -> Workload {
+    pub fn new(think: Duration, is_calm: bool) -> Workload {
         let client = |_| Client {
             doing: Doing::Resting,
             operation: Operation::default(),
+            began: Duration::ZERO,
             rests_until: Duration::ZERO,
             written: None,
         };
         Workload {
-            clients: (0..clients).map(client).collect(),
+            clients: (0..CLIENTS + SPARE_CLIENTS).map(client).collect(),
             is_calm,
             think,
             history: Vec::new(),
@@ -109,14 +118,15 @@ impl Workload {
 
     /// Lets every client go on that can. Call it after each event.
     pub fn poll(&mut self, world: &mut World, may_begin: bool) {
-        for client in self
-            .clients
-            .iter_mut()
-            .filter(|client| client.rests_until <= world.now)
-            .collect::<Vec<_>>()
-        {
-            if matches!(client.doing, Doing::Resting) {
-                if may_begin {
+        let mut working = 0;
+        for client in &mut self.clients {
+            let is_resting = matches!(client.doing, Doing::Resting);
+            working += usize::from(is_resting || world.now < client.began + STUCK_TIME);
+            if client.rests_until > world.now {
+                continue;
+            }
+            if is_resting {
+                if may_begin && working <= CLIENTS {
                     client.begin(world, self.is_calm);
                 }
                 continue;
@@ -159,6 +169,7 @@ impl Client {
 
     fn begin(&mut self, world: &mut World, is_calm: bool) {
         let (began, at) = (world.serial(), world.rng.index(world.hosts.len()));
+        self.began = world.now;
         self.operation = Operation { began, outcome: Outcome::Failed, ..Operation::default() };
         let what = match world.rng.below(10) {
             0..3 => self.begin_write(world, at),

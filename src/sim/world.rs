@@ -212,7 +212,7 @@ impl World {
         }
     }
 
-    /// Adds a line to the trace, which a failed test prints.
+    /// Adds a line to the trace, which the replay of a seed prints.
     pub fn note(&mut self, text: impl AsRef<str>) {
         text.as_ref().hash(&mut self.trace);
         if super::campaign::is_replay() {

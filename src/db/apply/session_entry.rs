@@ -13,6 +13,7 @@ use crate::db::rules::context;
 use crate::db::session::kind::Control;
 use crate::db::session::statement::{conflict, is_as_told};
 use crate::db::tokens;
+use crate::sys::mutant::mutant;
 use raft::Index;
 
 const TEXT_NOT_COMMITTED: &str =
@@ -74,7 +75,7 @@ impl Applier {
         if batch.is_question() {
             return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));
         }
-        if self.record.level >= Level::FOURTH {
+        if self.record.level >= Level::FOURTH && !mutant!("replica_decides_a_commit") {
             // Its node had not heard of the new level yet, at which no replica decides.
             return Ok(Some(Err(conflict())));
         }
