@@ -1,5 +1,5 @@
 //! One simulated node: what stays when its process ends, the process with the production replica,
-//! and its raft thread. It does the same as the server's raft thread.
+//! and the least that a caller must do to keep the contract of `Effects`.
 
 use super::apply::{Applier, Job as ApplyJob};
 use super::check::shadow::{Log, Shadow};
@@ -270,7 +270,8 @@ impl World {
         }
     }
 
-    /// One turn, like that of the server's raft thread: the time, all inputs, then the effects.
+    /// One turn: the time, all inputs, then the effects.
+    /// Timeouts may come before or after the inputs.
     pub(super) fn turn(&mut self, at: usize) {
         let local_ms = self.nodes[at].clock.local_us(self.now_us) / 1000;
         let process =
@@ -279,9 +280,20 @@ impl World {
             return;
         }
         process.turn_us = None;
-        process.replica.tick(local_ms);
+        let ticks_first = self.now_us.is_multiple_of(2);
+        match ticks_first {
+            true => process.replica.tick(local_ms),
+            false => process.replica.set_time(local_ms),
+        }
         for input in std::mem::take(&mut process.inbox) {
             self.take_input(at, input);
+        }
+        if !ticks_first {
+            // What a leader has committed is checked before it may step down.
+            if self.replica(at).is_some_and(Replica::is_leader) {
+                self.check_commit(at);
+            }
+            self.replica_mut(at).tick(local_ms);
         }
         // Check a leader's commits before its next appends, because those may depend on them. A
         // follower's committed entries may not even be issued to its log yet.
@@ -442,7 +454,7 @@ impl World {
     }
 
     fn carry_out(&mut self, at: usize, effects: Effects) {
-        // The order is the same as in the server: first the disk, then the rest.
+        // First the disk, then the rest.
         let node = &mut self.nodes[at];
         if let Some(append) = effects.append {
             let mut prev = match (append.reset_to, append.truncate_after, append.entries.first()) {
