@@ -37,6 +37,43 @@ const BANNED_IN_RAFT: &[(&str, &str)] = &[
     ("std::thread", "leave threads to the server; do the work in the step"),
 ];
 
+/// The state machines of the server. The simulator can run them because they use none of
+/// `BANNED_IN_MACHINES`.
+const MACHINES: &[&str] = &[
+    "src/node/consensus",
+    "src/node/applier",
+    "src/coordinator/machine",
+    "src/cluster/admit",
+    "src/cluster/announce",
+    "src/cluster/bootstrap",
+    "src/cluster/claimed",
+    "src/cluster/form",
+    "src/cluster/join",
+    "src/cluster/leave",
+    "src/cluster/lobby",
+    "src/cluster/open",
+    "src/cluster/readmit",
+    "src/cluster/reaper",
+    "src/cluster/register",
+    "src/cluster/step",
+    "src/cluster/survivors",
+];
+
+const BANNED_IN_MACHINES: &[(&str, &str)] = &[
+    ("Instant::now", "take the time as a value"),
+    ("SystemTime", "take the time as a value"),
+    (".elapsed()", "take the time as a value"),
+    ("sys::clock", "take the time as a value"),
+    ("now_us()", "take the time as a value"),
+    ("random::", "take random numbers as a value"),
+    ("std::net", "return an effect"),
+    ("NetHandle", "return an effect"),
+    ("std::thread", "return an effect"),
+    ("crossbeam_channel", "return an effect"),
+    ("InboxSender", "return an effect"),
+    ("Condvar", "return what the machine waits for"),
+];
+
 /// Words that only these parts of the server may name, so that the library can be replaced.
 const CONFINED: &[(&str, &[&str], &str)] = &[
     ("rusqlite", &["src/db"], "go through the types of src/db"),
@@ -282,6 +319,25 @@ fn the_raft_core_uses_no_clock_randomness_socket_or_thread() {
         for (number, line) in source.code() {
             for (word, instead) in BANNED_IN_RAFT {
                 if names(line, word) {
+                    breaches.push(format!("{}:{number}: `{word}`: {instead}", source.path));
+                }
+            }
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn the_state_machines_of_a_node_use_no_clock_socket_thread_or_channel() {
+    let (sources, mut breaches) = (sources(&["src"]), Vec::new());
+    for home in MACHINES {
+        let files: Vec<_> = sources.iter().filter(|source| lives_in(&source.path, home)).collect();
+        assert!(!files.is_empty(), "{home} has moved: correct MACHINES in tests/project/tidy.rs");
+        for source in files {
+            for (number, line) in source.code() {
+                for (word, instead) in
+                    BANNED_IN_MACHINES.iter().filter(|(word, _)| names(line, word))
+                {
                     breaches.push(format!("{}:{number}: `{word}`: {instead}", source.path));
                 }
             }
