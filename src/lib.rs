@@ -14,7 +14,7 @@
 //! | [`changes`] | the change stream, for clients and for a webhook (`cdc`) |
 //! | [`backup`] | periodic and continuous backups, their destinations, restores, point-in-time recovery; `lineage` chooses a backup |
 //! | [`coordinator`] | the service layer: decides which node serves a request, and answers other nodes |
-//! | [`node`] | one replica as threads: `raft`, `wal`, `applier`. `node::handle` is the way in |
+//! | [`node`] | one replica: the state machines `consensus` and `applier`, and their threads. `node::handle` is the way in |
 //! | [`json`] | results and changes as JSON |
 //! | [`db`] | SQLite: applies log entries, reads, makes backups. No other module names rusqlite |
 //! | [`otlp`] | sends metrics to an OpenTelemetry collector |
@@ -29,16 +29,17 @@
 //! | [`sys`] | memory, disk, threads, random numbers, small durable files |
 //!
 //! The crate `raft` holds the consensus algorithm and its log files. It knows nothing of SQL,
-//! threads or sockets, so that a simulator can test it.
+//! threads or sockets. The decisions of `cluster`, `coordinator` and `node` are state machines of
+//! the same kind, so that the tests of `sim` can run whole clusters in virtual time.
 //!
 //! # A write in short
 //!
-//! `http` (a worker) -> `coordinator::write` -> `node::handle` => `raft` thread => `wal` thread (on
-//! disk) => `raft` thread (committed) => `applier` thread (in SQLite) => `http` (a worker). Here
-//! `->` is a function call and `=>` a hand-over to another thread. No worker waits meanwhile.
+//! `http` passes it to `coordinator::write`, which proposes it here or forwards it to the leader.
+//! `node::consensus` has it written to the logs of a quorum, and hands it to `node::applier`, which
+//! runs it in SQLite and answers. No HTTP worker waits meanwhile.
 //!
-//! `docs/design.md` describes the way of reads, backups and loads, all threads and channels, and
-//! which thread may wait for which.
+//! `docs/design.md` follows it step by step. It also describes the way of reads, backups and loads,
+//! all threads and channels, and which thread may wait for which.
 //!
 //! # What is missing on purpose
 //!
