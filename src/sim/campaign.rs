@@ -66,7 +66,7 @@ impl Plan {
                 rng.pick(&[(1, 0), (1, 1), (2, 0), (3, 0), (3, 0), (3, 0), (3, 1), (5, 0)])
             }
         };
-        let entries = rng.pick(&[8, 30, 8192]);
+        let entries = rng.pick(&[4, 4, 20, 8192]);
         let snapshot = SnapshotConfig { entries, wal_bytes: None, interval: ms(200) };
         let stall = rng.pick(&[ms(1), ms(20)]);
         let setup = Setup { replicas, snapshot, stall, ..Setup::voters(voters) };
