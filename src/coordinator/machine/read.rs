@@ -15,6 +15,9 @@ use raft::{Index, Term};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+/// As good as no limit, and an `Instant` can hold it.
+const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// Finds out who leads; [`Read::routed`] follows.
@@ -78,12 +81,13 @@ impl Read {
         options: &ReadOptions,
         election: ElectionWait,
     ) -> Read {
+        let timeout = options.timeout.min(TIMEOUT_MAX);
         Read {
             level,
             purpose: options.purpose,
             redirect: options.redirect,
-            timeout: options.timeout,
-            deadline: now + options.timeout,
+            timeout,
+            deadline: now + timeout,
             apply_timeout: options.linearizable_timeout,
             attempts: 0,
             election,
