@@ -782,6 +782,9 @@ fn deferred_foreign_keys_are_checked_at_the_end_of_the_transaction() {
 
 #[test]
 fn an_unreadable_entry_is_fatal_and_undoes_its_batch() {
+    use crate::sys::clock::simulated::{self, Time};
+    use std::time::{Duration, Instant};
+
     let mut node = Node::new();
     let id = |index| LogId { term: Term(1), index: Index(index) };
     let command = Command {
@@ -793,16 +796,20 @@ fn an_unreadable_entry_is_fatal_and_undoes_its_batch() {
     let bytes = command.encode();
     let encoded = |bytes: &[u8]| Item::Encoded(bytes.into());
     let batch = [(id(1), encoded(&bytes)), (id(2), encoded(&bytes[..bytes.len() - 1]))];
-    let began = std::time::Instant::now();
-    let fatal = node.writer.apply_batch(&batch).unwrap_err();
-    // A transaction that has taken 200 ms is committed before the next entry.
-    let may_be_split = began.elapsed().as_millis() >= 200;
-    assert!(fatal.text.contains("cannot be read: the command is cut off"), "{}", fatal.text);
-    assert!(fatal.advice().contains("version"), "{}", fatal.advice());
+    let apply = |node: &mut Node, step| {
+        simulated::set(Some(Time { now: Instant::now(), wall_us: 0, step }));
+        let fatal = node.writer.apply_batch(&batch).unwrap_err();
+        simulated::set(None);
+        assert!(fatal.text.contains("cannot be read: the command is cut off"), "{}", fatal.text);
+        assert!(fatal.advice().contains("version"), "{}", fatal.advice());
+    };
+    apply(&mut node, Duration::ZERO);
     let mut node = node.restart();
-    let applied = node.writer.applied().id.index.0;
-    assert!(applied <= u64::from(may_be_split), "{applied}");
-    node.writer.apply_batch(&batch[applied as usize..1]).unwrap();
+    assert_eq!(node.writer.applied().id.index, Index(0));
+    // A transaction that has taken long is committed before the next entry.
+    apply(&mut node, Duration::from_secs(1));
+    let node = node.restart();
+    assert_eq!(node.writer.applied().id.index, Index(1));
     assert_eq!(node.integer("SELECT count(*) FROM t"), 0);
 }
 
