@@ -2,6 +2,7 @@
 
 use super::Place;
 use super::terminal::Terminal;
+use crate::support::group::STEADY;
 use crate::support::{Node, poll};
 use std::path::Path;
 use std::time::Duration;
@@ -162,11 +163,11 @@ fn a_pasted_script_runs_as_a_whole() {
 
 #[test]
 fn the_shell_goes_to_another_node_when_its_own_has_gone() {
-    let mut place = Place::new();
+    let mut place = Place::with_flags(&STEADY);
     let raft = format!("localhost:{}", place.node.launch().raft_port);
     let others = ["b", "c"].map(|id| {
         let flags = ["-node-id", id, "-join", &raft, "-join-interval", "100ms"];
-        Node::start(&place.dir.path().join(id), &flags)
+        Node::start(&place.dir.path().join(id), &[&flags[..], &STEADY].concat())
     });
     place.print(&["CREATE TABLE t(a)"], "");
     let mut terminal = place.talk(160);

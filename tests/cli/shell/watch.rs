@@ -2,6 +2,7 @@
 
 use super::Place;
 use super::terminal::Terminal;
+use crate::support::group::STEADY;
 use crate::support::{Node, poll};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -84,11 +85,11 @@ fn without_a_list_the_shell_says_how_to_get_one() {
 
 #[test]
 fn another_node_goes_on_without_a_gap_or_a_double() {
-    let mut place = Place::with_flags(&[LIST]);
+    let mut place = Place::with_flags(&[&[LIST][..], &STEADY].concat());
     let raft = format!("localhost:{}", place.node.launch().raft_port);
     let mut others = ["b", "c"].map(|id| {
         let flags = [LIST, "-node-id", id, "-join", &raft, "-join-interval", "100ms"];
-        Node::start(&place.dir.path().join(id), &flags)
+        Node::start(&place.dir.path().join(id), &[&flags[..], &STEADY].concat())
     });
     write(&place.node, "CREATE TABLE t(x)");
     let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));

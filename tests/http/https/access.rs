@@ -1,6 +1,7 @@
 //! Who reaches what: every endpoint, with every kind of client.
 
 use super::tool::{LIMIT, Server, client, curl, get};
+use crate::support::group::STEADY;
 use crate::support::pki::{EC, Pki};
 use crate::support::{Launch, TempDir, needs, poll};
 use ferrolite::client::{Client, ErrorKind};
@@ -135,10 +136,12 @@ fn other_nodes_and_clients_learn_the_right_url() {
     let pki = Pki::new();
     let pair = pki.server("server");
     let client = client(&pki, None);
-    let leader = Server::start(&pair.flags(), &client);
+    let leader = Server::start(&[&pair.flags()[..], &STEADY].concat(), &client);
     let dir = TempDir::new("plain");
     let join = format!("-join=127.0.0.1:{}", leader.node.launch().raft_port);
-    let plain = Launch::new(&dir.path().join("data"), &["-node-id=n2", &join]).start();
+    let plain =
+        Launch::new(&dir.path().join("data"), &[&["-node-id=n2", &join][..], &STEADY].concat())
+            .start();
     let secure = format!("https://127.0.0.1:{}", leader.node.port());
     let open = format!("http://127.0.0.1:{}", plain.port());
     for nodes in [get(&client, &leader.url("/nodes")), get(&client, &format!("{open}/nodes"))] {

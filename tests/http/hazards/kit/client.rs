@@ -64,11 +64,17 @@ impl Client {
     /// Reads more bytes. Returns `false` at the end of the connection.
     fn receive(&mut self) -> std::io::Result<bool> {
         let mut room = [0; 16 * 1024];
-        match self.stream.read(&mut room)? {
-            0 => Ok(false),
-            count => {
-                self.received.extend_from_slice(&room[..count]);
-                Ok(true)
+        let count = self.read(&mut room)?;
+        self.received.extend_from_slice(&room[..count]);
+        Ok(count > 0)
+    }
+
+    /// A pause of the process interrupts a read with a timeout.
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        loop {
+            match self.stream.read(buffer) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                done => return done,
             }
         }
     }
@@ -155,7 +161,7 @@ impl Client {
     pub fn drain(&mut self) -> usize {
         let mut total = self.received.len();
         let mut room = vec![0; 256 * 1024];
-        while let Ok(count @ 1..) = self.stream.read(&mut room) {
+        while let Ok(count @ 1..) = self.read(&mut room) {
             total += count;
         }
         self.received.clear();
