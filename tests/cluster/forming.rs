@@ -1,7 +1,8 @@
 //! Membership of a cluster: bootstrap, join, removal and return of nodes.
+//! `src/sim/scripts/membership.rs` has more cases.
 
 use crate::support::fault::Fault;
-use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, query, status};
+use crate::support::group::{Group, LIMIT, query, status};
 use crate::support::{Launch, poll};
 use serde_json::json;
 
@@ -117,21 +118,6 @@ fn a_bootstrap_continues_after_a_crash_at_any_sync_of_the_new_log() {
 }
 
 #[test]
-fn a_member_restarts_even_if_its_join_addresses_are_unreachable() {
-    let mut group = Group::for_failover("cluster-stale-join", 3, &[]);
-    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
-    group.stop(1);
-    group.kill(0);
-    // n2 and n3 form a quorum. n1 is down, and n2 joined through n1.
-    group.restart(1);
-    execute_until_done(group.node(1), "INSERT INTO t SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM t)");
-    assert_eq!(
-        query(group.node(2), "level=strong", "SELECT x FROM t")["results"][0]["values"],
-        json!([[1]])
-    );
-}
-
-#[test]
 fn a_non_voter_gets_the_log_and_does_not_count_for_the_quorum() {
     let mut group = Group::for_failover("cluster-non-voter", 1, &[]);
     let reader = group.add(&["-raft-non-voter"]);
@@ -153,63 +139,6 @@ fn a_non_voter_gets_the_log_and_does_not_count_for_the_quorum() {
     }
     let fresh = group.node(reader).client().get("/db/query?level=weak&timeout=1s&q=SELECT+1");
     assert_eq!(fresh.expect("an answer").status, 503);
-}
-
-#[test]
-fn a_removed_node_can_join_again() {
-    let mut group = Group::start("cluster-remove", 3, &[]);
-    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
-    let reply = group
-        .node(1)
-        .client()
-        .call("DELETE", "/remove", &[], br#"{"id":"n3"}"#)
-        .expect("an answer");
-    assert_eq!(reply.status, 200, "{}", reply.text());
-    poll("two voters", LIMIT, || {
-        (status(group.node(0), "store.nodes").as_array()?.len() == 2).then_some(())
-    });
-    group.kill(2);
-    group.node(0).execute(r#"["INSERT INTO t VALUES(1)"]"#);
-    group.restart(2);
-    group.wait_voters(3);
-    group.assert_equal_copies(&["t"]);
-}
-
-#[test]
-fn a_node_with_an_emptied_directory_joins_as_a_new_member() {
-    let mut group = Group::start("cluster-wiped", 3, &[]);
-    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
-    let victim = group.follower();
-    group.kill(victim);
-    std::fs::remove_dir_all(group.data(victim)).expect("the directory is there");
-    if victim == 0 {
-        // Without a join address it would bootstrap a cluster of its own.
-        let join = format!("-join={}", group.raft_address(1));
-        group.replan(0, &[&join]);
-    }
-    group.restart(victim);
-    group.wait_voters(3);
-    group.assert_equal_copies(&["t"]);
-    assert_eq!(local_rows(group.node(victim), "t"), json!([[1]]));
-}
-
-#[test]
-fn peers_json_recovers_a_cluster_from_one_survivor() {
-    let mut group = Group::start("cluster-peers-json", 3, &[]);
-    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
-    group.assert_equal_copies(&["t"]);
-    for at in 0..3 {
-        group.kill(at);
-    }
-    let peers =
-        json!([{"id": "n2", "address": group.raft_address(1), "non_voter": false}]).to_string();
-    std::fs::write(group.data(1).join("raft/peers.json"), peers)
-        .expect("the directory is there from the first start");
-    group.replan(1, &[]);
-    group.restart(1);
-    group.node(1).execute(r#"["INSERT INTO t VALUES(2)"]"#);
-    assert_eq!(local_rows(group.node(1), "t"), json!([[1], [2]]));
-    assert!(group.data(1).join("raft/peers.info").exists());
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! `peers.json` on all nodes, of which some have lost their volumes.
+//! `peers.json` on all nodes, of which some have lost their volumes. `src/sim/scripts/recovery.rs`
+//! has more cases.
 
-use crate::support::group::{Group, LIMIT, local_rows};
-use crate::support::poll;
+use crate::support::group::{Group, local_rows};
 use serde_json::json;
 
 /// Stops all nodes, empties some, and gives all the full file.
@@ -39,36 +39,4 @@ fn empty_nodes_wait_for_the_survivors_and_get_their_data() {
         assert_eq!(local_rows(group.node(lost[0]), "t"), json!([[1]]));
         assert!(!group.data(lost[0]).join("raft/peers.json").exists());
     }
-}
-
-#[test]
-fn without_a_survivor_no_empty_cluster_begins() {
-    let mut group = Group::for_failover("recovery-none", 2, &[]);
-    lose_volumes(&mut group, &[0, 1]);
-    (0..2).for_each(|at| group.spawn(at));
-    let log = poll("a node to give up", LIMIT, || {
-        group.nodes.iter_mut().flatten().find_map(|node| node.try_exit().map(|_| node.log()))
-    });
-    assert!(log.contains("restore a backup"), "{log}");
-}
-
-#[test]
-fn a_cluster_that_began_on_the_lost_volumes_does_not_outvote_the_survivor() {
-    let mut group = Group::for_failover("recovery-blank", 3, &[]);
-    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
-    group.assert_equal_copies(&["t"]);
-    for at in [2, 1, 0] {
-        group.kill(at);
-    }
-    // With their usual flags, the first founds a cluster and the second joins it.
-    for at in [0, 1] {
-        std::fs::remove_dir_all(group.data(at)).expect("it is there");
-        group.restart(at);
-    }
-    lose_volumes(&mut group, &[]);
-    (0..3).for_each(|at| group.spawn(at));
-    group.nodes.iter_mut().flatten().for_each(|node| node.wait_ready());
-    group.wait_voters(3);
-    group.assert_equal_copies(&["t"]);
-    assert_eq!(local_rows(group.node(0), "t"), json!([[1]]));
 }
