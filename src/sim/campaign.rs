@@ -4,6 +4,7 @@
 use super::client::{integers, options};
 use super::faults::Fault;
 use super::history::{self, Outcome};
+use super::joining::PEERS_FILE;
 use super::rng::Rng;
 use super::workload::{ALL_ITEMS, PROBE, SCHEMA, Workload};
 use super::world::{Setup, World};
@@ -214,6 +215,15 @@ fn recover(world: &mut World, kind: Kind) {
             if members.iter().all(|member| member.id != world.hosts[at].id) {
                 world.restart(at);
             }
+        }
+    } else if kind == Kind::Rebuilding {
+        // A recovery that a crash has interrupted may have to be repeated, as the nodes then log.
+        let until = world.now + secs(30);
+        while !world.is_complete() && world.step(until) {}
+        if world.leader().is_none() && world.hosts.iter().any(|it| it.dir.join(PEERS_FILE).exists())
+        {
+            world.lose_volumes(&[]);
+            (0..world.hosts.len()).for_each(|at| world.start(at));
         }
     }
     world.await_complete();

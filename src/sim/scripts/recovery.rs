@@ -3,7 +3,7 @@
 use super::membership::{assert_rows, joined};
 use crate::coordinator::Level;
 use crate::sim::joining::PEERS_FILE;
-use crate::sim::secs;
+use crate::sim::{ms, secs};
 
 #[test]
 fn peers_json_recovers_a_cluster_from_one_survivor() {
@@ -42,6 +42,27 @@ fn a_survivor_that_comes_late_joins_the_others() {
     let leader = world.await_leader();
     world.write(leader, "INSERT INTO t VALUES(2)");
     world.start(2);
+    assert_rows(&mut world, &[1, 2]);
+}
+
+#[test]
+fn a_recovery_that_only_one_node_has_finished_waits_until_it_is_repeated() {
+    let mut world = joined(&[]);
+    world.isolate(&[1]);
+    world.write(0, "INSERT INTO t VALUES(2)");
+    world.lose_volumes(&[]);
+    world.network.heal();
+    (0..3).for_each(|at| world.start(at));
+    // n1 has heard the others, which crash before they are done.
+    world.run_for(ms(100));
+    [0, 2].into_iter().for_each(|at| world.kill(at));
+    world.until("n1 to run", |world| world.node(1).map(drop));
+    (0..3).for_each(|at| world.start(at));
+    // They cannot tell it from a node of the old cluster that was never stopped.
+    world.run_for(secs(60));
+    assert_eq!(world.nodes().count(), 1);
+    world.lose_volumes(&[]);
+    (0..3).for_each(|at| world.start(at));
     assert_rows(&mut world, &[1, 2]);
 }
 
