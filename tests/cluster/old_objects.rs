@@ -10,7 +10,7 @@ use serde_json::json;
 
 /// Call it after the first write. A base backup from before that is soon replaced, and segments are
 /// never merged across a base backup.
-fn wait_for_lasting_base(group: &Group) -> Index {
+pub fn wait_for_lasting_base(group: &Group) -> Index {
     let written = status(group.node(0), "store.db_applied_index").as_u64().expect("a number");
     poll("a copy with the table", LIMIT, || {
         let copied = status(group.node(0), "continuous_backups.copy_index").as_u64()?;

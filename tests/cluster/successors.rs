@@ -2,6 +2,7 @@
 //! missing between them.
 
 use crate::any_moment::{Seen, applied, compare, configure, look, place, wait_until_sent};
+use crate::old_objects::wait_for_lasting_base;
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::{TempDir, poll};
 use ferrolite::backup::continuous::catalog::Catalog;
@@ -51,8 +52,8 @@ fn a_gap_does_not_stay_after_a_restart() {
     let scratch = TempDir::new("gap");
     let (flag, dir) = configure(scratch.path(), &json!({}));
     let mut group = Group::start("gap-nodes", 1, &[flag.as_str()]);
-    let oldest = applied(&group);
-    wait_until_sent(&group, oldest);
+    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
+    let oldest = wait_for_lasting_base(&group);
     let mut seen = Seen::new();
     for table in ["a", "b", "c"] {
         group.node(0).execute(&json!([format!("CREATE TABLE {table}(x)")]).to_string());

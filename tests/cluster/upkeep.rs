@@ -276,6 +276,12 @@ fn a_second_cluster_with_client_writes_stops_serving_explains_why_and_keeps_its_
     // The operator wants to keep the second cluster unchanged.
     remove(&group, 1, "n1");
     group.kill(0);
+    // The leader calls a removed node for two election timeouts, and would claim it again.
+    let former = group.leader();
+    poll("another leader", LIMIT, || {
+        group.node(former).client().post("/leader?wait", "").ok()?;
+        (group.leader() != former).then_some(())
+    });
     std::fs::remove_file(group.data(0).join("claimed")).expect("it is there");
     group.restart(0);
     assert_eq!(local_rows(group.node(0), "t"), serde_json::json!([["elsewhere"]]));

@@ -33,6 +33,14 @@ fn start(scratch: &Path) -> (Node, PathBuf, PathBuf) {
     start_with(scratch, &[])
 }
 
+/// The destination gets only one base backup. One from before the first write would be replaced.
+fn start_with_table(scratch: &Path) -> (Node, PathBuf, PathBuf) {
+    let mut node = Node::start(&scratch.join("data"), &[]);
+    node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
+    node.terminate();
+    start(scratch)
+}
+
 fn start_with(scratch: &Path, flags: &[&str]) -> (Node, PathBuf, PathBuf) {
     let (config, place) = (scratch.join("backup.json"), scratch.join("place"));
     let settings = json!({
@@ -102,8 +110,7 @@ fn a_restored_moment_is_the_beginning_of_a_new_cluster() {
 #[test]
 fn damage_is_reported_and_nothing_is_left_behind() {
     let scratch = TempDir::new("restore-damage");
-    let (mut node, _, place) = start(scratch.path());
-    node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
+    let (mut node, _, place) = start_with_table(scratch.path());
     let begin = wait_until_sent(&node);
     node.execute(r#"["INSERT INTO t(x) VALUES('one')"]"#);
     let first = wait_until_sent(&node);
@@ -146,8 +153,7 @@ fn damage_is_reported_and_nothing_is_left_behind() {
 #[test]
 fn each_kind_of_object_is_missed_by_name() {
     let scratch = TempDir::new("restore-kinds");
-    let (mut node, config, place) = start(scratch.path());
-    node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
+    let (mut node, config, place) = start_with_table(scratch.path());
     wait_until_sent(&node);
     node.execute(r#"["INSERT INTO t(x) VALUES('one')"]"#);
     let wanted = wait_until_sent(&node);

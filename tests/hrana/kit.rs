@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::net::TcpStream;
 use std::time::Duration;
 use tungstenite::client::IntoClientRequest;
-use tungstenite::{Message, WebSocket};
+use tungstenite::{Error, Message, WebSocket};
 
 pub const LIMIT: Duration = Duration::from_secs(60);
 
@@ -142,8 +142,18 @@ impl Socket {
         self.send(&json!({"type": "request", "request_id": id, "request": request}));
     }
 
+    fn read(&mut self) -> Message {
+        loop {
+            match self.0.read() {
+                // This process was stopped for a while.
+                Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                message => return message.expect("a message"),
+            }
+        }
+    }
+
     pub fn next(&mut self) -> Value {
-        match self.0.read().expect("a message") {
+        match self.read() {
             Message::Text(text) => serde_json::from_str(&text).expect("JSON"),
             other => panic!("no text: {other:?}"),
         }
@@ -158,7 +168,7 @@ impl Socket {
     }
 
     pub fn close_code(&mut self) -> u16 {
-        match self.0.read().expect("a message") {
+        match self.read() {
             Message::Close(Some(frame)) => frame.code.into(),
             other => panic!("no close: {other:?}"),
         }
