@@ -7,7 +7,6 @@
 // Each test binary compiles this module anew and uses only the part of it that it needs.
 #![allow(dead_code, unused_imports, unused_macros)]
 
-pub mod cores;
 pub mod databases;
 pub mod extension;
 pub mod fault;

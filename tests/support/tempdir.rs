@@ -11,7 +11,6 @@ pub struct TempDir(PathBuf);
 
 impl TempDir {
     pub fn new(name: &str) -> TempDir {
-        super::cores::share();
         let unique = NEXT.fetch_add(1, Ordering::Relaxed);
         let path =
             std::env::temp_dir().join(format!("ferrolite-{name}-{}-{unique}", std::process::id()));

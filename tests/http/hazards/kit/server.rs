@@ -214,7 +214,6 @@ pub struct Server {
 impl Server {
     /// Starts a server with `settings`: words such as `head_ms=500`.
     pub fn start(settings: &str) -> Server {
-        crate::support::cores::share();
         raise_descriptor_limit();
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "hazards::server_process", "--nocapture", "--test-threads=1"])
