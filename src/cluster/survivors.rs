@@ -70,9 +70,10 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 struct Known {
     /// The last log entry of each node that is being recovered.
     ends: BTreeMap<NodeId, LogId>,
-    /// Nodes that were already running when they first answered: the last entry of their log, and
-    /// whether they lead.
-    running: BTreeMap<NodeId, (LogId, bool)>,
+    /// The same for nodes that were already running when they first answered.
+    running: BTreeMap<NodeId, LogId>,
+    /// Nodes that led when they last answered.
+    leaders: BTreeSet<NodeId>,
     /// Nodes that have the file and no data.
     empty: BTreeSet<NodeId>,
     /// A node of the file that belongs to another cluster.
@@ -84,6 +85,7 @@ struct Known {
 impl Known {
     fn hear(&mut self, id: &NodeId, cluster: ClusterId, meta: &NodeInfo) {
         self.empty.remove(id);
+        self.leaders.remove(id);
         if meta.recovering == Some(NO_DATA) {
             self.running.remove(id);
             self.ends.remove(id);
@@ -93,8 +95,9 @@ impl Known {
             self.ends.insert(id.clone(), meta.log_end);
         } else if meta.cluster == Some(cluster) {
             self.has_gone_on = true;
+            self.leaders.extend(meta.is_leader.then(|| id.clone()));
             if !self.ends.contains_key(id) {
-                self.running.insert(id.clone(), (meta.log_end, meta.is_leader));
+                self.running.insert(id.clone(), meta.log_end);
             }
         } else if meta.recovering.or(meta.cluster).is_some() {
             self.stranger = Some(id.clone());
@@ -105,8 +108,8 @@ impl Known {
     /// earlier. It counts like the others.
     fn settle_equal(&mut self, own: LogId) {
         let ends = &mut self.ends;
-        self.running.retain(|id, (end, leads)| {
-            let is_equal = *end == own && !*leads;
+        self.running.retain(|id, end| {
+            let is_equal = *end == own && !self.leaders.contains(id);
             if is_equal {
                 ends.insert(id.clone(), own);
             }
@@ -237,7 +240,9 @@ impl Comparison {
         }
         self.known.settle_equal(self.own);
         let known = &self.known;
-        let leads = |other: &&Member| known.running.get(&other.id).is_some_and(|(_, leads)| *leads);
+        // With a running node the comparison cannot end, even if the leader itself took part in it.
+        let leads =
+            |other: &&Member| known.leaders.contains(&other.id) && !known.running.is_empty();
         if let Some(leader) = self.others.iter().find(leads) {
             let standing = SurvivorStanding::Late(leader.address.to_string());
             return Step::Done(Ok(Survey::cut_short(standing, None)));

@@ -67,6 +67,26 @@ fn a_recovery_that_only_one_node_has_finished_waits_until_it_is_repeated() {
 }
 
 #[test]
+fn a_survivor_that_has_heard_only_the_later_leader_in_time_joins_the_others() {
+    let mut world = joined(&[]);
+    world.isolate(&[1]);
+    world.write(0, "INSERT INTO t VALUES(2)");
+    world.lose_volumes(&[]);
+    world.network.heal();
+    // n0 and n1 go on without n2, which gets nothing but one answer of n0 until then.
+    [0, 1].into_iter().for_each(|at| world.start(at));
+    world.run_for(ms(50));
+    world.network.link(2, 1).is_up = false;
+    world.start(2);
+    world.run_for(ms(10));
+    world.isolate(&[2]);
+    assert_eq!(world.await_leader(), 0);
+    world.write(0, "INSERT INTO t VALUES(3)");
+    world.network.heal();
+    assert_rows(&mut world, &[1, 2, 3]);
+}
+
+#[test]
 fn without_a_survivor_no_empty_cluster_begins() {
     let mut world = joined(&[]);
     world.lose_volumes(&[0, 1, 2]);
