@@ -73,15 +73,14 @@ fn a_survivor_that_has_heard_only_the_later_leader_in_time_joins_the_others() {
     world.write(0, "INSERT INTO t VALUES(2)");
     world.lose_volumes(&[]);
     world.network.heal();
-    // n0 and n1 go on without n2, which gets nothing but one answer of n0 until then.
     [0, 1].into_iter().for_each(|at| world.start(at));
-    world.run_for(ms(50));
+    world.run_for(secs(4));
+    // n2 compares its log with that of n0, and reaches n1 only when that one runs.
     world.network.link(2, 1).is_up = false;
     world.start(2);
-    world.run_for(ms(10));
-    world.isolate(&[2]);
     assert_eq!(world.await_leader(), 0);
     world.write(0, "INSERT INTO t VALUES(3)");
+    assert!(world.node(2).is_none());
     world.network.heal();
     assert_rows(&mut world, &[1, 2, 3]);
 }
