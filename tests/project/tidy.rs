@@ -55,6 +55,8 @@ const MACHINES: &[&str] = &[
     "src/cluster/readmit",
     "src/cluster/reaper",
     "src/cluster/register",
+    "src/cluster/service",
+    "src/cluster/state",
     "src/cluster/step",
     "src/cluster/survivors",
 ];
