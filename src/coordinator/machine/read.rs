@@ -103,6 +103,8 @@ impl Read {
     ) -> Step {
         let timeout = self.deadline.saturating_duration_since(now);
         match destination {
+            // It may have been found out while the read waited.
+            _ if node.copy.quarantine.is_on() => Step::Finish(Err(Error::Quarantined)),
             Ok(Destination::Here) => self.serve_here(timeout, node),
             Ok(Destination::Leader) if self.redirect => Step::Redirect { timeout },
             Ok(Destination::Leader) => {
@@ -130,7 +132,6 @@ impl Read {
         let is_current =
             node.applier.applied.get() >= leads_from || mutant!("weak_read_of_a_new_leader");
         match (self.level, check_ready(node)) {
-            _ if node.copy.quarantine.is_on() => Step::Finish(Err(Error::Quarantined)),
             (ReadLevel::Strong, _) => Step::Barrier,
             (_, Err(error)) => Step::Finish(Err(error)),
             (ReadLevel::Linearizable, _) => Step::Confirm,
