@@ -90,31 +90,34 @@ impl RaftThread {
     /// Handles `first` and what else has arrived, without waiting. Returns when the next step is
     /// due; `None`: the node stops.
     pub(crate) fn step(&mut self, first: Option<RaftInput>) -> Option<Instant> {
-        let arrived = first.into_iter().chain(std::iter::from_fn(|| self.inbox.try_recv()));
-        for input in arrived.take(ROUND_INPUTS_MAX) {
-            if matches!(input, RaftInput::Stop) {
-                self.round();
-                return None;
-            }
-            self.inputs.push(input);
-        }
-        let mut wait = self.round();
+        let mut wait = self.round(first)?;
         // The applier wakes this thread only if it is asked to.
         let waits = wait.for_applied || !self.outbox.is_empty();
         self.state.signals.wants_applied.store(waits, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         // It may have applied something before it saw the flag.
         if waits && self.consensus.has_news_of_applier() {
-            wait = self.round();
+            wait = self.round(None)?;
         }
         self.inbox.set_busy(&self.state.raft.gathers, wait.gathers);
         Some(if self.inputs.is_empty() { wait.until } else { clock::now() })
     }
 
-    fn round(&mut self) -> Wait {
-        let wait = self.consensus.round(now(), self.inputs.drain(..), &self.peers);
+    /// `None`: the node stops.
+    fn round(&mut self, first: Option<RaftInput>) -> Option<Wait> {
+        // Before the inbox is read. So the round has all that arrived until this time, wherever
+        // this thread is paused.
+        let now = now();
+        let arrived = first.into_iter().chain(std::iter::from_fn(|| self.inbox.try_recv()));
+        for input in arrived.take(ROUND_INPUTS_MAX) {
+            if matches!(input, RaftInput::Stop) {
+                return None;
+            }
+            self.inputs.push(input);
+        }
+        let wait = self.consensus.round(now, self.inputs.drain(..), &self.peers);
         self.carry_out();
-        wait
+        Some(wait)
     }
 
     fn carry_out(&mut self) {
@@ -143,7 +146,7 @@ impl RaftThread {
     }
 
     pub(crate) fn stop(mut self) {
-        self.consensus.stop();
+        self.consensus.stop(self.inputs.drain(..), &self.peers);
         self.carry_out();
         while let Some(input) = self.inbox.try_recv() {
             input.refuse(NodeError::Stopped);

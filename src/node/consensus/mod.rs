@@ -181,8 +181,9 @@ impl Consensus {
         self.state.applier.applied.get() > self.replica.applied_index()
     }
 
-    /// Answers everybody who still waits.
-    pub fn stop(&mut self) {
+    /// Takes the last inputs, proposes nothing more, and answers everybody who still waits.
+    pub fn stop(&mut self, inputs: impl Iterator<Item = RaftInput>, links: &dyn Links) {
+        inputs.for_each(|input| self.take(input, links));
         let stopped = NodeError::Stopped;
         // Others may have these entries, and will apply them.
         self.pending.fail_all(&NodeError::LeadershipLost, &mut self.effects);

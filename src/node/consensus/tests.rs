@@ -245,10 +245,12 @@ fn a_stop_answers_those_who_wait_for_the_lock_or_a_verdict() {
     bench.propose(&write());
     let candidate = bench.propose(&commit(1, base, false));
     let (lock, behind) = (bench.ask_for_lock(2), bench.propose(&write()));
-    bench.consensus.stop();
+    let ((tx, last), payload) = (bounded(1), Command::encode_unstamped(&Action::Barrier, None));
+    let input = RaftInput::Propose { payload, done: Box::new(move |it| drop(tx.send(it))) };
+    bench.consensus.stop([input].into_iter(), &NoLinks);
     bench.round([]);
     assert_eq!(lock.try_recv(), Ok(Err(NodeError::Stopped)));
-    for answer in [candidate, behind] {
+    for answer in [candidate, behind, last] {
         assert_eq!(answer.try_recv().unwrap().err(), Some(NodeError::Stopped));
     }
 }
