@@ -28,12 +28,15 @@ const LARGE_READ_BYTES_PER_SQL_BYTE: i64 = 32;
 const SMALL_READ_BYTES: i64 = 2 * MIB;
 const SHARED_BYTES: i64 = 16 * MIB;
 const SHARED_PORTION_BYTES: i64 = MIB;
+/// From this size on, a large read claims the shared budget. Both at their limits would be more
+/// than a node may use.
+const CLAIM_FROM_BYTES: i64 = LARGE_READ_BYTES - SHARED_BYTES;
 
 /// What an allocation uses in addition to its size. This is counted only for reads, because most of
 /// their allocations are tiny. For statements of the log, the way of counting must not change.
 const OVERHEAD_BYTES: i64 = 24;
 
-/// The unused part of `SHARED_BYTES`.
+/// The unused part of `SHARED_BYTES`. Below zero while small reads hold what a large one claims.
 static SHARED_LEFT: AtomicI64 = AtomicI64::new(SHARED_BYTES);
 
 /// After a statement that has used this much, free memory remains in pieces between other
@@ -74,6 +77,9 @@ struct Account {
     shared: Option<i64>,
     /// Bytes that are counted in addition for each allocation.
     overhead: i64,
+    /// It is a large read that has not claimed the shared budget yet.
+    may_claim: bool,
+    has_claimed: bool,
 }
 
 impl Account {
@@ -178,28 +184,31 @@ impl Budget {
         let for_sql = i64::try_from(sql_bytes)
             .unwrap_or(i64::MAX)
             .saturating_mul(LARGE_READ_BYTES_PER_SQL_BYTE);
-        Budget::of(
-            LARGE_READ_BYTES.saturating_add(for_sql).min(STATEMENT_BYTES_MAX),
-            None,
-            OVERHEAD_BYTES,
-        )
+        let bytes = LARGE_READ_BYTES.saturating_add(for_sql).min(STATEMENT_BYTES_MAX);
+        let budget = Budget::of(bytes, None, OVERHEAD_BYTES);
+        ACCOUNT.set(ACCOUNT.get().map(|account| Account { may_claim: true, ..account }));
+        budget
     }
 
     fn of(bytes: i64, shared: Option<i64>, overhead: i64) -> Budget {
         IS_EXCEEDED.set(false);
         IS_LARGE.set(false);
-        ACCOUNT.set(Some(Account { left: bytes, most: bytes, shared, overhead }));
+        let (left, most, may_claim, has_claimed) = (bytes, bytes, false, false);
+        ACCOUNT.set(Some(Account { left, most, shared, overhead, may_claim, has_claimed }));
         Budget(())
     }
 }
 
 impl Drop for Budget {
     fn drop(&mut self) {
-        if let Some(Account { shared: Some(shared), .. }) = ACCOUNT.take() {
-            SHARED_LEFT.fetch_add(shared, Ordering::Relaxed);
-        }
+        let account = ACCOUNT.take();
+        // First, so that the next read does not add to memory that the system has not got back.
         if IS_LARGE.get() {
             crate::sys::machine::memory::release();
+        }
+        let held = account.and_then(|it| it.shared.or(it.has_claimed.then_some(SHARED_BYTES)));
+        if let Some(bytes) = held {
+            SHARED_LEFT.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 }
@@ -223,6 +232,10 @@ fn take(bytes: i64) -> bool {
     ACCOUNT.set(Some(account));
     if account.most - account.left > LARGE_STATEMENT_BYTES {
         IS_LARGE.set(true);
+        if account.may_claim && account.most - account.left > CLAIM_FROM_BYTES {
+            SHARED_LEFT.fetch_sub(SHARED_BYTES, Ordering::Relaxed);
+            ACCOUNT.set(Some(Account { may_claim: false, has_claimed: true, ..account }));
+        }
     }
     true
 }
@@ -267,5 +280,22 @@ unsafe extern "C" fn free(old: *mut c_void) {
             give_back(i64::from(inner().xSize.expect("checked at installation")(old)) + overhead());
         }
         inner().xFree.expect("checked at installation")(old);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_reads_do_not_grow_beside_a_large_read_that_is_near_its_limit() {
+        let _large = Budget::begin_large_read(0);
+        assert!(take(CLAIM_FROM_BYTES + 1));
+        let small = std::thread::spawn(|| {
+            let _small = Budget::begin_small_read();
+            (take(SMALL_READ_BYTES), take(1))
+        });
+        assert_eq!(small.join().unwrap(), (true, false));
+        assert!(take(SHARED_BYTES - 1), "the large read keeps its whole budget");
     }
 }
