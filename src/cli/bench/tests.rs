@@ -105,10 +105,12 @@ fn reads_and_writes_are_mixed_and_the_table_goes_away() {
     assert_eq!(number(&result["all"]["errors"]), 0.0);
     let seen = server.seen();
     let body = |seen: &Seen| String::from_utf8(seen.body.clone()).expect("text");
-    let (first, last) = (body(&seen[0]), body(&seen[seen.len() - 1]));
+    let first = body(&seen[0]);
     let name = first.split([' ', '(']).find(|word| word.starts_with("ferrolite_bench_"));
     let name = name.expect("the table has a name of its own");
-    assert_eq!(last, format!("[\"DROP TABLE IF EXISTS {name}\"]"));
+    // The server may read the unanswered request of each connection after it.
+    let last: Vec<_> = seen.iter().rev().take(3).map(body).collect();
+    assert!(last.contains(&format!("[\"DROP TABLE IF EXISTS {name}\"]")), "{last:?}");
     let read = seen.iter().find(|seen| seen.head.starts_with("POST /db/query?level=none "));
     assert!(body(read.expect("a read")).contains(name));
     let write = seen.iter().find(|seen| seen.head.starts_with("POST /db/execute?queue "));
