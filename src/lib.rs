@@ -24,7 +24,7 @@
 //! | [`command`] | log entries and their results, as plain data and as bytes |
 //! | [`config`] | flags, and what the commands of the program share |
 //! | [`tls`] | TLS and mTLS: certificates, and the key of a cluster |
-//! | [`telemetry`] | log lines, metrics, counters |
+//! | [`telemetry`] | log lines, the table of alarms, metrics, counters |
 //! | [`text`] | times, durations and sizes as text; files in any encoding |
 //! | [`sys`] | memory, disk, threads, random numbers, small durable files |
 //!

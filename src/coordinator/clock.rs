@@ -9,6 +9,7 @@ use crate::command::time::{PLAUSIBLE_FROM_US, SMOOTHED_US};
 use crate::net::NetHandle;
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
+use crate::telemetry::alarms::Alarm;
 use crate::text::duration;
 use parking_lot::Mutex;
 use raft::{Member, NodeId, Suffrage};
@@ -80,7 +81,7 @@ impl Coordinator {
             ));
         }
         let alarms = Arc::new(Alarms::default());
-        self.attach_service(Arc::clone(&alarms) as _);
+        self.show(Arc::clone(&alarms) as _, Alarm::Clock);
         let work = move || {
             while !watch.node.state().signals.stopping.load(Ordering::Acquire) {
                 let found = [watch.look_at_own(), watch.look_at_peers()].concat();

@@ -4,6 +4,7 @@ use super::Coordinator;
 use super::status::Service;
 use crate::net::NetHandle;
 use crate::node::NodeHandle;
+use crate::telemetry::alarms::Alarm;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ struct Links {
 impl Coordinator {
     pub(super) fn show_links(&self) {
         if let (Some(node), Some(net)) = (self.node.get(), self.net()) {
-            self.attach_service(Arc::new(Links { node: node.clone(), net: net.clone() }));
+            self.show(Arc::new(Links { node: node.clone(), net: net.clone() }), Alarm::PeerStalled);
         }
     }
 }

@@ -11,6 +11,7 @@
 
 mod access;
 pub mod admin;
+mod alarms;
 pub mod backup;
 mod clock;
 pub mod error;
@@ -64,6 +65,7 @@ use crate::net::call::{Call, CallAnswer};
 use crate::net::{Claimant, NetHandle};
 use crate::node::NodeHandle;
 use crate::node::verify::VerifierHandle;
+use crate::telemetry::alarms::{Alarm, Board};
 use parking_lot::Mutex;
 use raft::{ClusterId, LogId, Term};
 use std::path::PathBuf;
@@ -156,8 +158,9 @@ pub struct Coordinator {
     verifier: OnceLock<VerifierHandle>,
     membership: OnceLock<Arc<dyn Membership>>,
     relay: OnceLock<relay::RelayReceiver>,
-    /// What else this node does, for `/status` and the alarms.
-    services: Mutex<Vec<Arc<dyn Service>>>,
+    /// What else this node does, for `/status`, and the alarm that each raises.
+    services: Mutex<Vec<(Arc<dyn Service>, Alarm)>>,
+    board: Board,
     /// When a client of this node last received a whole backup.
     last_backup: Mutex<Option<SystemTime>>,
     /// For continuations, which outlive the call that made them.
@@ -181,6 +184,7 @@ impl Coordinator {
             membership: OnceLock::new(),
             relay: OnceLock::new(),
             services: Mutex::default(),
+            board: Board::default(),
             last_backup: Mutex::default(),
             me: me.clone(),
         })
@@ -207,9 +211,20 @@ impl Coordinator {
         assert!(self.membership.set(membership).is_ok(), "a membership service is attached once");
     }
 
-    /// From now on `/status` and the alarms show this service.
+    /// For a service of a program that embeds this crate: from now on `/status` and the alarms
+    /// show it.
     pub fn attach_service(&self, service: Arc<dyn Service>) {
-        self.services.lock().push(service);
+        self.show(service, Alarm::Embedded);
+    }
+
+    /// From now on `/status` shows the service, and its problems raise `alarm`.
+    pub(crate) fn show(&self, service: Arc<dyn Service>, alarm: Alarm) {
+        self.services.lock().push((service, alarm));
+    }
+
+    /// Where any part of this node raises alarms, also before the store is open.
+    pub(crate) fn board(&self) -> &Board {
+        &self.board
     }
 
     /// The store is open: from now on requests are served.
@@ -226,8 +241,9 @@ impl Coordinator {
     }
 
     /// The store stays closed until an operator has decided something. Every request is answered
-    /// with `why`.
+    /// with `why`, which is also an alarm.
     pub fn bar(&self, why: String) {
+        self.board.raise(Alarm::Barred, "", why.clone());
         let _ = self.barred.set(why);
     }
 

@@ -1,6 +1,7 @@
 //! Shows the failures of an outside service that the database can do without.
 
 use super::{Coordinator, Service};
+use crate::telemetry::alarms::Alarm;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -13,10 +14,10 @@ impl Coordinator {
     /// While `error` returns a text, it is in `/status` and among the alarms. It must not block.
     pub(crate) fn watch_outside(
         &self,
-        name: &'static str,
+        alarm: Alarm,
         error: impl Fn() -> Option<String> + Send + Sync + 'static,
     ) {
-        self.attach_service(Arc::new(Outside { name, error }));
+        self.show(Arc::new(Outside { name: alarm.row().part, error }), alarm);
     }
 }
 

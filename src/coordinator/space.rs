@@ -13,6 +13,7 @@ use crate::net::NetHandle;
 use crate::net::call::Call;
 use crate::node::NodeHandle;
 use crate::node::space::Level;
+use crate::telemetry::alarms::Alarm;
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use raft::{NodeId, Suffrage};
@@ -49,7 +50,7 @@ impl SpaceWatch {
         node: NodeHandle,
         net: NetHandle,
     ) -> io::Result<SpaceWatch> {
-        coordinator.attach_service(Arc::new(DiskService(node.clone())));
+        coordinator.show(Arc::new(DiskService(node.clone())), Alarm::DiskSpace);
         let (stop_tx, stop_rx) = bounded(1);
         let own_id = NodeId(coordinator.settings.node_id.as_str().into());
         let watcher =

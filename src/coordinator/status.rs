@@ -3,18 +3,15 @@
 use super::{Coordinator, Error, leaderless, space};
 use crate::command::Extensions;
 use crate::db::DbStatus;
-use crate::node::NodeHandle;
 use crate::node::space::Level;
 pub use crate::node::{PeerContact, RaftStatus};
+use crate::telemetry::alarms::Raised;
 use crate::tls::NodeTls;
 use raft::{Index, Member};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-const TEXT_CHANGES_STUCK: &str = "changes wait for their receiver, and take more and more room: start all nodes with the same -cdc-config, \
-     or with -cdc-config off if nobody shall receive them";
 
 const TEXT_SEEKING: &str = "this node has not found its cluster yet: its log says why";
 
@@ -174,28 +171,13 @@ impl ReportStatus for Coordinator {
     }
 
     fn services(&self) -> Vec<(&'static str, Value)> {
-        self.services.lock().iter().map(|service| (service.name(), service.status())).collect()
+        let alarms = ("alarms", self.alarms_status());
+        let services = self.services.lock();
+        services.iter().map(|(it, _)| (it.name(), it.status())).chain([alarms]).collect()
     }
 
     fn alarms(&self) -> Vec<String> {
-        let state = self.node.get().map(NodeHandle::state);
-        let quarantine = state.and_then(|state| state.copy.quarantine.why());
-        let extensions = state.and_then(|state| state.applier.extensions_wait.lock().clone());
-        // Another leader may know the receiver.
-        let is_stuck = |node: &&NodeHandle| {
-            node.is_leader() && node.state().changes_stuck.load(Ordering::Relaxed)
-        };
-        let changes = self.node.get().filter(is_stuck).map(|_| TEXT_CHANGES_STUCK.to_owned());
-        let repairs = crate::node::diverged::alarms(&self.settings.data_dir);
-        let deviation = state.and_then(|state| state.added().deviation.alarm());
-        let of_store =
-            quarantine.into_iter().chain(repairs).chain(extensions).chain(changes).chain(deviation);
-        let mut alarms: Vec<String> = of_store.map(|why| format!("store: {why}")).collect();
-        for service in self.services.lock().iter() {
-            let name = service.name();
-            alarms.extend(service.alarms().into_iter().map(|alarm| format!("{name}: {alarm}")));
-        }
-        alarms
+        self.raised().iter().map(Raised::line).collect()
     }
 
     fn why_no_leader(&self) -> Option<String> {

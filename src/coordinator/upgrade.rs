@@ -7,10 +7,6 @@ use crate::node::NodeHandle;
 use crate::node::upgrade::Roster;
 use serde_json::{Map, Value, json};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-/// A repaired difference leaves no other trace, so its alarm stays for a while.
-const FINDING_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) struct UpgradeReport {
     pub node: NodeHandle,
@@ -49,7 +45,6 @@ impl Service for UpgradeReport {
         let flags = Roster::read(&self.node, &self.net, &self.own_id).flag_warnings();
         // The warning may rest on an old profile.
         state.is_watched.fetch_or(!flags.is_empty(), Ordering::AcqRel);
-        let finding = state.finding.lock().clone().filter(|(_, at)| at.elapsed() < FINDING_AGE_MAX);
-        flags.into_iter().chain(finding.map(|(text, _)| text)).collect()
+        flags
     }
 }

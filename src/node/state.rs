@@ -16,6 +16,7 @@ use super::verify::Hashes;
 use crate::db::{InForce, KeyRetention};
 use crate::sys::admission::Room;
 use crate::sys::clock;
+use crate::telemetry::alarms::Board;
 use parking_lot::{Condvar, Mutex};
 use raft::{ClusterId, Index, LogId, Member};
 use std::sync::Arc;
@@ -62,6 +63,8 @@ pub(crate) struct Added {
     /// it.
     pub writes_wait_until: Mutex<Option<Instant>>,
     pub deviation: super::deviation::Deviation,
+    /// Any thread raises and clears them.
+    pub alarms: Board,
 }
 
 /// Known at the start, and the same until the end.

@@ -14,6 +14,7 @@ use crate::command::{Action, Level};
 use crate::db::HashSource;
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::net::{NetHandle, Profile};
+use crate::telemetry::alarms::Alarm;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::{Condvar, Mutex};
 use raft::{Index, LogId, NodeId, Suffrage};
@@ -235,7 +236,7 @@ fn check(
         let text = format!(
             "replicas differed at index {index}, after nodes had run with different SQLite versions or flags. {repair}. Check the writes of that period"
         );
-        *node.state().added().upgrade.finding.lock() = Some((text, Instant::now()));
+        node.state().added().alarms.raise(Alarm::UpgradeCheck, "", text);
     }
     // The only voter could get a new copy from nobody, so there is no verdict against it. The
     // report still says that its read replicas differ.
@@ -287,7 +288,7 @@ fn prompt_old_leader(
         }
         _ => return,
     };
-    *node.state().added().upgrade.finding.lock() = Some((text.to_owned(), Instant::now()));
+    node.state().added().alarms.raise(Alarm::UpgradeCheck, "", text);
 }
 
 /// A member whose hash is not there yet.

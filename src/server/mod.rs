@@ -43,6 +43,7 @@ use crate::sys::busy_poll;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::systemd;
 use crate::sys::reload::Reloader;
+use crate::telemetry::alarms::Alarm;
 use crate::tls::{NodeCertificates, NodeTls};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
@@ -276,6 +277,8 @@ fn start(
         },
         timer.handle(),
     );
+    let files = reloader.clone();
+    coordinator.board().watch(Alarm::Reload, move || files.rejections());
     // Other nodes get an answer from the first second too, if only "not ready".
     let inbound = Inbound::new(Arc::clone(&coordinator), Arc::clone(&access));
     let raft_listeners = listen_raft(config)?;
@@ -359,24 +362,24 @@ fn start(
     let slow_log = slow_log.transpose().map_err(context("failed to log slow statements"))?;
     let otlp = services.otlp.clone().map(|otlp| {
         let (config, launch, watcher) = (config.clone(), launch.clone(), Arc::clone(&coordinator));
-        Optional::start("otlp_start", &coordinator, is_new, move || {
+        Optional::start(Alarm::OtlpStart, &coordinator, is_new, move || {
             let otlp = start_otlp(&otlp, &config, &launch)
                 .map_err(context("failed to start OTLP metrics reporting"))?;
-            watcher.watch_outside("otlp", otlp.last_error());
+            watcher.watch_outside(Alarm::OtlpDelivery, otlp.last_error());
             Ok(otlp)
         })
     });
     let otlp = otlp.transpose()?;
     if config.cluster.disco.is_some() {
         let cluster = Arc::clone(&cluster);
-        coordinator.watch_outside("discovery", move || cluster.discovery_error());
+        coordinator.watch_outside(Alarm::Discovery, move || cluster.discovery_error());
     }
     let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
         .map_err(context("failed to start maintenance"))?;
     let sending = cdc_config.map(|value| {
         let (watcher, id) = (Arc::clone(&coordinator), config.node_id.clone());
         let (node, hub) = (node.handle(), following.hub());
-        Optional::start("cdc_start", &coordinator, is_new, move || {
+        Optional::start(Alarm::CdcStart, &coordinator, is_new, move || {
             let cdc = cdc.take().map_or_else(|| read_cdc(&value), Ok)?;
             cdc.start(&watcher, node.clone(), Arc::clone(&hub), &id)
                 .map_err(context("failed to create CDC Service"))

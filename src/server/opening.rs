@@ -16,6 +16,7 @@ use crate::node::open::Lock;
 use crate::node::upgrade::Upgrade;
 use crate::node::{Node, NodeOptions, OpenError, Origin, Store, set_aside};
 use crate::node::{change_list, extensions};
+use crate::telemetry::alarms::Alarm;
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use std::io;
 use std::path::PathBuf;
@@ -112,12 +113,10 @@ impl Opening<'_> {
         }
         self.cluster.refuse_to_join_elsewhere(&node.handle(), &formation).map_err(no_cluster)?;
         upgrade.start(node.handle()).map_err(failed)?;
-        self.coordinator.attach_service(Arc::new(UpgradeReport {
-            node: node.handle(),
-            net: self.net.handle(),
-            own_id: self.config.node_id.clone(),
-        }));
-        self.coordinator.attach_service(Arc::new(IdempotencyReport(node.handle())));
+        let (net, own_id) = (self.net.handle(), self.config.node_id.clone());
+        let report = UpgradeReport { node: node.handle(), net, own_id };
+        self.coordinator.show(Arc::new(report), Alarm::Settings);
+        self.coordinator.show(Arc::new(IdempotencyReport(node.handle())), Alarm::IdempotencyKeys);
         extensions::agree(node.handle(), self.net.handle(), self.config.node_id.clone())
             .map_err(failed)?;
         // Do this before anybody can write: the imported data replace everything that is there.

@@ -3,6 +3,7 @@
 
 use crate::coordinator::Coordinator;
 use crate::sys::cancel::Cancel;
+use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -18,12 +19,12 @@ pub struct Optional<T> {
 }
 
 impl<T: Send + 'static> Optional<T> {
-    /// Calls `start` until it succeeds. Meanwhile its error is the alarm `name`.
+    /// Calls `start` until it succeeds. Meanwhile its error raises `alarm`.
     ///
     /// # Errors
     /// The first attempt has failed on a new node, whose configuration is probably wrong.
     pub fn start(
-        name: &'static str,
+        alarm: Alarm,
         coordinator: &Coordinator,
         is_new: bool,
         mut start: impl FnMut() -> Result<T, String> + Send + 'static,
@@ -39,7 +40,7 @@ impl<T: Send + 'static> Optional<T> {
         };
         log::error!(target: "rqlited", "{problem}. This node serves, and keeps trying");
         let shown = Arc::clone(&service.started);
-        coordinator.watch_outside(name, move || shown.lock().as_ref().err().cloned());
+        coordinator.watch_outside(alarm, move || shown.lock().as_ref().err().cloned());
         let (started, cancel) = (Arc::clone(&service.started), service.cancel.clone());
         let retry = move || {
             while started.lock().is_err() && !cancel.sleep(RETRY_INTERVAL) {
@@ -47,7 +48,7 @@ impl<T: Send + 'static> Optional<T> {
                 *started.lock() = attempt;
             }
         };
-        let retrying = Builder::new().name(name.into()).spawn(retry);
+        let retrying = Builder::new().name(alarm.row().name.into()).spawn(retry);
         Ok(Optional { retrying: Some(retrying.map_err(|error| error.to_string())?), ..service })
     }
 

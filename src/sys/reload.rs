@@ -2,7 +2,7 @@
 //!
 //! Each part of the server registers its files with a function that reads them. The thread `reload`
 //! looks at the files and calls the functions. If a new file is wrong, the part goes on with what
-//! it has, and the error stays visible in `/status` until a later attempt succeeds.
+//! it has, and the error is an alarm until a later attempt succeeds.
 
 use parking_lot::{Condvar, Mutex};
 use std::os::unix::fs::MetadataExt;
@@ -85,6 +85,10 @@ fn stamps(files: &[PathBuf]) -> Vec<Option<Stamp>> {
     files.iter().map(|path| Stamp::of(path)).collect()
 }
 
+fn rejection(part: &str, error: &str) -> String {
+    format!("{part} not changed, because the new files cannot be used: {error}")
+}
+
 impl Reloader {
     /// Starts the thread. It ends with the process.
     ///
@@ -129,6 +133,12 @@ impl Reloader {
     /// All parts, in the order in which they were registered.
     pub fn parts(&self) -> Vec<PartState> {
         self.shared.state.lock().parts.clone()
+    }
+
+    /// One text for each part whose new files were rejected.
+    pub(crate) fn rejections(&self) -> Vec<String> {
+        let text = |part: PartState| Some(rejection(part.name, &part.error?));
+        self.parts().into_iter().filter_map(text).collect()
     }
 }
 
@@ -175,10 +185,7 @@ impl Shared {
             let result = (part.read)();
             match &result {
                 Ok(()) => log::info!(target: "reload", "{} read again", part.name),
-                Err(error) => log::error!(
-                    target: "reload",
-                    "{} not changed, because the new files cannot be used: {error}", part.name
-                ),
+                Err(error) => log::error!(target: "reload", "{}", rejection(part.name, error)),
             }
             self.state.lock().set(part.name, result.err());
         }

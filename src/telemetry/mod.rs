@@ -1,5 +1,6 @@
-//! What a node tells about itself: log lines, histograms for `/metrics`, counters of `/debug/vars`.
+//! What a node tells about itself: log lines, alarms, metrics, counters of `/debug/vars`.
 
+pub(crate) mod alarms;
 pub mod logging;
 pub mod metrics;
 pub mod vars;

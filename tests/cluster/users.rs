@@ -74,6 +74,13 @@ fn the_hash_in_the_file_lets_the_password_in_and_nothing_else() {
     node.signal(libc::SIGHUP);
     poll("the alarm", LIMIT, || reload().contains("(user \"ann\")").then_some(()));
     assert_eq!(status("Basic", "secret-2"), 200);
+    node.wait_for_alarms("[-]reload: users not changed");
+    let get = |path| node.client().get(path).expect("an answer");
+    assert_eq!(get("/status?key=alarms").json()[0]["name"], "reload");
+    assert!(get("/metrics").text().contains("ferrolite_alarm{name=\"reload\"} 1\n"));
+    write_users(&file, &hash_of("secret-2"));
+    node.signal(libc::SIGHUP);
+    node.wait_for_alarms("no alarms");
 
     // Whoever guesses must wait, but the known client need not.
     let guess = |n: i32| query(&node, "Basic", &format!("guess {n}"));

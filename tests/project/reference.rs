@@ -8,6 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+#[path = "../../src/telemetry/alarms/table.rs"]
+#[allow(dead_code, reason = "the page needs only the rows")]
+mod alarms;
+
 const REGENERATE: &str = "FERROLITE_REGENERATE=1 cargo test --test project reference";
 
 fn path(file: &str) -> PathBuf {
@@ -164,6 +168,19 @@ fn the_flags_page_is_current() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ferrolite"));
     let output = command.args(["flags", "-markdown"]).output().expect("it runs");
     check("docs/flags.md", &String::from_utf8_lossy(&output.stdout).replace("### ", "## "));
+}
+
+#[test]
+fn the_alarms_page_is_current() {
+    let mut page = "| name | line begins with | meaning | remedy |\n|---|---|---|---|\n".to_owned();
+    let mut names = BTreeSet::new();
+    for alarms::Row { name, part, lasts, meaning, remedy } in alarms::TABLE {
+        assert!(names.insert(name), "two alarms are named {name}");
+        let end = lasts.map(|time| format!(" Ends after {} h.", time.as_secs() / 3600));
+        let end = end.unwrap_or_default();
+        page += &format!("| `{name}` | `{part}:` | {meaning}{end} | {remedy} |\n");
+    }
+    check("docs/alarms.md", &page);
 }
 
 #[derive(Default)]

@@ -11,6 +11,7 @@ use crate::db::changes::{self, Delivery, Place};
 use crate::node::applier_thread::now_us;
 use crate::node::{NodeHandle, change_list};
 use crate::sys::cancel::Cancel;
+use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars::cdc_service as vars;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
@@ -81,7 +82,7 @@ impl Cdc {
             sink: self.sink(),
             state: Mutex::default(),
         });
-        coordinator.attach_service(Arc::clone(&state) as _);
+        coordinator.show(Arc::clone(&state) as _, Alarm::CdcDelivery);
         let (cancel, (wake_tx, wake_rx)) = (self.cancel.clone(), bounded(1));
         let sender = Transmitter { cdc: self, node, hub, state, wake_tx: wake_tx.clone(), wake_rx };
         let join = Builder::new().name("cdc".into()).spawn(move || sender.run())?;

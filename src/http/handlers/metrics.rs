@@ -10,6 +10,7 @@ use crate::http::front::{Api, ApiCall};
 use crate::http::reply::{self, ApiReply};
 use crate::http::router::{ENDPOINTS, SESSION_ENDPOINTS};
 use crate::sys::machine::process;
+use crate::telemetry::alarms;
 use crate::telemetry::metrics::text::{CONTENT_TYPE, Text};
 use crate::telemetry::metrics::{self, Histogram};
 use crate::telemetry::vars;
@@ -30,6 +31,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     links(&mut text, &call.api);
     for (name, status) in call.api.backend.services() {
         match name {
+            "alarms" => alarms_by_name(&mut text, &status),
             "upgrade" => upgrade(&mut text, &status),
             "idempotency" => idempotency(&mut text, &status),
             _ => {}
@@ -286,6 +288,15 @@ fn peers(text: &mut Text, status: &StoreStatus) {
         "Time since a peer has responded; on the leader.",
         &|peer| peer.last_contact_ms as f64 / 1e3,
     );
+}
+
+fn alarms_by_name(text: &mut Text, raised: &Value) {
+    let name = "ferrolite_alarm";
+    text.family(name, "gauge", "How many alarms of this name are on.");
+    for row in alarms::TABLE {
+        let on = raised.as_array().into_iter().flatten().filter(|it| it["name"] == row.name);
+        text.sample(name, &[("name", row.name)], on.count());
+    }
 }
 
 fn links(text: &mut Text, api: &Api) {

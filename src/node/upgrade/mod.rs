@@ -51,8 +51,6 @@ pub(crate) struct UpgradeState {
     pub is_watched: AtomicBool,
     /// The member that has not confirmed its profile.
     pub silent: Mutex<Option<NodeId>>,
-    /// The last alarm of the checks of a [`Transition`], and when it was raised.
-    pub finding: Mutex<Option<(String, Instant)>>,
 }
 
 impl UpgradeState {

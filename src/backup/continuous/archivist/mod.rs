@@ -35,6 +35,7 @@ use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars::archive as counters;
 use crate::text::time::utc_us;
 use bases::BaseWork;
@@ -146,7 +147,7 @@ impl Archive {
         let no_thread = |error| format!("there is no thread for continuous backups: {error}");
         let report = Arc::clone(&self.report);
         report.access.watch(&self.storage, format!("{BASES}probe"), &cancel).map_err(no_thread)?;
-        coordinator.attach_service(Arc::clone(&report) as _);
+        coordinator.show(Arc::clone(&report) as _, Alarm::ContinuousBackups);
         let calls = Calls { storage: Arc::clone(&self.storage), report, pace: Pace::default() };
         let archivist = Archivist {
             archive: self,

@@ -25,6 +25,7 @@ use crate::db::LogicalHash;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::threads::work_in_background;
+use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crate::text::duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -130,7 +131,7 @@ impl Plan {
             plan: self.settings.clone(),
             state: Mutex::default(),
         });
-        coordinator.attach_service(Arc::clone(&report) as _);
+        coordinator.show(Arc::clone(&report) as _, Alarm::PeriodicBackups);
         let uploader = Uploader {
             plan: self,
             coordinator: Arc::clone(coordinator),

@@ -1,0 +1,49 @@
+//! Collects the alarms of a node: from its boards, from the state of its store, and from its
+//! services.
+
+use super::Coordinator;
+use crate::node::{NodeHandle, diverged};
+use crate::telemetry::alarms::{Alarm, Raised};
+use serde_json::{Value, json};
+use std::sync::atomic::Ordering;
+
+const TEXT_CHANGES_STUCK: &str = "changes wait for their receiver, and take more and more room: start all nodes with the same -cdc-config, \
+     or with -cdc-config off if nobody shall receive them";
+
+impl Coordinator {
+    /// The alarms that are on, in the order of their table.
+    pub(super) fn raised(&self) -> Vec<Raised> {
+        let mut all = self.board.raised();
+        all.extend(self.member().into_iter().flat_map(of_store));
+        let repairs = diverged::alarms(&self.settings.data_dir);
+        all.extend(repairs.into_iter().map(|detail| Alarm::Repaired.with(detail)));
+        for (service, alarm) in self.services.lock().iter() {
+            let part = if *alarm == Alarm::Embedded { service.name() } else { alarm.row().part };
+            let raised = |detail| Raised { alarm: *alarm, part, detail };
+            all.extend(service.alarms().into_iter().map(raised));
+        }
+        all.sort_by_key(|raised| raised.alarm);
+        all
+    }
+
+    /// The part `alarms` of `/status`.
+    pub(super) fn alarms_status(&self) -> Value {
+        let show =
+            |Raised { alarm, detail, .. }| json!({"name": alarm.row().name, "detail": detail});
+        self.raised().into_iter().map(show).collect()
+    }
+}
+
+fn of_store(node: &NodeHandle) -> Vec<Raised> {
+    let state = node.state();
+    // Another leader may know the receiver.
+    let is_stuck = node.is_leader() && state.changes_stuck.load(Ordering::Relaxed);
+    let states = [
+        (Alarm::Quarantine, state.copy.quarantine.why()),
+        (Alarm::Extensions, state.applier.extensions_wait.lock().clone()),
+        (Alarm::ChangesUnclaimed, is_stuck.then(|| TEXT_CHANGES_STUCK.to_owned())),
+        (Alarm::Deviation, state.added().deviation.alarm()),
+    ];
+    let states = states.into_iter().filter_map(|(alarm, detail)| Some(alarm.with(detail?)));
+    states.chain(state.added().alarms.raised()).collect()
+}

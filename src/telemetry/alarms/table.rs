@@ -1,0 +1,120 @@
+//! Every alarm that a node can raise. `docs/alarms.md` is generated from this table:
+//! `FERROLITE_REGENERATE=1 cargo test --test project reference`. That test includes this file, so
+//! it names nothing else of the crate.
+
+use std::time::Duration;
+
+const DAY: Option<Duration> = Some(Duration::from_secs(24 * 3600));
+
+/// One row of the table. The texts are Markdown; links are relative to `docs/`.
+pub(crate) struct Row {
+    /// In `/status` and `/metrics`. Released names stay.
+    pub name: &'static str,
+    /// Begins the alarm's line in `/readyz?alarms`.
+    pub part: &'static str,
+    /// For events that leave no state behind: the alarm ends this long after it was last raised.
+    pub lasts: Option<Duration>,
+    #[allow(dead_code, reason = "only the generator of the page reads it")]
+    pub meaning: &'static str,
+    #[allow(dead_code, reason = "only the generator of the page reads it")]
+    pub remedy: &'static str,
+}
+
+macro_rules! alarms {
+    ($($alarm:ident($name:literal, $part:literal, $lasts:expr) $meaning:literal => $remedy:literal;)*) => {
+        /// A state that needs a person.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Alarm {
+            $($alarm,)*
+        }
+
+        /// In the order of [`Alarm`].
+        pub(crate) const TABLE: &[Row] = &[$(
+            Row { name: $name, part: $part, lasts: $lasts, meaning: $meaning, remedy: $remedy },
+        )*];
+    };
+}
+
+// Variant(name, part, lasts) meaning => remedy;
+alarms! {
+    Barred("barred", "store", None)
+        "The node serves nobody until an operator decides about its data."
+        => "Follow the advice in the alarm, then start the node again.";
+    Quarantine("quarantine", "store", None)
+        "This replica differs from the others or is damaged. It serves nothing until it has a \
+         snapshot from the leader."
+        => "The node repairs itself if it reaches a sound leader. Otherwise [restore a \
+            backup](backups.md).";
+    Repaired("repaired", "store", None)
+        "A repair has replaced this node's database."
+        => "[Examine the old database](cluster.md#after-a-repair), then remove the directory that \
+            the alarm names.";
+    Deviation("deviation", "store", DAY)
+        "A write of a [transaction](transactions.md) had another result here than its client \
+         received."
+        => "Run `POST /verify`, check the rows of that transaction, and look for a trusted \
+            function that is not deterministic.";
+    Extensions("extensions", "store", None)
+        "The [extensions](extensions.md) in this node's flags are not in force."
+        => "Start all nodes with the same files.";
+    DiskSpace("disk_space", "disk", None)
+        "The disk of this node, or those of a quorum, are nearly full. Writes that add data are \
+         refused."
+        => "Free or add space, or delete rows.";
+    IdempotencyKeys("idempotency_keys", "idempotency", None)
+        "[Idempotency keys](using.md#retention-of-keys) are kept for less than 24 hours, so a late \
+         retry is applied again."
+        => "Raise `-idempotency-keys-max` on all nodes.";
+
+    PeerStalled("peer_stalled", "links", None)
+        "A member lacks entries and has not advanced for a minute. The leader raises this."
+        => "Check the member, its link and its disk. Remove it if it is gone for good.";
+    Clock("clock", "clock", None)
+        "The clock is not set, differs from a peer's, or has jumped in the last ten minutes."
+        => "Synchronise the clocks, for example with NTP.";
+    Discovery("discovery", "discovery", None)
+        "The source of `-disco-mode` cannot be used, so new nodes may not find the cluster."
+        => "Repair DNS, Consul or etcd, or the settings for it.";
+    Settings("settings", "upgrade", None)
+        "A flag of this node differs from the [cluster's setting](upgrading.md), or needs a higher \
+         feature level."
+        => "Start all nodes with the same value, or finish the upgrade.";
+    UpgradeCheck("upgrade_check", "upgrade", DAY)
+        "While nodes ran different builds, their replicas differed or could not be compared."
+        => "Finish the [upgrade](upgrading.md), then run `POST /verify`.";
+
+    Reload("reload", "reload", None)
+        "A changed users file, certificate or key was rejected. The old one stays in force, with \
+         its passwords, and the next start would fail."
+        => "Correct the file. The node reads it again within seconds.";
+
+    PeriodicBackups("periodic_backups", "auto_backups", None)
+        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, or \
+         retention cannot delete."
+        => "Check the destination, its credentials and its free space. The node keeps trying.";
+    ContinuousBackups("continuous_backups", "continuous_backups", None)
+        "The continuous [backup](backups.md) is behind, has a gap or cannot be restored, or \
+         retention cannot delete."
+        => "Check the destination, its credentials and its free space. The node keeps trying.";
+
+    ChangesUnclaimed("changes_unclaimed", "store", None)
+        "[Changes](changes.md) are kept for a receiver that the leader's flags do not name."
+        => "Start all nodes with the same `-cdc-config`, or with `-cdc-config off`.";
+    CdcDelivery("cdc_delivery", "cdc", None)
+        "[Changes](changes.md) do not reach their receiver."
+        => "Check the receiver, and that all nodes have the same `-cdc-config`.";
+    CdcStart("cdc_start", "cdc_start", None)
+        "The files of `-cdc-config` cannot be used."
+        => "Correct them. The node keeps trying.";
+    OtlpDelivery("otlp_delivery", "otlp", None)
+        "Metrics do not reach the OpenTelemetry collector."
+        => "Check the collector and `-otlp-endpoint`.";
+    OtlpStart("otlp_start", "otlp_start", None)
+        "The certificates for the OpenTelemetry collector cannot be used."
+        => "Correct them. The node keeps trying.";
+
+    Embedded("embedded", "service", None)
+        "A service of a program that embeds Ferrolite as a library reports a problem. The line \
+         begins with that service's name."
+        => "See that program's manual.";
+}
