@@ -78,9 +78,6 @@ fn the_hash_in_the_file_lets_the_password_in_and_nothing_else() {
     let get = |path| node.client().get(path).expect("an answer");
     assert_eq!(get("/status?key=alarms").json()[0]["name"], "reload");
     assert!(get("/metrics").text().contains("ferrolite_alarm{name=\"reload\"} 1\n"));
-    write_users(&file, &hash_of("secret-2"));
-    node.signal(libc::SIGHUP);
-    node.wait_for_alarms("no alarms");
 
     // Whoever guesses must wait, but the known client need not.
     let guess = |n: i32| query(&node, "Basic", &format!("guess {n}"));
@@ -92,6 +89,10 @@ fn the_hash_in_the_file_lets_the_password_in_and_nothing_else() {
     assert_eq!(status("Basic", "secret-2"), 200);
     node.wait_for_log("users not changed");
     assert!(!node.log().contains("secret"), "{}", node.log());
+
+    write_users(&file, &hash_of("secret-2"));
+    node.signal(libc::SIGHUP);
+    node.wait_for_alarms("no alarms");
 }
 
 #[test]
