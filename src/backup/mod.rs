@@ -5,16 +5,19 @@
 //! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
 //! - `schedule`: which node makes the next backup of either kind, and when
 //! - `age`, `access`: retention, and the check that a destination takes writes
+//! - `check`, `slips`: find mistakes in the configuration before a start
 //! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
 //! - [`rqlite`]: takes over the data of a stopped rqlite node
 
 pub(crate) mod access;
 pub(crate) mod age;
+pub(crate) mod check;
 pub mod continuous;
 pub(crate) mod lineage;
 pub mod periodic;
 pub mod rqlite;
 pub(crate) mod schedule;
+mod slips;
 pub mod storage;
 
 #[doc(hidden)]

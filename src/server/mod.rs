@@ -243,6 +243,9 @@ fn start(
     let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
     let source = disco::open(config, reloader)?;
     let services = &config.services;
+    for warning in crate::backup::check::warnings(config) {
+        log::warn!(target: "uploader", "{warning}");
+    }
     let file = services.auto_backup.as_deref();
     let archive = file.map_or(Ok(None), Archive::read);
     let archive = archive.map_err(context("failed to start auto-backups"))?;

@@ -30,6 +30,12 @@ pub(crate) fn last_index(restore: &Restore, cancel: &Cancel) -> Option<Index> {
     Some(source.origin().last_index())
 }
 
+/// Whether a restore would find one backup to take, and its warning.
+pub(crate) fn restorable(location: &Location, cancel: &Cancel) -> Result<Option<String>, String> {
+    let source = Source::find(location, cancel)?;
+    source.choose(&Wanted::NEWEST).map(|_| source.warning())
+}
+
 fn fetch(location: &Location, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {
     let source = Source::find(location, cancel)?;
     if let Some(warning) = source.warning() {

@@ -37,7 +37,7 @@ mod single;
 mod source;
 mod table;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -47,13 +47,14 @@ mod verify;
 use crate::node::applier_thread::now_us;
 
 pub use archivist::{Archive, Archiving};
-pub(crate) use auto_restore::{auto_restore, last_index};
+pub(crate) use auto_restore::{auto_restore, last_index, restorable};
 pub(crate) use list::list;
 pub(crate) use name::parse_cluster;
 pub use place::{Place, Trouble};
 pub(crate) use restore::{Wish, restore};
 pub use restored::refusal;
 pub use rules::{History, Rules};
+pub(crate) use settings::{BASE_INTERVAL, Settings};
 pub(crate) use source::Wanted;
 pub(crate) use verify::verify;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const LAG: Duration = Duration::from_secs(10);
 const LAG_MIN: Duration = Duration::from_millis(100);
-const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+pub const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]

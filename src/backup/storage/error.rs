@@ -7,6 +7,7 @@ use std::{fmt, io};
 pub struct Error {
     kind: ErrorKind,
     text: String,
+    is_denial: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +28,16 @@ pub enum ErrorKind {
 
 impl Error {
     pub fn new(kind: ErrorKind, text: impl fmt::Display) -> Error {
-        Error { kind, text: text.to_string() }
+        Error { kind, text: text.to_string(), is_denial: false }
+    }
+
+    pub(super) fn denial_if(self, is_denial: bool) -> Error {
+        Error { is_denial, ..self }
+    }
+
+    /// The service knows the credentials, but does not permit this call.
+    pub(crate) fn is_denial(&self) -> bool {
+        self.is_denial
     }
 
     pub fn kind(&self) -> ErrorKind {

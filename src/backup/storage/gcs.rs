@@ -197,7 +197,7 @@ impl Gcs {
         let found: Value = serde_json::from_slice(&text).unwrap_or_default();
         let reason = found["error"]["message"].as_str().unwrap_or("no reason is given");
         let text = format!("gs://{}: HTTP status {status}: {reason}", self.bucket);
-        Error::new(web::by_status(status), text)
+        Error::new(web::by_status(status), text).denial_if(status == 403)
     }
 
     /// The value of `Authorization`.

@@ -319,6 +319,7 @@ impl S3 {
 
     fn refused(&self, key: &str, refusal: &Refusal) -> Error {
         Error::new(refusal.kind(), format_args!("{}: {refusal}", self.place(key)))
+            .denial_if(refusal.code == "AccessDenied")
     }
 
     fn place(&self, key: &str) -> String {

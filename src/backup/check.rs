@@ -1,0 +1,168 @@
+//! Tests `-auto-backup` and `-auto-restore` before a start, and changes nothing.
+
+use super::access::PROBE_TIME_MAX;
+use super::continuous::{self, Settings};
+use super::periodic::settings::{self, BackupSettings, RestoreSettings};
+use super::slips;
+use super::storage::{Kind, Location};
+use crate::config::Config;
+use crate::node::Node;
+use crate::sys::cancel::Cancel;
+use crossbeam_channel::bounded;
+use rustix::fs::{Access, access};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread::Builder;
+
+/// Each line begins with its flag.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Findings {
+    /// The node would not start, or would make no backup.
+    pub errors: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Reads both files, and lists their destinations.
+#[allow(dead_code, reason = "for `ferrolite check`")]
+pub(crate) fn check(config: &Config) -> Findings {
+    let mut findings = Findings { errors: Vec::new(), warnings: warnings(config) };
+    if let Some(file) = config.services.auto_backup.clone() {
+        findings.add("auto-backup", move || destination(&file));
+    }
+    if let Some(file) = config.services.auto_restore.clone() {
+        let has_data = Node::exists(&config.data_dir).unwrap_or(false);
+        findings.add("auto-restore", move || source(&file, has_data));
+    }
+    findings
+}
+
+/// The likely slips that show without the network.
+pub(crate) fn warnings(config: &Config) -> Vec<String> {
+    let read = |flag, file: &Option<PathBuf>| {
+        settings::read(flag, file.as_ref()?, |text| Ok(text.to_owned())).ok()
+    };
+    let backup = read("auto-backup", &config.services.auto_backup);
+    let restore = read("auto-restore", &config.services.auto_restore);
+    slips::find(backup.as_deref(), restore.as_deref(), &config.data_dir)
+}
+
+/// An error, or perhaps a warning.
+type Verdict = Result<Option<String>, String>;
+
+impl Findings {
+    /// On a thread of its own, because a file server may hang.
+    fn add(&mut self, flag: &str, test: impl FnOnce() -> Verdict + Send + 'static) {
+        let (verdict_tx, verdict_rx) = bounded(1);
+        let thread = Builder::new().name("check".into()).spawn(move || verdict_tx.send(test()));
+        let verdict = thread.map_err(|error| error.to_string()).and_then(|_| {
+            let silence = |_| Err("the destination does not answer".to_owned());
+            verdict_rx.recv_timeout(3 * PROBE_TIME_MAX).unwrap_or_else(silence)
+        });
+        match verdict {
+            Ok(warning) => self.warnings.extend(warning.map(|text| format!("-{flag}: {text}"))),
+            Err(text) => self.errors.push(format!("-{flag}: {text}")),
+        }
+    }
+}
+
+fn destination(file: &Path) -> Verdict {
+    let (directory, needs_list) = match Settings::read(file)? {
+        Some(settings) => (settings.location, true),
+        None => {
+            let settings = BackupSettings::read(file)?;
+            let split = settings.location.directory_and_name().map_err(|it| it.to_string())?;
+            let object = settings.location.to_string();
+            if settings.location.kind() == Kind::File && Path::new(&object).is_dir() {
+                return Err(format!("{object}: there is a directory of this name"));
+            }
+            (split.0, settings.keep.is_some())
+        }
+    };
+    if directory.kind() == Kind::File {
+        return writable(Path::new(&directory.to_string()));
+    }
+    bucket(&directory, needs_list)
+}
+
+/// The node creates what is missing of `dir`.
+fn writable(dir: &Path) -> Verdict {
+    let exists = |path: &&Path| match path.symlink_metadata() {
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+        Ok(_) => true,
+    };
+    let nearest = dir.ancestors().find(exists).unwrap_or(dir);
+    let failed = |error: io::Error| format!("cannot write to {}: {error}", nearest.display());
+    if !nearest.metadata().map_err(failed)?.is_dir() {
+        return Err(failed(io::ErrorKind::NotADirectory.into()));
+    }
+    access(nearest, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| failed(error.into()))?;
+    let missing = dir.parent().filter(|parent| !parent.exists());
+    Ok(missing.map(|parent| {
+        format!("{} does not exist and will be created. Is a mount missing?", parent.display())
+    }))
+}
+
+fn bucket(directory: &Location, needs_list: bool) -> Verdict {
+    let storage = directory.open_directory(&Cancel::default()).map_err(|it| it.to_string())?;
+    // A prefix without objects keeps the answer short.
+    match storage.list("ferrolite-check", PROBE_TIME_MAX) {
+        Ok(_) => Ok(None),
+        Err(error) if error.is_denial() && !needs_list => Ok(Some(format!(
+            "{error}. With credentials that can only write, backups are made but not checked"
+        ))),
+        Err(error) => Err(format!("cannot list the destination: {error}")),
+    }
+}
+
+fn source(file: &Path, has_data: bool) -> Verdict {
+    let settings = RestoreSettings::read(file)?;
+    // Such a node ignores the flag.
+    if has_data {
+        return Ok(None);
+    }
+    match continuous::restorable(&settings.location, &Cancel::default()) {
+        Err(error) if settings.continue_on_failure => {
+            Ok(Some(format!("a new cluster would start empty: {error}")))
+        }
+        verdict => verdict,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::continuous::testing::Scratch;
+
+    fn checked(scratch: &Scratch, flag: &str, keys: &str, dir: &str) -> Findings {
+        let root = scratch.dir().display();
+        let sub = format!(r#""type": "file", "sub": {{"dir": "{root}/{dir}", "name": "a.gz"}}"#);
+        let file = format!("{root}/settings.json");
+        std::fs::write(&file, format!("{{{keys}, {sub}}}")).expect("it is written");
+        check(&Config::from_words(&[flag, &file, &format!("{root}/data")]).expect("valid flags"))
+    }
+
+    #[test]
+    fn a_destination_is_tested_and_not_created() {
+        let scratch = Scratch::new();
+        let backup = |keys, dir| checked(&scratch, "-auto-backup", keys, dir);
+        assert_eq!(backup(r#""interval": "1h""#, "nas"), Findings::default());
+        let unmounted = backup(r#""continuous": true"#, "nas");
+        assert!(unmounted.warnings[0].contains("Is a mount missing?"), "{unmounted:?}");
+        let on_file = backup(r#""interval": "1h""#, "settings.json/nas");
+        assert!(on_file.errors[0].starts_with("-auto-backup: cannot write to"), "{on_file:?}");
+        let misspelt = backup(r#""intervall": "1h""#, "nas");
+        assert!(misspelt.errors[0].contains("unknown key \"intervall\""), "{misspelt:?}");
+        assert_eq!(std::fs::read_dir(scratch.dir()).expect("it is listed").count(), 1);
+    }
+
+    #[test]
+    fn a_restore_without_a_backup_is_an_error_unless_it_may_fail() {
+        let scratch = Scratch::new();
+        let counts = |keys| {
+            let findings = checked(&scratch, "-auto-restore", keys, "nas");
+            (findings.errors.len(), findings.warnings.len())
+        };
+        assert_eq!(counts(r#""version": 1"#), (1, 0));
+        assert_eq!(counts(r#""continue_on_failure": true"#), (0, 1));
+    }
+}

@@ -1,0 +1,201 @@
+//! Finds settings of `-auto-backup` and `-auto-restore` that are valid, but hardly what was meant.
+
+use super::continuous::BASE_INTERVAL;
+use super::periodic::settings::{Keep, flag, keep, object, time};
+use super::storage::{Kind, Location};
+use crate::text::duration::format;
+use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+/// A day in seconds: so large a number of backups was meant as a time.
+const COUNT_MAX: usize = 86_400;
+
+type Keys = Map<String, Value>;
+
+/// `backup`, `restore`: the texts of the files, with variables replaced. What is invalid in them is
+/// reported where they are parsed.
+pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec<String> {
+    let (backup_keys, restore_keys) = (backup.map(object), restore.map(object));
+    let mut found = Vec::new();
+    if let (Some(text), Some(Ok(keys))) = (backup, &backup_keys) {
+        let mut slips = of_any_file(text, keys);
+        slips.extend(retention(keys));
+        slips.extend(in_data_directory(keys, data_dir));
+        if let Some(Ok(restore)) = &restore_keys {
+            slips.extend(overwritten_after_failure(keys, restore));
+        }
+        found.extend(slips.iter().map(|slip| format!("-auto-backup: {slip}")));
+    }
+    if let (Some(text), Some(Ok(keys))) = (restore.filter(|_| restore != backup), &restore_keys) {
+        found.extend(of_any_file(text, keys).iter().map(|slip| format!("-auto-restore: {slip}")));
+    }
+    found
+}
+
+fn of_any_file(text: &str, keys: &Keys) -> Vec<String> {
+    let repeated = serde_json::Deserializer::from_str(text).deserialize_map(Repeated);
+    let repeated = repeated.unwrap_or_default().into_iter();
+    let mut slips: Vec<_> =
+        repeated.map(|key| format!("{key:?} is given twice, and only the last counts")).collect();
+    let times = ["interval", "lag", "base_interval", "timeout"];
+    slips.extend(times.iter().filter_map(|key| too_short(keys, key)));
+    for (key, value) in keys.get("sub").and_then(Value::as_object).into_iter().flatten() {
+        if value.as_str().is_some_and(|value| value.trim() != value) {
+            slips.push(format!("{key:?} in \"sub\" begins or ends with white space"));
+        }
+    }
+    slips
+}
+
+fn too_short(keys: &Keys, key: &str) -> Option<String> {
+    let (value, time) = (keys.get(key)?, time(keys, key).ok()??);
+    let shown = format(time);
+    if value.is_number() && time < Duration::from_secs(1) {
+        return Some(format!(
+            "{key:?}: {value} is {shown}, because a number counts nanoseconds. For seconds, write \"{value}s\""
+        ));
+    }
+    (time < Duration::from_millis(100))
+        .then(|| format!("{key:?} is only {shown}. Minutes are written \"m\", seconds \"s\""))
+}
+
+fn retention(keys: &Keys) -> Option<String> {
+    let value = keys.get("keep")?;
+    let kept = match keep(keys).ok()?? {
+        Keep::Newest(count) if count >= COUNT_MAX => {
+            return Some(format!(
+                "\"keep\": {value} counts backups. For seconds, write \"{value}s\""
+            ));
+        }
+        Keep::Newest(_) => return None,
+        Keep::Younger(kept) => kept,
+    };
+    let is_continuous = flag(keys, "continuous").ok()?;
+    let (key, interval) = match is_continuous {
+        true => ("base_interval", time(keys, "base_interval").ok()?.unwrap_or(BASE_INTERVAL)),
+        false => ("interval", time(keys, "interval").ok()??),
+    };
+    let minutes = value.as_str()?.strip_suffix('m').and_then(|it| it.parse::<u32>().ok());
+    let (shown, every) = (format(kept), format(interval));
+    if let Some(minutes) = minutes.filter(|_| kept <= HOUR && interval >= MINUTE) {
+        let days = 31 * minutes;
+        return Some(format!(
+            "\"keep\": {value} is {minutes} minutes, and {key:?} is {every}: older backups are deleted. For months, write \"{days}d\""
+        ));
+    }
+    // The log reaches every moment since the last base backup, so some hours make sense.
+    (kept < interval && !(is_continuous && kept >= HOUR)).then(|| {
+        format!(
+            "\"keep\" ({shown}) is shorter than {key:?} ({every}): each backup deletes the one before it"
+        )
+    })
+}
+
+fn in_data_directory(keys: &Keys, data_dir: &Path) -> Option<String> {
+    let location = Location::from_json(keys).ok().filter(|it| it.kind() == Kind::File)?;
+    Path::new(&location.to_string()).starts_with(std::path::absolute(data_dir).ok()?).then(|| {
+        format!("{location} is inside the data directory, so the backups are lost with the node")
+    })
+}
+
+fn overwritten_after_failure(backup: &Keys, restore: &Keys) -> Option<String> {
+    let is_set = |keys, key| flag(keys, key) == Ok(true);
+    let overwrites = !is_set(backup, "timestamp") && !is_set(backup, "continuous");
+    let location = Location::from_json(backup).ok()?.to_string();
+    let is_same = location == Location::from_json(restore).ok()?.to_string();
+    (overwrites && is_same && is_set(restore, "continue_on_failure")).then(|| {
+        format!(
+            "if -auto-restore fails, \"continue_on_failure\" starts an empty database, whose first backup overwrites {location}. Set \"timestamp\": true"
+        )
+    })
+}
+
+/// The keys that occur again in an object or in its `sub`.
+struct Repeated;
+
+impl<'de> Visitor<'de> for Repeated {
+    type Value = Vec<String>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<String>, A::Error> {
+        let (mut seen, mut repeated) = (BTreeSet::new(), Vec::new());
+        while let Some(key) = map.next_key::<String>()? {
+            match key.as_str() {
+                "sub" => repeated.extend(map.next_value_seed(Repeated)?),
+                _ => drop(map.next_value::<IgnoredAny>()?),
+            }
+            repeated.extend(seen.replace(key));
+        }
+        Ok(repeated)
+    }
+}
+
+impl<'de> serde::de::DeserializeSeed<'de> for Repeated {
+    type Value = Vec<String>;
+
+    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Vec<String>, D::Error> {
+        input.deserialize_map(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(keys: &str) -> String {
+        format!(r#"{{"type": "file", "sub": {{"dir": "/nas", "name": "a.gz"}}, {keys}}}"#)
+    }
+
+    #[test]
+    fn a_likely_slip_gets_one_warning() {
+        for (keys, part) in [
+            (r#""interval": "24h", "keep": "6m""#, "is 6 minutes"),
+            (r#""interval": "5m", "keep": "12m""#, "For months, write \"372d\""),
+            (r#""interval": "24h", "keep": "7h""#, "is shorter than \"interval\""),
+            (r#""interval": "1h", "keep": 2592000"#, "counts backups"),
+            (r#""continuous": true, "keep": "6m""#, "is 6 minutes"),
+            (r#""continuous": true, "keep": "30s""#, "is shorter than \"base_interval\""),
+            (r#""interval": 3600"#, "3600 is 3.6µs"),
+            (r#""interval": "5ms""#, "is only 5ms"),
+            (r#""continuous": true, "base_interval": 86400000"#, "counts nanoseconds"),
+            (r#""interval": "1h", "timeout": 600"#, "write \"600s\""),
+            (r#""interval": "1h", "interval": "2h""#, "\"interval\" is given twice"),
+        ] {
+            let text = file(keys);
+            let slips = find(Some(&text), Some(&text), Path::new("/data"));
+            assert!(matches!(&slips[..], [only] if only.contains(part)), "{keys}: {slips:?}");
+        }
+    }
+
+    #[test]
+    fn usual_settings_get_none() {
+        for keys in [
+            r#""interval": "24h", "keep": "30d""#,
+            r#""interval": 5000000000, "keep": 14"#,
+            r#""interval": "1s", "keep": "5m""#,
+            r#""continuous": true, "lag": "100ms", "keep": "12h""#,
+            r#""interval": "1h", "timestamp": true, "continue_on_failure": true"#,
+        ] {
+            let text = file(keys);
+            assert_eq!(find(Some(&text), Some(&text), Path::new("/data")), [""; 0], "{keys}");
+        }
+    }
+
+    #[test]
+    fn a_destination_that_loses_its_backups_gets_a_warning() {
+        let backup = file(r#""interval": "1h""#);
+        assert!(find(Some(&backup), None, Path::new("/nas"))[0].contains("inside the data"));
+        let restore = file(r#""continue_on_failure": true"#);
+        assert!(find(Some(&backup), Some(&restore), Path::new("/data"))[0].contains("overwrites"));
+        let spaced = r#"{"type": "s3", "sub": {"bucket": "a", "bucket": "b "}}"#;
+        assert_eq!(find(None, Some(spaced), Path::new("/data")).len(), 2);
+    }
+}
