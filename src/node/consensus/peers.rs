@@ -210,8 +210,13 @@ impl Consensus {
         }
         let stalled = notes.advances.iter().filter(|(_, advance)| advance.is_stalled(now_ms));
         *self.state.added().stalled.lock() = stalled.map(|(id, _)| id.clone()).collect();
+        self.weigh_log_against_snapshot();
+    }
+
+    /// Decides from where on a replica that returns gets the log instead of a snapshot.
+    pub(super) fn weigh_log_against_snapshot(&mut self) {
         if let (index, bytes @ 1..) = *self.state.added().database_size.lock() {
-            self.replica.prefer_snapshot_before(notes.backlog.dearer_before(index, bytes));
+            self.replica.prefer_snapshot_before(self.peers.backlog.dearer_before(index, bytes));
         }
     }
 }

@@ -177,6 +177,8 @@ impl Consensus {
     /// Drops the log that neither the database nor a peer needs any more.
     pub(super) fn database_durable(&mut self, durable: LogId, trailing: Option<u64>) {
         self.log.database_durable = durable;
+        // A replica may return before the next review of the peers.
+        self.weigh_log_against_snapshot();
         // The replica must know what is applied before the WAL thread drops it.
         self.tell_applied();
         // While this node is alone, no other node needs the tail of the log. A node that joins
