@@ -77,7 +77,7 @@ fn a_connection_with_an_alert_is_not_open() {
     };
     let (stranger, _called, verdict) = connect(node(&theirs), node(&ours));
     assert!(matches!(verdict, Err(Unsecured::Failed(_))), "{verdict:?}");
-    assert!(has_input(&stranger), "the alert waits");
+    until("the alert", || has_input(&stranger));
     assert!(!stranger.is_open());
     let error = (&*stranger).read(&mut [0; 100]).expect_err("refused");
     assert!(error.to_string().contains("does not accept the certificate"), "{error}");

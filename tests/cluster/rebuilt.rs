@@ -233,24 +233,14 @@ fn wait_for_copy(group: &Group, at: usize) {
     group.node(at).wait_for_log("took over a copy");
 }
 
-/// The numbers of the files of a node's log, oldest first.
-fn log_files(group: &Group, at: usize) -> Vec<u64> {
-    let files = std::fs::read_dir(group.data(at).join("raft-wal")).expect("the directory is there");
-    let number = |name: &str| name.strip_suffix(".wal")?.parse().ok();
-    let names = files.map(|file| file.expect("an entry").file_name());
-    let mut numbers: Vec<u64> = names.filter_map(|name| number(name.to_str()?)).collect();
-    numbers.sort_unstable();
-    numbers
-}
-
 /// Writes until no running node has the log of this moment any more.
 fn drop_log(group: &Group, running: &[usize]) {
     let update = format!("UPDATE fixed SET x = x /* {} */", "long ".repeat(4000));
     for at in running {
-        let last = log_files(group, *at).last().copied();
+        let last = group.node(*at).log_segments().last().copied();
         repeat("the log to be dropped", LIMIT, || {
             execute_until_done(group.node(*at), &update);
-            (log_files(group, *at).first().copied() > last).then_some(())
+            (group.node(*at).log_segments().first().copied() > last).then_some(())
         });
     }
 }

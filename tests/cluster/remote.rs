@@ -50,11 +50,14 @@ impl Pair {
     }
 
     fn drop_log(&self) {
+        let oldest = self.leader.log_segments()[0];
         for _ in 0..4 {
             self.run(&format!("DELETE FROM t WHERE v = '{}'", "x".repeat(70_000)));
         }
         let reply = self.leader.client().post("/snapshot?trailing_logs=1", "").expect("an answer");
         assert_eq!(reply.status, 200, "{}", reply.text());
+        // The log is truncated after the answer.
+        poll("a shorter log", LIMIT, || (self.leader.log_segments()[0] > oldest).then_some(()));
     }
 
     fn bytes_until_caught_up(&self) -> u64 {

@@ -186,6 +186,7 @@ fn replay_to_the_end(dir: &Path, last_index: u64, shift_s: i64) {
     poll("the log is applied", Duration::from_secs(60), || {
         fsm_index(&node).filter(|index| *index >= last_index)
     });
+    node.wait_for_log("first index is ");
     assert!(
         node.log().contains("first index is 1,"),
         "the log does not begin at its first entry: {}",

@@ -245,11 +245,12 @@ fn a_clock_that_was_ahead_does_not_hide_writes_silently() {
 #[test]
 fn verify_names_a_copy_with_other_content() {
     let scratch = TempDir::new("restore-content");
-    let (mut node, _, place) = start(scratch.path());
-    node.execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
+    let (mut node, _, place) = start_with_table(scratch.path());
     wait_until_sent(&node);
     assert_eq!(node.terminate().code, Some(0));
-    let path = objects(&place.join("bases")).pop().expect("there is a copy");
+    // The result of a restore test may lie beside the description.
+    let is_description = |path: &PathBuf| path.extension().is_some_and(|it| it == "json");
+    let path = objects(&place.join("bases")).into_iter().find(is_description).expect("a base");
     let description = std::fs::read(&path).expect("it is there");
     let mut description: Value = serde_json::from_slice(&description).expect("it is JSON");
     description["base"]["content"] = json!("0".repeat(64));

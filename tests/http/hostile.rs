@@ -80,6 +80,7 @@ impl Siege {
         self.honest.join().expect("the normal client panicked, see above");
         let calls = self.rounds.load(Ordering::Relaxed);
         let usage = self.node.usage();
+        println!("{} MB at most", usage.peak_rss_bytes >> 20);
         assert!(
             usage.peak_rss_bytes < RSS_BYTES_MAX,
             "memory rose to {} MB",

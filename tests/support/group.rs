@@ -139,11 +139,13 @@ impl Group {
         });
     }
 
-    /// Waits until every running node has applied the same entries as the leader, then compares all
-    /// rows of `tables`. A subquery may stand for a table that is too large for that.
+    /// Waits until every running node has applied the log of the leader, then compares all rows of
+    /// `tables`. A subquery may stand for a table that is too large for that.
     pub fn assert_equal_copies(&self, tables: &[&str]) {
-        let leader = self.leader();
-        let goal = applied(self.node(leader));
+        let leader = self.node(self.leader());
+        // A new leader may not have applied the last writes of its predecessor yet.
+        let logged = status(leader, "store.raft.last_log_index").as_u64().expect("a number");
+        let goal = logged.max(applied(leader));
         for (at, node) in self.running() {
             poll(&format!("n{} to apply {goal}", at + 1), LIMIT, || {
                 (applied(node) >= goal).then_some(())

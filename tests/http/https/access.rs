@@ -97,7 +97,6 @@ fn nothing_is_reached_without_certificate_and_permission() {
             assert_eq!(is_refused, user != ann, "{user:?}, {method} {path}: {answer}");
         }
     }
-    let log = server.node.log();
     let line = "client did not provide any valid certificate that matches CN \"right\"";
     poll("a reason in the log", LIMIT, || {
         let _ = status(&refused[2].1, "GET", &server.url("/readyz"), None);
@@ -105,7 +104,7 @@ fn nothing_is_reached_without_certificate_and_permission() {
     });
     let settings =
         format!(", CA cert {ca}, mutual TLS enabled, required client common name \"right\"");
-    assert!(log.contains(&settings), "{log}");
+    server.node.wait_for_log(&settings);
     // The same with another client.
     let (url, right) = (server.url("/readyz"), [&right.certificate[..], &right.key]);
     let with = ["--cacert", &ca, "--cert", right[0], "--key", right[1], "-u", "ann:a", &url];

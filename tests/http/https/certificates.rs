@@ -46,13 +46,9 @@ fn every_usual_kind_of_certificate_works() {
             "[http] secure HTTPS server enabled with cert {}, key {}, mutual TLS disabled",
             pair.certificate, pair.key
         );
-        let log = server.node.log();
-        let line = line.split_once("] ").expect("a component").1;
-        assert!(log.contains(line), "{line}\n{log}");
-        assert!(log.contains(&format!(
-            "node HTTP API available at https://127.0.0.1:{}",
-            server.node.port()
-        )));
+        server.node.wait_for_log(line.split_once("] ").expect("a component").1);
+        let port = server.node.port();
+        server.node.wait_for_log(&format!("node HTTP API available at https://127.0.0.1:{port}"));
     }
 }
 
