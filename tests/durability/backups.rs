@@ -158,6 +158,30 @@ fn a_directory_holds_only_backups_and_one_description() {
     }
 }
 
+/// The process ends between a backup and its description.
+#[test]
+fn a_backup_without_its_description_keeps_its_index_and_is_made_again() {
+    let place = Place::new("backup-undescribed");
+    let flag = place.configure("auto-backup", &json!({"interval": "50ms"}));
+    let mut node = place.launch("n1", &[&flag]).start();
+    let description = place.path("nas/METADATA.json");
+    std::fs::create_dir(&description).expect("the name is free");
+    node.execute(r#"["CREATE TABLE t(x)"]"#);
+    wait_for(&node, "num_uploads_fail", 1);
+    node.kill9();
+    std::fs::remove_dir(&description).expect("it is empty");
+
+    let [backup, new] = ["nas/db.sqlite.gz", "new"].map(|name| place.path(name));
+    let (code, said) = run(&["restore", backup.to_str().unwrap(), new.to_str().unwrap()]);
+    assert_eq!(code, Some(0), "{said}");
+    let origin = std::fs::read_to_string(new.join("backup-origin")).expect("it is there");
+    let origin: Value = origin.parse().expect("JSON");
+    assert_eq!(origin["replaces"].as_object().map(|clusters| clusters.len()), Some(1), "{origin}");
+
+    wait_for(&node.launch().start(), "num_uploads_ok", 1);
+    assert!(description.is_file() && !place.path("nas/.db.sqlite.gz.meta").exists());
+}
+
 #[test]
 fn a_backup_that_fails_raises_an_alarm_until_one_succeeds() {
     let place = Place::new("backup-alarm");

@@ -259,7 +259,7 @@ fn parent(path: &Path) -> &Path {
     path.parent().expect("an object lies in the directory of its place")
 }
 
-fn metadata_path(path: &Path, extension: &str) -> PathBuf {
+pub(crate) fn metadata_path(path: &Path, extension: &str) -> PathBuf {
     let name = path.file_name().expect("an object has a name").to_string_lossy();
     path.with_file_name(format!(".{name}.{extension}"))
 }

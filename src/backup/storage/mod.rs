@@ -35,6 +35,7 @@ mod web;
 
 pub(crate) use deferred::Deferred;
 pub use directory::DESCRIPTION;
+pub(crate) use directory::metadata_path;
 pub use error::{Error, ErrorKind};
 pub use location::{Kind, Location};
 

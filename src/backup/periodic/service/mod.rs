@@ -263,6 +263,11 @@ impl Uploader {
             // A recovery by hand has given up what it holds.
             return Wait::new(Duration::ZERO);
         }
+        let interim = self.interim_metadata(&newest.entry.name);
+        if interim.is_some_and(|path| path.exists() || path.with_extension("next").exists()) {
+            // Its process ended before it had written the description.
+            return Wait::new(Duration::ZERO);
+        }
         if id.index == index {
             vars::uploader::NUM_UPLOADS_SKIPPED_ID.add(1);
         }

@@ -5,7 +5,7 @@ use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id};
 use crate::backup::periodic::pipe::pipe;
-use crate::backup::storage::{DESCRIPTION, Kind, Metadata};
+use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
 use crate::coordinator::LeaderBackup;
 use crate::db::backup::{BackupOptions, Format};
 use crate::node::NodeHandle;
@@ -14,7 +14,7 @@ use crate::telemetry::{metrics, vars};
 use crate::text::{duration, size};
 use serde_json::{Value, json};
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::Builder;
@@ -50,18 +50,17 @@ impl Uploader {
         let replaced =
             self.known.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
-        // Scripts for rqlite expect nothing but backups and one description in a directory. Only
-        // `keep` and `verify` ask about older backups.
-        let is_described = kind == Kind::File;
-        let is_plain = is_described && settings.keep.is_none() && !settings.verify;
-        let beside = if is_plain { Metadata::new() } else { metadata.clone() };
         let bytes = storage
-            .put(&name, &mut reader, None, &beside, TRANSFER_TIME_MAX)
+            .put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX)
             .map_err(|error| error.to_string());
         self.report.state.lock().silent_since = None;
         let bytes = bytes?;
-        if is_described {
+        if kind == Kind::File {
             self.describe(&name, bytes, &metadata, index, time)?;
+        }
+        if let Some(path) = self.interim_metadata(&name) {
+            // If it stays, the next leader makes one needless backup.
+            let _ = std::fs::remove_file(path);
         }
         let took = began.elapsed();
         vars::uploader::NUM_UPLOADS_OK.add(1);
@@ -79,6 +78,14 @@ impl Uploader {
         self.known.current =
             Some(Current { name, index, bytes, stored: None, untested: hash, has_older: true });
         Ok(())
+    }
+
+    /// The hidden file that identifies a backup after a crash, until the description names it.
+    /// Scripts for rqlite expect no such files. `None`: it stays, for `keep` or `verify`.
+    pub(super) fn interim_metadata(&self, name: &str) -> Option<PathBuf> {
+        let (settings, location) = (&self.plan.settings, &self.plan.settings.location);
+        (location.kind() == Kind::File && settings.keep.is_none() && !settings.verify)
+            .then(|| metadata_path(&Path::new(&location.to_string()).with_file_name(name), "meta"))
     }
 
     fn snapshot(&self) -> Result<LeaderBackup, String> {
