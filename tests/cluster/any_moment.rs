@@ -17,6 +17,7 @@ use ferrolite::db::sqlite::{Access, Connection};
 use ferrolite::db::{HashSource, hash};
 use ferrolite::sys::cancel::Cancel;
 use raft::Index;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -61,6 +62,11 @@ pub fn place(dir: &Path) -> Place {
     let cancel = Cancel::default();
     let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
     Place { storage: location.open_directory(&cancel).expect("a directory"), cancel }
+}
+
+/// Swaps two names at once. Between two renames, a node could make its destination anew.
+fn exchange(one: &Path, other: &Path) {
+    renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).expect("both are there");
 }
 
 /// Reads what the node holds now.
@@ -353,8 +359,8 @@ fn backups_begin_again_after_the_log_was_dropped() {
     group.nodes[0] = Some(launch.start());
     poll("a part of the copy", LIMIT, || held.fired());
     let aside = scratch.path().join("aside");
-    std::fs::rename(&dir, &aside).expect("it is there");
-    std::fs::write(&dir, "not a directory").expect("the name is free");
+    std::fs::write(&aside, "not a directory").expect("the name is free");
+    exchange(&dir, &aside);
     std::fs::remove_file(&hold).expect("it is there");
 
     let text = "x".repeat(8_000_000);
@@ -362,8 +368,7 @@ fn backups_begin_again_after_the_log_was_dropped() {
     for _ in 0..36 {
         group.node(0).execute(&body);
     }
-    std::fs::remove_file(&dir).expect("it is there");
-    std::fs::rename(&aside, &dir).expect("the name is free");
+    exchange(&dir, &aside);
     let breaks = || (group.node(0).counter("archive", "num_breaks") > 0).then_some(());
     poll("the gap to be noticed", LIMIT, breaks);
     let mut seen = Seen::new();
@@ -393,8 +398,8 @@ fn a_place_that_is_gone_for_a_while_misses_nothing() {
     wait_until_sent(&group, oldest);
 
     let aside = scratch.path().join("aside");
-    std::fs::rename(&dir, &aside).expect("it is there");
-    std::fs::write(&dir, "not a directory").expect("the name is free");
+    std::fs::write(&aside, "not a directory").expect("the name is free");
+    exchange(&dir, &aside);
     let mut seen = Seen::new();
     for n in 0..300 {
         execute_until_done(group.node(0), "INSERT INTO t(x) VALUES(hex(randomblob(1000)))");
@@ -411,8 +416,7 @@ fn a_place_that_is_gone_for_a_while_misses_nothing() {
         failure.as_str().map(str::to_owned)
     });
     assert!(failure.contains("place"), "{failure}");
-    std::fs::remove_file(&dir).expect("it is there");
-    std::fs::rename(&aside, &dir).expect("the name is free");
+    exchange(&dir, &aside);
     wait_until_sent(&group, applied(&group));
     assert_eq!(compare(&dir, &seen, oldest), seen.len());
     let node = group.node(group.leader());

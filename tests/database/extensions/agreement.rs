@@ -3,7 +3,7 @@
 
 use crate::support::databases;
 use crate::support::extension::compile;
-use crate::support::group::{Group, LIMIT, applied, execute_until_done, query, status};
+use crate::support::group::{FEW_JOINS, Group, LIMIT, applied, execute_until_done, query, status};
 use crate::support::{Launch, Node, TempDir, poll};
 use serde_json::{Value, json};
 use std::ffi::OsStr;
@@ -58,10 +58,12 @@ fn extensions_are_introduced_replaced_and_removed_node_by_node() {
         if at < 2 {
             let here = query(group.node(at), "level=none", "SELECT edition()");
             assert_eq!(here["results"][0]["values"], json!([[1]]), "reads need no agreement");
+            // At first, the others may not have answered.
             let wait = poll("the difference to be noticed", LIMIT, || {
-                status(group.node(at), "extensions.wait").as_str().map(str::to_owned)
+                let wait = status(group.node(at), "extensions.wait");
+                wait.as_str().filter(|wait| wait.contains("has none")).map(str::to_owned)
             });
-            assert!(wait.contains("different extensions") && wait.contains("has none"), "{wait}");
+            assert!(wait.contains("different extensions"), "{wait}");
         }
     }
     let since = wait_agreed(&group, 0);
@@ -127,7 +129,7 @@ fn a_new_node_needs_the_extensions_of_the_cluster_but_no_earlier_ones() {
     restart(&mut group, 0, &[&new]);
     assert_eq!(write_edition(group.node(0))["rows_affected"], 1, "at once");
     let join = format!("-join={}", group.raft_address(0));
-    let flags = [join.as_str(), "-join-attempts=1", "-node-id=other"];
+    let flags = [join.as_str(), FEW_JOINS[0], FEW_JOINS[1], "-node-id=other"];
     let exit = Launch::new(&dir.path().join("n"), &flags).spawn().wait_exit();
     assert_eq!(exit.code, Some(1));
     assert!(
@@ -238,7 +240,10 @@ fn a_restore_replays_the_log_with_the_extensions_that_it_is_given() {
     let settings = json!({"version": 1, "type": "file", "continuous": true, "lag": "1s", "sub": {"dir": store}});
     std::fs::write(&config, settings.to_string()).expect("it is writable");
     let backup = format!("-auto-backup={}", config.display());
-    let mut group = Group::start("archived", 1, &[&flag(&library), &backup]);
+    // A base backup from before the first write could be replaced by one after `edition()`.
+    let mut group = Group::start("archived", 1, &[&flag(&library)]);
+    execute_until_done(group.node(0), "CREATE TABLE t(id INTEGER PRIMARY KEY, x)");
+    restart(&mut group, 0, &[&flag(&library), &backup]);
     let run = |arguments: &[&OsStr]| {
         let server = env!("CARGO_BIN_EXE_ferrolite");
         let output = Command::new(server).args(arguments).output().expect("it runs");
@@ -246,7 +251,6 @@ fn a_restore_replays_the_log_with_the_extensions_that_it_is_given() {
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
     poll("a first copy", LIMIT, || run(&["backups".as_ref(), store.as_ref()]).0.then_some(()));
-    execute_until_done(group.node(0), "CREATE TABLE t(id INTEGER PRIMARY KEY, x)");
     write_edition(group.node(0));
     // It is replaced by another version with the same name.
     let newer = compile(&dir.path().join("newer"), "sample.so", &["EDITION=2"]);

@@ -20,7 +20,7 @@ type Value = (Vec<u8>, u64);
 struct Store {
     keys: BTreeMap<String, Value>,
     index: u64,
-    /// The next write happens, and its connection breaks before the answer.
+    /// The next write happens, and the service goes down before the answer.
     loses_answer: bool,
     is_down: bool,
     writes: u64,
@@ -137,7 +137,8 @@ fn answer(
             store.writes += 1;
             let index = store.index;
             store.keys.insert(key, (body, index));
-            (!std::mem::take(&mut store.loses_answer)).then(|| (200, "true\n".to_owned()))
+            store.is_down = std::mem::take(&mut store.loses_answer);
+            (!store.is_down).then(|| (200, "true\n".to_owned()))
         }
         _ => Some((405, String::new())),
     }
@@ -165,6 +166,7 @@ fn a_node_recognises_its_own_record_after_a_lost_answer() {
     node.wait_for_log("failed to initialize as Leader: ");
     // It also recognises its record when its process has ended meanwhile.
     node.kill9();
+    consul.store.lock().expect("no thread panics").is_down = false;
     let mut node = node.launch().spawn();
     node.wait_ready();
     node.wait_for_log("node registered as leader using discovery service");
