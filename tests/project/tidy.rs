@@ -125,7 +125,7 @@ const PARTS: &[(&str, &[&str])] = &[
     ("sys", &["clock", "mutant", "random", "cancel", "reload", "durable", "machine", "admission"]),
     ("telemetry", &["vars", "metrics", "logging"]),
     ("coordinator", &["*", "queue"]),
-    ("backup", &["storage", "*", "periodic", "continuous", "rqlite"]),
+    ("backup", &["storage", "*", "periodic", "continuous", "slips", "check", "rqlite"]),
     ("changes", &["*", "cdc"]),
     ("cluster", &["disco", "*"]),
     ("cli", &["shell", "bench", "*"]),
