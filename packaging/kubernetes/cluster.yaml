@@ -122,16 +122,20 @@ spec:
           ports:
             - {name: api, containerPort: 4001}
             - {name: raft, containerPort: 4002}
-          # With `sync`, a rolling update waits until the node has caught up.
           readinessProbe:
-            httpGet: {path: "/readyz?sync&timeout=4s", port: api, scheme: HTTP}
+            httpGet:
+              path: /readyz?sync&timeout=4s
+              port: api
+              scheme: HTTP
             periodSeconds: 5
             timeoutSeconds: 5
-          # A restart does not help a node that has no leader.
           livenessProbe:
-            httpGet: {path: "/readyz?noleader", port: api, scheme: HTTP}
-            timeoutSeconds: 5
             failureThreshold: 6
+            httpGet:
+              path: /readyz?noleader
+              port: api
+              scheme: HTTP
+            timeoutSeconds: 5
           # Time for the service to stop sending requests here.
           lifecycle:
             preStop:

@@ -8,8 +8,12 @@ import re
 import shutil
 import signal
 import sqlite3
+import threading
 from contextlib import closing
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from typing import Any
+from unittest import mock
 from urllib.error import HTTPError
 
 import yaml
@@ -120,6 +124,98 @@ class Pods:
 
 def new_key():
     return run("podman", "run", "--rm", "--network=none", IMAGE, "ferrolite", "key")
+
+
+class Values(Case):
+    """These need only Helm."""
+
+    def template(self, values: str, *flags: str, status: int = 0) -> str:
+        words = ["helm", "template", "ferrolite", CHART, "--set=clusterKey.existingSecret=key", "-f-", *flags]
+        return str(run(*words, input=values, status=status))
+
+    def objects(self, values: str) -> dict[str, Any]:
+        return {item["kind"]: item for item in yaml.safe_load_all(self.template(values)) if item}
+
+    def test_numbers_stay_as_typed(self) -> None:
+        objects = self.objects("""
+            image: {tag: 20261226}
+            auth: {joinAs: 1000001, users: [{username: 1000001, password: 12345678901, perms: [all]}, {username: "*"}]}
+            backup: {config: {keep: 14, sub: {bucket: 20261226}}}
+            persistence: {size: 10737418240}
+            extraArgs: [-raft-snap, 10000000]
+            env: [{name: BUILD, value: 20261226}]
+            podAnnotations: {build: 20261226}
+        """)
+        files = {name: json.loads(base64.b64decode(text)) for name, text in objects["Secret"]["data"].items()}
+        self.assertEqual(files["users.json"][0], {"username": "1000001", "password": "12345678901", "perms": ["all"]})
+        self.assertEqual(files["backup.json"], {"keep": 14, "sub": {"bucket": "20261226"}})
+        spec = objects["StatefulSet"]["spec"]
+        container = spec["template"]["spec"]["containers"][0]
+        self.assertEqual(container["image"], "ferrolite:20261226")
+        self.assertEqual(container["args"][-3:], ["-join-as=1000001", "-raft-snap", "10000000"])
+        self.assertEqual(container["env"][-1]["value"], "20261226")
+        self.assertEqual(spec["template"]["metadata"]["annotations"]["build"], "20261226")
+        self.assertEqual(spec["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"], "10737418240")
+
+    def test_slips_are_refused(self) -> None:
+        for values, text in {
+            "replica: 5": "replica",
+            "image: {tag: 1.10}": "tag",
+            "auth: {users: [{username: a, permissions: [all]}]}": "permissions",
+            "auth: {users: [{username: a, password: 123456789012345678901}]}": "put it in quotes",
+            "podAnnotations: {version: 1.10}": "put it in quotes",
+        }.items():
+            self.assertIn(text, self.template(values, status=1))
+
+    def test_probes_are_merged_over_the_defaults(self) -> None:
+        values = "{readinessProbe: {httpGet: {path: /readyz}}, livenessProbe: {tcpSocket: {port: api}}}"
+        container = self.objects(values)["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
+        self.assertEqual(container["readinessProbe"]["httpGet"], {"path": "/readyz", "port": "api", "scheme": "HTTP"})
+        self.assertEqual(set(container["livenessProbe"]), {"tcpSocket", "timeoutSeconds", "failureThreshold"})
+
+    def test_an_upgrade_that_could_lose_the_quorum_is_refused(self) -> None:
+        running = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "ferrolite"}}
+        groups = [{"name": g, "versions": [{"groupVersion": f"{g}/v1", "version": "v1"}]} for g in ["apps", "policy"]]
+        answers: dict[str, Any] = {
+            "/version": {"major": "1", "minor": "33", "gitVersion": "v1.33.0"},
+            "/api": {"versions": ["v1"]},
+            "/apis": {"groups": groups},
+        }
+        for version, kind in {"v1": "Service", "apps/v1": "StatefulSet", "policy/v1": "PodDisruptionBudget"}.items():
+            resource = {"name": kind.lower() + "s", "namespaced": True, "kind": kind}
+            path = f"/apis/{version}" if "/" in version else "/api/v1"
+            answers[path] = {"groupVersion": version, "resources": [resource]}
+
+        class Kubernetes(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                self.send_response(200)
+                self.send_header("Content-Type", "application/json")
+                self.end_headers()
+                self.wfile.write(json.dumps(answers.get(self.path.split("?")[0], {})).encode())
+
+            def log_message(self, *_: object) -> None:
+                """Keeps the requests out of the output."""
+
+        server = self.enterContext(HTTPServer(("127.0.0.1", 0), Kubernetes))
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        flags = ["--is-upgrade", "--dry-run=server", "--namespace=shop", f"--kubeconfig={os.devnull}"]
+        flags += [f"--kube-apiserver=http://127.0.0.1:{server.server_port}", "--disable-openapi-validation"]
+        self.enterContext(mock.patch.dict(os.environ, KUBECACHEDIR=str(self.dir)))
+        for replicas, ready, values, status in [
+            (3, 3, "{}", 0),
+            (3, 2, "{}", 1),
+            (3, 2, "allowDegradedUpgrade: true", 0),
+            (3, 2, "updateStrategy: {type: OnDelete}", 0),
+            (3, 1, "{}", 0),
+            (5, 4, "replicas: 5", 0),
+            (5, 3, "replicas: 5", 1),
+            (5, 3, "replicas: 3", 0),
+        ]:
+            state = {"spec": {"replicas": replicas}, "status": {"readyReplicas": ready}}
+            answers["/apis/apps/v1/namespaces/shop/statefulsets/ferrolite"] = running | state
+            said = self.template(values, *flags, status=status)
+            self.assertEqual("loses the quorum" in said, status == 1, said)
 
 
 class Chart(Case):

@@ -1,3 +1,5 @@
+# A whole number may stand for text. Quote it if it has a leading zero or a point: YAML reads 0123 as 83, and 2.0 as 2.
+
 image:
   # Build the image and push it to your registry: see docs/install.md.
   repository: ferrolite
@@ -53,7 +55,21 @@ service:
   type: ClusterIP
   port: 4001
   annotations: {}
+  # PreferDualStack: IPv4 and IPv6. Empty: the cluster's primary family.
+  ipFamilyPolicy: ""
 clusterDomain: cluster.local
+
+# Merged over the chart's probes, for example {periodSeconds: 10} or {httpGet: {path: /readyz}}.
+# `exec`, `tcpSocket` or `grpc` replaces `httpGet`.
+readinessProbe: {}
+livenessProbe: {}
+# Empty: there is none. Otherwise it is merged over the chart's liveness probe.
+startupProbe: {}
+
+# Of the StatefulSets. With {type: OnDelete}, a pod is updated only when you delete it.
+updateStrategy: {}
+# `helm upgrade` is refused while stopping one more voter would lose the quorum. This allows it.
+allowDegradedUpgrade: false
 
 # More flags of `ferrolite serve`: for all nodes, and for voting nodes only.
 extraArgs: []

@@ -8,6 +8,67 @@ app.kubernetes.io/name: ferrolite
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* A value as text. Helm reads the numbers of a values file as floats, and prints large ones with an exponent. */}}
+{{- define "ferrolite.text" -}}
+{{- if not (kindIs "float64" .) -}}
+  {{- if not (kindIs "invalid" .) }}{{ . }}{{ end -}}
+{{- else if and (eq . (floor .)) (lt (maxf . (mulf . -1)) 9e15) -}}
+  {{- printf "%.0f" . -}}
+{{- else -}}
+  {{- fail "a value that must be text is a number whose digits YAML does not keep, such as 1.10: put it in quotes" -}}
+{{- end -}}
+{{- end }}
+
+{{/* Turns numbers into text, in place. The arguments: a map, then the keys; without keys, all. */}}
+{{- define "ferrolite.textIn" -}}
+{{- $map := first . | default dict -}}
+{{- range $key := rest . | default (keys $map) -}}
+  {{- $value := get $map $key -}}
+  {{- if has (kindOf $value) (list "float64" "int64") }}{{ $_ := set $map $key (include "ferrolite.text" $value) }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Does that wherever Kubernetes or the node needs text. Each template calls it first. */}}
+{{- define "ferrolite.normalize" -}}
+{{- with .Values -}}
+  {{- range list .image .clusterKey .auth .tls .backup .restore .persistence (get (.backup.config | default dict) "sub") (get (.restore.config | default dict) "sub") -}}
+    {{- include "ferrolite.textIn" (list .) -}}
+  {{- end -}}
+  {{- range $map := list .podAnnotations .nodeSelector .service.annotations -}}
+    {{- range $key, $value := $map }}{{ $_ := set $map $key (include "ferrolite.text" $value) }}{{ end -}}
+  {{- end -}}
+  {{- include "ferrolite.textIn" (list . "serviceAccountName" "clusterDomain") -}}
+  {{- range list .auth.users .env .tolerations .imagePullSecrets .extraVolumes .extraVolumeMounts -}}
+    {{- range . }}{{ include "ferrolite.textIn" (list . "username" "password" "name" "key" "value" "subPath") }}{{ end -}}
+  {{- end -}}
+  {{- range .env -}}
+    {{- if kindIs "bool" .value }}{{ $_ := set . "value" (toString .value) }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* A probe: the first argument, with the settings of the second over it. */}}
+{{- define "ferrolite.probe" -}}
+{{- $own := last . | default dict -}}
+{{- $probe := mergeOverwrite (deepCopy (first .)) $own -}}
+{{- if or $own.exec $own.tcpSocket $own.grpc }}{{ $_ := unset $probe "httpGet" }}{{ end -}}
+{{- toYaml $probe -}}
+{{- end }}
+
+{{/* With parallel pod management, a rolling update does not wait for pods with a lower number. */}}
+{{- define "ferrolite.guardQuorum" -}}
+{{- if and .Release.IsUpgrade (not .Values.allowDegradedUpgrade) (ne (.Values.updateStrategy | default dict).type "OnDelete") -}}
+  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ferrolite.name" .) -}}
+    {{- $voters := min .spec.replicas $.Values.replicas -}}
+    {{- $ready := int .status.readyReplicas -}}
+    {{- /* With fewer, the quorum is lost already, and the upgrade may be the repair. */ -}}
+    {{- if and (lt $ready $voters) (eq $ready (add1 (div $voters 2))) -}}
+      {{- fail (printf "only %d of %d voters are ready, and a rolling update may stop one more, which loses the quorum. Repair the others first, or set updateStrategy.type=OnDelete and delete one pod at a time, or set allowDegradedUpgrade=true" $ready $voters) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/* The files of the chart's own Secret, as a JSON object. */}}
 {{- define "ferrolite.files" -}}
 {{- $files := dict -}}
@@ -18,7 +79,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
   {{- $users := list -}}
   {{- $public := list "ready" -}}
   {{- range . -}}
-    {{- if eq .username "*" }}{{ $public = concat $public .perms | uniq }}{{ else }}{{ $users = append $users . }}{{ end -}}
+    {{- if eq .username "*" }}{{ $public = concat $public (default list .perms) | uniq }}{{ else }}{{ $users = append $users . }}{{ end -}}
   {{- end -}}
   {{- $_ := set $files "users.json" (append $users (dict "username" "*" "perms" $public) | toJson) -}}
 {{- end -}}

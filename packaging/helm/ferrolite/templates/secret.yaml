@@ -1,3 +1,4 @@
+{{- include "ferrolite.normalize" . }}
 {{- with include "ferrolite.files" . | fromJson }}
 apiVersion: v1
 kind: Secret

@@ -1,3 +1,4 @@
+{{- include "ferrolite.normalize" . }}
 {{- range $role := include "ferrolite.roles" . | splitList " " }}
 {{- $name := print (include "ferrolite.name" $) (ternary "" "-read" (eq $role "voter")) }}
 ---
@@ -13,11 +14,14 @@ metadata:
   {{- end }}
 spec:
   type: {{ $.Values.service.type }}
+  {{- with $.Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector:
     {{- include "ferrolite.labels" $ | nindent 4 }}
     app.kubernetes.io/component: {{ $role }}
   ports:
-    - {name: api, port: {{ $.Values.service.port }}, targetPort: api}
+    - {name: api, port: {{ int $.Values.service.port }}, targetPort: api}
 ---
 apiVersion: v1
 kind: Service

@@ -1,8 +1,13 @@
+{{- include "ferrolite.normalize" . }}
 {{- $secrets := include "ferrolite.secrets" . | fromJson }}
 {{- $cluster := include "ferrolite.name" . }}
 {{- $domain := print "$(POD_NAMESPACE).svc." .Values.clusterDomain }}
 {{- $scheme := ternary "HTTPS" "HTTP" (hasKey $secrets "tls.crt") }}
 {{- if lt (int .Values.replicas) 1 }}{{ fail "replicas must be a number, at least 1" }}{{ end }}
+{{- include "ferrolite.guardQuorum" . }}
+{{- /* With `sync`, a rolling update waits until the node has caught up. A restart does not help a node that has no leader. */}}
+{{- $ready := dict "httpGet" (dict "path" "/readyz?sync&timeout=4s" "port" "api" "scheme" $scheme) "periodSeconds" 5 "timeoutSeconds" 5 }}
+{{- $alive := dict "httpGet" (dict "path" "/readyz?noleader" "port" "api" "scheme" $scheme) "timeoutSeconds" 5 "failureThreshold" 6 }}
 {{- range $role := include "ferrolite.roles" . | splitList " " }}
 {{- $votes := eq $role "voter" }}
 {{- $name := print $cluster (ternary "" "-read" $votes) }}
@@ -19,6 +24,10 @@ spec:
   # No pod is ready before a quorum runs.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  {{- with $.Values.updateStrategy }}
+  updateStrategy:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "ferrolite.labels" $ | nindent 6 }}
@@ -91,7 +100,7 @@ spec:
             - -http-key=/etc/ferrolite/tls.key
             {{- end }}
             {{- range concat $.Values.extraArgs (ternary $.Values.extraVoterArgs list $votes) }}
-            - {{ quote . }}
+            - {{ include "ferrolite.text" . | quote }}
             {{- end }}
           env:
             - name: POD_NAME
@@ -105,16 +114,14 @@ spec:
           ports:
             - {name: api, containerPort: 4001}
             - {name: raft, containerPort: 4002}
-          # With `sync`, a rolling update waits until the node has caught up.
           readinessProbe:
-            httpGet: {path: "/readyz?sync&timeout=4s", port: api, scheme: {{ $scheme }}}
-            periodSeconds: 5
-            timeoutSeconds: 5
-          # A restart does not help a node that has no leader.
+            {{- include "ferrolite.probe" (list $ready $.Values.readinessProbe) | nindent 12 }}
           livenessProbe:
-            httpGet: {path: "/readyz?noleader", port: api, scheme: {{ $scheme }}}
-            timeoutSeconds: 5
-            failureThreshold: 6
+            {{- include "ferrolite.probe" (list $alive $.Values.livenessProbe) | nindent 12 }}
+          {{- with $.Values.startupProbe }}
+          startupProbe:
+            {{- include "ferrolite.probe" (list $alive .) | nindent 12 }}
+          {{- end }}
           # Time for the service to stop sending requests here.
           lifecycle:
             preStop:
