@@ -378,6 +378,45 @@ fn half_made_handshakes_and_garbage_cost_the_cluster_nothing() {
     assert!(rss_bytes[2] < rss_bytes[0] + (32 << 20), "{rss_bytes:?}");
 }
 
+/// The steps of `docs/security.md`.
+#[test]
+fn a_shared_certificate_is_rotated_through_a_bundle_without_a_failed_request() {
+    needs!("openssl");
+    let pki = Pki::new();
+    for name in ["old", "new"] {
+        pki.openssl(&format!(
+            "req -x509 {EC} -nodes -days 365 -subj /CN=my-nodes -addext subjectAltName=DNS:my-nodes \
+             -keyout {name}.key -out {name}.pem"
+        ));
+    }
+    // The key is that of the first certificate.
+    let install = |at: usize, bundle: &[&str]| {
+        let pair = pki.pair(&format!("n{at}"));
+        let pem = bundle.iter().flat_map(|name| pki.read(&format!("{name}.pem")));
+        std::fs::write(&pair.certificate, pem.collect::<Vec<u8>>()).expect("writable");
+        std::fs::write(&pair.key, pki.read(&format!("{}.key", bundle[0]))).expect("writable");
+        pair
+    };
+    let add = |group: &mut Group, pair: Pair| {
+        let [certificate, key] = showing(&pair);
+        let authority = format!("-node-ca-cert={}", pair.certificate);
+        let name = "-node-verify-server-name=my-nodes";
+        group.add(&[&certificate, &key, &authority, "-node-verify-client", name]);
+    };
+    let mut group = Group::plan("shared-rotation");
+    (0..3).for_each(|at| add(&mut group, install(at, &["old"])));
+    group.wait_voters(3);
+    execute_until_done(group.node(0), "CREATE TABLE t (x)");
+    let written = under_load(&group, || {
+        for bundle in [&["old", "new"][..], &["new", "old"], &["new"]] {
+            change_all(&group, "node certificates", |at| drop(install(at, bundle)));
+        }
+    });
+    assert_eq!(group.node(0).number("SELECT count(*) FROM t") as u64, written);
+    add(&mut group, install(3, &["new"]));
+    group.wait_voters(4);
+}
+
 #[test]
 fn files_are_checked_before_a_port_is_opened() {
     let dir = TempDir::new("bad-key-files");
