@@ -40,9 +40,12 @@ class Command:
     name: str
     summary: str
     usage: str
+    flags_of: "Command | None" = None
 
     def flags(self) -> list[str]:
         """The flags in the first column of the usage text."""
+        if self.flags_of:
+            return self.flags_of.flags()
         heads = re.findall(r"^  (-.*?)(?:  |$)", self.usage, re.MULTILINE)
         return re.findall(r"(?:^|, )(--?\w[\w-]*)", "\n".join(heads), re.MULTILINE)
 
@@ -54,7 +57,9 @@ def read_commands(program: list[str]) -> list[Command]:
     listed = re.findall(r"^  ([a-z-]+) +([^:;\n]+)", ask("help"), re.MULTILINE)
     if not listed:
         sys.exit("`ferrolite help` lists no commands")
-    return [Command(name, text, PLAIN.get(name) or ask(name, "-h")) for name, text in listed]
+    commands = {name: Command(name, text, PLAIN.get(name) or ask(name, "-h")) for name, text in listed}
+    commands["check"].flags_of = commands["serve"]
+    return list(commands.values())
 
 
 def roff(text: str) -> str:

@@ -1,10 +1,13 @@
 #!/bin/bash
 # Starts a node, with default flags from the environment variables of rqlite's image.
-# Arguments that begin with neither `run` nor a flag are a command to run instead.
+# `check` tests that configuration instead. Other arguments that begin with neither `run` nor a flag
+# are a command to run.
 set -euo pipefail
 
+command=serve
 case ${1-} in
     run) shift ;;
+    check) command=check && shift ;;
     -* | "") ;;
     *) exec "$@" ;;
 esac
@@ -33,8 +36,9 @@ default() {
 }
 
 host=$(hostname -f 2>/dev/null || hostname)
-http=$(given_value http-addr || echo "${HTTP_ADDR:-0.0.0.0:4001}")
-raft=$(given_value raft-addr || echo "${RAFT_ADDR:-0.0.0.0:4002}")
+# An address without a host covers IPv4 and, where there is one, IPv6.
+http=$(given_value http-addr || echo "${HTTP_ADDR:-:4001}")
+raft=$(given_value raft-addr || echo "${RAFT_ADDR:-:4002}")
 default node-id "${NODE_ID:-$(hostname)}"
 default http-addr "$http"
 default raft-addr "$raft"
@@ -59,5 +63,10 @@ done
 extensions+=${CUSTOM_SQLITE_EXTENSIONS_PATH-}
 [ -z "$extensions" ] || default extensions-path "${extensions%,}"
 
-[ -z "${START_DELAY-}" ] || sleep "$START_DELAY"
-exec ferrolite serve "${defaults[@]}" "${given[@]}" "${DATA_DIR:-/rqlite/file/data}"
+if [ -n "${START_DELAY-}" ] && [ "$command" = serve ]; then
+    # Process 1 ignores signals that it does not handle.
+    trap 'exit 0' TERM INT
+    sleep "$START_DELAY" &
+    wait $!
+fi
+exec ferrolite "$command" "${defaults[@]}" "${given[@]}" "${DATA_DIR:-/rqlite/file/data}"

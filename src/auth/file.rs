@@ -11,11 +11,14 @@
 use super::password::Password;
 use super::{CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, NAMES, Permission, Permissions};
 use crate::text::file::read_text;
+use crate::text::slips::{is_comment, is_padded, is_variable, repeated_keys};
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 use std::fmt;
 use std::io;
 use std::path::Path;
+
+const NOT_EXPANDED: &str = "variables of the environment are not expanded in this file";
 
 /// The content of the file.
 pub struct CredentialFile {
@@ -95,8 +98,10 @@ impl CredentialFile {
         let Value::Array(items) = serde_json::from_slice(bytes).map_err(FileError::NotJson)? else {
             return Err(FileError::NotAnArray);
         };
-        let mut file =
-            CredentialFile { entries: Vec::with_capacity(items.len()), warnings: Vec::new() };
+        let mut file = CredentialFile {
+            entries: Vec::with_capacity(items.len()),
+            warnings: repeated_keys(bytes),
+        };
         let mut seen = HashSet::new();
         for (before, item) in items.into_iter().enumerate() {
             let entry = EntryReader { number: before + 1, username: None }
@@ -130,6 +135,34 @@ impl CredentialFile {
     }
 }
 
+fn slip_in_name(name: &str) -> Option<&'static str> {
+    Some(match name {
+        _ if is_padded(name) => "the name begins or ends with white space",
+        _ if name.contains(':') => "nobody can log in with a name that has a colon",
+        _ if is_variable(name) => NOT_EXPANDED,
+        _ if name != EVERYBODY && name.contains('*') => r#"only the name "*" is a wildcard"#,
+        _ => return None,
+    })
+}
+
+fn slip_in_password(name: &str, password: Option<&str>) -> Option<&'static str> {
+    Some(match (name, password) {
+        (EVERYBODY, None | Some("")) => return None,
+        (EVERYBODY, Some(_)) => "the password is ignored: everybody has these permissions",
+        (_, None) => "no password, so that nobody can be this user",
+        (_, Some("")) => "the password is empty",
+        (_, Some(text)) if is_padded(text) => "the password begins or ends with white space",
+        (_, Some(text)) if is_variable(text) => NOT_EXPANDED,
+        // What a shell leaves of a hash between double quotes.
+        (_, Some(text))
+            if text.contains("=19") && text.contains(",t=") && !text.starts_with('$') =>
+        {
+            "the password looks like a damaged hash, and is taken as plain text"
+        }
+        _ => return None,
+    })
+}
+
 /// Reads one entry. Its number and the user's name are for error texts.
 struct EntryReader {
     number: usize,
@@ -144,23 +177,26 @@ impl EntryReader {
         let username = self.text(&mut members, "username")?.filter(|username| !username.is_empty());
         let username = username.ok_or_else(|| self.error(r#""username" is missing or empty"#))?;
         self.username = Some(username.clone());
-        let password = self.text(&mut members, "password")?.map(Password::parse).transpose();
-        let password = password.map_err(|problem| self.error(problem))?;
-        if password.is_none() && username != EVERYBODY {
-            warnings
-                .push(format!("{}: no password, so that nobody can be this user", self.place()));
+        let password = self.text(&mut members, "password")?;
+        let names = self.names(&mut members, "perms")?;
+        let mut warn = |slip: &str| warnings.push(format!("{}: {slip}", self.place()));
+        for key in members.keys().filter(|key| !is_comment(key)) {
+            warn(&format!("{key:?} is ignored; the keys are username, password and perms"));
         }
+        let slips = [slip_in_name(&username), slip_in_password(&username, password.as_deref())];
+        slips.into_iter().flatten().for_each(&mut warn);
+        if names.is_empty() && password.is_some() {
+            warn(r#"no "perms", so that this user may do no more than everybody"#);
+        }
+        let password = password.map(Password::parse).transpose();
+        let password = password.map_err(|problem| self.error(problem))?;
         let mut permissions = Permissions::default();
-        for name in self.names(&mut members, "perms")? {
+        for name in names {
             match Permission::from_name(&name) {
                 Some(permission) => permissions.add(permission),
                 None => {
                     let known = NAMES.map(|(name, _)| name).join(", ");
-                    let text = format!(
-                        "{}: there is no permission {name:?}; there are {known}",
-                        self.place()
-                    );
-                    warnings.push(text);
+                    warn(&format!("there is no permission {name:?}; there are {known}"));
                 }
             }
         }
@@ -300,6 +336,31 @@ mod tests {
             "entry 4 (user \"a\"): an earlier entry has the same name and does not count"
         );
         assert!(CredentialFile::parse(b"[]").expect("valid").warnings.is_empty());
+    }
+
+    #[test]
+    fn likely_slips_are_warnings_that_show_no_password() {
+        let entry = |name, password| format!(r#""username":"{name}","password":"{password}""#);
+        for (members, expected) in [
+            (entry("a", "s3cret") + r#","permissions":["all"]"#, r#""permissions" is ignored"#),
+            (entry("a", "s3cret") + r#","perms":["all"]"#, r#""perms" twice"#),
+            (entry("a ", "s3cret"), "the name begins or ends with white space"),
+            (entry("\u{a0}a", "s3cret"), "the name begins or ends with white space"),
+            (entry("a:b", "s3cret"), "colon"),
+            (entry("app*", "s3cret"), "wildcard"),
+            (entry("a", "s3cret\\n"), "the password begins or ends with white space"),
+            (entry("a", ""), "the password is empty"),
+            (entry("a", "${PASSWORD}"), "not expanded"),
+            (entry("a", "=19=9216,t=4,p=1s3cret"), "damaged hash"),
+            (entry("*", "s3cret"), "the password is ignored"),
+        ] {
+            let text = format!(r#"[{{{members},"perms":["query"]}}]"#);
+            let found = CredentialFile::parse(text.as_bytes()).expect("valid").warnings;
+            let fits = |one: &String| one.contains(expected) && !one.contains("s3cret");
+            assert!(matches!(&found[..], [one] if fits(one)), "{text}: {found:?}");
+        }
+        let file = CredentialFile::parse(format!("[{{{}}}]", entry("a", "1")).as_bytes());
+        assert!(file.expect("valid").warnings[0].contains(r#"no "perms""#));
     }
 
     #[test]

@@ -23,7 +23,6 @@ pub(crate) struct Findings {
 }
 
 /// Reads both files, and lists their destinations.
-#[allow(dead_code, reason = "for `ferrolite check`")]
 pub(crate) fn check(config: &Config) -> Findings {
     let mut findings = Findings { errors: Vec::new(), warnings: warnings(config) };
     if let Some(file) = config.services.auto_backup.clone() {

@@ -29,7 +29,9 @@ The log of rqlite (raft.db) is not read. The command says what may be missing.
 /// Runs the command with what follows `import` on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
     command_line::run("import", USAGE, parse(arguments), |wish| {
-        import(&wish).map(|()| 0).map_err(|text| text + "\nNothing was taken over.")
+        import(&wish).map_err(|text| text + "\nNothing was taken over.")?;
+        super::restore::advise_on_owner(&wish.target);
+        Ok(0)
     })
 }
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod backups;
 pub mod bench;
+mod check;
 pub(crate) mod hash_password;
 pub(crate) mod import;
 mod key;
@@ -25,6 +26,7 @@ Usage: ferrolite <command> [arguments]
 
 Commands:
   serve          run a node: ferrolite serve [flags] <data directory>
+  check          test a configuration: it takes the flags of serve, and changes nothing
   shell          type SQL, or run it: ferrolite shell 'SELECT 1'; -h explains it
   restore        restore a backup, with point-in-time recovery; -h explains it
   backups        list what can be restored
@@ -56,6 +58,7 @@ pub fn run() -> i32 {
     let [_, command, arguments @ ..] = &words[..] else { return misused(SHORT_HELP.trim_end()) };
     match command.as_str() {
         "serve" => serve::run(name, "ferrolite serve", &words, arguments),
+        "check" => check::run(arguments),
         "shell" => shell::run(arguments, name),
         "restore" => restore::run(arguments),
         "backups" => backups::run(arguments),
@@ -73,6 +76,7 @@ pub fn run() -> i32 {
             print(&(build_info::version_line("ferrolite", sqlite_version()) + "\n"))
         }
         "help" | "-h" | "-help" | "--help" => match arguments {
+            [topic] if topic == "check" => print(check::USAGE),
             [topic] if topic == "import" => print(import::USAGE),
             [topic] if topic == "bench" => print(bench::USAGE),
             [topic] if topic == "hash-password" => print(hash_password::USAGE),

@@ -3,7 +3,8 @@
 use crate::backup::continuous::catalog::Moment;
 use crate::backup::continuous::{Wanted, Wish, parse_cluster, restore};
 use crate::config::ExtensionsConfig;
-use crate::config::command_line::{self, Arguments};
+use crate::config::command_line::{self, Arguments, say};
+use crate::sys::access;
 use crate::text::time;
 use raft::Index;
 use std::path::Path;
@@ -41,8 +42,21 @@ const FLAGS: &[&str] =
 pub fn run(arguments: &[String]) -> i32 {
     let wish = parse(arguments, FLAGS, "restore needs a source and a new directory");
     command_line::run("restore", USAGE, wish, |(wish, [target])| {
-        restore(&wish, Path::new(&target)).map(|()| 0)
+        restore(&wish, Path::new(&target))?;
+        advise_on_owner(Path::new(&target));
+        Ok(0)
     })
+}
+
+/// A node under another user cannot open what root has made.
+pub(super) fn advise_on_owner(dir: &Path) {
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    if let Some(user) = access::intended_user(&dir) {
+        say(format_args!(
+            "The files belong to root. For a node that runs as {user}: chown -R {user}: {}",
+            dir.display()
+        ));
+    }
 }
 
 /// Reads the flags that are `known`, the source, and `N` more words. `needs` is the error for

@@ -2,12 +2,14 @@
 
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::config::{
-    AddedConfig, Config, ConfigError, Launch, ParseError, build_info, help, parse,
+    AddedConfig, Config, ConfigError, Launch, ParseError, RawFlags, build_info, help, parse, slips,
+    validate,
 };
 use crate::db::version::sqlite_version;
 use crate::server;
 use crate::sys::machine::prepare_process;
 use crate::telemetry::logging::{self, complain};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs a node: reads its flags, writes what starts to stdout and to the log, and calls the server.
 pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String]) -> i32 {
@@ -33,7 +35,7 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
         Err(ConfigError::MissingDataDir) => log::LevelFilter::Warn,
         Err(error) => {
             complain(error);
-            return FAILED;
+            return status_of_refusal(&raw);
         }
     };
     if let Err(error) = logging::start(log_level) {
@@ -44,17 +46,39 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
         Ok(config) => config,
         Err(error) => {
             log::error!(target: logging::PROCESS, "{error}");
-            return FAILED;
+            return MISUSED;
         }
     };
     logging::greet(banner());
     let launch = Launch::new(program, words, sqlite_version());
-    announce(&config, &launch);
-    server::run_with(&config, &AddedConfig::from_flags(&raw), &launch)
+    announce(&launch);
+    warn_of_flags(&raw, &config);
+    if let Some(misuse) = server::misuse(&config) {
+        log::error!(target: logging::PROCESS, "{misuse}");
+        return MISUSED;
+    }
+    let serve = || server::run_with(&config, &AddedConfig::from_flags(&raw), &launch);
+    // A panic ends the process as on any other thread that the node needs.
+    catch_unwind(AssertUnwindSafe(serve)).unwrap_or_else(|_| std::process::abort())
+}
+
+/// The exit status for flags that `Config::from_flags` has refused. A supervisor does not try a
+/// wrong command line again, but a missing file may appear.
+pub(super) fn status_of_refusal(raw: &RawFlags) -> i32 {
+    if validate::check_words(raw).is_err() { MISUSED } else { FAILED }
+}
+
+pub(super) fn warn_of_flags(raw: &RawFlags, config: &Config) {
+    for (flag, why) in &config.without_effect {
+        log::warn!(target: logging::PROCESS, "-{flag} has no effect in this version: {why}");
+    }
+    for slip in slips::find(raw) {
+        log::warn!(target: logging::PROCESS, "{slip}");
+    }
 }
 
 /// Writes the first lines of the log.
-fn announce(config: &Config, launch: &Launch) {
+fn announce(launch: &Launch) {
     let (program, version) = (&launch.program, build_info::VERSION);
     log::info!(
         target: logging::PROCESS,
@@ -68,9 +92,6 @@ fn announce(config: &Config, launch: &Launch) {
         build_info::TOOLCHAIN, build_info::arch(), build_info::os()
     );
     log::info!(target: logging::PROCESS, "launch command: {}", launch.command_line);
-    for (flag, why) in &config.without_effect {
-        log::warn!(target: logging::PROCESS, "-{flag} has no effect in this version: {why}");
-    }
 }
 
 fn banner() -> String {

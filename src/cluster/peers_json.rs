@@ -62,17 +62,23 @@ pub fn find(data_dir: &Path) -> Result<Option<Peers>, PeersError> {
     let dir = data_dir.join(RECOVERY_DIR);
     fs::create_dir_all(&dir).map_err(|error| PeersError::Io(dir.clone(), error))?;
     let path = dir.join(PEERS_FILE);
+    let unreadable = |error| PeersError::Read(format!("{}: {error}", path.display()));
     let text = match fs::metadata(&path) {
         Ok(meta) if meta.len() > FILE_BYTES_MAX => {
             return Err(PeersError::Read("the file is too large".into()));
         }
-        Ok(_) => read_text(&path).map_err(|error| PeersError::Read(error.to_string()))?,
+        Ok(_) => read_text(&path).map_err(unreadable)?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(PeersError::Read(error.to_string())),
+        Err(error) => return Err(unreadable(error)),
     };
     let members = parse(&text).map_err(PeersError::Read)?;
     check(&members).map_err(PeersError::Recover)?;
     Ok(Some(Peers { path, members }))
+}
+
+/// Whether the directory has the file. Unlike [`find`], it creates nothing.
+pub(crate) fn is_there(data_dir: &Path) -> bool {
+    data_dir.join(RECOVERY_DIR).join(PEERS_FILE).exists()
 }
 
 impl Peers {

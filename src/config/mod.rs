@@ -2,7 +2,8 @@
 //! [`Config::from_flags`] checks these and converts them.
 //!
 //! Reading order: `flags` (the table of flags), `parse` (Go's grammar of flags), `resolve` (the
-//! meaning of empty and zero values), `validate` (all checks), this file (the typed result), `help`
+//! meaning of empty and zero values), `validate` (all checks), `slips` (warnings),
+//! this file (the typed result), `help`
 //! (the help text), `build_info` and `launch` (facts about the binary and the process), `address`
 //! (splits `host:port`), `command_line` (the reader of flags that all commands share).
 //!
@@ -22,6 +23,7 @@ pub mod help;
 pub mod launch;
 pub mod parse;
 mod resolve;
+pub(crate) mod slips;
 pub mod validate;
 
 pub use launch::Launch;

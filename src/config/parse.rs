@@ -72,7 +72,8 @@ impl std::error::Error for ParseError {}
 #[derive(Debug, Clone)]
 pub struct RawFlags {
     values: Vec<FlagValue>,
-    given: Vec<bool>,
+    /// How often each flag was given.
+    given: Vec<usize>,
     /// The words after the flags. Only one is allowed, the data directory.
     pub positionals: Vec<String>,
 }
@@ -112,7 +113,7 @@ pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
             reason,
         })?;
         raw.values[place] = read;
-        raw.given[place] = true;
+        raw.given[place] += 1;
     }
     raw.positionals = arguments.positionals;
     Ok(raw)
@@ -121,7 +122,7 @@ pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
 impl Default for RawFlags {
     fn default() -> RawFlags {
         let values = FLAGS.iter().map(|flag| FlagValue::from(flag.kind)).collect();
-        RawFlags { values, given: vec![false; FLAGS.len()], positionals: Vec::new() }
+        RawFlags { values, given: vec![0; FLAGS.len()], positionals: Vec::new() }
     }
 }
 
@@ -134,7 +135,13 @@ impl RawFlags {
 
     /// True if the command line has the flag, with any value.
     pub fn is_given(&self, name: &str) -> bool {
-        self.given[flags::find(name).expect("code asks only for flags of the table")]
+        self.given[flags::find(name).expect("code asks only for flags of the table")] > 0
+    }
+
+    /// The names of the lists that were given more than once.
+    pub(super) fn repeated_lists(&self) -> impl Iterator<Item = &'static str> {
+        let lists = FLAGS.iter().zip(&self.given).filter(|(flag, _)| flag.kind == FlagKind::List);
+        lists.filter(|(_, count)| **count > 1).map(|(flag, _)| flag.name)
     }
 
     /// True if the value is not the default.

@@ -14,11 +14,11 @@ use crate::text::{duration, size};
 /// Why the process cannot start with these flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigError {
-    /// The data directory is missing. Printed as a log line; exit status 1.
+    /// The data directory is missing. Printed as a log line.
     MissingDataDir,
-    /// More words follow the data directory. Printed without `fatal: `; exit status 1.
+    /// More words follow the data directory. Printed without `fatal: `.
     ExtraArguments { dir: String, extra: Vec<String> },
-    /// A check failed. Printed after `fatal: `; exit status 1.
+    /// A check failed. Printed after `fatal: `.
     Invalid(String),
 }
 
@@ -54,6 +54,15 @@ fn refuse_if(wrong: bool, text: impl Into<String>) -> Check {
 /// # Errors
 /// The first check that fails.
 pub fn check(raw: &RawFlags) -> Check {
+    positionals(raw)?;
+    for path in raw.list("extensions-path") {
+        refuse_if(!Path::new(path).exists(), format!("extension path does not exist: {path}"))?;
+    }
+    check_words(raw)
+}
+
+/// The checks that do not depend on the machine.
+pub(crate) fn check_words(raw: &RawFlags) -> Check {
     positionals(raw)?;
     extensions(raw)?;
     tls_pairs(raw)?;
@@ -91,9 +100,6 @@ fn positionals(raw: &RawFlags) -> Check {
 }
 
 fn extensions(raw: &RawFlags) -> Check {
-    for path in raw.list("extensions-path") {
-        refuse_if(!Path::new(path).exists(), format!("extension path does not exist: {path}"))?;
-    }
     refuse_if(
         !raw.list("extensions-trust").is_empty() && raw.list("extensions-path").is_empty(),
         "-extensions-trust requires -extensions-path",

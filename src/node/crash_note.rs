@@ -103,8 +103,13 @@ impl CrashNote {
     fn open_in(data_dir: &Path, applied: Index, last: Index, boot: u64) -> io::Result<CrashNote> {
         let path = data_dir.join(FILE);
         let ended = path.exists();
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path)
+            .map_err(crate::sys::access::naming(&path))?;
         // A process that stops in order has applied everything committed. But an old version may
         // not have written this file.
         let unknown = if last > applied { last } else { Index(0) };

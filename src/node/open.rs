@@ -27,6 +27,7 @@ use super::wal_thread::{WAL_INBOX_MAX, WalThread};
 use crate::config::{RaftTiming, SnapshotConfig};
 use crate::db::{ReaderOptions, Readers, Writer};
 use crate::net::{NetHandle, NetIdentity};
+use crate::sys::access::naming;
 use crate::sys::random;
 use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
@@ -104,12 +105,12 @@ impl Node {
     /// # Errors
     /// Another process holds it (at once, without waiting), or it cannot be made.
     pub fn lock(data_dir: &Path) -> io::Result<Lock> {
-        create_durably(data_dir)?;
+        create_durably(data_dir).map_err(naming(data_dir))?;
         let disk = Arc::new(FsDisk::open(&data_dir.join(WAL_DIR))?);
         // Do this only with the lock: another process may use these files.
         crate::db::backup::discard(data_dir)?;
         crate::db::load::discard(data_dir)?;
-        super::diverged::discard_interrupted(data_dir)?;
+        super::diverged::discard_interrupted(data_dir).map_err(naming(data_dir))?;
         Ok(Lock { disk })
     }
 
@@ -121,7 +122,8 @@ impl Node {
         if data_dir.join(DATABASE_FILE).exists() {
             return Ok(true);
         }
-        for file in std::fs::read_dir(data_dir.join(WAL_DIR))? {
+        let log = data_dir.join(WAL_DIR);
+        for file in std::fs::read_dir(&log).map_err(naming(&log))? {
             if file?.path().extension().is_some_and(|extension| extension == "wal") {
                 return Ok(true);
             }

@@ -2,13 +2,17 @@
 //!
 //! The parts stop in the opposite order of their start.
 
+pub(crate) mod check;
+mod directory;
 pub mod opening;
 mod optional;
+mod slips;
 
-use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser};
+pub(crate) use slips::misuse;
+
+use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser, Permission, Verdict};
 use crate::backup::continuous::{self, Archive, Archiving, History};
 use crate::backup::periodic::{Backups, Plan};
-use crate::backup::rqlite::first_start;
 use crate::changes::Following;
 use crate::changes::cdc::{Cdc, Sending};
 use crate::client::TlsSettings;
@@ -34,7 +38,6 @@ use crate::node::slow_log::SlowLog;
 use crate::node::space::{self, Disk};
 use crate::node::verify::Verifier;
 use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
-use crate::node::{foreign, upgrade};
 use crate::otlp::{Otlp, OtlpSettings};
 use crate::server::opening::{Opening, READ_TIMEOUT_NONE};
 use crate::server::optional::Optional;
@@ -51,7 +54,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::fmt::Display;
 use std::io;
-use std::net::{TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -76,8 +79,10 @@ const _: () = assert!(LARGE_RESULTS_MAX * DEFAULT_RESULT_BYTES_MAX <= 48 * 1024 
 const _: () = assert!(limits::ENTRY_RESULT_BYTES_MAX <= DEFAULT_RESULT_BYTES_MAX);
 const _: () = assert!(limits::VALUE_BYTES_MAX as usize <= DEFAULT_RESULT_BYTES_MAX);
 
-/// Runs a node until a signal stops it. Returns the exit status: 0 after a graceful stop, 1 when it
-/// could not start. Flags that [`Config`] does not hold have their defaults.
+/// Runs a node until a signal stops it. Returns the exit status: 0 after a signal, also one during
+/// the start; 1 when it could not start.
+///
+/// Flags that [`Config`] does not hold have their defaults.
 pub fn run(config: Config, launch: Launch) -> i32 {
     run_with(&config, &AddedConfig::default(), &launch)
 }
@@ -109,8 +114,12 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
         systemd::starting();
         let waiting = Cancel::default();
         events.cancel_also(waiting.clone());
-        let placed = place::find(config, &waiting)?.ok_or("clustering failure: boot canceled")?;
+        let Some(placed) = place::find(config, &waiting)? else { return Ok(()) };
         let server = match start(&placed, added, launch, &events, &reloader) {
+            Err(error) if events.has_signal() => {
+                log::info!(target: "rqlited", "a signal has ended the start: {error}");
+                return Ok(());
+            }
             Err(error) if space::is_used_up() => {
                 log::error!(target: "rqlited", "{error}");
                 let waiting = Cancel::default();
@@ -190,6 +199,10 @@ impl Events {
         }
     }
 
+    fn has_signal(&self) -> bool {
+        self.waiting.lock().1
+    }
+
     fn wait(&self, watch: &mut place::Watch) -> Event {
         while watch.is_needed() {
             match self.rx.recv_timeout(place::LOOK_INTERVAL) {
@@ -229,13 +242,11 @@ fn start(
     events: &Events,
     reloader: &Reloader,
 ) -> Result<Server, String> {
-    let (access, user) =
-        credentials(config, reloader).map_err(context("failed to get credential store"))?;
-    let https = https(config, reloader).map_err(context("failed to start HTTP server"))?;
-    let refusal =
-        foreign::refusal(&config.data_dir).or_else(|| continuous::refusal(&config.data_dir));
-    let refusal = refusal.or_else(|| upgrade::refusal(&config.data_dir));
-    if let Some(text) = refusal.or_else(|| first_start::refusal(config)) {
+    // `check::run` takes the same steps, as far as they only read.
+    slips::warn(config);
+    let (access, user) = credentials(config, reloader)?;
+    let https = https(config, reloader)?;
+    if let Some(text) = directory::refusal(config) {
         return Err(text);
     }
     // A wrong configuration must be found before a new node joins anything. A node with data serves
@@ -425,14 +436,18 @@ fn read_cdc(value: &str) -> Result<Cdc, String> {
     Cdc::read(value).map_err(context("failed to create CDC Service: failed to create CDC config"))
 }
 
-fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp, String> {
+fn otlp_tls(otlp: &OtlpConfig) -> Result<TlsSettings, String> {
     let read = |path: &PathBuf| std::fs::read(path).map_err(context(&path.display().to_string()));
-    let tls = TlsSettings {
+    Ok(TlsSettings {
         authorities_pem: otlp.authorities.as_ref().map(read).transpose()?,
         certificate: otlp.certificate.clone(),
         server_name: None,
         accepts_any: otlp.accepts_any,
-    };
+    })
+}
+
+fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp, String> {
+    let tls = otlp_tls(otlp)?;
     Otlp::start(OtlpSettings {
         endpoint: otlp.endpoint.clone(),
         tls: (!otlp.is_insecure).then_some(tls),
@@ -446,7 +461,7 @@ fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otl
 /// Reads certificate and key of the API, now and whenever they change.
 fn https(config: &Config, reloader: &Reloader) -> Result<Option<Arc<Https>>, String> {
     let Some(settings) = &config.http.https else { return Ok(None) };
-    let https = Arc::new(Https::new(settings)?);
+    let https = Arc::new(Https::new(settings).map_err(context("failed to start HTTP server"))?);
     let changed = Arc::clone(&https);
     reloader.watch("https", https.files(), move || changed.reload());
     Ok(Some(https))
@@ -462,8 +477,21 @@ fn credentials(
         return Ok((Arc::new(AccessControl::off()), OwnUser::default()));
     };
     let join_as = config.auth.join_as.clone();
-    let (file, user) = read_credentials(&path, join_as.as_deref())?;
+    let (file, user) = read_credentials(&path, join_as.as_deref())
+        .map_err(context("failed to get credential store"))?;
     let access = Arc::new(AccessControl::of(&file).map_err(context("no random numbers"))?);
+    let (needed, name) = match config.cluster.non_voter {
+        true => (Permission::JoinReadOnly, "join-read-only"),
+        false => (Permission::Join, "join"),
+    };
+    let joins = !config.cluster.join.is_empty() || config.cluster.disco.is_some();
+    if joins && access.check(&user, None, &[needed]) == Verdict::Refused {
+        log::warn!(
+            target: "rqlited",
+            "nodes with the users of {} do not let this node join: -join-as must name a user with the permission {name:?}",
+            path.display()
+        );
+    }
     let user = OwnUser::new(user);
     let (to_access, to_user) = (Arc::clone(&access), user.clone());
     reloader.watch("users", vec![path.clone()], move || {
@@ -631,14 +659,16 @@ fn listen_raft(config: &Config) -> Result<Vec<TcpListener>, String> {
     listen(&config.raft.addr, "raft", &format!("failed to listen on {}", config.raft.addr))
 }
 
-/// Listens on every address of the name; at least one must be free. `flags` is the beginning of the
-/// names of the flags, for the warning.
-fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>, String> {
-    let wanted = if addr.starts_with(':') { format!("[::]{addr}") } else { addr.to_string() };
-    let addresses: Vec<_> = wanted
-        .to_socket_addrs()
-        .map_err(context(&format!("failed to listen on {addr}")))?
-        .collect();
+/// The addresses to listen on. `flags` is the beginning of the names of the flags, for the warning.
+fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>, String> {
+    // Usually the first covers both families, and the second is then in use. It is for machines
+    // without IPv6, or with `net.ipv6.bindv6only`.
+    let hosts: &[&str] = if addr.starts_with(':') { &["[::]", "0.0.0.0"] } else { &[""] };
+    let mut addresses = Vec::new();
+    for host in hosts {
+        let found = format!("{host}{addr}").to_socket_addrs();
+        addresses.extend(found.map_err(context(&format!("failed to listen on {addr}")))?);
+    }
     if let Some((host, port)) = split_host_port(addr)
         && is_only_here(host, &addresses)
     {
@@ -649,6 +679,12 @@ fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>, Strin
              0.0.0.0:{port} -{flags}-adv-addr {addr}"
         );
     }
+    Ok(addresses)
+}
+
+/// Listens on every address of the name; at least one must be free.
+fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>, String> {
+    let addresses = resolve(addr, flags)?;
     let give_up = Instant::now() + BIND_RETRY_MAX;
     loop {
         let tried: Vec<_> = addresses.iter().map(TcpListener::bind).collect();
@@ -656,7 +692,7 @@ fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>, Strin
             return Ok(tried.into_iter().flatten().collect());
         }
         if Instant::now() >= give_up {
-            let error = tried.into_iter().find_map(Result::err);
+            let error = tried.into_iter().rev().find_map(Result::err);
             let why =
                 error.map_or_else(|| "the name has no address".to_string(), |e| e.to_string());
             return Err(format!("{what}: listen tcp {addr}: {why}"));

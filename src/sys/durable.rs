@@ -1,6 +1,7 @@
 //! Small files in the data directory that decide how a node starts. A file is written completely or
-//! not at all, and it survives a power failure.
+//! not at all, and it survives a power failure. Every error names its file.
 
+use super::access::naming;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Write};
@@ -15,11 +16,18 @@ pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
     let fresh = dir.join(format!("{name}.tmp"));
-    let mut file = File::create(&fresh)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&fresh, dir.join(name))?;
-    File::open(dir)?.sync_all()
+    let written = File::create(&fresh).and_then(|mut file| {
+        file.write_all(bytes)?;
+        file.sync_all()
+    });
+    written.map_err(naming(&fresh))?;
+    let path = dir.join(name);
+    std::fs::rename(&fresh, &path).map_err(naming(&path))?;
+    sync(dir)
+}
+
+fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(naming(dir))
 }
 
 /// Removes the file `name` from `dir`; does nothing if there is no such file. The change is on disk
@@ -28,10 +36,11 @@ pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// Any I/O error. The file may then still exist.
 pub fn remove(dir: &Path, name: &str) -> io::Result<()> {
-    match std::fs::remove_file(dir.join(name)) {
+    let path = dir.join(name);
+    match std::fs::remove_file(&path).map_err(naming(&path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
-        Ok(()) => File::open(dir)?.sync_all(),
+        Ok(()) => sync(dir),
     }
 }
 
@@ -49,6 +58,7 @@ pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>
         }
         Ok(_) => std::fs::read_to_string(&path).map(Some),
     }
+    .map_err(naming(&path))
 }
 
 #[cfg(test)]

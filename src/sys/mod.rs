@@ -1,6 +1,7 @@
 //! What the process needs from the operating system. Names no other module of this crate.
 //!
 //! - [`machine`]: memory, disk and thread priority
+//! - `access`: owners and permissions of files
 //! - [`admission`]: bounds the memory for large requests and results
 //! - [`durable`]: small files that survive a crash
 //! - [`reload`]: files that are read again when they change
@@ -8,6 +9,7 @@
 //! - [`cancel`], [`random`]: the end of waiting, random numbers
 //! - `clock`, `mutant`: the time and deliberate faults, which the simulator controls
 
+pub(crate) mod access;
 pub mod admission;
 pub(crate) mod busy_poll;
 pub mod cancel;

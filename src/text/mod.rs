@@ -8,6 +8,7 @@ pub mod file;
 pub mod percent;
 pub(crate) mod script;
 pub mod size;
+pub(crate) mod slips;
 pub mod time;
 
 use std::borrow::Cow;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// With fewer days left, the log warns.
-const DAYS_LEFT_MIN: i64 = 14;
+pub(super) const DAYS_LEFT_MIN: i64 = 14;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 /// When a certificate ends, in seconds since 1970.

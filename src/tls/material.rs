@@ -106,7 +106,7 @@ pub(super) fn certificates_in(pem: &[u8]) -> Vec<X509> {
     X509::stack_from_pem(&clean(pem)).unwrap_or_default()
 }
 
-fn read_certificates(path: &Path) -> Result<Vec<X509>, String> {
+pub(super) fn read_certificates(path: &Path) -> Result<Vec<X509>, String> {
     let found = certificates_in(&read_file(path)?);
     match found.is_empty() {
         true => Err(format!("{}: no certificate in PEM form is in this file", path.display())),
@@ -150,7 +150,7 @@ pub(super) fn store_of(trusted: &[X509], with_system: bool) -> Result<X509Store,
 }
 
 /// A compiled-in OpenSSL does not know where the distribution keeps its authorities.
-fn add_system_authorities(store: &mut X509StoreBuilder) -> Result<(), ErrorStack> {
+pub(super) fn add_system_authorities(store: &mut X509StoreBuilder) -> Result<(), ErrorStack> {
     store.set_default_paths()?;
     let found = openssl_probe::probe();
     if let Some(pem) = found.cert_file.and_then(|path| std::fs::read(path).ok()) {
@@ -220,7 +220,7 @@ pub(super) fn refusal(ssl: &SslRef) -> Option<String> {
     }
 }
 
-fn common_name(certificate: &openssl::x509::X509Ref) -> String {
+pub(super) fn common_name(certificate: &openssl::x509::X509Ref) -> String {
     let name = certificate.subject_name();
     let mut found = name.entries_by_nid(openssl::nid::Nid::COMMONNAME);
     found.next().and_then(|entry| entry.data().to_string().ok()).unwrap_or_default()

@@ -161,7 +161,7 @@ fn version_is_one_line_on_stderr() {
 fn a_missing_data_directory_is_logged() {
     for words in [&[][..], &["-fk"], &["-node-id", "1"], &["--"]] {
         let outcome = serve(words);
-        assert_eq!(outcome.status, 1, "{words:?}");
+        assert_eq!(outcome.status, 2, "{words:?}");
         assert_eq!(outcome.stdout, "");
         let text = "failed to parse command-line flags: missing required argument: DataPath";
         let line = outcome.stderr.strip_suffix('\n').expect("a line");
@@ -398,13 +398,14 @@ const CHECKS: &[(u32, &[&str], &str)] = &[
 ];
 
 #[test]
-fn every_failed_check_prints_its_text_and_exits_1() {
-    for (_, flags, text) in CHECKS {
+fn every_failed_check_prints_its_text_and_exits_2_unless_a_file_is_missing() {
+    for (number, flags, text) in CHECKS {
         let mut words = flags.to_vec();
         words.push("d");
         let outcome = serve(&words);
         assert_eq!(outcome.stderr, format!("{text}\n"), "{words:?}");
-        assert_eq!((outcome.status, outcome.stdout.as_str()), (1, ""), "{words:?}");
+        let status = if *number == 4 { 1 } else { 2 };
+        assert_eq!((outcome.status, outcome.stdout.as_str()), (status, ""), "{words:?}");
     }
 }
 
@@ -412,7 +413,7 @@ fn every_failed_check_prints_its_text_and_exits_1() {
 fn extra_arguments_after_the_data_directory_are_refused() {
     let text = "arguments after data directory (d) are not accepted ([-fk -node-id 1])\n";
     let outcome = serve(&["d", "-fk", "-node-id", "1"]);
-    assert_eq!((outcome.status, outcome.stderr.as_str()), (1, text));
+    assert_eq!((outcome.status, outcome.stderr.as_str()), (2, text));
     // A bool flag takes no separate value, so the next word becomes the data directory.
     let outcome = serve(&["-fk", "false", "d"]);
     assert_eq!(outcome.stderr, "arguments after data directory (false) are not accepted ([d])\n");
@@ -429,7 +430,7 @@ fn a_blank_data_directory_is_refused() {
         let outcome = serve(&["-http-cert", "c", dir]);
         assert_eq!(
             (outcome.status, outcome.stderr.as_str()),
-            (1, "fatal: data directory path is required\n")
+            (2, "fatal: data directory path is required\n")
         );
     }
 }
@@ -529,7 +530,7 @@ fn unsupported_flags_are_refused_after_the_checks_unless_they_have_their_default
         let mut words = flags.to_vec();
         words.push("d");
         let outcome = serve(&words);
-        assert_eq!(outcome.status, 1, "{words:?}");
+        assert_eq!(outcome.status, 2, "{words:?}");
         let text = outcome.stderr.strip_suffix('\n').expect("a line");
         let reason =
             text.strip_prefix(&format!("fatal: -{name} is not supported yet: ")).expect(text);
@@ -815,8 +816,8 @@ fn the_program_survives_closed_standard_streams() {
         ("exec \"$0\" serve -h 2>&-", 0),
         ("exec \"$0\" serve -h >/dev/full", 1),
         ("exec \"$0\" serve -xyz 2>/dev/full", 2),
-        ("exec \"$0\" serve 2>/dev/full", 1),
-        ("exec \"$0\" serve -http-cert c d >&- 2>&-", 1),
+        ("exec \"$0\" serve 2>/dev/full", 2),
+        ("exec \"$0\" serve -http-cert c d >&- 2>&-", 2),
         ("exec \"$0\" version >/dev/full", 1),
     ] {
         let done = Command::new("sh")

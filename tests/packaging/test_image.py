@@ -31,6 +31,13 @@ class Image(Case):
         run("podman", "stop", "-t60", node)
         self.assertEqual(run("podman", "wait", node), "0")
 
+    def test_the_defaults_cover_ipv4_and_ipv6(self) -> None:
+        self.assertRegex(run("podman", "run", "--rm", "--network=none", IMAGE, "check"), "0 errors")
+        node = self.node("--hostname=localhost", IMAGE)
+        for host in ["127.0.0.1", "[::1]"]:
+            Api(f"http://{host}:4001").ready()
+        healthy(node)
+
     def test_flags_win_over_variables(self):
         flags = ["--node-id", "flag", "-http-addr", "127.0.0.2:5001", "-raft-addr=127.0.0.2:5002"]
         node = self.node("--env=NODE_ID=variable", "--user=12345:0", IMAGE, "run", *flags)

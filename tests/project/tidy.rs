@@ -122,7 +122,20 @@ const LAYERS: &[&str] = &[
 
 /// The same order between the parts of a group. `*` stands for the rest of the group.
 const PARTS: &[(&str, &[&str])] = &[
-    ("sys", &["clock", "mutant", "random", "cancel", "reload", "durable", "machine", "admission"]),
+    (
+        "sys",
+        &[
+            "clock",
+            "mutant",
+            "random",
+            "cancel",
+            "reload",
+            "access",
+            "durable",
+            "machine",
+            "admission",
+        ],
+    ),
     ("telemetry", &["vars", "metrics", "logging"]),
     ("coordinator", &["*", "queue"]),
     ("backup", &["storage", "*", "periodic", "continuous", "slips", "check", "rqlite"]),

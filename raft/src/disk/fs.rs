@@ -27,13 +27,18 @@ impl FsDisk {
     /// `WouldBlock`, at once, if another process has it locked; otherwise the error of the system
     /// call.
     pub fn open(dir: &Path) -> io::Result<FsDisk> {
-        create_durably(dir)?;
+        let named = |path: &Path, error: io::Error| {
+            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+        };
+        create_durably(dir).map_err(|error| named(dir, error))?;
+        let lock_path = dir.join(LOCK_FILE);
         let lock = OpenOptions::new()
             .read(true)
             .write(true)
             .create(true)
             .truncate(false)
-            .open(dir.join(LOCK_FILE))?;
+            .open(&lock_path)
+            .map_err(|error| named(&lock_path, error))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -43,9 +48,9 @@ impl FsDisk {
                 );
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, message));
             }
-            Err(TryLockError::Error(error)) => return Err(error),
+            Err(TryLockError::Error(error)) => return Err(named(&lock_path, error)),
         }
-        let dir_file = File::open(dir)?;
+        let dir_file = File::open(dir).map_err(|error| named(dir, error))?;
         Ok(FsDisk { dir: dir.to_path_buf(), dir_file, _lock: lock })
     }
 

@@ -41,7 +41,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod timeline;
-mod trial;
+pub(crate) mod trial;
 mod verify;
 
 use crate::node::applier_thread::now_us;

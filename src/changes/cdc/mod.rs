@@ -10,6 +10,7 @@
 mod message;
 mod service;
 mod settings;
+pub(crate) mod slips;
 mod webhook;
 
 pub use service::{Cdc, KEPT_BYTES, Sending};

@@ -88,7 +88,7 @@ impl CdcSettings {
         CdcSettings::from_keys(&keys)
     }
 
-    fn from_keys(keys: &Map<String, Value>) -> Result<CdcSettings, String> {
+    pub(super) fn from_keys(keys: &Map<String, Value>) -> Result<CdcSettings, String> {
         check_keys(keys, KEYS)?;
         let duration = |key, default| Ok::<_, String>(time(keys, key)?.unwrap_or(default));
         let batch_max = match keys.get("max_batch_size") {

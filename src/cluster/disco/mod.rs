@@ -14,6 +14,7 @@ pub mod lan;
 pub mod registry;
 mod resolver;
 mod settings;
+pub(crate) mod slips;
 
 use crate::config::{Config, DiscoMode, NodeProtection};
 use crate::sys::cancel::Cancel;
@@ -92,6 +93,16 @@ pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Source>, Str
             let bad = |error| format!("failed to start discovery service: {error}");
             Ok(Arc::new(Registry::open(config, disco).map_err(bad)?))
         }
+    }
+}
+
+/// Reads the configuration as [`open`] does, but announces nothing.
+pub(crate) fn check(config: &Config) -> Result<(), String> {
+    let Some(disco) = &config.cluster.disco else { return Ok(()) };
+    match disco.mode {
+        DiscoMode::Dns | DiscoMode::DnsSrv => open(config, &Reloader::default()).map(drop),
+        DiscoMode::ConsulKv | DiscoMode::EtcdKv => registry::open_key(disco).map(drop),
+        DiscoMode::Lan => Ok(()),
     }
 }
 

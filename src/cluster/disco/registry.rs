@@ -42,7 +42,7 @@ pub trait Key: Send + Sync + 'static {
     fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String>;
 }
 
-fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, String> {
+pub(super) fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, String> {
     let is_consul = matches!(disco.mode, DiscoMode::ConsulKv);
     let service = if is_consul { "Consul" } else { "etcd" };
     let settings =

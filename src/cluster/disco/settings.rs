@@ -25,15 +25,7 @@ impl Settings {
     /// # Errors
     /// There is no such file, or it is no JSON object.
     pub fn read(disco: &DiscoConfig) -> Result<Settings, String> {
-        let given = disco.config.trim();
-        if given.is_empty() {
-            return Ok(Settings::default());
-        }
-        match read_text(given) {
-            Ok(text) => Settings::parse(&expand_env(&text)),
-            Err(_) if given.starts_with('{') => Settings::parse(&expand_env(given)),
-            Err(error) => Err(format!("{given}: {error}")),
-        }
+        text_of(disco)?.map_or(Ok(Settings::default()), |text| Settings::parse(&expand_env(&text)))
     }
 
     /// # Errors
@@ -141,6 +133,17 @@ impl Settings {
         let decode =
             |text: String| STANDARD.decode(text).map_err(|_| format!("{key:?} is not base64"));
         self.text(key)?.map(decode).transpose()
+    }
+}
+
+/// The JSON text, with its variables still in it. `None`: the flag is empty.
+pub(super) fn text_of(disco: &DiscoConfig) -> Result<Option<String>, String> {
+    let given = disco.config.trim();
+    match read_text(given) {
+        _ if given.is_empty() => Ok(None),
+        Ok(text) => Ok(Some(text)),
+        Err(_) if given.starts_with('{') => Ok(Some(given.to_owned())),
+        Err(error) => Err(format!("{given}: {error}")),
     }
 }
 

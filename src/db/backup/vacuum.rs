@@ -25,7 +25,8 @@ pub fn discard(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(FILE_PREFIX) {
-            std::fs::remove_file(entry.path())?;
+            std::fs::remove_file(entry.path())
+                .map_err(crate::sys::access::naming(&entry.path()))?;
         }
     }
     Ok(())

@@ -47,14 +47,8 @@ impl Origins {
 /// What is wrong with which path.
 pub fn gather(data_dir: &Path, paths: &[PathBuf]) -> Result<(Vec<Extension>, Origins), String> {
     let dir = data_dir.join(DIR);
-    let failed = |error: io::Error| format!("failed to create extension store: {error}");
-    if let Some(path) = paths.iter().find(|path| is_in(path, &dir)) {
-        return Err(format!(
-            "-extensions-path names {}, but the server makes the directory {} anew at each start: move your files to another directory",
-            path.display(),
-            dir.display()
-        ));
-    }
+    let failed = |error| format!("failed to create extension store: {}: {error}", dir.display());
+    check_paths(data_dir, paths)?;
     match fs::remove_dir_all(&dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
         _ => {}
@@ -67,7 +61,21 @@ pub fn gather(data_dir: &Path, paths: &[PathBuf]) -> Result<(Vec<Extension>, Ori
         // It may be large.
         let _ = fs::remove_dir_all(&dir);
     })?;
-    Ok((keep_all(&dir, &data_dir.join(KEPT_DIR)).map_err(failed)?, origins))
+    let kept = data_dir.join(KEPT_DIR);
+    let failed = |error| format!("failed to keep extensions in {}: {error}", kept.display());
+    Ok((keep_all(&dir, &kept).map_err(failed)?, origins))
+}
+
+/// Refuses paths that [`gather`] would delete.
+pub(crate) fn check_paths(data_dir: &Path, paths: &[PathBuf]) -> Result<(), String> {
+    let dir = data_dir.join(DIR);
+    paths.iter().find(|path| is_in(path, &dir)).map_or(Ok(()), |path| {
+        Err(format!(
+            "-extensions-path names {}, but the server makes the directory {} anew at each start: move your files to another directory",
+            path.display(),
+            dir.display()
+        ))
+    })
 }
 
 fn is_in(path: &Path, dir: &Path) -> bool {

@@ -29,6 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use files::KEPT_DIR;
+pub(crate) use files::check_paths;
 use loaded::{Loaded, LoadedSet};
 
 /// The libraries of this process.

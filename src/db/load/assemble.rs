@@ -30,7 +30,8 @@ const ADVICE_FULL: &str =
 /// # Errors
 /// A file exists and cannot be removed.
 pub fn discard(dir: &Path) -> io::Result<()> {
-    remove_database(&dir.join(FILE))
+    let path = dir.join(FILE);
+    remove_database(&path).map_err(crate::sys::access::naming(&path))
 }
 
 impl Writer {

@@ -4,6 +4,7 @@
 
 pub mod disk;
 pub mod memory;
+pub(crate) mod occupied;
 pub mod process;
 pub(crate) mod systemd;
 pub mod threads;

@@ -124,7 +124,7 @@ fn flags_that_would_leave_the_api_open_are_refused() {
         ),
     ] {
         let exit = Server::spawn(flags).node.wait_exit();
-        assert_eq!(exit.code, Some(1));
+        assert_eq!(exit.code, Some(2));
         assert!(exit.log.contains(&format!("fatal: {text}")), "{}", exit.log);
     }
 }

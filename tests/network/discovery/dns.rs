@@ -175,7 +175,7 @@ fn a_node_that_waits_for_names_stops_when_it_is_told_to() {
     group.spawn(0);
     poll("the API", LIMIT, || group.node(0).client().get("/status").ok());
     let exit = group.nodes[0].as_mut().expect("it runs").terminate();
-    assert_eq!(exit.code, Some(1));
+    assert_eq!(exit.code, Some(0));
     assert!(exit.log.contains("clustering failure: boot canceled"), "{}", exit.log);
 }
 

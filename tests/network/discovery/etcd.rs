@@ -109,7 +109,7 @@ fn a_user_with_a_password_is_logged_in() {
     node.wait_for_log("failed to get leader: ");
     assert!(!node.log().contains("wrong"), "{}", node.log());
     let exit = node.terminate();
-    assert_eq!(exit.code, Some(1));
+    assert_eq!(exit.code, Some(0));
     assert!(exit.log.contains("failed to join cluster: join operation canceled"), "{}", exit.log);
     drop(node);
     launch("s3cret").start().execute(r#"["CREATE TABLE t(x)"]"#);

@@ -1,0 +1,104 @@
+//! `ferrolite check`: the steps of a start that only read, and what the others would need.
+
+use super::{directory, slips};
+use crate::backup::continuous::trial::WorkDir;
+use crate::client::{Client, ClientSettings};
+use crate::cluster::{disco, identity, peers_json};
+use crate::config::{CDC_OFF, Config};
+use crate::db::extensions;
+use crate::node::Node;
+use crate::node::open::WAL_DIR;
+use crate::sys::machine::occupied;
+use crate::sys::reload::Reloader;
+use raft::NodeId;
+use std::net::{IpAddr, SocketAddr};
+
+/// Logs every error and every warning.
+pub(crate) fn run(config: &Config) {
+    let report = |outcome: Result<(), String>| {
+        if let Err(error) = outcome {
+            log::error!("{error}");
+        }
+    };
+    // It has no thread, so it follows no file.
+    let reloader = Reloader::default();
+    let services = &config.services;
+    slips::warn(config);
+    report(super::credentials(config, &reloader).map(drop));
+    report(super::https(config, &reloader).map(drop));
+    report(super::protect(config, &reloader).map(drop));
+    report(directory::refusal(config).map_or_else(|| owner(config), Err));
+    report(addresses(config, &config.http.addr, "http").map(drop));
+    report(addresses(config, &config.raft.addr, "raft").map(|found| {
+        if found.iter().any(|address| !address.ip().is_loopback()) {
+            super::warn_of_openness(config);
+        }
+    }));
+    report(disco::check(config));
+    if let Some(value) = services.cdc.as_deref().filter(|value| *value != CDC_OFF) {
+        report(super::read_cdc(value).map(drop));
+    }
+    if let Some(otlp) = &services.otlp {
+        let client = super::otlp_tls(otlp).and_then(|tls| {
+            let settings = ClientSettings { tls, ..ClientSettings::default() };
+            Client::new(settings).map(drop).map_err(|error| error.to_string())
+        });
+        report(client.map_err(super::context("failed to start OTLP metrics reporting")));
+    }
+    report(load_extensions(config));
+    let backups = crate::backup::check::check(config);
+    backups.warnings.iter().for_each(|warning| log::warn!("{warning}"));
+    backups.errors.into_iter().map(Err).for_each(report);
+}
+
+/// A start unpacks them in the data directory; this does it in a temporary one.
+fn load_extensions(config: &Config) -> Result<(), String> {
+    let wanted = &config.db.extensions;
+    if wanted.paths.is_empty() {
+        return Ok(());
+    }
+    extensions::check_paths(&config.data_dir, &wanted.paths)?;
+    let temporary = std::env::temp_dir();
+    let work = WorkDir::create(&temporary).map_err(super::context(&temporary.to_string_lossy()))?;
+    extensions::offer(&work.path, wanted)
+}
+
+/// Whether the directory is that of this node.
+fn owner(config: &Config) -> Result<(), String> {
+    let (dir, name) = (&config.data_dir, NodeId(config.node_id.as_str().into()));
+    // A recovery may rename the node.
+    if peers_json::is_there(dir) {
+        return peers_json::find(dir).map(drop).map_err(|error| error.to_string());
+    }
+    let known = match Node::exists(dir).unwrap_or(false) {
+        // With `-disco-mode lan`, the node takes the name that the directory has.
+        _ if config.node_id.is_empty() => identity::owner(dir).map(drop),
+        true => identity::read(dir, &name).map(drop),
+        false => identity::draft(dir, &name).map(drop),
+    };
+    known.map_err(|error| error.to_string())
+}
+
+/// The addresses on which the node could listen. Binds nothing.
+fn addresses(config: &Config, addr: &str, flags: &str) -> Result<Vec<SocketAddr>, String> {
+    let mut found = super::resolve(addr, flags)?;
+    found.retain(|address| may_bind(address.ip()));
+    if found.is_empty() {
+        return Err(format!("-{flags}-addr {addr} is not an address of this machine"));
+    }
+    let is_running = occupied::is_locked(&config.data_dir.join(WAL_DIR).join(directory::LOCK_FILE));
+    if !is_running && found.iter().any(occupied::has_listener) {
+        log::warn!("-{flags}-addr {addr} is in use, and no node runs on this data directory");
+    }
+    Ok(found)
+}
+
+fn may_bind(ip: IpAddr) -> bool {
+    let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
+    let nonlocal = std::fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
+    let is_own = |all: Vec<if_addrs::Interface>| all.iter().any(|it| it.ip() == ip.to_canonical());
+    ip.is_unspecified()
+        || ip.is_loopback()
+        || nonlocal.is_ok_and(|setting| setting.trim() == "1")
+        || if_addrs::get_if_addrs().map_or(true, is_own)
+}

@@ -1,0 +1,72 @@
+//! Whether a node can start on its data directory. Only reads.
+
+use crate::backup::continuous;
+use crate::backup::rqlite::first_start;
+use crate::cluster::identity::IDENTITY_FILE;
+use crate::cluster::peers_json::RECOVERY_DIR;
+use crate::config::Config;
+use crate::node::open::{DATABASE_FILE, WAL_DIR};
+use crate::node::{crash_note, foreign, upgrade};
+use crate::sys::access;
+use std::path::{Path, PathBuf};
+
+/// The file in [`WAL_DIR`] that a running node has locked.
+pub(super) const LOCK_FILE: &str = "LOCK";
+
+/// Why the start would fail, or harm what is there.
+pub(super) fn refusal(config: &Config) -> Option<String> {
+    let dir = &config.data_dir;
+    foreign::refusal(dir)
+        .or_else(|| denial(config))
+        .or_else(|| continuous::refusal(dir))
+        .or_else(|| upgrade::refusal(dir))
+        .or_else(|| first_start::refusal(config))
+}
+
+/// The first file that the node needs and may not use.
+fn denial(config: &Config) -> Option<String> {
+    let dir = &config.data_dir;
+    let log = dir.join(WAL_DIR);
+    let mut needed = vec![log.join(LOCK_FILE)];
+    // With `-rejoin`, a node sets aside what it cannot open.
+    if !config.cluster.rejoin {
+        let names = [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE];
+        needed.extend(names.map(|name| dir.join(name)));
+        needed.extend(entries(&log).filter(|path| path.extension().is_some_and(|it| it == "wal")));
+    }
+    let of_file = |path: &PathBuf| match path.is_dir() {
+        true => Some(format!("{} is a directory, and must be a file", path.display())),
+        false => access::denial(path, dir),
+    };
+    let only_read = [IDENTITY_FILE, RECOVERY_DIR].map(|name| dir.join(name));
+    access::denial_to_create(dir)
+        .or_else(|| access::denial(&log, dir))
+        .or_else(|| needed.iter().find_map(of_file))
+        .or_else(|| only_read.iter().find_map(|path| access::denial_to_read(path, dir)))
+}
+
+/// What may fail later, or under the user of the service.
+pub(super) fn warning(config: &Config) -> Option<String> {
+    let dir = &config.data_dir;
+    if let Some(user) = access::intended_user(dir) {
+        let dir = dir.display();
+        return Some(format!(
+            "this process runs as root, but {dir} seems meant for user {user}, who cannot use files of root. Run it as that user, after: \
+             chown -R {user}: {dir}"
+        ));
+    }
+    if denial(config).is_some() {
+        return None;
+    }
+    // The root of a file system has this directory of root.
+    let others = entries(dir).filter(|path| !path.ends_with("lost+found"));
+    let of = |path: PathBuf| match path.is_dir() {
+        true => access::denial(&path, dir),
+        false => access::denial_to_read(&path, dir),
+    };
+    others.filter_map(of).next()
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}

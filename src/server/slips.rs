@@ -1,0 +1,46 @@
+//! Collects the warnings about a configuration, for a start and for `ferrolite check`.
+
+use super::directory;
+use crate::changes::cdc;
+use crate::cluster::{disco, peers_json};
+use crate::config::address::split_host_port;
+use crate::config::slips::of_join_address;
+use crate::config::{Config, NodeProtection};
+use crate::node::Node;
+use crate::tls::slips as certificates;
+
+/// Logs what is accepted, but probably wrong. Flags, users and backups have their own warnings.
+pub(super) fn warn(config: &Config) {
+    let mut slips = Vec::from_iter(directory::warning(config));
+    slips.extend(config.cluster.disco.iter().flat_map(disco::slips::find));
+    slips.extend(config.services.cdc.as_deref().into_iter().flat_map(cdc::slips::find));
+    if let Some(https) = &config.http.https {
+        slips.extend(certificates::too_early(&https.files.certificate));
+        slips.extend(https.authorities.as_deref().and_then(certificates::of_authorities));
+    }
+    if let NodeProtection::Certificates(settings) = &config.cluster.protection {
+        slips.extend(certificates::too_early(&settings.own.certificate));
+        let other = settings.authorities.as_deref().filter(|it| *it != settings.own.certificate);
+        slips.extend(other.and_then(certificates::of_authorities));
+        let (host, _) = split_host_port(&config.raft.adv_addr).unwrap_or_default();
+        slips.extend(certificates::of_node(settings, host));
+    }
+    for slip in slips {
+        log::warn!(target: "rqlited", "{slip}");
+    }
+}
+
+/// Why these flags can never bring a new node into a cluster. A node with data does not need them.
+pub(crate) fn misuse(config: &Config) -> Option<String> {
+    let (dir, cluster) = (&config.data_dir, &config.cluster);
+    // An unreadable directory may hold data, and has an error of its own.
+    let is_new = !Node::exists(dir).unwrap_or_else(|it| it.kind() != std::io::ErrorKind::NotFound);
+    if !is_new || peers_json::is_there(dir) || cluster.bootstrap_expect > 0 {
+        return None;
+    }
+    if cluster.non_voter && cluster.join.is_empty() && cluster.disco.is_none() {
+        return Some(crate::cluster::open::no_cluster(crate::cluster::FormError::NonVoterAlone));
+    }
+    let all: Option<Vec<String>> = cluster.join.iter().map(|it| of_join_address(it)).collect();
+    all?.into_iter().next()
+}

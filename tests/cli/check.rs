@@ -1,0 +1,222 @@
+//! `ferrolite check`, and that a start comes to the same verdict.
+
+use crate::support::pki::{EC, Pki};
+use crate::support::tools::ROOT;
+use crate::support::{Launch, TempDir, needs};
+use std::fs;
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_ferrolite");
+const NOBODY: u32 = 65534;
+
+/// The exit status and all output.
+fn outcome(command: &mut Command) -> (i32, String) {
+    let output = command.output().expect("the binary starts");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    (output.status.code().expect("no signal ended it"), text)
+}
+
+/// The command line of the node, with `flags` after its own.
+fn words(launch: &Launch, flags: &[&str]) -> Vec<String> {
+    let mut words = vec![
+        "-node-id=n1".to_owned(),
+        format!("-http-addr=127.0.0.1:{}", launch.http_port),
+        format!("-raft-addr=127.0.0.1:{}", launch.raft_port),
+    ];
+    words.extend(flags.iter().map(ToString::to_string));
+    words.push(launch.dir.display().to_string());
+    words
+}
+
+fn check(launch: &Launch, flags: &[&str]) -> (i32, String) {
+    outcome(Command::new(BINARY).arg("check").args(words(launch, flags)))
+}
+
+/// Writes a file, and gives the flag that names it.
+fn file(dir: &TempDir, flag: &str, content: &str) -> String {
+    let path = dir.path().join(flag);
+    fs::write(&path, content).expect("writable");
+    format!("-{flag}={}", path.display())
+}
+
+fn backup_to(dir: &Path) -> String {
+    let sub = format!(r#"{{"dir":"{}","name":"db.gz"}}"#, dir.display());
+    format!(r#"{{"version":1,"type":"file","interval":"1h","sub":{sub}}}"#)
+}
+
+fn names(dir: &Path) -> Vec<PathBuf> {
+    let mut all: Vec<_> =
+        fs::read_dir(dir).expect("it is there").flatten().map(|it| it.path()).collect();
+    all.sort();
+    all
+}
+
+#[test]
+fn a_sound_configuration_passes_and_nothing_is_created() {
+    let dir = TempDir::new("check-sound");
+    let users = file(&dir, "auth", r#"[{"username":"a","password":"b","perms":["all"]}]"#);
+    let backup = file(&dir, "auto-backup", &backup_to(&dir.path().join("backups")));
+    let before = names(dir.path());
+    let launch = Launch::new(&dir.path().join("new/data"), &[]);
+    assert_eq!(check(&launch, &[&users, &backup]), (0, "ok\n".to_owned()));
+    assert_eq!(names(dir.path()), before);
+}
+
+#[test]
+fn all_errors_are_reported_in_the_words_of_a_start() {
+    let dir = TempDir::new("check-errors");
+    let launch = Launch::new(&dir.path().join("data"), &[]);
+    let mistakes = [
+        vec![file(&dir, "auth", "[{]")],
+        vec![file(&dir, "cluster-key", "secret")],
+        vec![file(&dir, "http-cert", "none"), file(&dir, "http-key", "none")],
+        vec![file(&dir, "cdc-config", r#"{"endpiont":"stdout"}"#)],
+        vec![
+            file(&dir, "disco-config", "[]"),
+            "-disco-mode=dns".into(),
+            "-bootstrap-expect=1".into(),
+        ],
+        vec![file(&dir, "extensions-path", "no library")],
+    ];
+    let all: Vec<&str> = mistakes.iter().flatten().map(String::as_str).collect();
+    let (status, report) = check(&launch, &all);
+    assert!(status == 1 && report.contains("\n6 errors, "), "{report}");
+    assert!(!launch.dir.exists());
+    // The error of an extension names its copy, which is elsewhere.
+    for flags in &mistakes[..5] {
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let exit = Launch::new(&launch.dir, &flags).spawn().wait_exit();
+        let last = exit.log.lines().last().and_then(|line| line.splitn(4, ' ').nth(3));
+        let line = format!("error: {}\n", last.expect("a log line"));
+        assert!(exit.code == Some(1) && report.contains(&line), "{line}{report}");
+    }
+    let blocked = file(&dir, "auto-backup", &backup_to(&dir.path().join("auth/backups")));
+    let (status, report) = check(&launch, &[&blocked]);
+    assert!(status == 1 && report.contains("error: -auto-backup: "), "{report}");
+}
+
+#[test]
+fn a_node_with_slips_starts_and_logs_the_same_warnings() {
+    let dir = TempDir::new("check-slips");
+    let users = r#"[{"username":"a ","password":"b","perms":["all"]},
+                    {"username":"*","perms":["all"],"permissions":[]}]"#;
+    let flags = [
+        &*file(&dir, "auth", users),
+        &file(&dir, "cdc-config", r#"{"endpoint":"stdout","transmit_timeout":5}"#),
+        "-bootstrap-expect=3",
+    ];
+    let launch = Launch::new(&dir.path().join("data"), &flags);
+    let node = launch.start();
+    let (status, report) = check(&launch, &flags);
+    assert!(status == 0 && report.ends_with("\n0 errors, 4 warnings\n"), "{report}");
+    for warning in report.lines().filter_map(|line| line.strip_prefix("warning: ")) {
+        node.wait_for_log(warning);
+    }
+    node.execute(r#"["CREATE TABLE t (x)"]"#);
+
+    let (status, report) = check(&launch, &["-node-id=n2"]);
+    assert!(status == 1 && report.contains("belongs to node n1"), "{report}");
+    let mut second = launch.clone();
+    second.dir = dir.path().join("second");
+    assert!(check(&second, &[]).1.contains("is in use, and no node runs on this data directory"));
+    // A node with data does not need its `-join`.
+    assert_eq!(check(&launch, &["-join=http://localhost"]).0, 0);
+}
+
+#[test]
+fn a_wrong_command_line_gives_2_and_a_missing_file_1() {
+    let dir = TempDir::new("check-statuses");
+    let launch = Launch::new(&dir.path().join("data"), &[]);
+    for (flag, status) in [
+        ("-xyz", 2),
+        ("-join=http://localhost:4002", 2),
+        ("-join=http://localhost", 2),
+        ("-raft-non-voter", 2),
+        ("-extensions-path=/nonexistent", 1),
+        ("-auth=/nonexistent", 1),
+    ] {
+        let exit = Launch::new(&launch.dir, &[flag]).spawn().wait_exit();
+        assert_eq!((check(&launch, &[flag]).0, exit.code), (status, Some(status)), "{flag}");
+    }
+    let (status, report) = check(&launch, &["-http-addr=203.0.113.1:4001"]);
+    assert!(status == 1 && report.contains("not an address of this machine"), "{report}");
+}
+
+#[test]
+fn certificates_that_others_would_refuse_are_reported() {
+    needs!("openssl");
+    let (dir, pki, foreign) = (TempDir::new("check-certificates"), Pki::new(), Pki::new());
+    let launch = Launch::new(&dir.path().join("data"), &[]);
+    let names = "subjectAltName=IP:127.0.0.1";
+    let mismatched = {
+        let mut pair = pki.server("one");
+        pair.key = pki.server("other").key;
+        pair
+    };
+    let only_server = format!("{names}\nextendedKeyUsage=serverAuth");
+    for (pair, status, text) in [
+        (pki.server("sound"), 0, "ok\n"),
+        (mismatched, 1, "does not belong to the certificate"),
+        (pki.issue("expired", "ca", EC, -1, names), 1, "has expired"),
+        (pki.issue("soon", "ca", EC, 3, names), 0, "expires in "),
+        (foreign.server("foreign"), 0, "refuse the certificate"),
+        (pki.issue("named", "ca", EC, 30, "subjectAltName=DNS:db"), 0, "IP address mismatch"),
+        (pki.issue("server", "ca", EC, 30, &only_server), 0, "when it calls them"),
+    ] {
+        let flags = [
+            &*format!("-node-cert={}", pair.certificate),
+            &format!("-node-key={}", pair.key),
+            &format!("-node-ca-cert={}", pki.path("ca.pem")),
+            "-node-verify-client",
+        ];
+        let (found, report) = check(&launch, &flags);
+        assert!(found == status && report.contains(text), "{}: {report}", pair.certificate);
+    }
+}
+
+#[test]
+fn a_file_of_another_user_is_named_with_its_owner_and_the_remedy() {
+    needs!(ROOT);
+    let dir = TempDir::new("check-owner");
+    let launch = Launch::new(&dir.path().join("data"), &[]);
+    launch.start().terminate();
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("it is ours");
+    // The way to the binary may be closed to other users.
+    let binary = fs::File::open(BINARY).expect("it is there");
+    let as_nobody = |command| {
+        let mut program = Command::new("/proc/self/fd/0");
+        program.stdin(binary.try_clone().expect("a descriptor is free"));
+        outcome(program.uid(NOBODY).gid(NOBODY).arg(command).args(words(&launch, &[])))
+    };
+    let data = &launch.dir;
+    let hand_over = |path: &PathBuf| chown(path, Some(NOBODY), None).expect("root may do it");
+    let log = data.join("raft-wal");
+    for path in [data.clone(), log.clone(), log.join("LOCK"), data.join("db.sqlite")] {
+        let cause =
+            format!("{}: Permission denied (os error 13). It belongs to user root", path.display());
+        let remedy = format!("chown -R nobody: {}", data.display());
+        for (status, text) in ["check", "serve"].map(as_nobody) {
+            assert!(status == 1 && text.contains(&cause) && text.contains(&remedy), "{text}");
+        }
+        hand_over(&path);
+    }
+    let (status, report) = check(&launch, &[]);
+    assert!(status == 0 && report.contains("seems meant for user nobody"), "{report}");
+    names(data).iter().chain(&names(&log)).for_each(hand_over);
+    assert_eq!(as_nobody("check"), (0, "ok\n".to_owned()));
+}
+
+/// The image listens like this.
+#[test]
+fn an_address_without_a_host_covers_each_family_that_the_machine_has() {
+    let dir = TempDir::new("both-families");
+    let port = crate::support::node::free_port();
+    let mut launch = Launch::new(&dir.path().join("data"), &[&format!("-http-addr=:{port}")]);
+    launch.http_port = port;
+    let _node = launch.start();
+    assert_eq!(TcpStream::connect(("::1", port)).is_ok(), TcpListener::bind("[::1]:0").is_ok());
+}
