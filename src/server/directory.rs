@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::node::{crash_note, foreign, upgrade};
 use crate::sys::access;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The file in [`WAL_DIR`] that a running node has locked.
@@ -49,22 +50,30 @@ fn denial(config: &Config) -> Option<String> {
 pub(super) fn warning(config: &Config) -> Option<String> {
     let dir = &config.data_dir;
     if let Some(user) = access::intended_user(dir) {
+        let mut all =
+            [dir.clone()].into_iter().chain(own_entries(dir)).chain(entries(&dir.join(WAL_DIR)));
+        let of_root = all.find(|path| path.metadata().is_ok_and(|file| file.uid() == 0));
         let dir = dir.display();
+        let remedy = of_root.map_or_else(String::new, |path| {
+            format!(". {} belongs to root: chown -R {user}: {dir}", path.display())
+        });
         return Some(format!(
-            "this process runs as root, but {dir} seems meant for user {user}, who cannot use files of root. Run it as that user, after: \
-             chown -R {user}: {dir}"
+            "this process runs as root, but {dir} seems meant for user {user}, who cannot use files of root. Run it as that user{remedy}"
         ));
     }
     if denial(config).is_some() {
         return None;
     }
-    // The root of a file system has this directory of root.
-    let others = entries(dir).filter(|path| !path.ends_with("lost+found"));
     let of = |path: PathBuf| match path.is_dir() {
         true => access::denial(&path, dir),
         false => access::denial_to_read(&path, dir),
     };
-    others.filter_map(of).next()
+    own_entries(dir).find_map(of)
+}
+
+/// Without the directory that the top of a file system has.
+fn own_entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    entries(dir).filter(|path| !path.ends_with("lost+found"))
 }
 
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {

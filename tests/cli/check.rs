@@ -206,7 +206,9 @@ fn a_file_of_another_user_is_named_with_its_owner_and_the_remedy() {
     }
     let (status, report) = check(&launch, &[]);
     assert!(status == 0 && report.contains("seems meant for user nobody"), "{report}");
+    assert!(report.contains(" belongs to root: chown -R nobody: "), "{report}");
     names(data).iter().chain(&names(&log)).for_each(hand_over);
+    assert!(!check(&launch, &[]).1.contains("chown"));
     assert_eq!(as_nobody("check"), (0, "ok\n".to_owned()));
 }
 
