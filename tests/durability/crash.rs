@@ -83,9 +83,7 @@ fn kill_during_start_loses_nothing() {
     let mut node = launch.start();
     node.execute(SCHEMA);
     let load = Load::start(node.port(), 0, WRITERS, 200, &mut rng);
-    poll("2,000 writes", LIMIT, || {
-        (load.acknowledged.load(Ordering::Relaxed) > 2000).then_some(())
-    });
+    load.until("2,000 writes", || (load.acknowledged.load(Ordering::Relaxed) > 2000).then_some(()));
     node.kill9();
     let round = load.finish(0);
     for _ in 0..12 {

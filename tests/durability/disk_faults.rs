@@ -143,7 +143,7 @@ fn a_full_disk_stops_the_node_and_it_restarts_once_there_is_space() {
     let mut node = small.start();
     node.execute(SCHEMA);
     let load = Load::start(node.port(), 0, WRITERS, 20_000, &mut rng);
-    poll("the disk fills up", Duration::from_secs(60), || node.try_exit());
+    load.until("the disk fills up", || node.try_exit());
     let exit = node.wait_exit();
     let round = load.finish(0);
     assert_fatal(&exit, home, "a full disk");
@@ -195,7 +195,7 @@ fn under_load_beside(before: &str, fault: Fault, counts: &[u64]) {
             (load.acknowledged.load(Ordering::Relaxed) > 20).then_some(())
         });
         armed.arm();
-        poll(&format!("{fault:?} at {at} happens"), EXIT_LIMIT, || armed.fired());
+        load.until(&format!("{fault:?} at {at} happens"), || armed.fired());
         let exit = node.wait_exit();
         let round = load.finish(0);
         let file = armed.fired().expect("it happened");

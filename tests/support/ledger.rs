@@ -5,8 +5,10 @@
 //! once. Every other request must be there completely or not at all, because a request is one log
 //! entry, even without `?transaction`.
 
+use super::group::LIMIT;
 use super::http::Client;
 use super::node::Node;
+use super::poll;
 use super::rng::Rng;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -55,6 +57,7 @@ pub struct Load {
     stop: Arc<AtomicBool>,
     /// The number of requests acknowledged so far.
     pub acknowledged: Arc<AtomicU64>,
+    filler_bytes: u64,
     threads: Vec<JoinHandle<(Vec<Attempt>, Vec<String>)>>,
 }
 
@@ -83,7 +86,28 @@ impl Load {
                 })
             })
             .collect();
-        Load { stop, acknowledged, threads }
+        Load { stop, acknowledged, filler_bytes: filler_bytes as u64, threads }
+    }
+
+    /// Like [`poll`], for something that takes many writes. It fails if the writes stall or have
+    /// been too many, so the speed of the machine does not matter.
+    pub fn until<T>(&self, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+        const FILLER_BYTES_MAX: u64 = 200 << 20;
+        let writes = || self.acknowledged.load(Ordering::Relaxed);
+        loop {
+            let before = writes();
+            assert!(
+                before * self.filler_bytes < FILLER_BYTES_MAX,
+                "{what}: not in {before} writes"
+            );
+            let found = poll(what, LIMIT, || match probe() {
+                None => (writes() > before + 100).then_some(None),
+                found => Some(found),
+            });
+            if let Some(found) = found {
+                return found;
+            }
+        }
     }
 
     /// Tells the writers to stop after their current request, and waits for them.
