@@ -262,6 +262,11 @@ pub fn lacks_room() -> bool {
     DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes))
 }
 
+/// Whether the disk has room for files that are not needed yet. A failed write stops the node.
+pub(super) fn has_room_to_spare() -> bool {
+    DISK.get().is_none_or(|disk| disk.free_bytes().is_none_or(|free| free / 2 >= disk.min_bytes))
+}
+
 /// Waits until a full disk has room, and starts the program again, in this process. For a thread
 /// that cannot go on, after an error that is in the log already. Returns if `ends` says so, or if
 /// the program cannot be started.

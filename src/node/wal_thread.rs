@@ -140,7 +140,10 @@ impl WalThread {
     /// Does work that nobody waits for: it creates the file of the next segment, and writes a mark.
     /// With the mark, the next start can distinguish damage in the last batch from a torn write.
     pub(crate) fn idle(&mut self) {
-        let done = self.wal.mark_durable().and_then(|()| self.wal.prepare_spare());
+        let mut done = self.wal.mark_durable();
+        if done.is_ok() && super::space::has_room_to_spare() {
+            done = self.wal.prepare_spare().map(drop);
+        }
         if let Err(error) = done {
             stop("the raft log cannot be written", &error);
         }

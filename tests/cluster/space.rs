@@ -28,7 +28,7 @@ fn fill(node: &Node, round: u64) -> Round {
         let reply = node.client().post("/db/execute", INSERT).expect("the node answers");
         (reply.status == 507).then_some(())
     };
-    poll("the disk to be short", LIMIT, was_refused);
+    load.until("the disk to be short", was_refused);
     let round = load.finish(round);
     for refusal in &round.refusals {
         assert!(refusal.contains("507") && refusal.contains("is nearly full"), "{refusal}");
@@ -37,11 +37,12 @@ fn fill(node: &Node, round: u64) -> Round {
     round
 }
 
-/// Takes all that is left of a disk.
+/// Takes all that is left of a disk now, but not the reserve that the node gives up meanwhile.
 fn take_the_rest(disk: &Path) {
+    let left = rustix::fs::statvfs(disk).expect("it is mounted");
     let mut file = File::create(disk.join("of-another-program")).expect("a file can be made");
-    let block = vec![1; 1 << 16];
-    while file.write_all(&block).is_ok() {}
+    // It fails if the node has taken some of it.
+    let _ = file.write_all(&vec![1; (left.f_bavail * left.f_frsize) as usize]);
 }
 
 fn accepts(node: &Node, body: &str) -> bool {
@@ -98,11 +99,11 @@ fn a_leader_with_a_full_disk_hands_over_and_catches_up_later() {
     assert_eq!(group.leader(), 0);
     group.node(0).execute(SCHEMA);
     let load = Load::start(group.node(1).port(), 1, WRITERS, FILLER_BYTES, &mut Rng::new(seed(1)));
-    poll("another leader", LIMIT, || (group.leader() != 0).then_some(()));
+    load.until("another leader", || (group.leader() != 0).then_some(()));
     let first = load.finish(1);
     // The others go on until the small disk can take no more, and after it.
     let load = Load::start(group.node(1).port(), 2, WRITERS, FILLER_BYTES, &mut Rng::new(seed(2)));
-    poll("the small disk to be full", LIMIT, || {
+    load.until("the small disk to be full", || {
         (status(group.node(0), "disk.state") == "full").then_some(())
     });
     let second = load.finish(2);
@@ -172,6 +173,22 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
         group.nodes[0].as_mut().expect("it runs").try_exit().is_none(),
         "it is the same process"
     );
+}
+
+#[test]
+fn a_node_that_is_short_of_space_prepares_no_log_segment() {
+    let dir = TempDir::new("space-spare");
+    let Some(disk) = SmallDisk::mount_at(&dir.path().join("n1"), 60 << 20) else {
+        return println!("left out: this user may not mount a small disk");
+    };
+    let node = Node::start(disk.path(), &[FLAG]);
+    // It fills more than half of the segment. A node with room prepares the next after a second.
+    node.execute(&format!(r#"["CREATE TABLE t AS SELECT length('{}') n"]"#, "x".repeat(3 << 20)));
+    take_the_rest(disk.path());
+    std::thread::sleep(Duration::from_millis(1500));
+    disk.resize(1 << 30);
+    node.execute(r#"["DELETE FROM t"]"#);
+    assert!(!node.log().contains("cannot be written"), "{}", node.log());
 }
 
 /// The node may give up its reserve between a write that fails and its look at the disk.
