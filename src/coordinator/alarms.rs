@@ -2,6 +2,8 @@
 //! services.
 
 use super::Coordinator;
+use crate::node::crash_note::Suspect;
+use crate::node::state::NodeState;
 use crate::node::{NodeHandle, diverged};
 use crate::telemetry::alarms::{Alarm, Raised};
 use serde_json::{Value, json};
@@ -10,11 +12,16 @@ use std::sync::atomic::Ordering;
 const TEXT_CHANGES_STUCK: &str = "changes wait for their receiver, and take more and more room: start all nodes with the same -cdc-config, \
      or with -cdc-config off if nobody shall receive them";
 
+const TEXT_WAL: &str = "another process holds a read transaction on the database, so its -wal file grows without limit";
+
+const SILENCE_MS_MAX: u64 = 60_000;
+
 impl Coordinator {
     /// The alarms that are on, in the order of their table.
     pub(super) fn raised(&self) -> Vec<Raised> {
         let mut all = self.board.raised();
         all.extend(self.member().into_iter().flat_map(of_store));
+        all.extend(self.net().into_iter().flat_map(|net| net.alarms().raised()));
         let repairs = diverged::alarms(&self.settings.data_dir);
         all.extend(repairs.into_iter().map(|detail| Alarm::Repaired.with(detail)));
         for (service, alarm) in self.services.lock().iter() {
@@ -38,12 +45,33 @@ fn of_store(node: &NodeHandle) -> Vec<Raised> {
     let state = node.state();
     // Another leader may know the receiver.
     let is_stuck = node.is_leader() && state.changes_stuck.load(Ordering::Relaxed);
+    let withheld = |Suspect { entry, ends, .. }| {
+        format!(
+            "entry {entry} has crashed this node {ends} times: nothing is applied until the nodes have decided about it"
+        )
+    };
     let states = [
         (Alarm::Quarantine, state.copy.quarantine.why()),
         (Alarm::Extensions, state.applier.extensions_wait.lock().clone()),
         (Alarm::ChangesUnclaimed, is_stuck.then(|| TEXT_CHANGES_STUCK.to_owned())),
         (Alarm::Deviation, state.added().deviation.alarm()),
+        (Alarm::ReplicasDiffer, state.added().difference.alarm()),
+        (Alarm::EntryWithheld, state.copy.suspect.lock().map(withheld)),
+        (Alarm::OutsideReader, node.readers().is_wal_held_outside().then(|| TEXT_WAL.to_owned())),
     ];
     let states = states.into_iter().filter_map(|(alarm, detail)| Some(alarm.with(detail?)));
-    states.chain(state.added().alarms.raised()).collect()
+    states.chain(silent_voters(state)).chain(state.added().alarms.raised()).collect()
+}
+
+/// Also while nobody writes, when they lack no entries and so are not stalled.
+fn silent_voters(state: &NodeState) -> Vec<Raised> {
+    let stalled = state.added().stalled.lock().clone();
+    let peers = state.raft.peers.lock();
+    let silent = peers.iter().filter(|peer| {
+        peer.voter
+            && peer.last_contact_ms >= SILENCE_MS_MAX
+            && !stalled.iter().any(|id| *id.0 == *peer.id)
+    });
+    let text = |id| format!("voter {id} has not answered for a minute");
+    silent.map(|peer| Alarm::PeerUnreachable.with(text(&peer.id))).collect()
 }

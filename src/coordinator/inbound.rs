@@ -6,7 +6,7 @@
 //! is made may do it.
 
 use super::machine::read::check_ready;
-use super::{Coordinator, Error, ReportStatus, access};
+use super::{Coordinator, Error, ReportStatus, access, readiness};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Level, codec};
 use crate::db::extensions;
@@ -117,6 +117,9 @@ impl Service for Inbound {
                     }
                     hashes => CallAnswer::Hash(hashes.and_then(|(hashes, _)| hashes.get(index))),
                 });
+            }
+            probe @ Call::Fate { .. } if probe == readiness::PROBE => {
+                self.coordinator.read_index_for_peer(ReadLevel::Weak, reply)
             }
             Call::Fate { entry } => reply.send(match self.coordinator.member() {
                 Some(node) => CallAnswer::Fate(suspect::fate(node, entry)),

@@ -5,6 +5,7 @@
 
 use super::{Coordinator, ReportStatus};
 use crate::net::PeerLink;
+use crate::telemetry::alarms::Alarm;
 use raft::{Member, Suffrage};
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use std::time::Duration;
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// An election takes about a second. If so many looks in a row find no leader, it is no election.
 const LOOKS_MIN: u32 = 2;
+/// After so many, half a minute, the cluster is unlikely to recover by itself.
+const LOOKS_ALARM: u32 = 15;
 
 /// What earlier looks have found.
 #[derive(Default)]
@@ -21,9 +24,9 @@ struct Watch {
 }
 
 impl Coordinator {
-    /// Starts the looks.
+    /// Starts the looks, unless they have begun.
     pub(super) fn watch_leader(&self) {
-        self.look_for_leader(Watch::default());
+        self.watches_leader.call_once(|| self.look_for_leader(Watch::default()));
     }
 
     fn look_for_leader(&self, mut watch: Watch) {
@@ -31,10 +34,17 @@ impl Coordinator {
         self.timer().after(LOOK_INTERVAL, move || {
             let Some(me) = me.upgrade() else { return };
             match me.why_no_leader() {
-                None => watch = Watch::default(),
+                None => {
+                    me.board().clear(Alarm::NoLeader, "");
+                    watch = Watch::default();
+                }
                 Some(why) => {
                     watch.looks += 1;
-                    if watch.looks >= LOOKS_MIN && why != watch.told {
+                    if watch.looks >= LOOKS_ALARM {
+                        me.board().raise(Alarm::NoLeader, "", format!("no leader: {why}"));
+                    }
+                    // A node that seeks its cluster logs the reasons itself.
+                    if watch.looks >= LOOKS_MIN && me.node.get().is_some() && why != watch.told {
                         log::warn!(target: "store", "no leader: {why}");
                         watch.told = why;
                     }

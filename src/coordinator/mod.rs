@@ -27,6 +27,7 @@ mod outside;
 pub mod peers;
 pub mod queue;
 pub mod read;
+pub(crate) mod readiness;
 pub(crate) mod relay;
 mod session;
 pub mod space;
@@ -70,7 +71,7 @@ use parking_lot::Mutex;
 use raft::{ClusterId, LogId, Term};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 use timer::TimerHandle;
 
@@ -161,6 +162,8 @@ pub struct Coordinator {
     /// What else this node does, for `/status`, and the alarm that each raises.
     services: Mutex<Vec<(Arc<dyn Service>, Alarm)>>,
     board: Board,
+    watches_leader: Once,
+    lag: readiness::Lag,
     /// When a client of this node last received a whole backup.
     last_backup: Mutex<Option<SystemTime>>,
     /// For continuations, which outlive the call that made them.
@@ -185,6 +188,8 @@ impl Coordinator {
             relay: OnceLock::new(),
             services: Mutex::default(),
             board: Board::default(),
+            watches_leader: Once::new(),
+            lag: readiness::Lag::default(),
             last_backup: Mutex::default(),
             me: me.clone(),
         })
@@ -238,6 +243,7 @@ impl Coordinator {
     /// on a store that is not open.
     pub fn seeks_cluster(&self) {
         self.seeking.store(true, Ordering::Release);
+        self.watch_leader();
     }
 
     /// The store stays closed until an operator has decided something. Every request is answered

@@ -39,7 +39,7 @@ pub struct NodeReport {
 /// Called exactly once, on any thread. The reports are sorted by id.
 pub type NodesDone = Done<Vec<NodeReport>>;
 pub type NodeDone = Done<NodeReport>;
-/// Called with the leader's commit index.
+/// Called with a committed index.
 pub type LeaderDone = Done<Index>;
 
 /// What the HTTP API asks about the other nodes.
@@ -51,12 +51,12 @@ pub trait ReportNodes {
     /// Asks the leader who it is.
     fn leader_report(&self, timeout: Duration, done: NodeDone);
 
-    /// Asks the leader for its commit index. The error is `Error::LeaderNotFound`, or says why the
-    /// network cannot reach the leader.
+    /// Asks the leader for the committed index that a read must wait for: what it has applied. The
+    /// error is `Error::LeaderNotFound`, or says why the leader does not answer reads.
     fn leader_commit(&self, timeout: Duration, done: LeaderDone);
 
     /// Runs `done` when this node has applied `index`, or with `Error::FsmTimeout` when `timeout`
-    /// is over.
+    /// is over. A follower that is only busy with one long write passes at that time too.
     fn wait_synced(&self, index: Index, timeout: Duration, done: Done<()>);
 }
 
@@ -109,25 +109,14 @@ impl ReportNodes for Coordinator {
     }
 
     fn leader_commit(&self, timeout: Duration, done: LeaderDone) {
-        let leader = match self.place() {
-            Ok(Place::Leader(leader)) => leader,
-            Ok(Place::Here(node)) => {
-                return done(Ok(Index(node.state().raft_status().commit_index)));
-            }
-            Err(error) => return done(Err(without_leader(error))),
-        };
-        let answered = Box::new(move |answer| {
-            done(match answer {
-                Ok(CallAnswer::Meta(meta)) => Ok(meta.commit_index),
-                Ok(_) => Err(Error::Request("unexpected answer".into())),
-                Err(error) => Err(Error::Request(CallError::into_text(error))),
-            });
-        });
-        leader.call(Call::Meta, timeout, answered);
+        match self.node() {
+            Ok(_) => self.probe_leader(timeout, done),
+            Err(error) => done(Err(without_leader(error))),
+        }
     }
 
     fn wait_synced(&self, index: Index, timeout: Duration, done: Done<()>) {
-        self.when_applied(index.max(Index(1)), timeout, done);
+        self.probe_applied(index.max(Index(1)), timeout, done);
     }
 }
 

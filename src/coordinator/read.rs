@@ -15,6 +15,7 @@ use crate::node::NodeHandle;
 use crate::node::applied::WaitKey;
 use crate::node::state::NodeState;
 use crate::sys::clock;
+use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::Arc;
@@ -110,7 +111,15 @@ impl ServeReads for Coordinator {
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
         let deadline = self.read_deadline(options);
-        self.node()?.readers().query(request, Some(deadline), sink).map_err(Error::from)
+        let node = self.node()?;
+        let read = node.readers().query(request, Some(deadline), sink);
+        if let Err(ReadError::Broken(error)) = &read {
+            let text = format!("the database cannot be read: {error}");
+            if node.state().added().alarms.raise(Alarm::Damaged, "", text.clone()) {
+                log::error!(target: "store", "{text}");
+            }
+        }
+        read.map_err(Error::from)
     }
 }
 
@@ -226,7 +235,7 @@ impl Coordinator {
         (step, if let Ok(Place::Leader(leader)) = place { Some(leader) } else { None })
     }
 
-    fn reading_node(&self) -> &NodeHandle {
+    pub(super) fn reading_node(&self) -> &NodeHandle {
         self.node.get().expect("a read begins only when the store is open")
     }
 }
@@ -282,7 +291,13 @@ impl Reading {
                 leader.call_while_it_leads(call, timeout, answered);
             }
             Step::Await { index, term, timeout } => {
-                term.inspect(|term| node.hear_commit(*term, index));
+                if let Some(term) = term {
+                    node.hear_commit(term, index);
+                    // Other levels wait for more than the leader has applied.
+                    if self.read.is_weak() {
+                        coordinator.lag.note(node, index);
+                    }
+                }
                 let applied = Box::new(|applied| self.take(|read, _| read.applied(applied)));
                 coordinator.when_applied(index, timeout, applied);
             }

@@ -111,7 +111,8 @@ pub trait ReportStatus {
     }
 
     /// Whether this node can serve: its store is open, a leader is known, the log that was there at
-    /// the start is applied, and the nodes had time to agree on extensions.
+    /// the start is applied, the nodes had time to agree on extensions, and it is not known to be
+    /// further behind than a read would wait.
     fn is_ready(&self) -> bool;
 }
 
@@ -203,12 +204,7 @@ impl ReportStatus for Coordinator {
     }
 
     fn is_ready(&self) -> bool {
-        let Some(node) = self.node.get() else { return false };
-        self.leader().is_some()
-            && !node.is_quarantined()
-            && !node.state().added().upgrade.is_founding()
-            && node.state().applier.caught_up.load(Ordering::Acquire)
-            && !node.state().applier.extensions_pending.load(Ordering::Acquire)
+        self.can_serve()
     }
 }
 

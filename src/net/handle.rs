@@ -268,6 +268,10 @@ impl NetHandle {
         self.shared.traffic.pause()
     }
 
+    pub(crate) fn alarms(&self) -> &crate::telemetry::alarms::Board {
+        &self.shared.problems.alarms
+    }
+
     /// What encrypts the traffic; `None` if nothing does.
     pub fn tls(&self) -> Option<&NodeTls> {
         self.shared.options.tls.as_deref()

@@ -16,6 +16,7 @@ use super::service::{NetIdentity, NetOptions};
 use super::stream::Streams;
 use super::traffic::Traffic;
 use crate::sys::random;
+use crate::telemetry::alarms::{Alarm, Board};
 use parking_lot::{Condvar, Mutex, RwLock};
 use raft::{ClusterId, Incarnation, NodeId};
 use std::collections::HashMap;
@@ -170,6 +171,7 @@ impl Threads {
 #[derive(Default)]
 pub struct ProblemLog {
     last: Mutex<HashMap<String, Instant>>,
+    pub(super) alarms: Board,
 }
 
 /// How many peers are remembered. After that all are forgotten, so some lines are repeated.
@@ -181,9 +183,9 @@ impl ProblemLog {
         self.log(log::Level::Warn, peer, text);
     }
 
-    /// Logs an error that an operator must handle. Earlier warnings about the same peer do not
-    /// suppress it.
+    /// Reports that two processes run as `peer`. Earlier warnings about it do not suppress this.
     pub fn error(&self, peer: &str, text: &str) {
+        self.alarms.raise(Alarm::TwoProcesses, "", text);
         self.log(log::Level::Error, peer, text);
     }
 

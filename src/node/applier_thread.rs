@@ -87,6 +87,7 @@ impl ApplierThread {
             }
             self.carry_out(now);
         }
+        self.state.added().is_applying.store(false, Ordering::Relaxed);
         // The raft thread may also wait for room in this inbox.
         wake_raft(&self.state, &self.raft_tx);
         Some(self.applier.schedule.due_at())

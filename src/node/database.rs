@@ -7,17 +7,25 @@ use crate::db::copy::swap::dir_of;
 use crate::db::{Fatal, Incoming, Item, Writer, WriterOptions};
 use raft::LogId;
 use std::ops::{Deref, DerefMut};
+use std::path::{Path, PathBuf};
 
 /// The writer is missing only while the database is replaced. If that fails, the process ends.
 pub struct Database {
     writer: Option<Writer>,
+    path: PathBuf,
     options: WriterOptions,
     disk: Disk,
 }
 
 impl Database {
     pub fn new(writer: Writer, options: WriterOptions) -> Self {
-        Database { writer: Some(writer), options, disk: Disk::default() }
+        let path = writer.path().to_owned();
+        Database { writer: Some(writer), path, options, disk: Disk::default() }
+    }
+
+    /// Unlike the writer's, it is known after a failed exchange too.
+    pub(super) fn file(&self) -> &Path {
+        &self.path
     }
 
     /// What is set aside must leave this disk its free space.
@@ -67,9 +75,8 @@ impl Database {
     /// The process must stop.
     pub fn reopen(&mut self, foreign_keys: bool) -> Result<(), Fatal> {
         self.options.foreign_keys = foreign_keys;
-        let path = self.path().to_owned();
         self.writer = None;
-        self.writer = Some(Writer::open(&path, &self.options)?);
+        self.writer = Some(Writer::open(&self.path, &self.options)?);
         Ok(())
     }
 

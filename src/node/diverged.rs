@@ -6,11 +6,12 @@
 //! one line on why the database was replaced and, if it was not kept, one on why not.
 //!
 //! The kept file is a hard link to the closed database, made before the new one takes its name. So
-//! it needs neither time nor more space, and no crash finds the database under neither name.
+//! it needs neither time nor more space, and no crash finds the database under neither name. If
+//! another process has prevented the last checkpoint, the WAL is kept beside it in the same way.
 
 use super::open::DATABASE_FILE;
 use super::space::Disk;
-use crate::db::copy::swap::{step, sync_dir};
+use crate::db::copy::swap::{filled_wal, step, sync_dir};
 use crate::text::size::friendly;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -48,8 +49,8 @@ impl Repair {
         repairs(&self.data_dir).last().is_some_and(|(_, dir)| reasons(dir).0 == self.why)
     }
 
-    /// Sets the database aside, which must be closed and complete without its WAL. A failure does
-    /// not stop the repair. The caller syncs the data directory.
+    /// Sets the database aside, which must be closed. A failure does not stop the repair. The
+    /// caller syncs the data directory.
     pub(super) fn keep(&mut self, disk: &Disk) {
         if let Err(cause) = self.try_keep(disk) {
             let _ = fs::remove_dir_all(self.data_dir.join(UNFINISHED_DIR));
@@ -76,16 +77,18 @@ impl Repair {
         let spare = if has_earlier { bytes } else { 0 };
         check_room(disk, spare)?;
         let unfinished = self.data_dir.join(UNFINISHED_DIR);
-        let kept = unfinished.join(DATABASE_FILE);
         fs::create_dir(&unfinished)?;
         write_reasons(&unfinished, &self.why)?;
         step(&self.data_dir);
-        if fs::hard_link(&database, &kept).is_err() {
-            // Not every file system has links.
-            check_room(disk, spare + bytes)?;
-            fs::copy(&database, &kept)?;
+        for file in filled_wal(&database).into_iter().chain([database]) {
+            let kept = unfinished.join(file.file_name().unwrap_or_default());
+            if fs::hard_link(&file, &kept).is_err() {
+                // Not every file system has links.
+                check_room(disk, spare + fs::metadata(&file)?.len())?;
+                fs::copy(&file, &kept)?;
+            }
+            File::open(&kept)?.sync_all()?;
         }
-        File::open(&kept)?.sync_all()?;
         sync_dir(&unfinished)?;
         step(&self.data_dir);
         fs::rename(&unfinished, &self.dir)

@@ -49,9 +49,25 @@ fn kept_rows(scratch: &Scratch) -> Vec<String> {
 
 #[test]
 fn after_a_crash_at_any_step_the_diverged_database_is_kept_exactly_once() {
-    let scratch = quarantined("only here");
+    assert_kept_once(&quarantined("only here"));
+}
+
+#[test]
+fn a_row_that_an_outside_reader_holds_back_in_the_wal_is_kept_too() {
+    let mut node = holding("stale");
+    let outside = Connection::open(&node.scratch.file(), Access::ReadOnly, None).unwrap();
+    outside.execute("BEGIN").unwrap();
+    assert_eq!(outside.query_texts("SELECT x FROM t").unwrap(), ["stale"]);
+    node.execute(&["UPDATE t SET x = 'only here'"]);
+    let Node { writer, scratch, .. } = node;
+    drop(writer);
+    Quarantine::open(scratch.dir()).unwrap().begin(WHY);
+    assert_kept_once(&scratch);
+}
+
+fn assert_kept_once(scratch: &Scratch) {
     let incoming = copied(&holding("good"), scratch.dir());
-    let crashes = left_at_steps(|| replace(&scratch, incoming, 0));
+    let crashes = left_at_steps(|| replace(scratch, incoming, 0));
     let (mut undone, mut done) = (0, 0);
     for (step, left) in crashes.iter().enumerate() {
         let before = repairs(left.dir()).len();

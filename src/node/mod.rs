@@ -16,6 +16,7 @@ pub(crate) mod consensus;
 pub mod crash_note;
 pub mod database;
 mod deviation;
+mod difference;
 pub(crate) mod diverged;
 mod early;
 pub mod extensions;

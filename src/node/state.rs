@@ -63,6 +63,9 @@ pub(crate) struct Added {
     /// it.
     pub writes_wait_until: Mutex<Option<Instant>>,
     pub deviation: super::deviation::Deviation,
+    pub difference: super::difference::Difference,
+    /// The applier is at work, and not idle or stuck. It writes this.
+    pub is_applying: AtomicBool,
     /// Any thread raises and clears them.
     pub alarms: Board,
 }

@@ -5,6 +5,7 @@
 //! There are two threads: `hash` reads a snapshot of this node's database; `verify` (in this file)
 //! asks the other nodes when this one leads.
 
+use super::difference::Comparison;
 use super::pins::Pin;
 use super::quarantine::Hash;
 use super::state::NodeState;
@@ -73,6 +74,10 @@ impl Hashes {
         self.state.lock().get(index)
     }
 
+    pub(super) fn newest(&self) -> Option<(Index, Hash)> {
+        self.state.lock().known.iter().max().copied()
+    }
+
     /// Whether there will never be a hash for `index`: the node was restarted or got a new copy
     /// since, or the hash could not be computed.
     pub fn will_never_come(&self, index: Index, applied: Index) -> bool {
@@ -139,9 +144,12 @@ pub fn hash_in_background(source: HashSource, pin: Pin, state: Arc<NodeState>) {
         let hash = source.hash(state.copy.pins.cancelled());
         drop(pin);
         if let Err(error) = &hash {
-            log::warn!(target: "store", "the database cannot be hashed at index {index}: {error}");
+            let text = format!("the database cannot be hashed at index {index}: {error}");
+            log::warn!(target: "store", "{text}");
+            state.added().alarms.raise(Alarm::Damaged, "", text);
         }
         let Some(hash) = hash.ok().flatten() else { return state.copy.hashes.end(index, None) };
+        state.added().alarms.clear(Alarm::Damaged, "");
         log::info!(target: "store", "database hash at index {index} computed in {:?}", began.elapsed());
         // Write it down before other nodes can ask for it: this node must still know the hash when
         // it reads the verdict, also after a restart.
@@ -242,7 +250,18 @@ fn check(
     // report still says that its read replicas differ.
     let voters = node.members().into_iter().filter(|member| member.suffrage == Suffrage::Voter);
     let sole_voter = voters.count() <= 1;
-    if let Some(hash) = report.majority.filter(|hash| !sole_voter || own == Some(*hash)) {
+    let verdict = report.majority.filter(|hash| !sole_voter || own == Some(*hash));
+    let difference = &node.state().added().difference;
+    match report.equal() {
+        Some(true) => difference.settle(index),
+        Some(false) if verdict.is_none() => {
+            let others = report.hashes.iter().filter(|(_, hash)| hash.is_some() && **hash != own);
+            let others: Vec<&str> = others.map(|(id, _)| id.as_str()).collect();
+            difference.find(index, &format!("this node and {}", others.join(", ")));
+        }
+        _ => {}
+    }
+    if let Some(hash) = verdict {
         propose(node, Action::Verdict { index, hash }, deadline.max(Instant::now() + ASK_TIMEOUT))?;
     }
     transition.note(&roster, &report, term);
@@ -470,6 +489,7 @@ fn run(
     let mut led_since: Option<Instant> = None;
     let mut heal_next = Instant::now();
     let mut transition = Transition::default();
+    let mut comparison = Comparison::default();
     loop {
         let asked = match rx.recv_timeout(LOOK_INTERVAL) {
             Ok(VerifyInput::Check { deadline, done }) => Some((deadline, done)),
@@ -485,6 +505,7 @@ fn run(
             heal_next = now + HEAL_INTERVAL;
             heal(node, net, own_id);
         }
+        comparison.poll(node, net, now);
         let roster = look(node, net, own_id, &mut transition);
         prompt_old_leader(node, net, &roster, &mut transition);
         if !node.is_leader() || node.state().raft.members.lock().len() < 2 {

@@ -293,6 +293,7 @@ fn start(
     );
     let files = reloader.clone();
     coordinator.board().watch(Alarm::Reload, move || files.rejections());
+    watch_expiry(&coordinator, https.clone(), tls.clone());
     // Other nodes get an answer from the first second too, if only "not ready".
     let inbound = Inbound::new(Arc::clone(&coordinator), Arc::clone(&access));
     let raft_listeners = listen_raft(config)?;
@@ -430,6 +431,15 @@ fn start(
         net,
         timer,
     })
+}
+
+fn watch_expiry(coordinator: &Coordinator, https: Option<Arc<Https>>, tls: Option<Arc<NodeTls>>) {
+    coordinator.board().watch(Alarm::CertificateExpired, move || {
+        let of_api = ("-http-cert", https.as_ref().map(|https| https.days_left()));
+        let of_node = ("-node-cert", tls.as_ref().and_then(|tls| tls.days_left()));
+        let expired = [of_api, of_node].into_iter().filter(|it| it.1.is_some_and(|days| days < 0));
+        expired.map(|(flag, _)| format!("the certificate of {flag} has expired"))
+    });
 }
 
 fn read_cdc(value: &str) -> Result<Cdc, String> {

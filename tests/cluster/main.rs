@@ -22,6 +22,7 @@ mod loads;
 mod monitoring;
 mod old_objects;
 mod places;
+mod probes;
 mod rebuilt;
 mod recovery;
 mod remote;

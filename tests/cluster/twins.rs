@@ -57,6 +57,7 @@ fn a_copy_of_a_running_node_is_refused_and_an_older_copy_cannot_replace_it() {
     let words = "two processes run as node";
     copy.wait_for_log(words);
     group.node(leader).wait_for_log(words);
+    group.node(leader).wait_for_alarms(words);
     execute_until_done(
         group.node(leader),
         "INSERT INTO t SELECT 30 WHERE NOT EXISTS (SELECT 1 FROM t WHERE x = 30)",

@@ -176,7 +176,10 @@ fn the_alarms_page_is_current() {
     let mut names = BTreeSet::new();
     for alarms::Row { name, part, lasts, meaning, remedy } in alarms::TABLE {
         assert!(names.insert(name), "two alarms are named {name}");
-        let end = lasts.map(|time| format!(" Ends after {} h.", time.as_secs() / 3600));
+        let end = lasts.map(|time| match time.as_secs() / 60 {
+            minutes @ ..60 => format!(" Ends after {minutes} min."),
+            minutes => format!(" Ends after {} h.", minutes / 60),
+        });
         let end = end.unwrap_or_default();
         page += &format!("| `{name}` | `{part}:` | {meaning}{end} | {remedy} |\n");
     }

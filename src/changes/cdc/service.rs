@@ -341,10 +341,11 @@ impl Transmitter {
                     way.groups.retain(|group| group.count > 0 || Some(group.index) == last);
                 }
                 Next::Gone(after) => {
-                    log::error!(
-                        target: "cdc-service",
+                    let lost = format!(
                         "the changes up to entry {after} are lost: they were removed before they were sent"
                     );
+                    log::error!(target: "cdc-service", "{lost}");
+                    self.node.state().added().alarms.raise(Alarm::ChangesLost, "", lost);
                     way.groups.push_back(Group::gap(after, now_us()));
                     way.is_news = true;
                     way.follower.go_back_to(Place::behind(after));
@@ -389,6 +390,7 @@ impl Transmitter {
                     "failed to send request to endpoint after {attempt} retries, last error: {problem}"
                 );
                 let dropped = format!("a message was dropped (transmit_max_retries): {problem}");
+                self.node.state().added().alarms.raise(Alarm::ChangesLost, "", dropped.clone());
                 self.state.state.lock().problem = Some(dropped);
                 return Some(false);
             }

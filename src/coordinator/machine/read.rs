@@ -95,6 +95,10 @@ impl Read {
         }
     }
 
+    pub fn is_weak(&self) -> bool {
+        self.level == ReadLevel::Weak
+    }
+
     pub fn routed(
         &mut self,
         now: Instant,

@@ -5,6 +5,7 @@ use super::{QueueOptions, Queued, Waiter};
 use crate::auth::Callers;
 use crate::command::Request;
 use crate::coordinator::{Coordinator, Error, ReadOptions, ServeWrites, Written};
+use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -252,7 +253,12 @@ impl QueueThread {
     /// must not be sent twice.
     fn drop_batch(&mut self, error: &Error) {
         vars::http::QUEUED_EXECUTIONS_FAILED.add(1);
-        log::error!(target: "http", "queued writes dropped, they cannot be written: {error}");
+        let text = format!("queued writes dropped, they cannot be written: {error}");
+        log::error!(target: "http", "{text}");
+        // A client that waits learns of it in its answer.
+        if self.batch.iter().take(self.under_way).any(|queued| queued.waiter.is_none()) {
+            self.coordinator.board().raise(Alarm::QueueDropped, "", text);
+        }
         for queued in self.batch.drain(..self.under_way) {
             if let Some(waiter) = queued.waiter {
                 (waiter.done)(Err(error.clone()));

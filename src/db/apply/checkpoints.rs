@@ -129,6 +129,9 @@ impl Checkpoints {
     fn keep_wal_small(&mut self, connection: &Connection, pages: u32) -> Result<(), Fatal> {
         if let Some(readers) = &self.readers {
             readers.set_wal_large(pages >= ALARM_PAGES);
+            if pages < ALARM_PAGES {
+                readers.set_wal_held_outside(false);
+            }
         }
         if pages < MOVE_PAGES {
             if self.attempts.move_at != MOVE_PAGES {
@@ -167,10 +170,25 @@ impl Checkpoints {
             let ended = readers.interrupt_older_than(READ_TIME_GRANTED);
             log::warn!(target: "store", "the -wal file has {pages} pages: {ended} long reads were ended");
         }
-        let oldest = readers.as_ref().and_then(|readers| readers.oldest_read()).unwrap_or_default();
-        let done = connection.checkpoint_restart(self.hold_time(oldest), BUSY_TIMEOUT_MS);
+        let oldest_read = || readers.as_ref().and_then(|readers| readers.oldest_read());
+        let oldest = oldest_read().unwrap_or_default();
+        let mut time_left = self.hold_time(oldest);
+        // Once this node's reads have ended, only another process can be in the way. That may last
+        // for hours, and holding our reads for longer would not help.
+        let (done, is_outside) = loop {
+            let (is_alone, wait) = (oldest_read().is_none(), time_left.min(HOLD_TIME));
+            let done = connection.checkpoint_restart(wait, BUSY_TIMEOUT_MS);
+            let done = done.map_err(|error| Fatal::sqlite("checkpointing", &error))?;
+            time_left -= wait;
+            if done || is_alone || time_left.is_zero() {
+                break (done, !done && is_alone && !self.is_pinned);
+            }
+        };
         drop(held);
-        if done.map_err(|error| Fatal::sqlite("checkpointing", &error))? {
+        if let Some(readers) = &readers {
+            readers.set_wal_held_outside(is_outside && pages >= ALARM_PAGES);
+        }
+        if done {
             self.attempts = Attempts::default();
             context::with(|c| c.wal_pages.set(0));
             return Ok(());

@@ -1,8 +1,12 @@
 //! Replaces the database with a verified copy.
 //!
-//! Runs on the applier thread, or before there is one. At every moment there is one complete
-//! database under the name: the old one until the rename, then the new one. After a crash at any
-//! point, one of the two is there.
+//! Runs on the applier thread, or before there is one. After a crash at any point, the next start
+//! finds the old database or the new one, complete.
+//!
+//! It never waits for other processes. They keep the old files open, and read those until they
+//! reopen. But their transactions can prevent the last checkpoint, so that the old database is
+//! nothing without its WAL. Then the new one first takes the name `*.next`. From that moment the
+//! exchange counts as made, and [`finish_interrupted`] completes it after a crash.
 
 use crate::db::copy::target::Incoming;
 use crate::db::fatal::Fatal;
@@ -12,15 +16,12 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// How long to wait for other processes that read the database or copy the file; our own readers
-/// are closed by now. Nothing is applied meanwhile. But the only alternative is to stop the
-/// process, and the next start would find the same situation.
-const BUSY_TIMEOUT_MS: i32 = if cfg!(test) { 1000 } else { 60_000 };
+const NEXT_SUFFIX: &str = ".next";
 
 impl Writer {
     /// Replaces the database with a copy and opens it.
     ///
-    /// Nothing else may have the database open meanwhile. The required order is:
+    /// Nothing else in this process may have the database open meanwhile. The required order is:
     /// 1. Drop every [`super::source::CopySource`] and [`crate::db::HashSource`].
     /// 2. Call [`crate::db::Readers::hold`]: running reads end, new ones wait.
     /// 3. Call this function.
@@ -37,8 +38,9 @@ impl Writer {
         self.replace_after(incoming, options, || ())
     }
 
-    /// The same. `closed` is called when the old database is one complete file that nobody has
-    /// open. Names that it makes in the directory are durable before the file loses its own.
+    /// The same. `closed` is called when this process has closed the old database. That is one
+    /// complete file, unless its WAL is not empty. Names that `closed` makes in the directory are
+    /// durable before the files lose their own.
     pub(crate) fn replace_after(
         self,
         incoming: Incoming,
@@ -68,36 +70,61 @@ fn replace(
     closed: impl FnOnce(),
 ) -> Result<(), Fatal> {
     let dir = dir_of(path);
-    // Moves everything into the database file, so that it is complete without its WAL. A WAL that
-    // stayed would be used for the new database. FULL syncs the file before the WAL is truncated.
+    // Moves everything into the database file, so that it is complete without its WAL. FULL syncs
+    // the file before the WAL is truncated.
     let failed = |error| Fatal::sqlite("closing the old database", &error);
-    writer.connection().set_busy_timeout_ms(BUSY_TIMEOUT_MS);
+    writer.connection().set_busy_timeout_ms(0);
     writer.connection().execute("PRAGMA synchronous = FULL").map_err(failed)?;
     step(dir);
-    if !writer.connection().checkpoint_truncate().map_err(failed)? {
-        return Err(Fatal::new("the old database cannot be closed: others read it"));
-    }
+    writer.connection().checkpoint_truncate().map_err(failed)?;
     step(dir);
     drop(writer);
     step(dir);
-    let on_disk = |error: io::Error| Fatal::new(format!("replacing the database: {error}"));
-    for suffix in ["-wal", "-shm"] {
-        let name = with_suffix(path, suffix);
-        if suffix == "-wal" && std::fs::metadata(&name).is_ok_and(|wal| wal.len() > 0) {
-            return Err(Fatal::new("the old database was written while it was being closed"));
-        }
-        remove_if_there(&name).map_err(on_disk)?;
-        step(dir);
-    }
     closed();
     step(dir);
-    // The removal of the WAL must be durable before the new database appears.
+    let on_disk = |error: io::Error| Fatal::new(format!("replacing the database: {error}"));
     sync_dir(dir).map_err(on_disk)?;
-    std::fs::rename(&incoming.path, path).map_err(on_disk)?;
+    if filled_wal(path).is_none() {
+        return put_in_place(&incoming.path, path).map_err(on_disk);
+    }
+    log::warn!(target: "store", "another process reads the database that is being replaced: it sees the old data until it reopens the file");
+    std::fs::rename(&incoming.path, with_suffix(path, NEXT_SUFFIX)).map_err(on_disk)?;
     step(dir);
-    sync_dir(dir).map_err(on_disk)?;
+    finish_interrupted(path).map_err(on_disk)
+}
+
+/// Whether the database at `path` must not be read, because its replacement is half made.
+pub(crate) fn is_interrupted(path: &Path) -> bool {
+    with_suffix(path, NEXT_SUFFIX).exists()
+}
+
+/// Completes a replacement that is half made. Call it before the database is opened.
+pub(crate) fn finish_interrupted(path: &Path) -> io::Result<()> {
+    if !is_interrupted(path) {
+        return Ok(());
+    }
+    sync_dir(dir_of(path))?;
+    put_in_place(&with_suffix(path, NEXT_SUFFIX), path)
+}
+
+fn put_in_place(new: &Path, path: &Path) -> io::Result<()> {
+    let dir = dir_of(path);
+    for suffix in ["-wal", "-shm"] {
+        remove_if_there(&with_suffix(path, suffix))?;
+        step(dir);
+    }
+    // A WAL that came back after a power cut would be used for the new database.
+    sync_dir(dir)?;
+    std::fs::rename(new, path)?;
+    step(dir);
+    sync_dir(dir)?;
     step(dir);
     Ok(())
+}
+
+/// The WAL of a database, unless it is empty or missing.
+pub(crate) fn filled_wal(path: &Path) -> Option<PathBuf> {
+    Some(with_suffix(path, "-wal")).filter(|wal| wal.metadata().is_ok_and(|file| file.len() > 0))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -127,11 +154,10 @@ pub(super) fn remove_companions(path: &Path) -> io::Result<()> {
 /// Makes a database durable that will replace another one. It is a single file: its WAL was moved
 /// into it, and no connection has it open.
 pub fn settle(path: &Path) -> io::Result<()> {
-    let wal = with_suffix(path, "-wal");
-    if std::fs::metadata(&wal).is_ok_and(|file| file.len() > 0) {
+    if let Some(wal) = filled_wal(path) {
         return Err(io::Error::other(format!("{} is not empty", wal.display())));
     }
-    remove_if_there(&wal)?;
+    remove_if_there(&with_suffix(path, "-wal"))?;
     remove_if_there(&with_suffix(path, "-shm"))?;
     File::open(path)?.sync_all()?;
     sync_dir(dir_of(path))

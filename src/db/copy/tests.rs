@@ -3,6 +3,7 @@
 
 use crate::command::{Action, Command, Request, ResultSink, StatementResult};
 use crate::db::copy::source::{CopyMeta, CopySource, PIECE_BYTES, READ_BYTES_MAX};
+use crate::db::copy::swap;
 use crate::db::copy::target::{CopyTarget, INCOMING_FILE, Incoming, discard};
 use crate::db::tests::{Node, Scratch, execute, open_with, request_of};
 use crate::db::*;
@@ -403,20 +404,29 @@ fn reads_wait_while_the_database_is_replaced() {
 }
 
 #[test]
-fn a_database_that_others_read_is_not_replaced() {
+fn a_database_that_others_read_is_replaced_with_a_crash_at_any_step() {
     let new = filled(10);
-    let mut old = Node::new();
-    old.execute(&["CREATE TABLE old(x)"]);
-    let reading = CopySource::open(&old.scratch.file()).unwrap();
-    old.execute(&["INSERT INTO old VALUES(1)"]);
+    let mut old = filled(20);
+    let outside = sqlite::Connection::open(&old.scratch.file(), sqlite::Access::ReadOnly, None);
+    let outside = outside.unwrap();
+    let rows_outside = || outside.query_integer("SELECT count(*) FROM t").unwrap();
+    outside.execute("BEGIN").unwrap();
+    assert_eq!(rows_outside(), Some(20));
+    old.execute(&["DELETE FROM t WHERE id > 5"]);
     let incoming = copied(&new, old.scratch.dir());
-    let dump = old.dump();
+    let dumps = [old.dump(), new.dump()];
     let Node { writer, scratch, .. } = old;
-    let fatal = writer.replace_with(incoming, &options()).err().unwrap();
-    assert!(fatal.text.contains("others read it"), "{fatal}");
-    drop(reading);
-    let writer = open_with(&scratch.file(), false);
-    assert_eq!(dump::logical_dump(writer.connection()).unwrap(), dump);
+    let crashes = left_at_steps(|| drop(writer.replace_with(incoming, &options()).unwrap()));
+    assert_eq!(rows_outside(), Some(20));
+    drop(outside);
+    assert!(crashes.iter().any(|left| swap::is_interrupted(&left.file())));
+    let found = crashes.iter().chain([&scratch]).map(|left| {
+        swap::finish_interrupted(&left.file()).unwrap();
+        let dump = dump::logical_dump(open_with(&left.file(), false).connection()).unwrap();
+        dumps.iter().position(|known| *known == dump).expect("the old database or the new one")
+    });
+    let found: Vec<_> = found.collect();
+    assert!(found.is_sorted() && found[0] == 0 && found.last() == Some(&1), "{found:?}");
 }
 
 #[test]

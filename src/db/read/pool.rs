@@ -124,6 +124,7 @@ pub struct Readers {
     statistics: AtomicU64,
     written: TableClock,
     is_wal_large: AtomicBool,
+    is_wal_held_outside: AtomicBool,
     layers: Layers,
 }
 
@@ -146,8 +147,8 @@ struct Pool {
     /// Connections up to this one have other extensions or settings. They are not used again.
     outdated: u64,
     is_closed: bool,
-    /// Reads wait, because the database is being replaced.
-    is_held: bool,
+    /// Since when reads wait, because the database is being replaced.
+    held_since: Option<Instant>,
     wait_count: u64,
     waited: Duration,
     closed_idle: u64,
@@ -180,6 +181,7 @@ impl Readers {
             statistics: AtomicU64::new(0),
             written: TableClock::default(),
             is_wal_large: AtomicBool::new(false),
+            is_wal_held_outside: AtomicBool::new(false),
             layers: Layers::default(),
         }
     }
@@ -196,6 +198,15 @@ impl Readers {
     /// The writer tells what [`Readers::is_wal_large`] answers.
     pub(in crate::db) fn set_wal_large(&self, is_large: bool) {
         self.is_wal_large.store(is_large, Ordering::Relaxed);
+    }
+
+    /// Whether the WAL has grown large because of a read that is not this node's.
+    pub(crate) fn is_wal_held_outside(&self) -> bool {
+        self.is_wal_held_outside.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::db) fn set_wal_held_outside(&self, is_held: bool) {
+        self.is_wal_held_outside.store(is_held, Ordering::Relaxed);
     }
 
     /// Runs all statements of a request on one snapshot of the database and gives their results to
@@ -379,18 +390,29 @@ impl Readers {
 
     /// As [`Readers::close`], but new reads wait, each until its deadline, and are not refused.
     pub fn hold(&self, grace: Duration) {
-        self.empty(grace, |pool| pool.is_held = true);
+        self.empty(grace, |pool| pool.held_since = Some(clock::now()));
     }
 
     /// Allows reads again after [`Readers::close`] or [`Readers::hold`].
     pub fn reopen(&self) {
+        self.reopen_if(true);
+    }
+
+    /// The same if the database can be read. Otherwise reads are refused, also those that wait.
+    pub(crate) fn reopen_if(&self, is_readable: bool) {
         // Perhaps it is another database now.
         self.written.note(TableSet::ALL);
         let mut pool = self.pool.lock();
-        pool.is_closed = false;
-        pool.is_held = false;
+        pool.is_closed = !is_readable;
+        pool.held_since = None;
         drop(pool);
         self.freed.notify_all();
+    }
+
+    /// Whether reads are refused, or have been held for longer than `patience`.
+    pub(crate) fn is_unavailable(&self, patience: Duration) -> bool {
+        let pool = self.pool.lock();
+        pool.is_closed || pool.held_since.is_some_and(|since| clock::since(since) > patience)
     }
 
     /// Closes one connection that has been idle for too long. Each read that ends does the same. A
@@ -567,11 +589,11 @@ fn count(request: &Request) {
 impl Pool {
     /// Whether returned connections are closed.
     fn is_shut(&self) -> bool {
-        self.is_closed || self.is_held
+        self.is_closed || self.held_since.is_some()
     }
 
     fn must_wait(&self) -> bool {
-        self.is_held || self.is_held_off
+        self.held_since.is_some() || self.is_held_off
     }
 
     fn lend(&mut self, id: u64) {

@@ -219,6 +219,15 @@ impl Acceptor {
     }
 
     fn look_at_pool(&mut self, now_ms: u64) {
+        let is_running = &self.shared.spare.is_running;
+        if self.shared.pool.is_exhausted() && !is_running.swap(true, Ordering::AcqRel) {
+            let worker = Worker::new(Arc::clone(&self.shared), Arc::default());
+            let thread = std::thread::Builder::new().stack_size(WORKER_STACK_BYTES);
+            let started = thread.name("http-spare".to_owned()).spawn(move || worker.run_spare());
+            if started.is_err() {
+                is_running.store(false, Ordering::Release);
+            }
+        }
         match self.watch.look(&self.shared.pool, now_ms) {
             Advice::Nothing => {}
             Advice::Start(missing) => {

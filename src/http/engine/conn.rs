@@ -16,6 +16,7 @@ use super::slots::{
     Slot, WRITABLE,
 };
 use super::socket::Socket;
+use super::spare;
 use super::websocket::Talking;
 use super::worker::Worker;
 use super::{StreamFn, budget::Charge};
@@ -41,6 +42,10 @@ pub struct Conn {
     pub(super) closes_if_idle: bool,
     /// There were too many connections. This one only gets status 503.
     pub(super) is_surplus: bool,
+    /// The last request is a health probe.
+    pub(super) is_probe: bool,
+    /// Signals that the spare worker has left to the others.
+    pub(super) deferred: u32,
 }
 
 /// What is known about the socket.
@@ -129,6 +134,8 @@ impl Conn {
             refused: false,
             closes_if_idle: false,
             is_surplus: false,
+            is_probe: false,
+            deferred: 0,
         }
     }
 
@@ -170,7 +177,10 @@ impl Conn {
     }
 
     /// Handles signals, and then does everything that is possible now.
-    pub(super) fn drive(&mut self, worker: &mut Worker, slot: &Slot, signals: u32) -> NextStep {
+    pub(super) fn drive(&mut self, worker: &mut Worker, slot: &Slot, mut signals: u32) -> NextStep {
+        if !worker.is_spare {
+            signals |= std::mem::take(&mut self.deferred);
+        }
         self.flow.readable |= signals & (READABLE | HANGUP) != 0;
         self.flow.hangup |= signals & HANGUP != 0;
         if signals & (BROKEN | CUT) != 0 {
@@ -178,6 +188,9 @@ impl Conn {
                 count(&worker.shared.counters.cut);
             }
             return NextStep::Close;
+        }
+        if worker.is_spare && !self.suits_spare() {
+            return self.defer(&worker.shared, signals);
         }
         if self.waits_for_turn() && signals & (STOP | HANGUP) != 0 {
             return NextStep::Close;
@@ -261,8 +274,14 @@ impl Conn {
         if std::mem::take(&mut self.is_surplus) {
             return self.refuse(worker, Refusal(503));
         }
+        if worker.is_spare && !spare::may_be_probe(worker.input.filled()) {
+            // The delay is not the client's fault.
+            (*since, self.deadline_ms) = (None, NEVER);
+            return self.defer(&worker.shared, 0);
+        }
         match scan.advance(worker.input.filled()) {
             Ok(Some((start, end))) => {
+                self.is_probe = worker.input.filled().starts_with(spare::PROBE);
                 turn.requests += 1;
                 if turn.requests > TURN_REQUESTS_MAX {
                     *scan = HeadScan::default();
@@ -308,9 +327,10 @@ impl Conn {
         if turn.reads > TURN_READS_MAX {
             return NextStep::Yield;
         }
+        let most = if worker.is_spare { spare::READ_BYTES_MAX } else { usize::MAX };
         let room = worker.input.room();
-        let asked = room.len();
-        match self.socket.read(room) {
+        let asked = room.len().min(most);
+        match self.socket.read(&mut room[..asked]) {
             Ok(0) => {
                 self.flow.readable = false;
                 self.flow.ended = true;

@@ -10,6 +10,7 @@
 //!   (`pool`).
 //! - `http-N` (`worker`) all wait on one epoll instance (`poller`). The worker that gets an event
 //!   reads and parses the request, runs the handler and writes the answer itself.
+//! - `http-spare` (`spare`) answers health probes while all of those are busy.
 //!
 //! Only one worker at a time works on a connection (`slots`). Other threads leave signals there, or
 //! send an answer through the queue of jobs (`shared`, `responder`).
@@ -50,6 +51,7 @@ mod server;
 mod shared;
 mod slots;
 mod socket;
+mod spare;
 mod stream;
 #[cfg(test)]
 mod tests;

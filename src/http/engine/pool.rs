@@ -27,6 +27,7 @@ const LONG_LOOKS: u64 = 10;
 const LOOKS_WITHOUT_REASON_MAX: u32 = 100;
 
 /// What the pool knows of a worker.
+#[derive(Default)]
 pub struct WorkerStat {
     /// The number of the check at which it entered its handler; 0 if it is in none.
     busy_since: AtomicU64,
@@ -98,10 +99,14 @@ impl WorkerPool {
         self.alive.load(Ordering::Acquire)
     }
 
+    /// Whether all workers are in handlers, and no more may be started.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.in_handlers.load(Ordering::Acquire) >= self.max.max(self.alive())
+    }
+
     /// Adds a worker. To be called before its thread starts.
     pub fn started(&self) -> Arc<WorkerStat> {
-        let stat =
-            Arc::new(WorkerStat { busy_since: AtomicU64::new(0), thread: AtomicI32::new(0) });
+        let stat = Arc::<WorkerStat>::default();
         self.workers.lock().push(Arc::clone(&stat));
         self.alive.fetch_add(1, Ordering::AcqRel);
         stat

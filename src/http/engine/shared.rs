@@ -17,6 +17,7 @@ use super::poller::{Poller, Waker};
 use super::pool::WorkerPool;
 use super::responder::Answer;
 use super::slots::{ConnToken, EVICT, NEVER, Phase, RESUME, Slots};
+use super::spare::Spare;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
@@ -45,6 +46,7 @@ pub struct EngineShared {
     pub memory: Arc<ByteBudget>,
     pub scratch: ScratchFiles,
     pub pool: WorkerPool,
+    pub(super) spare: Spare,
     /// Limits how many answers are streamed at the same time.
     pub streams: Gate,
     /// Limits how many workers write to scratch files at the same time.
@@ -81,6 +83,7 @@ impl EngineShared {
             memory: ByteBudget::new(BUFFERS_BYTES_MAX as u64),
             scratch: ScratchFiles::new(config.scratch_dir.clone(), SCRATCH_BYTES_MAX),
             pool: WorkerPool::new(&config)?,
+            spare: Spare::default(),
             streams: Gate::new((config.workers_max / 2).max(1)),
             disk: Gate::new(DISK_WRITERS_MAX),
             turns: Turns::new((config.workers_base / 2).max(1)),

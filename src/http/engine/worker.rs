@@ -36,6 +36,8 @@ pub struct Worker {
     at_jobs: bool,
     /// This worker may have added jobs without waking another one.
     pub(super) has_own_jobs: bool,
+    /// See `spare`. The pool does not count this worker.
+    pub(super) is_spare: bool,
     polling: Polling,
 }
 
@@ -49,6 +51,7 @@ impl Worker {
             date: DateCache::default(),
             at_jobs: false,
             has_own_jobs: false,
+            is_spare: false,
             polling: Polling::default(),
         }
     }
@@ -61,28 +64,34 @@ impl Worker {
             if self.shared.is_ending() || self.shared.pool.may_retire() {
                 break;
             }
-            let Some(event) = self.next_event() else { continue };
-            if event.token == JOBS {
+            if self.shared.spare.has_deferred() {
                 self.run_jobs();
-                continue;
-            }
-            let mut signals = 0;
-            for (is_set, signal) in [
-                (event.readable, READABLE),
-                (event.writable, WRITABLE),
-                (event.hangup, HANGUP),
-                (event.broken, BROKEN),
-            ] {
-                signals |= if is_set { signal } else { 0 };
-            }
-            self.signal(ConnToken(event.token), signals);
-            if self.has_own_jobs {
-                self.run_jobs();
+            } else if let Some(event) = self.next_event() {
+                self.handle(event);
             }
         }
         // If this worker was woken for a job, another one must do it now.
         self.shared.leave_jobs();
         self.shared.pool.ended(&self.stat);
+    }
+
+    pub(super) fn handle(&mut self, event: Event) {
+        if event.token == JOBS {
+            return self.run_jobs();
+        }
+        let mut signals = 0;
+        for (is_set, signal) in [
+            (event.readable, READABLE),
+            (event.writable, WRITABLE),
+            (event.hangup, HANGUP),
+            (event.broken, BROKEN),
+        ] {
+            signals |= if is_set { signal } else { 0 };
+        }
+        self.signal(ConnToken(event.token), signals);
+        if self.has_own_jobs {
+            self.run_jobs();
+        }
     }
 
     fn next_event(&self) -> Option<Event> {
@@ -102,7 +111,8 @@ impl Worker {
         self.at_jobs = true;
         // Not all jobs at once, because events in the poller are waiting too.
         for _ in 0..JOBS_IN_A_ROW_MAX {
-            let Some(job) = self.shared.take_job() else { break };
+            let deferred = if self.is_spare { None } else { self.shared.spare.take_deferred() };
+            let Some(job) = deferred.or_else(|| self.shared.take_job()) else { break };
             let yielded = matches!(job, WorkerJob::Signal(_, RESUME));
             match job {
                 WorkerJob::Answer(token, answer) => {
@@ -111,6 +121,7 @@ impl Worker {
                     }
                 }
                 WorkerJob::Signal(token, signals) => self.signal(token, signals),
+                WorkerJob::Run(_) if self.is_spare => self.shared.spare.defer(job),
                 WorkerJob::Run(work) => {
                     self.enter_handler();
                     if catch_unwind(AssertUnwindSafe(work)).is_err() {
@@ -179,7 +190,9 @@ impl Worker {
             self.at_jobs = false;
             self.shared.leave_jobs();
         }
-        self.shared.pool.enter(&self.stat);
+        if !self.is_spare {
+            self.shared.pool.enter(&self.stat);
+        }
     }
 
     /// Continues to write an answer. This may block, because the answer may be in a scratch file.
@@ -195,7 +208,9 @@ impl Worker {
     }
 
     pub(super) fn leave_handler(&mut self) {
-        self.shared.pool.leave(&self.stat);
+        if !self.is_spare {
+            self.shared.pool.leave(&self.stat);
+        }
     }
 }
 

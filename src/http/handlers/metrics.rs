@@ -145,7 +145,7 @@ fn transactions(text: &mut Text) {
 fn services(text: &mut Text, api: &Api) {
     text.gauge(
         "ferrolite_ready",
-        "1 if the node can serve: it knows a leader and has applied its log.",
+        "1 if the node can serve: it knows a leader, has applied its log, and is not known to lag.",
         u8::from(api.backend.is_ready()),
     );
     text.gauge(

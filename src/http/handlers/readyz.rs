@@ -2,9 +2,10 @@
 //! text with one line for each check, up to the first one that fails.
 //!
 //! Each check calls the next one when it has its result. Only the check of the database needs a
-//! worker.
+//! worker, and not for long: while all others are busy, one spare worker answers all probes.
 
 use crate::command::{Request, Statement, StatementResult};
+use crate::coordinator::readiness::READ_PATIENCE;
 use crate::coordinator::{Error, Level, ReadOptions, ReadPermit};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
@@ -12,6 +13,12 @@ use crate::http::headers;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use raft::Index;
+use std::time::Duration;
+
+/// A follower that spends this long on one write is busy, and the probe need not wait for the end.
+const BUSY_TIME: Duration = Duration::from_secs(1);
+/// How long the probe waits for a connection to the database.
+const CONNECTION_WAIT: Duration = Duration::from_millis(200);
 
 /// A request and the lines of the checks so far.
 struct ReadyCheck {
@@ -66,12 +73,28 @@ impl ReadyCheck {
         if !backend.is_ready() {
             return self.fail("store not ready".to_owned());
         }
-        self.pass("store ok");
-        if !self.call.params.has(Flag::Sync) {
-            return self.read();
-        }
         let timeout = self.call.params.timeout;
+        if !self.call.params.has(Flag::Sync) {
+            return self.wait_like_a_read(commit, timeout.min(READ_PATIENCE), BUSY_TIME);
+        }
+        self.pass("store ok");
         backend.wait_synced(commit, timeout, Box::new(move |synced| self.synced(synced)));
+    }
+
+    /// Waits for `first`, and then for the rest of `time_left`.
+    fn wait_like_a_read(mut self, index: Index, time_left: Duration, first: Duration) {
+        let (backend, wait) = (self.call.api.backend.clone(), first.min(time_left));
+        let waited = move |applied| match applied {
+            Ok(()) => {
+                self.pass("store ok");
+                self.read();
+            }
+            Err(Error::FsmTimeout { .. }) if wait < time_left => {
+                self.wait_like_a_read(index, time_left - wait, time_left)
+            }
+            Err(error) => self.fail(format!("store not ready: {error}")),
+        };
+        backend.wait_synced(index, wait, Box::new(waited));
     }
 
     fn synced(mut self, synced: Result<(), Error>) {
@@ -104,21 +127,16 @@ fn check_database(
 ) -> Response {
     let statement = Statement { sql: "SELECT 1".to_owned(), parameters: Vec::new() };
     let request = Request { statements: vec![statement], ..Request::default() };
-    let options = ReadOptions {
-        level: Level::None,
-        db_timeout: call.params.timeout,
-        ..ReadOptions::default()
-    };
+    let options =
+        ReadOptions { level: Level::None, db_timeout: CONNECTION_WAIT, ..ReadOptions::default() };
     let mut results: Vec<StatementResult> = Vec::new();
     let read =
         permit.and_then(|permit| call.api.backend.read(&permit, &request, &options, &mut results));
     let problem = match (read, results.first()) {
-        (Ok(()), Some(StatementResult::Rows { .. })) => {
-            lines.push("[+]db ok".to_owned());
-            // Still 200: the node serves reads, and the deletes that make room.
-            let shortage = call.api.backend.shortage();
-            lines.extend(shortage.map(|why| format!("[-]disk: {}", why.replace('\n', " "))));
-            return answer(200, lines);
+        (Ok(()), Some(StatementResult::Rows { .. })) => return ready(call, lines),
+        // Other reads have all connections, or a load holds them for a moment.
+        (Err(Error::DeadlineExceeded), _) if call.api.backend.is_ready() => {
+            return ready(call, lines);
         }
         (Ok(()), Some(StatementResult::Error { text, .. })) => text.clone(),
         (Ok(()), _) => "no rows".to_owned(),
@@ -126,6 +144,14 @@ fn check_database(
     };
     lines.push(format!("[+]db not ok: ({problem}, [])"));
     answer(503, lines)
+}
+
+fn ready(call: &ApiCall, mut lines: Vec<String>) -> Response {
+    lines.push("[+]db ok".to_owned());
+    // Still 200: the node serves reads, and the deletes that make room.
+    let shortage = call.api.backend.shortage();
+    lines.extend(shortage.map(|why| format!("[-]disk: {}", why.replace('\n', " "))));
+    answer(200, lines)
 }
 
 fn answer(status: u16, lines: Vec<String>) -> Response {

@@ -24,10 +24,16 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 const MUX_HANDLERS: &str = "\u{1}\u{2}";
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    let document = document(&call.api);
+    let mut document = document(&call.api);
     let text = match call.params.key.as_deref().filter(|key| !key.is_empty()) {
         Some(key) => to_json(select(&document, key), false),
-        None => to_json(&document, call.params.has(Flag::Pretty)),
+        None => {
+            // A sound node's document begins with `build`, as rqlite's does.
+            if let Some(members) = document.as_object_mut() {
+                members.retain(|name, value| name != "alarms" || *value != json!([]));
+            }
+            to_json(&document, call.params.has(Flag::Pretty))
+        }
     };
     reply.send(reply::json(text));
 }

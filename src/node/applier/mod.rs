@@ -19,7 +19,9 @@ use super::space;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
 use super::state::NodeState;
 use crate::command::{Action, Command, Level, Outcome, Settings};
+use crate::db::copy::swap;
 use crate::db::{Fatal, HashSource, Incoming, Item, Readers, pace};
+use crate::telemetry::alarms::Alarm;
 use crate::telemetry::{metrics, vars};
 use raft::{Index, LogId, Suffrage};
 use schedule::Batch;
@@ -97,7 +99,10 @@ impl Applier {
                 await_log();
                 self.note.begin(entry);
             }
-            Task::Apply(batch) => self.apply(batch, now, await_log),
+            Task::Apply(batch) => {
+                self.state.added().is_applying.store(true, Ordering::Relaxed);
+                self.apply(batch, now, await_log);
+            }
             Task::Skip(committed) => {
                 await_log();
                 self.skip_entry(committed);
@@ -202,6 +207,7 @@ impl Applier {
     /// Compares this node's hash with the majority's. Call it before the verdict is applied: if the
     /// process ends in between, it reads the verdict again.
     fn hear_verdict(&mut self, index: Index, hash: &Hash) {
+        self.state.added().difference.settle(index);
         if self.state.copy.hashes.get(index).is_some_and(|own| own != *hash) {
             self.distrust(&format!("the database differs from the majority's at index {index}"));
         }
@@ -270,6 +276,7 @@ impl Applier {
         let applied = self.exchange(incoming);
         assert_eq!(applied, meta.last, "the copy is what was offered");
         self.state.copy.hashes.begin_at(applied.index);
+        self.state.added().difference.settle(applied.index);
         self.publish(applied);
         self.effects.push(Effect::Installed);
         if let Some(lack) = self.writer.lack() {
@@ -305,10 +312,13 @@ impl Applier {
     fn exchange(&mut self, incoming: Incoming) -> LogId {
         self.state.copy.pins.clear();
         self.readers.hold(READERS_GRACE);
-        if let Err(fatal) = self.writer.replace_with(incoming) {
+        let replaced = self.writer.replace_with(incoming);
+        // Also after a failure: `stop` may wait long for space, and the node serves reads then.
+        self.readers.reopen_if(!swap::is_interrupted(self.writer.file()));
+        if let Err(fatal) = replaced {
             self.stop(&fatal);
         }
-        self.readers.reopen();
+        self.state.added().alarms.clear(Alarm::Damaged, "");
         self.state.copy.pins.allow();
         self.show_skipped();
         self.show_setup();
@@ -335,6 +345,9 @@ impl Applier {
              every node of the cluster, and leave the flag out from now on",
             entry.id
         );
+        let lost =
+            format!("entry {} had crashed the nodes that applied it, and has failed", entry.id);
+        self.state.added().alarms.raise(Alarm::EntrySkipped, "", lost);
         self.show_skipped();
         self.publish(entry.id);
         if let Some(done) = done {
@@ -396,8 +409,12 @@ impl Applier {
     }
 
     fn stop(&self, fatal: &Fatal) -> ! {
-        let what = format!("the database {} cannot be kept", self.writer.path().display());
+        let what = format!("the database {} cannot be kept", self.writer.file().display());
         let why = format!("{fatal}; {}", fatal.advice());
+        // For as long as the process waits for space.
+        let added = self.state.added();
+        added.is_applying.store(false, Ordering::Relaxed);
+        added.alarms.raise(Alarm::ApplierStopped, "", format!("{what}: {why}"));
         if fatal.is_of_temporary_files() {
             stop_for_temporary_files(&what, &why);
         }

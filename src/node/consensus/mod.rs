@@ -38,6 +38,7 @@ use super::handle::{AdminError, NodeError, TransferDone};
 use super::state::NodeState;
 use super::wal_thread::WalInput;
 use crate::sys::mutant::mutant;
+use crate::telemetry::alarms::Alarm;
 use raft::{Index, LogId, NodeId, Replica, RoleChange, RoleKind, Suffrage};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -244,6 +245,7 @@ impl Consensus {
                 self.send_applier(ApplierInput::Snapshot { trailing, done })
             }
             RaftInput::Durable { seq, last, log_bytes } => {
+                self.state.added().alarms.clear(Alarm::DiskStalled, "");
                 self.log.bytes = log_bytes;
                 self.durable_last = seq;
                 self.replica.durable(seq, last);

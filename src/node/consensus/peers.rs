@@ -6,6 +6,7 @@ use super::{Consensus, Effect, Links};
 use crate::node::space::Level;
 use crate::node::status::PeerContact;
 use crate::node::wal_thread::WalInput;
+use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use raft::{Envelope, Index, LogId, Message, NodeId, Standing, StepError, Suffrage};
 use std::collections::{BTreeMap, VecDeque};
@@ -18,6 +19,8 @@ const CONTACTS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Peers {
     advances: BTreeMap<NodeId, Advance>,
+    /// Peers that have lost entries, and the index that each had acknowledged.
+    set_back: BTreeMap<NodeId, Index>,
     pub(super) backlog: Backlog,
     contacts_next: Instant,
     log_ages: LogAges,
@@ -31,6 +34,7 @@ impl Peers {
     pub(super) fn new(now: Instant, retires_when_removed: bool) -> Peers {
         Peers {
             advances: BTreeMap::new(),
+            set_back: BTreeMap::new(),
             backlog: Backlog::default(),
             contacts_next: now,
             log_ages: LogAges::default(),
@@ -117,9 +121,33 @@ impl Consensus {
         }
         self.check_standing();
         for alarm in asked.alarms.drain(..) {
-            log::error!(target: "raft", "{}", alarm_text(&alarm));
+            self.raise(alarm);
         }
         self.begin_copies();
+    }
+
+    fn raise(&mut self, alarm: raft::Alarm) {
+        let (board, text) = (&self.state.added().alarms, alarm_text(&alarm));
+        log::error!(target: "raft", "{text}");
+        match alarm {
+            raft::Alarm::DiskStalled => board.raise(Alarm::DiskStalled, "", text),
+            raft::Alarm::TwoLeaders { .. } => board.raise(Alarm::TwoLeaders, "", text),
+            raft::Alarm::PeerLostEntries { peer, acknowledged, .. } => {
+                self.peers.set_back.insert(peer.clone(), acknowledged);
+                board.raise(Alarm::PeerSetBack, &peer.0, text)
+            }
+        };
+    }
+
+    /// Ends the alarms of peers that have advanced again, or are no longer among `peers`.
+    fn forget_set_back(&mut self, peers: impl Fn(&NodeId) -> Option<Index>) {
+        self.peers.set_back.retain(|id, acknowledged| {
+            let lasts = peers(id).is_some_and(|matched| matched <= *acknowledged);
+            if !lasts {
+                self.state.added().alarms.clear(Alarm::PeerSetBack, &id.0);
+            }
+            lasts
+        });
     }
 
     fn show_members(&mut self) {
@@ -154,10 +182,14 @@ impl Consensus {
         let before = std::mem::replace(&mut self.peers.standing, now);
         match now {
             Standing::Removed(index) if before != now => {
-                log::warn!(target: "store", "this node was removed from the cluster by the entry at {index}");
+                let text =
+                    format!("this node was removed from the cluster by the entry at {index}");
+                log::warn!(target: "store", "{text}");
+                self.state.added().alarms.raise(Alarm::Removed, "", text);
             }
             Standing::Member(_) if matches!(before, Standing::Removed(_)) => {
                 log::info!(target: "store", "this node was let into the cluster again");
+                self.state.added().alarms.clear(Alarm::Removed, "");
             }
             _ => {}
         }
@@ -173,6 +205,7 @@ impl Consensus {
         if !self.replica.is_leader() {
             self.peers.log_ages = LogAges::default();
             self.peers.advances.clear();
+            self.forget_set_back(|_| None);
             self.state.added().stalled.lock().clear();
             return self.state.raft.peers.lock().clear();
         }
@@ -180,6 +213,7 @@ impl Consensus {
         let last = self.replica.last().index;
         let status = self.replica.status();
         self.check_lag(&status, now_ms, links);
+        self.forget_set_back(|id| Some(status.peers.iter().find(|it| it.id == *id)?.matched));
         let ages = &mut self.peers.log_ages;
         ages.note(now_ms, last);
         let membership = status.membership;

@@ -5,6 +5,7 @@ mod failover;
 mod kit;
 mod leadership;
 mod membership;
+mod readiness;
 mod reads;
 mod recovery;
 mod validation;

@@ -63,7 +63,6 @@ impl Board {
         before.is_none_or(|(before, _)| before != detail)
     }
 
-    #[cfg_attr(not(test), allow(dead_code))]
     pub fn clear(&self, alarm: Alarm, subject: &str) {
         self.0.lock().raised.remove(&(alarm, subject.to_owned()));
     }

@@ -49,6 +49,33 @@ alarms! {
         "A repair has replaced this node's database."
         => "[Examine the old database](cluster.md#after-a-repair), then remove the directory that \
             the alarm names.";
+    ReplicasDiffer("replicas_differ", "store", None)
+        "The divergence check has found replicas that differ, and no majority to repair them from, \
+         as with two nodes."
+        => "Compare the databases. Move the directory of the wrong node away, start it with \
+            `-join`, and run `POST /verify`.";
+    Damaged("damaged", "store", None)
+        "A read or the divergence check has failed on a damaged database file or disk."
+        => "Check the disk. Move the directory away and start the node with `-join`, or restore a \
+            backup. If `POST /verify` can read everything, that ends the alarm.";
+    ApplierStopped("applier_stopped", "store", None)
+        "A write needs more space than the disk, or that of SQLite's temporary files, has. The \
+         node applies nothing."
+        => "[Free space](operations.md#a-full-disk). The node then restarts itself.";
+    EntryWithheld("entry_withheld", "store", None)
+        "A [log entry has crashed this node](operations.md#a-log-entry-that-crashes-the-node) \
+         repeatedly. It applies nothing until the nodes have decided about the entry."
+        => "Start the other voters. If that is impossible, use `-skip-entry`.";
+    EntrySkipped("entry_skipped", "store", DAY)
+        "A write that crashed the nodes was made to fail."
+        => "Find the client that sent it, and do not let it repeat the write.";
+    QueueDropped("queue_dropped", "queue", DAY)
+        "Queued writes were accepted and then dropped, or their outcome is unknown."
+        => "Remove the cause that the alarm names, check the data, and send the writes again.";
+    OutsideReader("outside_reader", "store", None)
+        "[Another process](operations.md#reading-the-database-file) holds a read transaction, and \
+         the `-wal` file has grown beyond 135 MB."
+        => "End that transaction. Later writes shrink the file and end the alarm.";
     Deviation("deviation", "store", DAY)
         "A write of a [transaction](transactions.md) had another result here than its client \
          received."
@@ -61,11 +88,35 @@ alarms! {
         "The disk of this node, or those of a quorum, are nearly full. Writes that add data are \
          refused."
         => "Free or add space, or delete rows.";
+    DiskStalled("disk_stalled", "disk", None)
+        "A sync of the log hangs, so this node has given up leadership."
+        => "Check the disk.";
     IdempotencyKeys("idempotency_keys", "idempotency", None)
         "[Idempotency keys](using.md#retention-of-keys) are kept for less than 24 hours, so a late \
          retry is applied again."
         => "Raise `-idempotency-keys-max` on all nodes.";
 
+    NoLeader("no_leader", "cluster", None)
+        "This node has known no leader, or has not found its cluster, for half a minute."
+        => "Start or reconnect the voters that the alarm names. If they are lost, [recover the \
+            cluster](cluster.md#quorum-loss).";
+    Removed("removed", "cluster", None)
+        "This node was removed from its cluster."
+        => "Stop it, or start it with `-join`.";
+    TwoLeaders("two_leaders", "cluster", DAY)
+        "Two nodes led in the same term. A data directory was cloned or set back."
+        => "Stop both and compare their databases. Let the wrong one join with an empty directory.";
+    TwoProcesses("two_processes", "cluster", Some(Duration::from_secs(120)))
+        "Two processes have called as one node, from clones of one data directory. The later one \
+         is refused."
+        => "Stop one. Move its directory away, and start it with `-join` and its own `-node-id`.";
+    PeerSetBack("peer_set_back", "links", None)
+        "A member has lost entries that it had acknowledged. The leader raises this."
+        => "Stop that member, move its directory away, and start it with `-join`.";
+    PeerUnreachable("peer_unreachable", "links", None)
+        "A voter has not answered for a minute, so the cluster tolerates one failure less. The \
+         leader raises this."
+        => "Check the voter and its link. Remove it if it is gone for good.";
     PeerStalled("peer_stalled", "links", None)
         "A member lacks entries and has not advanced for a minute. The leader raises this."
         => "Check the member, its link and its disk. Remove it if it is gone for good.";
@@ -87,6 +138,11 @@ alarms! {
         "A changed users file, certificate or key was rejected. The old one stays in force, with \
          its passwords, and the next start would fail."
         => "Correct the file. The node reads it again within seconds.";
+    CertificateExpired("certificate_expired", "tls", None)
+        "The certificate of the API or of this node has expired, so clients or peers refuse new \
+         connections."
+        => "[Replace the file](security.md). `ferrolite_certificate_remaining_seconds` warns in \
+            advance.";
 
     PeriodicBackups("periodic_backups", "auto_backups", None)
         "A periodic [backup](backups.md) has failed, is missing or cannot be restored, or \
@@ -103,6 +159,9 @@ alarms! {
     CdcDelivery("cdc_delivery", "cdc", None)
         "[Changes](changes.md) do not reach their receiver."
         => "Check the receiver, and that all nodes have the same `-cdc-config`.";
+    ChangesLost("changes_lost", "cdc", DAY)
+        "[Changes](changes.md) were removed or dropped before their receiver had them."
+        => "Bring the receiver up to date from the database.";
     CdcStart("cdc_start", "cdc_start", None)
         "The files of `-cdc-config` cannot be used."
         => "Correct them. The node keeps trying.";

@@ -543,6 +543,28 @@ fn a_new_client_waits_until_busy_workers_have_closed_idle_connections() {
 }
 
 #[test]
+fn probes_pass_busy_workers_and_all_other_requests_wait_for_them() {
+    let mut server = Server::start("workers_max=2");
+    let busy = crowd(&server, 2, |_| BLOCK);
+    server.wait_for("requests", |count| count == 2);
+    let body = "x".repeat(5000);
+    let echo = format!("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 5000\r\n\r\n{body}");
+    let mut waiting = crowd(&server, 100, |_| echo.clone());
+    let mut probe = Client::connect(server.address);
+    let answer = probe.get("/readyz").status;
+    assert_eq!(probe.get("/readyz?again").status, answer);
+    assert_eq!(server.counter("requests"), 4);
+    probe.say(&echo);
+    waiting.push(probe);
+    server.release();
+    for client in &mut waiting {
+        assert_eq!(client.answer().body, body.as_bytes());
+    }
+    drop((busy, waiting));
+    server.check_nothing_left();
+}
+
+#[test]
 fn at_the_connection_limit_idle_connections_close_first_then_new_ones_are_refused() {
     let mut server = Server::start("connections_max=20 workers_max=24");
     // Twenty connections with a running request leave no room ...

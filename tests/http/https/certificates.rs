@@ -112,6 +112,8 @@ fn an_old_certificate_is_served_with_an_alarm() {
         let answer = curl(&["--cacert", &pki.path("ca.pem"), &server.url("/readyz")]);
         assert_eq!(answer.0, code, "{answer:?}");
         server.node.wait_for_log(line);
+        let alarms = get(&trusting(), &server.url("/status?key=alarms"));
+        assert_eq!(alarms.contains("certificate_expired"), days < 0, "{alarms}");
         let status = get(&trusting(), &server.url("/status?key=http.tls"));
         let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
         let left = status["cert_days_left"].as_i64().expect("a number");

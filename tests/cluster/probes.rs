@@ -1,0 +1,143 @@
+//! Probes and alarms of real nodes that are busy, differ, or share their file with another process.
+//!
+//! Prevents: an orchestrator that drops or restarts sound nodes, and trouble of which nobody hears.
+
+use crate::copies::{falsify, verify};
+use crate::support::databases::{load, made};
+use crate::support::fault::hold_writes;
+use crate::support::group::{Group, LIMIT, applied, local_rows, query, status};
+use crate::support::{Node, poll};
+use ferrolite::db::sqlite::{Access, Connection};
+use serde_json::json;
+use std::io::Write;
+use std::net::TcpStream;
+
+/// The probes of the Helm chart.
+const READINESS: &str = "/readyz?sync&timeout=4s";
+const LIVENESS: &str = "/readyz?noleader";
+
+#[track_caller]
+fn assert_passes(node: &Node, path: &str) {
+    let reply = node.client().with_timeout(LIMIT).get(path).expect("an answer");
+    assert_eq!(reply.status, 200, "{path}: {}", reply.text());
+}
+
+#[test]
+fn one_long_write_fails_no_probe() {
+    let mut group = Group::start("probes-write", 3, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
+    let scratch = group.data(0).with_extension("fault");
+    std::fs::create_dir_all(&scratch).expect("it can be made");
+    let hold = scratch.join("hold");
+    let mut armed = None;
+    for at in 0..3 {
+        let (launch, fault) = hold_writes(group.launches[at].clone(), "db.sqlite-wal", &hold);
+        (group.launches[at], armed) = (launch, Some(fault));
+        group.stop(at);
+        group.restart(at);
+    }
+    let leader = group.node(group.leader());
+    group.assert_equal_copies(&["t"]);
+    let before = poll("all nodes to apply the whole log", LIMIT, || {
+        let last = status(leader, "store.raft.last_log_index").as_u64()?;
+        (0..3).all(|at| applied(group.node(at)) == last).then_some(last)
+    });
+    std::fs::write(&hold, "").expect("writable");
+    armed.expect("there are nodes").arm();
+    leader.execute_in_background(r#"["INSERT INTO t VALUES(1)"]"#);
+    poll("the commit", LIMIT, || {
+        (status(leader, "store.raft.commit_index").as_u64()? > before).then_some(())
+    });
+    for node in (0..3).map(|at| group.node(at)) {
+        assert_passes(node, READINESS);
+        assert_passes(node, "/readyz");
+        let read = query(node, "", "SELECT count(*) FROM t");
+        assert_eq!(read["results"][0]["values"], json!([[0]]), "{read}");
+    }
+    std::fs::remove_file(&hold).expect("it is there");
+    poll("the write", LIMIT, || (leader.number("SELECT count(*) FROM t") == 1).then_some(()));
+}
+
+#[test]
+#[cfg(not(feature = "tiny-http"))] // That engine has no spare worker.
+fn slow_reads_on_all_workers_and_connections_fail_no_probe() {
+    let group = Group::start("probes-reads", 1, &["-http-workers=2", "-db-max-ro-conns=1"]);
+    let node = group.node(0);
+    let endless =
+        "WITH+RECURSIVE+g(n)+AS+(SELECT+1+UNION+ALL+SELECT+n+FROM+g)+SELECT+count(*)+FROM+g";
+    // A machine with many cores has up to 16 workers, whatever the flag says.
+    let _reads = [(); 20].map(|()| {
+        let mut stream = TcpStream::connect(("127.0.0.1", node.port())).expect("it listens");
+        write!(stream, "GET /db/query?q={endless} HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            .expect("open");
+        stream
+    });
+    poll("all workers to be busy", LIMIT, || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).ok()?.flatten();
+        let mut names = threads.filter_map(|it| std::fs::read(it.path().join("comm")).ok());
+        names.any(|name| name == b"http-spare\n").then_some(())
+    });
+    for path in [LIVENESS, READINESS, "/readyz", "/readyz?alarms"] {
+        assert_passes(node, path);
+    }
+}
+
+#[test]
+fn two_replicas_that_differ_raise_an_alarm_until_they_are_equal() {
+    let mut group = Group::start("probes-differ", 2, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES('value-number-0007')"]"#);
+    falsify(&mut group, 1);
+    let leader = group.leader();
+    assert_eq!(verify(&group, leader)["equal"], false);
+    (0..2).for_each(|at| group.node(at).wait_for_alarms("store: replicas differ"));
+    group.stop(1 - leader);
+    group.restart(1 - leader);
+    let follower = group.follower();
+    group.node(follower).wait_for_alarms("store: replicas differ");
+    group.node(0).execute(r#"["UPDATE t SET x = 'equal'"]"#);
+    assert_eq!(verify(&group, 0)["equal"], true);
+    (0..2).for_each(|at| group.node(at).wait_for_alarms("no alarms"));
+}
+
+/// A node whose table `t` holds `old`, and a read transaction that prevents its checkpoints.
+fn with_outside_reader(name: &str) -> (Group, Connection) {
+    let group = Group::start(name, 1, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES('old')"]"#);
+    let file = group.data(0).join("db.sqlite");
+    let outside = Connection::open(&file, Access::ReadOnly, None).expect("it opens");
+    outside.execute("BEGIN").expect("it begins");
+    assert_eq!(outside.query_texts("SELECT x FROM t").expect("it reads"), ["old"]);
+    (group, outside)
+}
+
+fn new_database() -> Vec<u8> {
+    made("CREATE TABLE t(x); INSERT INTO t VALUES('new')")
+}
+
+#[test]
+fn a_load_does_not_wait_for_a_reader_in_another_process() {
+    let (mut group, outside) = with_outside_reader("probes-outside");
+    let reply = load(group.node(0), "", &[], &new_database());
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    group.node(0).execute(r#"["INSERT INTO t VALUES('newer')"]"#);
+    assert_eq!(outside.query_texts("SELECT x FROM t").expect("it still reads"), ["old"]);
+    drop(outside);
+    group.kill(0);
+    group.restart(0);
+    assert_eq!(local_rows(group.node(0), "t"), json!([["new"], ["newer"]]));
+}
+
+#[test]
+fn an_exchange_that_the_machine_refuses_is_no_panic_and_the_next_start_makes_it() {
+    let (mut group, _outside) = with_outside_reader("probes-refused");
+    let obstacle = group.data(0).join("db.sqlite.next");
+    std::fs::create_dir(&obstacle).expect("it can be made");
+    let mut node = group.nodes[0].take().expect("it runs");
+    let _ = node.client().with_timeout(LIMIT).call("POST", "/db/load", &[], &new_database());
+    let exit = node.wait_exit();
+    assert_eq!(exit.code, Some(1), "{}", exit.log);
+    assert!(exit.log.contains("replacing the database: Is a directory"), "{}", exit.log);
+    std::fs::remove_dir(&obstacle).expect("it is there");
+    group.restart(0);
+    poll("the load", LIMIT, || (local_rows(group.node(0), "t") == json!([["new"]])).then_some(()));
+}
