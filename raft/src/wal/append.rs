@@ -131,7 +131,12 @@ impl Wal {
 
     /// Continues in a new segment. Everything in the old one is durable before the new one exists.
     /// So a bad record in a segment with a successor is always damage, never an unfinished write.
-    fn roll(&mut self, base: LogId, reset: bool, records_bytes: u64) -> Result<(), WalError> {
+    pub(super) fn roll(
+        &mut self,
+        base: LogId,
+        reset: bool,
+        records_bytes: u64,
+    ) -> Result<(), WalError> {
         if !mutant!("log_rolls_without_sync") {
             self.writer.sync()?;
         } else {

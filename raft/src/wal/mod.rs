@@ -261,6 +261,18 @@ impl Wal {
         self.cluster_id
     }
 
+    /// Gives the log, with its entries and its hard state, to another cluster. This is one atomic
+    /// step, and it is durable on return.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub fn set_cluster(&mut self, cluster_id: ClusterId) -> Result<(), WalError> {
+        self.check_failed()?;
+        self.cluster_id = cluster_id;
+        let result = self.roll(self.state.last, false, 0);
+        self.latch(result)
+    }
+
     /// The entry before the oldest one in the log.
     pub fn first(&self) -> LogId {
         self.state.first

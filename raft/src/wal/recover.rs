@@ -67,7 +67,8 @@ pub(super) fn recover(
     let (mut pool, seqs) = Pool::open(disk, options.segment_bytes, options.spares_max)?;
     let Some(last_seq) = seqs.last() else { return Ok(Err(pool)) };
     let (live, void) = open_headers(&pool, &seqs)?;
-    let cluster_id = live[0].header.cluster_id;
+    // See `Wal::set_cluster`. The chain of checksums keeps the segments of another log out.
+    let cluster_id = live.last().expect("a log has a segment").header.cluster_id;
     if let Some(expected) = options.cluster_id
         && expected != cluster_id
     {
@@ -117,22 +118,15 @@ fn open_headers(pool: &Pool, seqs: &[u64]) -> Result<(Vec<OpenSegment>, Void), W
             continue;
         }
         let segment = open_header(name, file, len_bytes, *seq)?;
-        if let Some(next) = live.last() {
-            if seq.checked_add(1) != Some(next.header.seq) {
-                let missing = segment_name(next.header.seq - 1);
-                return Err(WalError::corrupt(
-                    &missing,
-                    0,
-                    "the segment is missing, though older ones exist",
-                ));
-            }
-            if segment.header.cluster_id != next.header.cluster_id {
-                return Err(WalError::corrupt(
-                    &segment.name,
-                    0,
-                    "the segment belongs to another cluster",
-                ));
-            }
+        if let Some(next) = live.last()
+            && seq.checked_add(1) != Some(next.header.seq)
+        {
+            let missing = segment_name(next.header.seq - 1);
+            return Err(WalError::corrupt(
+                &missing,
+                0,
+                "the segment is missing, though older ones exist",
+            ));
         }
         reset_seen = segment.header.reset;
         live.push(segment);
