@@ -1,21 +1,19 @@
 //! Which cluster has the newest data at a destination, for both kinds of backup.
 //!
-//! Within a cluster, term and log index give the order. Every restore begins a new cluster, whose
-//! backups name the clusters that it replaces and how far each had come. Clocks decide only for
-//! backups of release 0.1, which name none.
+//! Within a cluster, term and log index give the order. Every restore and recovery begins a new
+//! epoch (`node::epoch`), whose backups name the clusters that it replaces and how far each had
+//! come. Clocks decide only for backups of release 0.1, which name none.
 
-use crate::sys::durable;
+use crate::node::epoch::{self, Cause, Descent, Epoch};
 use raft::{ClusterId, Index};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
 /// The file with the [`Origin`] of a restored node, in its data directory.
-pub const ORIGIN_FILE: &str = "backup-origin";
-const ORIGIN_BYTES_MAX: u64 = 64 * 1024;
+pub const ORIGIN_FILE: &str = epoch::FILE;
 /// The metadata of an object has room for no more. Those that are named replace the older ones.
-pub const REPLACED_MAX: usize = 16;
+pub const REPLACED_MAX: usize = epoch::ANCESTORS_MAX;
 /// How the error begins when there is a choice.
 pub const AMBIGUOUS: &str = "cannot tell which backup is the newest";
 
@@ -42,7 +40,7 @@ impl Timeline {
     pub fn supersedes(&self, other: &Timeline) -> bool {
         match &self.replaces {
             Some(replaced) => {
-                replaced.get(&other.cluster).is_some_and(|at| other.last_write <= *at)
+                epoch::descent(replaced, &other.cluster, other.last_write) == Descent::Complete
             }
             None if other.replaces.as_ref().is_some_and(|it| it.contains_key(&self.cluster)) => {
                 false
@@ -157,17 +155,17 @@ impl Origin {
     }
 
     pub fn write(&self, dir: &Path, cluster: ClusterId) -> io::Result<()> {
-        let text = json!({"format": 1, "cluster": cluster.to_string(), "replaces": self.0});
-        durable::replace(dir, ORIGIN_FILE, text.to_string().as_bytes())
+        self.epoch(cluster, Cause::Restore).write(dir)
     }
 
-    /// `None`: this cluster was not restored here. If the file is damaged, the next restore only
-    /// has to ask.
+    pub(crate) fn epoch(&self, cluster: ClusterId, cause: Cause) -> Epoch {
+        Epoch { cluster, ancestors: self.0.clone(), cause }
+    }
+
+    /// `None`: this cluster was neither restored nor recovered. If the file is damaged, the next
+    /// restore only has to ask.
     pub fn read(dir: &Path, cluster: ClusterId) -> Option<Origin> {
-        let text = durable::read(dir, ORIGIN_FILE, ORIGIN_BYTES_MAX).ok()??;
-        let found: Value = serde_json::from_str(&text).ok()?;
-        let replaced = serde_json::from_value(found["replaces"].clone()).ok()?;
-        (found["cluster"] == cluster.to_string()).then_some(Origin(replaced))
+        Epoch::read(dir, cluster).map(|epoch| Origin(epoch.ancestors))
     }
 }
 

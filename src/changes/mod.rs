@@ -16,7 +16,7 @@ mod recent;
 use crate::command::Request;
 use crate::db::changes::{self, ChangesFound, Place, PlacedChange};
 use crate::db::tables::TableSet;
-use crate::node::NodeHandle;
+use crate::node::{NodeHandle, epoch};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::{Mutex, MutexGuard};
 use raft::Index;
@@ -35,13 +35,12 @@ const REST_PER_CHANGE: Duration = Duration::from_micros(8);
 /// After an error, the thread tries again after this time.
 const RETRY_TIME: Duration = Duration::from_millis(100);
 
-/// How many entries a reader may be ahead of the leader's applied index, and of a replica's.
-const LEADER_LAG_MAX: u64 = 1 << 16;
+/// How many entries a reader may be ahead of a replica's applied index.
 const REPLICA_LAG_MAX: u64 = 1 << 24;
 
 /// Whether `place` belongs to another cluster than the one whose leader has committed `commit`.
 pub(crate) fn is_foreign(place: Place, commit: Index) -> bool {
-    place.index.0 > commit.0 + LEADER_LAG_MAX
+    epoch::is_of_later_epoch(place.index, commit)
 }
 
 /// Called once when there may be something new. It must return at once.
@@ -215,8 +214,8 @@ impl Hub {
         let Some(node) = self.node.get() else { return false };
         let applied = node.applied();
         let is_current = node.is_leader() && applied >= node.leads_from();
-        let lag_max = if is_current { LEADER_LAG_MAX } else { REPLICA_LAG_MAX };
-        place.index.0 > applied.0 + lag_max
+        let lag = if is_current { 0 } else { REPLICA_LAG_MAX };
+        is_foreign(place, Index(applied.0 + lag))
     }
 
     /// The last entry that could change data.

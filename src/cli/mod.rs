@@ -7,6 +7,7 @@ mod check;
 pub(crate) mod hash_password;
 pub(crate) mod import;
 mod key;
+mod recover;
 pub(crate) mod restore;
 mod serve;
 pub mod shell;
@@ -29,6 +30,7 @@ Commands:
   check          test a configuration: it takes the flags of serve, and changes nothing
   shell          type SQL, or run it: ferrolite shell 'SELECT 1'; -h explains it
   restore        restore a backup, with point-in-time recovery; -h explains it
+  recover        make a stopped node the start of a new cluster, after the others were lost
   backups        list what can be restored
   verify         run a restore test on each backup
   key            make a key that encrypts the traffic between nodes: ferrolite key > cluster.key
@@ -61,6 +63,7 @@ pub fn run() -> i32 {
         "check" => check::run(arguments),
         "shell" => shell::run(arguments, name),
         "restore" => restore::run(arguments),
+        "recover" => recover::run(arguments),
         "backups" => backups::run(arguments),
         "verify" => verify::run(arguments),
         "key" => key::run(arguments),
@@ -78,6 +81,7 @@ pub fn run() -> i32 {
         "help" | "-h" | "-help" | "--help" => match arguments {
             [topic] if topic == "check" => print(check::USAGE),
             [topic] if topic == "import" => print(import::USAGE),
+            [topic] if topic == "recover" => print(recover::USAGE),
             [topic] if topic == "bench" => print(bench::USAGE),
             [topic] if topic == "hash-password" => print(hash_password::USAGE),
             [topic] if topic == "shell" => print(shell::USAGE),

@@ -8,8 +8,10 @@ use super::form::{FormError, Formation};
 use super::identity;
 use super::join::{JoinError, Joiner};
 use super::step::{Context, Step, ask_all, look_up, sleep};
+use super::watch::Watch;
 use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest};
 use crate::node::Origin;
+use crate::node::epoch::Epoch;
 use raft::{ClusterId, Incarnation, Member, Membership};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -40,7 +42,9 @@ impl Context<'_> {
     ) -> Step<Result<(), FormError>> {
         let flags = &self.settings.flags;
         let has_lived = matches!(formation.origin, Origin::Existing);
+        // A recovered node may still have the flags with which it joined the old cluster.
         if !has_lived
+            || Epoch::read(&self.settings.data_dir, control.cluster()).is_some()
             || !self.is_alone(control)
             || flags.join.is_empty()
             || flags.bootstrap_expect > 0
@@ -79,7 +83,8 @@ impl Context<'_> {
         *self.lobby.lock() = None;
         let looks_up = !self.has_registry && self.settings.flags.disco.is_some();
         let lookups = looks_up.then(|| ("report", self.retry_lookups(true)));
-        [self.announce(formation), self.reaper(), lookups].into_iter().flatten().collect()
+        let watch = Watch::start(self).map(|watch| ("histories", watch));
+        [self.announce(formation), self.reaper(), lookups, watch].into_iter().flatten().collect()
     }
 
     fn announce(&self, formation: &Formation) -> Option<Background> {

@@ -9,13 +9,15 @@
 //! serves no requests and says why.
 //!
 //! A node does not give up its cluster for a claim if the cluster has other members or is old. In
-//! that case, perhaps someone has switched on a machine of a long forgotten cluster.
+//! that case, perhaps someone has switched on a machine of a long forgotten cluster. Nor does it if
+//! an operator has recovered or restored it. `watch` raises an alarm then.
 
 use super::control::NodeControl;
+use super::neighbours::{Neighbour, Question};
 use super::state::ClusterState;
 use super::step::{Context, Step};
 use crate::net::Claimant;
-use crate::net::call::{Call, CallAnswer};
+use crate::node::epoch::Epoch;
 use crate::sys::durable;
 use crate::text::duration;
 use raft::{ClusterId, NodeId};
@@ -91,20 +93,35 @@ impl ClusterState {
 impl Context<'_> {
     /// A node of another cluster has looked for this node as its own member.
     pub(crate) fn on_claim(&self, claim: Claimant) -> Step<()> {
+        self.suspect(claim.address.clone());
         if !self.control().is_some_and(|control| self.may_give_up_cluster(control))
             || self.is_checking_claim.swap(true, Ordering::AcqRel)
         {
             return Step::Done(());
         }
-        self.ask(&claim.address, Call::Meta, CONFIRM_TIMEOUT).map(self, move |cx, answer| {
-            let is_confirmed = matches!(answer, Ok(CallAnswer::Meta(meta))
-                if *meta.id == *claim.by.0 && meta.cluster == Some(claim.cluster));
+        let asked = self.inquire(vec![claim.address.clone()], Question::default(), CONFIRM_TIMEOUT);
+        asked.map(self, move |cx, answers| {
+            let is_confirmed = answers.first().is_some_and(|other| {
+                *other.info.id == *claim.by.0
+                    && other.info.cluster == Some(claim.cluster)
+                    && !cx.replaces_only_voter(other)
+            });
             cx.is_checking_claim.store(is_confirmed && cx.accept_claim(&claim), Ordering::Release);
         })
     }
 
     fn may_give_up_cluster(&self, control: &dyn NodeControl) -> bool {
-        self.claimed.get().is_some() && self.is_alone(control) && control.age() < CLUSTER_AGE_MAX
+        let epoch = || Epoch::read(&self.settings.data_dir, control.cluster());
+        self.claimed.get().is_some()
+            && self.is_alone(control)
+            && control.age() < CLUSTER_AGE_MAX
+            && !epoch().is_some_and(|epoch| epoch.is_decided())
+    }
+
+    /// The other cluster can never have a leader again, and this node has data or is to get them.
+    fn replaces_only_voter(&self, other: &Neighbour) -> bool {
+        other.voters == [&*self.settings.node.0]
+            && (self.holds_writes() || self.watched.get().is_some_and(|it| it.restores))
     }
 
     /// Returns whether this node will restart.
@@ -114,16 +131,14 @@ impl Context<'_> {
         log::error!(
             target: "cluster",
             "node {by} at {address} knows this node as a member of cluster {cluster}. Its own cluster {}, made {} ago on an empty directory, \
-             is a mistake: starting anew",
+             is a mistake: starting anew. If that cluster has lost its quorum, recover it at node {by} (ferrolite recover)",
             control.cluster(), duration::format(control.age())
         );
         if let Err(error) = write(&self.settings.data_dir, claim) {
             log::error!(target: "cluster", "{} cannot be written: {error}", self.settings.data_dir.join(CLAIM_FILE).display());
             return false;
         }
-        if let Some(act) = self.claimed.get() {
-            act();
-        }
+        self.restart();
         true
     }
 }

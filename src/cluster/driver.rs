@@ -120,6 +120,10 @@ impl Cluster {
                 Outcome::Done
             }
             Effect::Random => Outcome::Random(random::u128()),
+            Effect::ReadEntry(index) => {
+                let deadline = Instant::now() + super::step::READ_ENTRY_TIME_MAX;
+                Outcome::Entry(wait(deadline, |done| self.state.read_entry(index, done)).flatten())
+            }
             Effect::Sleep(time) => {
                 self.cancel.sleep(time);
                 Outcome::Done
@@ -176,7 +180,8 @@ impl Cluster {
         cluster: ClusterId,
         own: LogId,
     ) -> Result<SurvivorStanding, FormError> {
-        self.run(|cx| cx.survey(members, cluster, own, false)).map(|survey| survey.standing)
+        let epochs = super::survivors::Epochs { old: cluster, new: cluster };
+        self.run(|cx| cx.survey(members, epochs, own, false)).map(|survey| survey.standing)
     }
 
     /// Refuses the start if the only node of a cluster is told to join another cluster: it cannot
@@ -242,10 +247,14 @@ impl Cluster {
         self.run(|cx| cx.hand_over());
     }
 
-    /// Sets what happens when another cluster has a valid claim to this node: the node is to
-    /// restart.
+    /// Sets what happens when this node is to leave its cluster for another one: it must restart.
     pub fn when_claimed(&self, act: impl Fn() + Send + Sync + 'static) {
         self.state.when_claimed(act);
+    }
+
+    /// Call it before [`Cluster::attach`].
+    pub(crate) fn watch_histories(&self, watched: super::Watched) {
+        self.state.watch_histories(watched);
     }
 
     /// Why the discovery service cannot be used. Members do without it, but new nodes cannot.

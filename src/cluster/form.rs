@@ -163,15 +163,20 @@ impl Context<'_> {
 
     /// See [`Cluster::join_at`](super::Cluster::join_at).
     pub(super) fn join_at(&self, address: String) -> Step<Formed> {
+        self.join_as(address, false)
+    }
+
+    /// The same. `is_replica`: as a read replica, also without the flag.
+    pub(super) fn join_as(&self, address: String, is_replica: bool) -> Step<Formed> {
         let identity = check!(identity::prepare(&self.settings.data_dir, &self.settings.node));
         self.open_lobby(&identity);
         self.with_lobby(Lobby::begin_joining);
         // The address is enough, but its node may be gone by now.
         look_up().then(self, move |cx, targets| {
             let mut joiner = cx.joiner(identity.incarnation, targets.unwrap_or_default());
-            if !joiner.targets.contains(&address) {
-                joiner.targets.push(address);
-            }
+            joiner.targets.retain(|target| *target != address);
+            joiner.targets.insert(0, address);
+            joiner.request.voter &= !is_replica;
             cx.join(Joiner { attempts: usize::MAX, ..joiner })
         })
     }

@@ -10,6 +10,7 @@
 //! If the file names a cluster and there is no log, the log was lost. The node then gets a new
 //! incarnation and must not act in the name of the old one.
 
+use crate::node::epoch::{Cause, Epoch};
 use crate::sys::{durable, random};
 use raft::{ClusterId, Incarnation, Membership, NodeId};
 use std::fmt;
@@ -206,7 +207,8 @@ pub fn draft(data_dir: &Path, node: &NodeId) -> Result<Identity, IdentityError> 
 /// before that.
 ///
 /// # Errors
-/// See [`IdentityError`]. Also if the file names another cluster than the log.
+/// See [`IdentityError`]. Also if the file names another cluster than the log, unless a recovery
+/// has begun that one.
 pub fn settle(
     data_dir: &Path,
     node: &NodeId,
@@ -216,7 +218,11 @@ pub fn settle(
 ) -> Result<Incarnation, IdentityError> {
     let path = data_dir.join(IDENTITY_FILE);
     let before = read(data_dir, node)?;
-    if before.as_ref().and_then(|identity| identity.cluster).is_some_and(|named| named != cluster) {
+    let is_recovered = || {
+        Epoch::read(data_dir, cluster).is_some_and(|it| matches!(it.cause, Cause::Recovery { .. }))
+    };
+    let named = before.as_ref().and_then(|identity| identity.cluster);
+    if named.is_some_and(|named| named != cluster) && !is_recovered() {
         return Err(IdentityError::Unreadable {
             path,
             why: "the file names another cluster than the raft log",

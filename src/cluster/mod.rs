@@ -10,8 +10,10 @@
 //!   `bootstrap` and `lobby` (`-bootstrap-expect`), `register` (a key-value service), `announce`.
 //! - The leader changes the membership: `service` (calls from other nodes), `admit`, `readmit`
 //!   (keeps removed nodes out), `reaper` (removes dead members), `leave` (a graceful stop).
-//! - Recovery: `peers_json` (by hand), `survivors` (which log is used then), `claimed` (a member
-//!   that has lost its data and forgot its cluster).
+//! - Recovery: `peers_json` (by hand), `survivors` (which log is used then), `recovery` (the new
+//!   epoch), `claimed` (a member that has lost its data and forgot its cluster).
+//! - Other histories: `neighbours` (how nodes ask each other), `histories` (who gives way),
+//!   `superseded` (a node that has), `watch` (the same while the node runs, and the alarm).
 //!
 //! `driver` runs a machine on the calling thread and performs its effects, with the help of `ask`
 //! (calls to other nodes), `disco` (discovery) and `probe` (finds wrong `-join` addresses). In
@@ -19,8 +21,8 @@
 //! service up to date, and `place` finds the address and name of a node that was given neither.
 //!
 //! Threads: `open` and `leave` run on the main thread. `join` and `announce` run once after a
-//! start, `reaper` and `report` always. Each call that must wait runs on its own thread
-//! `cluster-admin`; their number is limited.
+//! start, `reaper`, `report` and `histories` always. Each call that must wait runs on its own
+//! thread `cluster-admin`; their number is limited.
 
 mod admin_threads;
 mod admit;
@@ -32,26 +34,31 @@ mod control;
 pub mod disco;
 mod driver;
 mod form;
+mod histories;
 pub mod identity;
 mod join;
 mod leave;
 mod lobby;
+mod neighbours;
 pub(crate) mod open;
 pub mod peers_json;
 pub mod place;
 mod probe;
 mod readmit;
 mod reaper;
+mod recovery;
 mod register;
 mod report;
 mod service;
 mod state;
 mod step;
+mod superseded;
 mod survivors;
 #[cfg(test)]
 pub(crate) mod tasks;
 #[cfg(test)]
 mod testing;
+mod watch;
 
 pub use ask::{Ask, Asked, NetAsk};
 pub use control::{CurrentMembership, NodeControl};
@@ -60,6 +67,7 @@ pub use form::{FormError, Formation};
 pub use join::JoinError;
 pub use leave::LEAVE_TIME_MAX;
 pub use survivors::SurvivorStanding;
+pub(crate) use watch::Watched;
 
 use crate::config::{ClusterConfig, Config};
 use raft::NodeId;

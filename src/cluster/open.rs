@@ -1,25 +1,28 @@
 //! Finds the cluster of a starting node and opens its store. Since its files were written, an
-//! operator may have decided something about them (`peers.json`, `-rejoin`), or another cluster may
-//! know this node as its member.
+//! operator may have decided something about them (`peers.json`, `-rejoin`), another cluster may
+//! know this node as its member, or another history may have replaced its own.
 
 use super::form::{FormError, Formation, Formed};
+use super::histories::Own;
+use super::neighbours::Neighbour;
 use super::peers_json::Peers;
-use super::step::{Context, FOR_EVER, Step, check, sleep};
-use super::survivors::{NO_DATA, Survey, SurvivorStanding};
+use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
+use super::superseded::Superseded;
 use super::{claimed, identity};
 use crate::coordinator::Coordinator;
 use crate::net::Claimant;
-use crate::node::quarantine::Quarantine;
-use crate::node::{OpenError, Origin, Store, known_incarnation};
-use crate::telemetry::vars;
-use raft::{Incarnation, Index, LogId, Member, NodeId, RecoveredState, Suffrage};
+use crate::node::holdings::Holdings;
+use crate::node::{OpenError, Origin, Store, diverged, known_incarnation};
+use crate::sys::durable;
+use raft::{Incarnation, Index, NodeId, RecoveredState};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-/// The mark of a recovered node begins with this text if another node's log is longer.
-const BEHIND: &str = "recovered by hand, and missing what is only in the log of node ";
+/// A member that does not answer delays the start by this time.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error is the last line in the log of the process.
 pub(crate) type Opened = Result<(Store, Formation), String>;
@@ -41,7 +44,7 @@ pub(crate) trait Files: Send {
     fn set_aside(&self, name: &str) -> io::Result<PathBuf>;
 }
 
-/// See the module.
+/// Opens the store of one start.
 pub(crate) struct Opener {
     pub files: Box<dyn Files>,
     /// Answers clients and other nodes meanwhile.
@@ -51,22 +54,157 @@ pub(crate) struct Opener {
 impl Opener {
     /// `exists`: the node has a log. `by_hand`: the contents of `peers.json`.
     pub fn run(self, cx: &Context, exists: bool, by_hand: Option<Peers>) -> Step<Opened> {
-        match (by_hand, check!(claimed::read(&cx.settings.data_dir).map_err(failed))) {
-            (Some(peers), _) if !exists => self.join_survivors(cx, peers),
-            (Some(peers), _) => self.open(cx, true).and_then(cx, |cx, (me, store, formation)| {
-                me.compare_logs(cx, peers, store, formation)
-            }),
-            (None, Some(claim)) => self.follow_claim(cx, claim, exists),
-            (None, None) => self.open_as_it_is(cx, exists),
+        let dir = &cx.settings.data_dir;
+        if let Some(peers) = by_hand {
+            return self.recover(cx, exists, peers);
         }
+        if let Some(superseded) = check!(Superseded::read(dir).map_err(failed)) {
+            return self.follow_successor(cx, superseded, exists);
+        }
+        if let Some(claim) = check!(claimed::read(dir).map_err(failed)) {
+            return self.follow_claim(cx, claim, exists);
+        }
+        self.open_as_it_is(cx, exists)
     }
 
     fn open_as_it_is(self, cx: &Context, exists: bool) -> Step<Opened> {
-        self.open(cx, exists).map(cx, |_, it| it.map(|(_, store, formation)| (store, formation)))
+        let exists = exists && !check!(self.drops_unused_image(cx));
+        self.open(cx, exists).and_then(cx, move |cx, (me, store, formation)| match exists {
+            true => me.meet_neighbours(cx, store, formation),
+            false => Step::Done(Ok((store, formation))),
+        })
+    }
+
+    /// The directory of another node is refused, unless it is from the first boot of an image.
+    fn drops_unused_image(&self, cx: &Context) -> Result<bool, String> {
+        let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
+        let is_foreign = identity::owner(dir).is_ok_and(|it| it.is_some_and(|it| it != *name));
+        let holdings = || self.files.open(Origin::Existing)?.holdings();
+        if !is_foreign
+            || !cx.settings.looks_for_others()
+            || !holdings().is_ok_and(|it| it.is_unused)
+        {
+            return Ok(false);
+        }
+        // In this order, a crash leaves a directory that any node can use.
+        durable::remove(dir, identity::IDENTITY_FILE).map_err(failed)?;
+        self.drop_unused().map(|()| true)
+    }
+
+    fn drop_unused(&self) -> Result<(), String> {
+        let aside = self.files.set_aside("mistaken").map_err(failed)?;
+        log::warn!(
+            target: "store",
+            "nobody has used the cluster that this node made by itself: its files are moved to {}, and the node joins the others",
+            aside.display()
+        );
+        Ok(())
+    }
+
+    /// Asks the members and the nodes that the flags name, before this node serves anybody.
+    fn meet_neighbours(self, cx: &Context, mut store: Store, formation: Formation) -> Step<Opened> {
+        let Holdings { cluster, epoch, members, is_unused, .. } =
+            check!(store.holdings().map_err(failed));
+        let own = Own { cluster, epoch, members, is_unused, has_leader: false };
+        if own.seeks(&cx.settings) && cx.settings.flags.bootstrap_expect > 1 {
+            return self.unite(cx, store);
+        }
+        // Discovery may be slow, and a member does not wait for it.
+        let addresses = match own.seeks(&cx.settings) {
+            true => look_up().map(cx, |_, targets| targets.unwrap_or_default()),
+            false => {
+                let others = own.members.iter().filter(|member| member.id != cx.settings.node);
+                let others = others.map(|member| member.address.to_string());
+                Step::Done(others.chain(cx.settings.flags.join.clone()).collect())
+            }
+        };
+        addresses.then(cx, |cx, it| cx.inquire_with_leaders(it, ASK_TIMEOUT)).then(
+            cx,
+            move |cx, found| {
+                let settings = &cx.settings;
+                let clone = found.iter().find(|other| own.is_clone(settings, other));
+                if own.unites(settings, &found) {
+                    return match clone.filter(|other| other.lists(&settings.node)) {
+                        Some(other) => self.bar(cx, why_same_id(cx, other)),
+                        None => self.unite(cx, store),
+                    };
+                }
+                if let Some(successor) = own.successor(settings, &found) {
+                    drop(store);
+                    let superseded = Superseded::by(settings, &own, successor);
+                    check!(superseded.write(&settings.data_dir).map_err(failed));
+                    return self.follow_successor(cx, superseded, true);
+                }
+                let log_end = store.log_end().index;
+                // Of two that lead, neither can tell which is the original.
+                if let Some(ahead) =
+                    own.ahead_of(settings, log_end, &found).filter(|_| clone.is_none())
+                {
+                    return self.bar(cx, why_old_copy(cx, log_end, ahead));
+                }
+                let conflicts =
+                    found.iter().filter(|other| own.conflict(settings, other).is_some());
+                conflicts.for_each(|other| cx.suspect(other.address.clone()));
+                Step::Done(Ok((store, formation)))
+            },
+        )
+    }
+
+    fn unite(self, cx: &Context, store: Store) -> Step<Opened> {
+        drop(store);
+        check!(self.drop_unused());
+        self.open_as_it_is(cx, false)
+    }
+
+    /// Serves nobody until the process is stopped.
+    fn bar(self, cx: &Context, why: String) -> Step<Opened> {
+        log::error!(target: "store", "{why}");
+        self.coordinator.bar(why.clone());
+        sleep(FOR_EVER).map(cx, |_, ()| Err(failed(why)))
+    }
+
+    fn follow_successor(self, cx: &Context, superseded: Superseded, exists: bool) -> Step<Opened> {
+        let dir = &cx.settings.data_dir;
+        if exists {
+            // A crash may have come while the files were moved.
+            let holdings = self.files.open(Origin::Existing).and_then(|mut it| it.holdings()).ok();
+            if holdings.as_ref().is_some_and(|it| it.cluster != superseded.cluster) {
+                check!(Superseded::forget(dir).map_err(failed));
+                return self.open_as_it_is(cx, true);
+            }
+            if !superseded.follows && !cx.settings.flags.rejoin {
+                return self.bar(cx, superseded.why_barred(dir));
+            }
+            let last_write = holdings.map_or(Index(u64::MAX), |it| it.last_write);
+            check!(self.give_way(&superseded.by, last_write > superseded.known));
+        }
+        self.coordinator.seeks_cluster();
+        cx.join_as(superseded.address, superseded.is_replica).map(cx, move |cx, formed| {
+            let created = self.create(formed)?;
+            Superseded::forget(&cx.settings.data_dir).map_err(failed)?;
+            claimed::forget(&cx.settings.data_dir).map_err(failed)?;
+            Ok(created)
+        })
+    }
+
+    /// Sets the files aside for the history of `other`. If that lacks writes, an alarm names them.
+    pub(super) fn give_way(&self, other: &str, has_more: bool) -> Result<(), String> {
+        let name = if has_more { "diverged" } else { "overtaken" };
+        let aside = self.files.set_aside(name).map_err(failed)?;
+        let why = format!("{other} has gone on with another history");
+        if has_more {
+            diverged::write_reasons(&aside, &why).map_err(failed)?;
+        }
+        log::warn!(target: "store", "{why}, and this node joins it as one without data. What it had is in {}", aside.display());
+        Ok(())
     }
 
     /// Opens the store of a node about which nothing was decided.
-    fn open(self, cx: &Context, exists: bool) -> Step<Result<(Self, Store, Formation), String>> {
+    pub(super) fn open(
+        self,
+        cx: &Context,
+        exists: bool,
+    ) -> Step<Result<(Self, Store, Formation), String>> {
         if !exists {
             self.coordinator.seeks_cluster();
         }
@@ -90,84 +228,9 @@ impl Opener {
     }
 
     /// Creates the log and the database of a new node.
-    fn create(&self, formed: Formed) -> Opened {
+    pub(super) fn create(&self, formed: Formed) -> Opened {
         let formation = formed.map_err(no_cluster)?;
         Ok((self.files.open(formation.origin.clone()).map_err(failed)?, formation))
-    }
-
-    /// `peers.json` on a node without data: it joins when the nodes with data have a leader.
-    fn join_survivors(self, cx: &Context, peers: Peers) -> Step<Opened> {
-        log::info!(target: "store", "[recovery] this node has no data: waiting for a leader among the nodes of {}", peers.path.display());
-        self.coordinator.seeks_cluster();
-        self.coordinator.recovers(NO_DATA, LogId::default());
-        cx.await_survivors(&peers.members).then(cx, |cx, leader| match check!(leader.map_err(no_cluster)) {
-            Some(address) => self.join_recovered(cx, peers, address),
-            None => Step::Done(Err(failed(
-                "peers.json recovers what is there, and this directory is empty, as are those of all voters in the file: remove it, and \
-                 start with -join, or restore a backup",
-            ))),
-        })
-    }
-
-    fn join_recovered(self, cx: &Context, peers: Peers, address: String) -> Step<Opened> {
-        cx.join_at(address).map(cx, move |_, formed| {
-            let created = self.create(formed)?;
-            // Not earlier: after a crash, an empty node without the file might found a cluster.
-            peers.used().map_err(failed)?;
-            Ok(created)
-        })
-    }
-
-    /// `peers.json` on a node with data.
-    fn compare_logs(
-        self,
-        cx: &Context,
-        peers: Peers,
-        mut store: Store,
-        formation: Formation,
-    ) -> Step<Opened> {
-        let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
-        log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
-        // It knows its own incarnation. The leader fills in those of the other nodes when it hears
-        // from them.
-        let recovered = check!(store.recovered().map_err(failed));
-        let known = known_incarnation(&recovered, name);
-        let own =
-            check!(identity::settle(dir, name, store.cluster(), known, false).map_err(failed));
-        let members = peers.members_with(name, own);
-        let former = recovered.memberships.last().map_or(&[][..], |(_, it)| it.members());
-        let former_voters = former.iter().filter(|it| it.suffrage == Suffrage::Voter).count();
-        self.coordinator.recovers(store.cluster(), store.log_end());
-        let is_blank = check!(store.is_blank().map_err(failed));
-        let survey = cx.survey(&peers.members, store.cluster(), store.log_end(), is_blank);
-        survey.then(cx, move |cx, survey| {
-            let survey = check!(survey.map_err(no_cluster));
-            if let Some(other) = survey.yields_to {
-                drop(store);
-                let aside = check!(self.files.set_aside("mistaken").map_err(failed));
-                log::warn!(
-                    target: "store",
-                    "[recovery] nobody has written to the cluster of this node, and node {other} belongs to another one: the files are moved to {}",
-                    aside.display()
-                );
-                return self.join_survivors(cx, peers);
-            }
-            if let SurvivorStanding::Late(address) = survey.standing {
-                drop(store);
-                let aside = check!(self.files.set_aside("overtaken").map_err(failed));
-                log::error!(
-                    target: "store",
-                    "[recovery] the others have gone on without this node, which joins them as one without data. What it had is in {}",
-                    aside.display()
-                );
-                return self.join_recovered(cx, peers, address);
-            }
-            check!(recover(cx, &mut store, members, former_voters, survey));
-            check!(peers.used().map_err(failed));
-            vars::store::NUM_RECOVERIES.add(1);
-            log::info!(target: "store", "[recovery] node recovered successfully using {}", peers.path.display());
-            Step::Done(Ok((store, formation)))
-        })
     }
 
     /// Another cluster knows this node as its member (`claimed`).
@@ -181,10 +244,7 @@ impl Opener {
                 return self.open_as_it_is(cx, true);
             }
             if check!(store.holds_writes().map_err(failed)) {
-                let why = claimed::why_barred(&cx.settings.node.0, dir, &claim);
-                log::error!(target: "store", "{why}");
-                self.coordinator.bar(why.clone());
-                return sleep(FOR_EVER).map(cx, |_, ()| Err(failed(why)));
+                return self.bar(cx, claimed::why_barred(&cx.settings.node.0, dir, &claim));
             }
             drop(store);
             let aside = check!(self.files.set_aside("mistaken").map_err(failed));
@@ -203,35 +263,35 @@ impl Opener {
     }
 }
 
-/// Continues with the members that the operator has named in `peers.json`.
-fn recover(
-    cx: &Context,
-    store: &mut Store,
-    mut members: Vec<Member>,
-    former_voters: usize,
-    survey: Survey,
-) -> Result<(), String> {
-    let quarantine = Quarantine::open(&cx.settings.data_dir).map_err(failed)?;
-    members.retain(|member| !survey.left_out.contains(&member.id));
-    if let SurvivorStanding::Behind(by) = survey.standing {
-        store.recover_by_hand(members, false).map_err(failed)?;
-        quarantine.begin(&format!("{BEHIND}{by}"));
-        return Ok(());
+fn why_same_id(cx: &Context, other: &Neighbour) -> String {
+    format!(
+        "this node runs on a clone of the directory of {}, with the same id, and would begin another history. It serves nobody. \
+         Start it with a -node-id other than {} and with -join {}: nobody has written here, so it then joins by itself",
+        other.name(),
+        cx.settings.node,
+        other.address
+    )
+}
+
+fn why_old_copy(cx: &Context, log_end: Index, ahead: &Neighbour) -> String {
+    format!(
+        "{} has committed the log up to index {}, and that of this node, the only voter, ends at {log_end}: {} is an old copy or a \
+         clone, and would begin another history. It serves nobody. To keep the newer data, run ferrolite recover on that node, and \
+         start this one with -rejoin -join {}. To go back to this copy, stop this node and run ferrolite recover on it",
+        ahead.name(),
+        ahead.info.commit_index,
+        cx.settings.data_dir.display(),
+        ahead.address
+    )
+}
+
+/// As [`Holdings::is_unused`], also for a founder that has not written its membership yet.
+pub(crate) fn is_unused(store: &mut Store, formation: &Formation) -> Result<bool, String> {
+    match &formation.origin {
+        Origin::Formed { membership, .. } => Ok(membership.members().len() == 1),
+        _ if !store.is_blank().map_err(failed)? => Ok(false),
+        _ => store.holdings().map(|held| held.is_unused).map_err(failed),
     }
-    // Lost voters may have handed out changes that no survivor has.
-    let forks =
-        survey.survivors < former_voters && store.has_stream_to_protect().map_err(failed)?;
-    match survey.senior {
-        Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),
-        _ => {
-            if forks {
-                store.start_history(None, Index(0)).map_err(failed)?;
-            }
-            quarantine.end_if(BEHIND);
-        }
-    }
-    store.recover_by_hand(members, true).map_err(failed)?;
-    Ok(())
 }
 
 /// The last step before the node runs: binds its identity to the log. Returns what the store holds,

@@ -5,6 +5,7 @@
 //! The error texts are those that operators of this API know.
 
 use crate::config::address::split_host_port;
+use crate::sys::durable;
 use crate::text::file::read_text;
 use raft::{Incarnation, Member, Membership, NodeId, Suffrage};
 use serde_json::Value;
@@ -12,6 +13,7 @@ use std::collections::HashSet;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 /// The directory for the file. It is created at every start.
@@ -79,6 +81,28 @@ pub fn find(data_dir: &Path) -> Result<Option<Peers>, PeersError> {
 /// Whether the directory has the file. Unlike [`find`], it creates nothing.
 pub(crate) fn is_there(data_dir: &Path) -> bool {
     data_dir.join(RECOVERY_DIR).join(PEERS_FILE).exists()
+}
+
+/// Writes the file with which `node` goes on as the only member. Returns its path.
+pub(crate) fn write_alone(
+    data_dir: &Path,
+    node: &NodeId,
+    address: &str,
+) -> Result<PathBuf, PeersError> {
+    let dir = data_dir.join(RECOVERY_DIR);
+    let path = dir.join(PEERS_FILE);
+    let text = serde_json::json!([{"id": &*node.0, "address": address}]).to_string();
+    let write = || {
+        fs::create_dir_all(&dir)?;
+        durable::replace(&dir, PEERS_FILE, text.as_bytes())?;
+        // The operator may be root, and the node is not. Anybody else cannot, and need not.
+        let owner = fs::metadata(data_dir)?;
+        for file in [&dir, &path] {
+            let _ = lchown(file, Some(owner.uid()), Some(owner.gid()));
+        }
+        Ok(())
+    };
+    write().map_err(|error| PeersError::Io(path.clone(), error)).map(|()| path)
 }
 
 impl Peers {

@@ -5,6 +5,7 @@ use super::identity;
 use crate::cluster::disco::lan;
 use crate::config::address::{is_unspecified, split_host_port};
 use crate::config::{Config, DiscoMode};
+use crate::node::holdings;
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
 use std::net::IpAddr;
@@ -73,7 +74,9 @@ fn put(address: &mut String, own: IpAddr) {
 /// the address, which may change.
 fn name(config: &Config) -> Result<String, String> {
     let known = identity::owner(&config.data_dir).map_err(|error| error.to_string())?;
-    if let Some(known) = known {
+    // The first boot of an image or a package leaves the same name on every machine.
+    let is_unused = || holdings::inspect(&config.data_dir).is_ok_and(|(held, _)| held.is_unused);
+    if let Some(known) = known.filter(|_| config.cluster.bootstrap_expect == 1 || !is_unused()) {
         return Ok(known.to_string());
     }
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

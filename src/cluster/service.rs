@@ -17,6 +17,7 @@ impl Context<'_> {
     /// Answers a call from another node, or from this node's own API if it leads.
     pub(crate) fn answer(&self, call: Call) -> Step<CallAnswer> {
         match call {
+            Call::History(question) => self.on_history(&question),
             Call::Notify(candidate) => self.on_notify(candidate),
             Call::Promise { founder, cluster, membership } => {
                 let plan = ClusterPlan { cluster, membership };

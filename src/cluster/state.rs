@@ -5,9 +5,11 @@ use super::control::NodeControl;
 use super::lobby::Lobby;
 use super::readmit::Removals;
 use super::reaper::Announced;
+use super::watch::Watched;
+use crate::node::epoch::EntryHash;
 use parking_lot::Mutex;
-use raft::Incarnation;
-use std::collections::HashSet;
+use raft::{Incarnation, Index};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -27,7 +29,10 @@ pub(crate) struct ClusterState {
     /// answers, they do not get it again. Otherwise each start of one would throw out the other.
     pub(super) displaced: Mutex<HashSet<Incarnation>>,
     pub(super) announced: Mutex<Announced>,
-    /// What to do when another cluster claims this node; see `claimed`.
+    pub(super) watched: OnceLock<Watched>,
+    /// Addresses for `watch` to ask.
+    pub(super) suspects: Mutex<BTreeSet<String>>,
+    /// Restarts the node, which is to leave its cluster.
     pub(super) claimed: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(super) is_checking_claim: AtomicBool,
     pub(super) started: Instant,
@@ -45,6 +50,8 @@ impl ClusterState {
             removals: Removals::default(),
             displaced: Mutex::default(),
             announced: Mutex::default(),
+            watched: OnceLock::new(),
+            suspects: Mutex::default(),
             claimed: OnceLock::new(),
             is_checking_claim: AtomicBool::new(false),
             started: now,
@@ -58,6 +65,15 @@ impl ClusterState {
     /// The running node, for machines that start only after it was attached.
     pub(super) fn node(&self) -> &dyn NodeControl {
         self.control().expect("the node is attached")
+    }
+
+    /// For the driver of `Effect::ReadEntry`.
+    pub(super) fn read_entry(&self, index: Index, done: Box<dyn FnOnce(Option<EntryHash>) + Send>) {
+        self.watched.get().expect("the node runs").node.entry_hash(index, done);
+    }
+
+    pub(super) fn restart(&self) {
+        self.claimed.get().inspect(|restart| restart());
     }
 
     /// The time as the lobby counts it.

@@ -8,8 +8,9 @@ use super::disco::registry::Place;
 use super::state::ClusterState;
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
+use crate::node::epoch::EntryHash;
 use crate::node::handle::AdminError;
-use raft::{Change, NodeId};
+use raft::{Change, Index, NodeId};
 use std::io;
 use std::ops::Deref;
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ use std::time::{Duration, Instant};
 pub(super) const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// The pause between two checks of the node's state.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the log may take to return an entry.
+pub(super) const READ_ENTRY_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The answer to a call, or why there is none.
 pub(super) type Answer = Result<CallAnswer, CallError>;
@@ -75,6 +78,8 @@ pub(crate) enum Effect {
     },
     Unlock,
     Random,
+    /// Hash this entry of the running node's log.
+    ReadEntry(Index),
     /// Wait, but not if the process stops.
     Sleep(Duration),
     /// Wait, even if the process stops.
@@ -100,6 +105,7 @@ pub(crate) enum Outcome {
     Transferred(Option<Result<NodeId, AdminError>>),
     Locked(bool),
     Random(io::Result<u128>),
+    Entry(Option<EntryHash>),
     /// For the effects that have no result.
     Done,
 }
@@ -210,6 +216,10 @@ pub(super) fn transfer(
 
 pub(super) fn random() -> Step<io::Result<u128>> {
     effect!(Effect::Random => Random)
+}
+
+pub(super) fn read_entry(index: Index) -> Step<Option<EntryHash>> {
+    effect!(Effect::ReadEntry(index) => Entry)
 }
 
 pub(super) fn sleep(time: Duration) -> Step<()> {

@@ -17,10 +17,14 @@
 //!
 //! A node that was started on a lost volume may have founded a cluster of its own. As long as
 //! nobody has written to it, it waits for all voters, and gives way to a node of another cluster.
+//! Any node gives way to one of a later epoch.
+//!
+//! A read replica takes no part. It waits for a leader, and joins.
 
 use super::form::FormError;
-use super::step::{Context, Step, ask_all, sleep};
-use crate::net::call::{Call, CallAnswer, NodeInfo};
+use super::neighbours::{Neighbour, Question};
+use super::step::{Context, Step, sleep};
+use crate::node::epoch::Epoch;
 use raft::{ClusterId, LogId, Member, NodeId, Suffrage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -39,22 +43,30 @@ pub enum SurvivorStanding {
 /// What a node without data names as the cluster that it recovers.
 pub(super) const NO_DATA: ClusterId = ClusterId(u128::MAX);
 
+/// The cluster that is recovered, and the one that begins.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Epochs {
+    pub old: ClusterId,
+    pub new: ClusterId,
+}
+
 /// What a survivor has learned from the others.
 pub(super) struct Survey {
     pub standing: SurvivorStanding,
-    /// How many voters of the file have data.
-    pub survivors: usize,
+    /// The voters of the file that have data.
+    pub survivors: BTreeSet<NodeId>,
     /// The node that goes first among those with the same log as this one, unless this one does.
     pub senior: Option<NodeId>,
     /// Voters without data that must be left out, because no leader could be elected otherwise.
     pub left_out: BTreeSet<NodeId>,
-    /// This node is blank, and that one has the log of another cluster. Nothing else is valid then.
-    pub yields_to: Option<NodeId>,
+    /// This node sets its files aside for the history of that one. Only `standing` is valid then.
+    pub yields_to: Option<Neighbour>,
 }
 
 impl Survey {
-    fn cut_short(standing: SurvivorStanding, yields_to: Option<NodeId>) -> Survey {
-        Survey { standing, survivors: 0, senior: None, left_out: BTreeSet::new(), yields_to }
+    fn cut_short(standing: SurvivorStanding, other: Neighbour) -> Survey {
+        let (survivors, left_out) = (BTreeSet::new(), BTreeSet::new());
+        Survey { standing, survivors, senior: None, left_out, yields_to: Some(other) }
     }
 }
 
@@ -70,37 +82,46 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 struct Known {
     /// The last log entry of each node that is being recovered.
     ends: BTreeMap<NodeId, LogId>,
-    /// The same for nodes that were already running when they first answered.
-    running: BTreeMap<NodeId, LogId>,
+    /// The same for nodes that were already running when they first answered; `None` if that is in
+    /// the old cluster.
+    running: BTreeMap<NodeId, Option<LogId>>,
     /// Nodes that led when they last answered.
-    leaders: BTreeSet<NodeId>,
+    leaders: BTreeMap<NodeId, Neighbour>,
     /// Nodes that have the file and no data.
     empty: BTreeSet<NodeId>,
     /// A node of the file that belongs to another cluster.
-    stranger: Option<NodeId>,
+    stranger: Option<Neighbour>,
+    /// One that belongs to a later epoch of this cluster.
+    successor: Option<Neighbour>,
     /// A node of this cluster runs.
     has_gone_on: bool,
 }
 
 impl Known {
-    fn hear(&mut self, id: &NodeId, cluster: ClusterId, meta: &NodeInfo) {
+    fn hear(&mut self, Epochs { old, new }: Epochs, other: Neighbour) {
+        let (id, meta) = (&NodeId(other.info.id.as_str().into()), &other.info);
         self.empty.remove(id);
         self.leaders.remove(id);
         if meta.recovering == Some(NO_DATA) {
             self.running.remove(id);
             self.ends.remove(id);
             self.empty.insert(id.clone());
-        } else if meta.recovering == Some(cluster) {
+        } else if meta.recovering == Some(old) {
             self.running.remove(id);
             self.ends.insert(id.clone(), meta.log_end);
-        } else if meta.cluster == Some(cluster) {
+        } else if meta.cluster == Some(old) || meta.cluster == Some(new) {
             self.has_gone_on = true;
-            self.leaders.extend(meta.is_leader.then(|| id.clone()));
             if !self.ends.contains_key(id) {
-                self.running.insert(id.clone(), meta.log_end);
+                self.running
+                    .insert(id.clone(), (meta.cluster == Some(new)).then_some(meta.log_end));
             }
+            self.leaders.extend(meta.is_leader.then(|| (id.clone(), other.clone())));
         } else if meta.recovering.or(meta.cluster).is_some() {
-            self.stranger = Some(id.clone());
+            let succeeds = |epoch: &Epoch| epoch.is_decided() && epoch.descends_from(old);
+            match other.epoch.as_ref().is_some_and(succeeds) {
+                true => self.successor = Some(other),
+                false => self.stranger = Some(other),
+            }
         }
     }
 
@@ -109,7 +130,7 @@ impl Known {
     fn settle_equal(&mut self, own: LogId) {
         let ends = &mut self.ends;
         self.running.retain(|id, end| {
-            let is_equal = *end == own && !self.leaders.contains(id);
+            let is_equal = *end == Some(own) && !self.leaders.contains_key(id);
             if is_equal {
                 ends.insert(id.clone(), own);
             }
@@ -131,15 +152,15 @@ impl Context<'_> {
     }
 
     /// What those of `others` that answer say about themselves.
-    fn hear_from(&self, others: Vec<Member>) -> Step<Vec<(Member, NodeInfo)>> {
-        let calls = others.iter().map(|it| (it.address.to_string(), Call::Meta)).collect();
-        ask_all(calls, ASK_TIMEOUT).map(self, |_, answers| {
-            let heard =
-                others.into_iter().zip(answers).filter_map(|(other, answer)| match answer {
-                    Ok(CallAnswer::Meta(meta)) if *meta.id == *other.id.0 => Some((other, meta)),
-                    _ => None,
-                });
-            heard.collect()
+    fn hear_from(&self, others: Vec<Member>) -> Step<Vec<Neighbour>> {
+        let addresses = others.iter().map(|it| it.address.to_string()).collect();
+        self.inquire(addresses, Question::default(), ASK_TIMEOUT).map(self, move |_, mut heard| {
+            heard.retain(|it| {
+                others
+                    .iter()
+                    .any(|other| *other.id.0 == *it.info.id && *other.address == *it.address)
+            });
+            heard
         })
     }
 
@@ -158,10 +179,10 @@ impl Context<'_> {
     ) -> Step<Result<Option<String>, FormError>> {
         let others = self.other_voters(members);
         self.hear_from(others.clone()).then(self, move |cx, heard| {
-            if let Some((leader, _)) = heard.iter().find(|(_, meta)| meta.is_leader) {
-                return Step::Done(Ok(Some(leader.address.to_string())));
+            if let Some(leader) = heard.iter().find(|other| other.info.is_leader) {
+                return Step::Done(Ok(Some(leader.address.clone())));
             }
-            let empty = heard.iter().filter(|(_, meta)| meta.recovering == Some(NO_DATA));
+            let empty = heard.iter().filter(|other| other.info.recovering == Some(NO_DATA));
             if empty.count() == others.len() {
                 // The others must hear this node before it ends.
                 return cx.wait_rounds(2).map(cx, |_, _| Ok(None));
@@ -175,14 +196,14 @@ impl Context<'_> {
     pub(super) fn survey(
         &self,
         members: &[Member],
-        cluster: ClusterId,
+        epochs: Epochs,
         own: LogId,
         is_blank: bool,
     ) -> Step<Result<Survey, FormError>> {
         let others = self.other_voters(members);
         let voters = members.iter().filter(|member| is_voter(member)).count();
         let comparison = Comparison {
-            cluster,
+            epochs,
             own,
             is_blank,
             quorum: voters / 2 + 1,
@@ -198,7 +219,7 @@ impl Context<'_> {
 
 /// A survivor that compares its log with those of the others.
 struct Comparison {
-    cluster: ClusterId,
+    epochs: Epochs,
     /// The last entry of this node's log.
     own: LogId,
     is_blank: bool,
@@ -214,44 +235,36 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// No voter looks at the log of a read replica. If it is the longest, its end is lost.
-    fn must_wait(&self) -> bool {
-        !self.votes && self.known.ends.values().all(|end| *end < self.own)
-    }
-
     fn round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
-        if self.must_wait() {
+        if !self.votes {
             self.known.ends.clear();
         } else if self.known.ends.len() + self.known.empty.len() >= self.others.len() {
             return self.finish(cx);
         }
         cx.hear_from(self.others.clone()).then(cx, |cx, heard| {
-            for (other, meta) in heard {
-                self.known.hear(&other.id, self.cluster, &meta);
-            }
+            heard.into_iter().for_each(|other| self.known.hear(self.epochs, other));
             self.end_round(cx)
         })
     }
 
     fn end_round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
-        if let Some(stranger) = self.known.stranger.take().filter(|_| self.is_blank) {
-            let standing = SurvivorStanding::Behind(stranger.clone());
-            return Step::Done(Ok(Survey::cut_short(standing, Some(stranger))));
+        let stranger = self.known.stranger.take().filter(|_| self.is_blank);
+        if let Some(other) = self.known.successor.take().or(stranger) {
+            let standing = SurvivorStanding::Behind(NodeId(other.info.id.as_str().into()));
+            return Step::Done(Ok(Survey::cut_short(standing, other)));
         }
         self.known.settle_equal(self.own);
         let known = &self.known;
         // With a running node the comparison cannot end, even if the leader itself took part in it.
-        let leads =
-            |other: &&Member| known.leaders.contains(&other.id) && !known.running.is_empty();
-        if let Some(leader) = self.others.iter().find(leads) {
-            let standing = SurvivorStanding::Late(leader.address.to_string());
-            return Step::Done(Ok(Survey::cut_short(standing, None)));
+        if let Some(leader) = known.leaders.values().next().filter(|_| !known.running.is_empty()) {
+            let standing = SurvivorStanding::Late(leader.address.clone());
+            return Step::Done(Ok(Survey::cut_short(standing, leader.clone())));
         }
         let is_enough =
             known.ends.len() + 1 >= self.quorum && (!self.is_blank || known.has_gone_on);
         if known.running.is_empty()
             && is_enough
-            && !self.must_wait()
+            && self.votes
             && cx.now - *self.majority_since.get_or_insert(cx.now) >= PATIENCE
         {
             return self.finish(cx);
@@ -272,15 +285,17 @@ impl Comparison {
     }
 
     fn finish(self, cx: &Context) -> Step<Result<Survey, FormError>> {
-        let Comparison { own, quorum, votes, known, .. } = self;
-        let survivors = known.ends.len() + usize::from(votes);
+        let Comparison { own, quorum, known, .. } = self;
+        let survivors: BTreeSet<_> =
+            known.ends.keys().chain([&cx.settings.node]).cloned().collect();
+        let has_quorum = survivors.len() >= quorum;
         let first_equal = known.ends.iter().find(|(_, end)| **end == own).map(|(id, _)| id.clone());
         let survey = Survey {
             standing: known.standing(own),
             survivors,
-            senior: first_equal.filter(|id| !votes || *id < cx.settings.node),
+            senior: first_equal.filter(|id| *id < cx.settings.node),
             // Without a majority of survivors, all voters have answered: each finds the same set.
-            left_out: if survivors < quorum { known.empty } else { BTreeSet::new() },
+            left_out: if has_quorum { BTreeSet::new() } else { known.empty },
             yields_to: None,
         };
         if self.others.is_empty() {
@@ -299,8 +314,11 @@ fn is_voter(member: &Member) -> bool {
 mod tests {
     use super::super::testing::{Doors, TempDir, cluster_among};
     use super::*;
+    use crate::net::call::NodeInfo;
     use raft::{Incarnation, Index, Term};
     use std::sync::Arc;
+
+    const EPOCHS: Epochs = Epochs { old: ClusterId(7), new: ClusterId(8) };
 
     fn at(term: u64, index: u64) -> LogId {
         LogId { term: Term(term), index: Index(index) }
@@ -321,7 +339,7 @@ mod tests {
             }
         }
         let cluster = cluster_among(doors, "n1", dir.path(), None);
-        let survey = cluster.run(|cx| cx.survey(&members, ClusterId(7), at(2, 5), false));
+        let survey = cluster.run(|cx| cx.survey(&members, EPOCHS, at(2, 5), false));
         survey.expect("nobody cancels it").standing
     }
 
@@ -332,7 +350,7 @@ mod tests {
         };
         let running = |end, is_leader| {
             Some(NodeInfo {
-                cluster: Some(ClusterId(7)),
+                cluster: Some(EPOCHS.new),
                 log_end: end,
                 is_leader,
                 ..NodeInfo::default()
@@ -374,7 +392,7 @@ mod tests {
             let cluster = cluster_among(doors, "n1", dir.path(), None);
             let members: Vec<Member> = (1..=3).map(member).collect();
             cluster.cancel_after(3 * PATIENCE);
-            assert!(cluster.run(|cx| cx.survey(&members, ClusterId(7), at(2, 5), false)).is_err());
+            assert!(cluster.run(|cx| cx.survey(&members, EPOCHS, at(2, 5), false)).is_err());
         }
     }
 }

@@ -2,10 +2,11 @@
 //! blocks: its owner calls [`Tasks::poll`] after each answer and at the next deadline.
 
 use super::state::ClusterState;
-use super::step::{Answer, Context, Effect, Next, Outcome, Step};
+use super::step::{Answer, Context, Effect, Next, Outcome, READ_ENTRY_TIME_MAX, Step};
 use super::{Ask, ClusterSettings, Formation, NodeControl};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
+use crate::node::epoch::EntryHash;
 use crate::node::handle::AdminError;
 use parking_lot::Mutex;
 use std::io;
@@ -42,6 +43,7 @@ enum Wait {
     Answers(Vec<Slot<Answer>>),
     Change(Slot<Result<raft::LogId, AdminError>>),
     Transfer(Slot<Result<raft::NodeId, AdminError>>),
+    Entry(Slot<Option<EntryHash>>),
 }
 
 impl Tasks {
@@ -137,6 +139,11 @@ impl Tasks {
                 self.random.fill(&mut bytes);
                 at_once(Outcome::Random(Ok(u128::from_le_bytes(bytes))))
             }
+            Effect::ReadEntry(index) => {
+                let (slot, fill) = slot();
+                self.state.read_entry(index, fill);
+                (Wait::Entry(slot), now + READ_ENTRY_TIME_MAX)
+            }
             Effect::Sleep(time) => (Wait::Sleep, now + time),
             Effect::Pause(time) => (Wait::Time(Outcome::Done), now + time),
             Effect::WaitInLobby { deadline } => (Wait::Lobby, deadline),
@@ -154,6 +161,7 @@ impl Tasks {
                 Wait::Answers(slots) => slots.iter().all(|slot| slot.lock().is_some()),
                 Wait::Change(slot) => slot.lock().is_some(),
                 Wait::Transfer(slot) => slot.lock().is_some(),
+                Wait::Entry(slot) => slot.lock().is_some(),
             }
     }
 
@@ -172,6 +180,7 @@ impl Tasks {
                 Outcome::Changed(slot.lock().take().unwrap_or(Err(AdminError::Unknown)).map(drop))
             }
             Wait::Transfer(slot) => Outcome::Transferred(slot.lock().take()),
+            Wait::Entry(slot) => Outcome::Entry(slot.lock().take().flatten()),
         }
     }
 }

@@ -23,6 +23,7 @@ pub(super) fn operation(
 ) -> Result<Option<Operation>, String> {
     Ok(match call {
         Call::Meta
+        | Call::History(_)
         | Call::Extensions
         | Call::Readmit(_)
         | Call::Hash { .. }

@@ -169,6 +169,14 @@ impl Writer {
         self.force_membership(&[])
     }
 
+    /// Gives this database to another cluster, durably. Nothing else changes.
+    pub(crate) fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), Fatal> {
+        self.applier.record.cluster = cluster;
+        self.applier.begin()?;
+        self.applier.commit("beginning an epoch")?;
+        self.commit_full().map(drop)
+    }
+
     /// Applies entries that follow the applied one, in order, in as few SQLite transactions as
     /// possible. When it returns, all of them are committed, but not yet durable: see
     /// [`Writer::commit_full`]. The outcomes do not depend on how entries are divided into batches.

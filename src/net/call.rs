@@ -74,6 +74,8 @@ pub enum Call {
     /// About the turn of an interactive transaction. For the leader, from feature level 3 on.
     /// With the id 0, `End` ends the turn of any transaction if writes wait for it.
     Turn { id: u64, step: TurnStep },
+    /// Asks which history the node has. Both texts are JSON; see `cluster::neighbours`.
+    History(String),
 }
 
 /// See [`Call::Turn`].
@@ -202,6 +204,8 @@ pub enum CallAnswer {
     WritesWait {
         left: Duration,
     },
+    /// See [`Call::History`].
+    History(String),
     NotLeader {
         leader: Option<LeaderHint>,
     },

@@ -26,6 +26,7 @@
 //!             ShortOfSpace 15: nothing
 //!             Extensions 16: nothing
 //!             Turn 17:      id u64, step u8 (1 take, 2 renew, 3 end)
+//!             History 18:   text
 //!             Stream 32:    bytes
 //! answer    = version u8 = 3, kind u8, body
 //! body      = Done 1:       nothing
@@ -42,6 +43,7 @@
 //!             Readmissible 11: running, in milliseconds u64
 //!             Extensions 12: bytes, as in a log entry
 //!             WritesWait 13: left, in milliseconds u64
+//!             History 14:   text
 //!             Stream 32:    bytes
 //! fetch     = version u8 = 3, callers, what is wanted
 //! ```
@@ -88,7 +90,7 @@ fn body_bytes(call: &Call) -> usize {
         Call::Join(JoinRequest { id, address, .. })
         | Call::Notify(Candidate { id, address, .. }) => 64 + id.len() + address.len(),
         Call::Stream(request) => 16 + request.len(),
-        Call::Remove { id } => 16 + id.len(),
+        Call::Remove { id: text } | Call::History(text) => 16 + text.len(),
         Call::Readmit(readmission) => 64 + readmission.id.0.len(),
         _ => 64,
     }
@@ -100,6 +102,7 @@ pub fn answer_bytes(answer: &CallAnswer) -> usize {
         CallAnswer::Written { outcome, .. } => 64 + outcome.len(),
         CallAnswer::Meta(meta) => 64 + meta.id.len() + meta.api_url.len() + meta.version.len(),
         CallAnswer::Stream(answer) => 16 + answer.len(),
+        CallAnswer::History(text) => 16 + text.len(),
         CallAnswer::Failed(failure) => 16 + failure.text.len(),
         _ => 64,
     }
@@ -192,6 +195,10 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
             out.push(17);
             put_u64(out, *id);
             out.push(*step as u8);
+        }
+        Call::History(text) => {
+            out.push(18);
+            put_text(out, text)?;
         }
         Call::Stream(request) => {
             out.push(32);
@@ -288,6 +295,10 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
         CallAnswer::WritesWait { left } => {
             out.push(13);
             put_u64(out, u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        }
+        CallAnswer::History(text) => {
+            out.push(14);
+            put_text(out, text)?;
         }
         CallAnswer::Stream(answer) => {
             out.push(32);
@@ -458,6 +469,7 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
                 _ => return Err(CodecError("unknown step of a turn")),
             },
         },
+        18 => Call::History(rest.string()?),
         32 => Call::Stream(rest.bytes()?.to_vec()),
         12 => Call::Verify { timeout: Duration::from_millis(rest.u64()?) },
         13 => Call::Fate { entry: Index(rest.u64()?) },
@@ -482,6 +494,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
     let answer = match rest.u8()? {
         1 => CallAnswer::Done,
         13 => CallAnswer::WritesWait { left: Duration::from_millis(rest.u64()?) },
+        14 => CallAnswer::History(rest.string()?),
         32 => CallAnswer::Stream(rest.bytes()?.to_vec()),
         2 => CallAnswer::Meta(NodeInfo {
             id: rest.string()?,

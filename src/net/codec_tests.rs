@@ -86,6 +86,7 @@ fn plain_calls() -> Vec<Call> {
         Call::Turn { id: u64::MAX, step: crate::net::call::TurnStep::Renew },
         Call::Stream(b"a request".to_vec()),
         Call::Extensions,
+        Call::History("{}".to_owned()),
         Call::Readmit(Readmission { id: NodeId("n1".into()), cluster, incarnation, removed: true }),
     ]
 }
@@ -105,6 +106,7 @@ fn answers() -> Vec<CallAnswer> {
     let failed = |kind| CallAnswer::Failed(CallFailure { kind, text: "why".to_owned() });
     vec![
         CallAnswer::Done,
+        CallAnswer::History("{}".to_owned()),
         CallAnswer::WritesWait { left: Duration::from_millis(1500) },
         CallAnswer::Stream(b"an answer".to_vec()),
         CallAnswer::Meta(NodeInfo { cluster: Some(ClusterId(3)), ..meta.clone() }),

@@ -206,8 +206,8 @@ impl Hello {
             Some(cluster) if cluster == own_cluster => {}
             Some(cluster) => {
                 return Err(format!(
-                    "node {} belongs to cluster {own_cluster}, not to {cluster}: check the addresses, or remove the data of the node that \
-                     is to change clusters",
+                    "node {} belongs to cluster {own_cluster}, not to {cluster}: check the addresses. A node whose cluster was recovered \
+                     or restored without it joins again with -rejoin and -join; any other needs an empty directory",
                     own.node_id
                 ));
             }

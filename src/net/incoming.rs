@@ -628,6 +628,7 @@ pub(crate) fn refuse_non_member(
 ) -> Option<CallFailure> {
     match call {
         Call::Meta
+        | Call::History(_)
         | Call::Extensions
         | Call::Join(_)
         | Call::Notify(_)

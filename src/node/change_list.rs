@@ -1,19 +1,15 @@
 //! Keeps the change stream free of silent gaps where it begins, and where the history forks.
 //!
 //! A leader whose flags ask for a list or a receiver puts that into the log before any write.
-//!
-//! Readers know a change by its log index. A cluster that is rebuilt would use the same indexes
-//! again for other changes, and it cannot know how far the lost log went. So its log skips ahead to
-//! an index that comes from the clock, and that grows faster than any log. It also stays above the
-//! indexes in the backups, in case a clock was wrong.
+//! Readers know a change by its log index, so a new epoch skips the indexes of the old one.
 
 use super::NodeHandle;
 use super::applier_thread::now_us;
+use super::epoch;
 use super::recover::{OpenError, Store};
 use crate::command::KeepChanges;
-use crate::command::time::PLAUSIBLE_FROM_US;
 use crate::config::{CDC_OFF, ChangesConfig, Config};
-use crate::db::changes::{Delivery, INDEX_END, Wanted};
+use crate::db::changes::{Delivery, Wanted};
 use crate::sys::random;
 use parking_lot::Mutex;
 use raft::wal::Batch;
@@ -22,10 +18,6 @@ use std::sync::OnceLock;
 
 /// How much is kept for a receiver if no flag says so.
 pub const KEPT_BYTES: u64 = 256_000_000;
-/// A log may grow by 100,000 entries a second, on average since its start.
-const US_PER_INDEX: i64 = 10;
-/// Without a usable clock, the log skips a number of entries between this and its double.
-const BLIND_SKIP: u64 = 1 << 36;
 
 /// The part of the node's state that belongs to this module.
 #[derive(Default)]
@@ -82,9 +74,7 @@ impl Store {
         used: Index,
     ) -> Result<(), OpenError> {
         let last = self.writer.applied().id;
-        // A damaged name of a backup must not use up the indexes.
-        let used = if used.0 < INDEX_END / 2 { used.max(last.index) } else { last.index };
-        let index = unused_index(used, now_us(), random::u64()?);
+        let index = epoch::first_index(last.index, used, now_us(), random::u64()?);
         let id = LogId { term: last.term.max(Term(1)), index };
         if self.found.hard_state.term < id.term {
             self.found.hard_state = HardState { term: id.term, voted_for: None };
@@ -97,28 +87,5 @@ impl Store {
         (self.found.first, self.found.last) = (id, id);
         log::info!(target: "store", "the log continues at index {index}, so that no change has the index of an earlier one");
         Ok(())
-    }
-}
-
-fn unused_index(last: Index, now_us: i64, random: u64) -> Index {
-    let by_clock = u64::try_from((now_us - PLAUSIBLE_FROM_US) / US_PER_INDEX).ok();
-    // If the old clock was ahead, this one still orders several restores of the same backup.
-    let blind = last.0 + BLIND_SKIP + by_clock.unwrap_or(random) % BLIND_SKIP;
-    Index(by_clock.filter(|index| (last.0 + 1..INDEX_END / 2).contains(index)).unwrap_or(blind))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_history_starts_above_the_old_one_whatever_the_clock_says() {
-        let now_us = 1_800_000_000_000_000;
-        let first = unused_index(Index(0), now_us, 0);
-        assert_eq!(unused_index(Index(0), now_us + 1_000_000, 0).0, first.0 + 100_000);
-        for wrong_us in [0, now_us - 1, i64::MAX] {
-            let next = unused_index(first, wrong_us, u64::MAX).0;
-            assert!((first.0 + BLIND_SKIP..INDEX_END / 2).contains(&next), "{wrong_us}");
-        }
     }
 }

@@ -5,7 +5,7 @@ use super::quarantine::Quarantine;
 use super::space::Disk;
 use crate::db::copy::swap::dir_of;
 use crate::db::{Fatal, Incoming, Item, Writer, WriterOptions};
-use raft::LogId;
+use raft::{ClusterId, LogId};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 
@@ -64,6 +64,12 @@ impl Database {
         (!(is_empty || is_fresh && repair.repeats_last())).then_some(repair)
     }
 
+    /// See [`Writer::set_cluster`].
+    pub(super) fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), Fatal> {
+        self.options.cluster = cluster;
+        self.deref_mut().set_cluster(cluster)
+    }
+
     pub fn options(&self) -> &WriterOptions {
         &self.options
     }
@@ -112,7 +118,7 @@ mod tests {
     use super::*;
     use crate::command::{Action, Command, LoadChunk, LoadCommit};
     use crate::db::sqlite::{Access, Connection};
-    use raft::{ClusterId, Index, Term};
+    use raft::{Index, Term};
 
     /// What an operator recovers by hand may end with a load.
     #[test]

@@ -115,7 +115,8 @@ fn check_room(disk: &Disk, bytes: u64) -> io::Result<()> {
     }
 }
 
-fn write_reasons(dir: &Path, lines: &str) -> io::Result<()> {
+/// `dir` is where `set_aside` has put a database, under the name `diverged`.
+pub(crate) fn write_reasons(dir: &Path, lines: &str) -> io::Result<()> {
     let mut file = File::create(dir.join(REASON_FILE))?;
     file.write_all(format!("{lines}\n").as_bytes())?;
     file.sync_all()

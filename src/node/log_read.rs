@@ -1,8 +1,9 @@
-//! Reads committed entries back from the log, for `backup::continuous`.
+//! Reads committed entries back from the log, for `backup::continuous` and to compare histories.
 //!
 //! Runs on the caller's thread, which waits for the WAL thread.
 
 use super::NodeHandle;
+use super::epoch::EntryHash;
 use super::raft_thread::RaftInput;
 use crossbeam_channel::bounded;
 use raft::{Entry, Index, LogId, LogRange};
@@ -41,6 +42,24 @@ impl NodeHandle {
         let done = Box::new(move |piece| drop(done_tx.try_send(piece)));
         self.raft_tx.send(RaftInput::ReadLog { range, done }).map_err(|_| LogReadError::Stopped)?;
         done_rx.recv().unwrap_or(Err(LogReadError::Stopped))
+    }
+
+    /// Does not wait. The result is `None` if the entry is not applied here, or no longer known.
+    pub(crate) fn entry_hash(&self, index: Index, done: Box<dyn FnOnce(Option<EntryHash>) + Send>) {
+        if index == Index(0) || index > self.applied() {
+            return done(None);
+        }
+        let done = Box::new(move |piece: Result<LogPiece, _>| {
+            done(match piece {
+                Ok(piece) => piece.entries.first().map(EntryHash::of),
+                Err(LogReadError::Dropped(id)) if id.index == index => {
+                    Some(EntryHash { id, hash: None })
+                }
+                Err(_) => None,
+            });
+        });
+        let range = LogRange { first: index, last: index };
+        let _ = self.raft_tx.send(RaftInput::ReadLog { range, done });
     }
 
     /// The log after `index` must stay, as long as it is not larger than

@@ -19,7 +19,7 @@ const MARK_FILE: &str = "quarantine";
 /// The end of that file. Without it, the format is 1 too. A mark counts whatever its format.
 const MARK_FORMAT: &str = "\n(format 1)";
 /// The last hash of this node's copy.
-const HASH_FILE: &str = "database-hash";
+pub(super) const HASH_FILE: &str = "database-hash";
 /// This program writes no larger file.
 const FILE_BYTES_MAX: u64 = 4096;
 

@@ -7,7 +7,10 @@
 use super::consensus::Skips;
 use super::crash_note;
 use super::database::Database;
+use super::epoch::{self, Cause, Epoch};
+use super::holdings::{self, Holdings};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
+use super::quarantine::HASH_FILE;
 use super::space::Disk;
 use crate::command::{Command, Level};
 use crate::db::changes::Wanted;
@@ -27,6 +30,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Log bytes that one read brings into memory while the log is searched at start.
 const SCAN_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The files beside the log that belong to one history.
+pub(crate) const FILES_OF_HISTORY: [&str; 6] =
+    [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE, epoch::FILE, HASH_FILE];
 
 /// The log and the database of a node that does not run yet.
 pub struct Store {
@@ -108,7 +115,7 @@ pub fn set_aside(data_dir: &Path, name: &str) -> io::Result<PathBuf> {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let aside = data_dir.join(format!("{name}-{}", since_epoch.as_millis()));
     std::fs::create_dir(&aside)?;
-    for name in [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE] {
+    for name in FILES_OF_HISTORY {
         match std::fs::rename(data_dir.join(name), aside.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -151,11 +158,17 @@ impl Store {
     ) -> Result<Store, OpenError> {
         let path = options.data_dir.join(DATABASE_FILE);
         let (mut wal, found) = open_wal(disk, &options, &origin, path.exists())?;
-        let writer_options =
-            WriterOptions { foreign_keys: options.foreign_keys, cluster: found.cluster_id };
-        let writer = Writer::open_if(&path, &writer_options, |applied| {
-            check_agreement(&found, applied, &options)
-        })?;
+        let open = |cluster| {
+            let writer_options = WriterOptions { foreign_keys: options.foreign_keys, cluster };
+            let agree = |applied| check_agreement(&found, applied, &options);
+            Writer::open_if(&path, &writer_options, agree).map(|writer| (writer, writer_options))
+        };
+        let pending = Epoch::read_any(&options.data_dir)
+            .filter(|epoch| matches!(epoch.cause, Cause::Recovery { is_pending: true, .. }));
+        let (writer, writer_options) = match (open(found.cluster_id), &pending) {
+            (Err(_), Some(epoch)) => open(epoch.cluster)?,
+            (opened, _) => opened?,
+        };
         check_no_entry_lost(&found, &writer, &options)?;
         let skip = entry_to_skip(&mut wal, &found, writer.applied().id, options.skip_entry)?;
         if let Some(torn) = &found.torn {
@@ -169,6 +182,7 @@ impl Store {
         let writer = Database::new(writer, writer_options).on_disk(disk);
         let mut store =
             Store { wal, found, writer, options, origin, skip, skips: Skips::default() };
+        pending.map(|epoch| store.begin_epoch(epoch)).transpose()?;
         store.undo_set_back()?;
         Ok(store)
     }
@@ -192,6 +206,31 @@ impl Store {
 
     pub fn cluster(&self) -> ClusterId {
         self.found.cluster_id
+    }
+
+    /// Gives the log and the database to a recovered epoch. Its file commits that: after a crash,
+    /// the next start does the rest.
+    pub(crate) fn begin_epoch(&mut self, mut epoch: Epoch) -> Result<(), OpenError> {
+        let mut save = |pending| {
+            if let Cause::Recovery { is_pending, .. } = &mut epoch.cause {
+                *is_pending = pending;
+            }
+            epoch.write(&self.options.data_dir).map(|()| epoch.cluster)
+        };
+        let cluster = save(true)?;
+        self.writer.set_cluster(cluster)?;
+        self.wal.set_cluster(cluster)?;
+        self.found.cluster_id = cluster;
+        // Earlier releases refuse a log whose segments name several clusters.
+        if self.found.first == self.found.last {
+            self.wal.reset_to(self.found.last)?;
+        }
+        save(false)?;
+        Ok(())
+    }
+
+    pub(crate) fn holdings(&mut self) -> Result<Holdings, OpenError> {
+        holdings::of(&self.options.data_dir, &mut self.wal, &self.found, &self.writer)
     }
 
     /// What the replica must know: both ends and the terms of the log, what is applied, and every
@@ -251,15 +290,7 @@ impl Store {
 
     /// Whether neither the database nor the log holds a write of a client. Applies nothing.
     pub(crate) fn is_blank(&mut self) -> Result<bool, OpenError> {
-        let Store { wal, found, writer, .. } = self;
-        let mut is_blank = writer.applied().changed == Index(0);
-        if is_blank {
-            each_entry(wal, writer.applied().id.index.next()..=found.last.index, |entry| {
-                is_blank &= Item::decode(entry).is_ok_and(|it| !it.has_sql() && !it.may_exchange());
-                Ok(())
-            })?;
-        }
-        Ok(is_blank)
+        Ok(self.writer.applied().changed == Index(0) && self.holdings()?.last_write == Index(0))
     }
 
     fn apply_all(&mut self) -> Result<(), OpenError> {
@@ -410,7 +441,7 @@ pub fn known_incarnation(recovered: &RecoveredState, id: &NodeId) -> Option<Inca
 }
 
 /// Reads a part of the log, a few entries at a time.
-fn each_entry(
+pub(super) fn each_entry(
     wal: &mut Wal,
     indexes: RangeInclusive<Index>,
     mut take: impl FnMut(&Entry) -> Result<(), OpenError>,
@@ -425,7 +456,7 @@ fn each_entry(
     Ok(())
 }
 
-fn recovered(
+pub(super) fn recovered(
     wal: &mut Wal,
     found: &raft::wal::RecoveredLog,
     writer: &Writer,

@@ -71,3 +71,33 @@ fn what_the_log_lets_fail_fails_also_when_an_operator_recovers_the_node() {
     store.recover_by_hand(vec![member], true).unwrap();
     assert_eq!(store.writer.connection().query_texts("SELECT x FROM t").unwrap(), ["good"]);
 }
+
+#[test]
+fn a_start_finishes_the_epoch_that_a_crash_has_interrupted() {
+    for steps in 0..3 {
+        let scratch = Scratch::new();
+        let mut store = open(scratch.dir(), None);
+        let id = LogId { term: Term(1), index: Index(1) };
+        let entries = [Entry { id, kind: EntryKind::Noop, payload: Vec::new().into() }];
+        let hard_state = raft::HardState { term: Term(1), voted_for: None };
+        let batch = Batch { hard_state: Some(&hard_state), entries: &entries, ..Batch::default() };
+        store.wal.append(&batch).unwrap();
+        store.wal.sync().unwrap();
+        let (cluster, parent) = (ClusterId(2), store.cluster());
+        let done = Epoch::recovered(cluster, (parent, id.index), id, None);
+        let cause = Cause::Recovery { parent, start: id, is_pending: true };
+        Epoch { cause, ..done.clone() }.write(scratch.dir()).unwrap();
+        (steps > 0).then(|| store.writer.set_cluster(cluster).unwrap());
+        (steps > 1).then(|| store.wal.set_cluster(cluster).unwrap());
+        drop(store);
+        for _ in 0..2 {
+            let store = open(scratch.dir(), None);
+            assert_eq!(
+                (Epoch::read(scratch.dir(), store.cluster()), store.log_end()),
+                (Some(done.clone()), id),
+                "{steps}"
+            );
+            assert_eq!(store.found.hard_state, hard_state);
+        }
+    }
+}

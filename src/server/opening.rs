@@ -4,8 +4,8 @@
 use crate::backup::periodic::Restore;
 use crate::backup::rqlite::first_start;
 use crate::backup::{continuous, lineage};
-use crate::cluster::open::{Files, Opener, failed, no_cluster, settle};
-use crate::cluster::{Cluster, identity, peers_json};
+use crate::cluster::open::{Files, Opener, failed, is_unused, no_cluster, settle};
+use crate::cluster::{Cluster, Watched, identity, peers_json};
 use crate::config::{AddedConfig, Config};
 use crate::coordinator::Coordinator;
 use crate::coordinator::idempotency::IdempotencyReport;
@@ -103,7 +103,10 @@ impl Opening<'_> {
         self.share_origin(store.cluster());
         let upgrade = Upgrade::introduce(&store, self.net.handle(), added).map_err(failed)?;
         let last_write_us = store.last_write_us();
+        let was_unused = is_unused(&mut store, &formation)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
+        let restores = self.restore.is_some();
+        self.cluster.watch_histories(Watched { node: node.handle(), was_unused, restores });
         *node.handle().state().added().write_lock_times.lock() = added.write_lock_times;
         self.coordinator
             .watch_clock(node.handle(), self.net.handle(), last_write_us)

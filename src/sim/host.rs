@@ -120,6 +120,16 @@ impl Host {
         }
     }
 
+    /// An image of the disk of a node that does not run.
+    pub fn image(&self) -> (SimDisk, Image) {
+        (self.log.fork(), self.files.clone())
+    }
+
+    /// Replaces the disk of a node that does not run.
+    pub fn put_image(&mut self, (log, files): &(SimDisk, Image)) {
+        (self.log, self.files, self.synced) = (log.fork(), files.clone(), files.clone());
+    }
+
     /// Call it after code of the node has run.
     pub fn note_syncs(&mut self) {
         if HAS_SYNCED.take() {

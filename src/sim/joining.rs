@@ -6,16 +6,17 @@ use super::network::Transport;
 use super::process::Post;
 use super::secs;
 use super::world::World;
-use crate::cluster::open::{Files, Opened, Opener, settle};
+use crate::cluster::open::{Files, Opened, Opener, is_unused, settle};
 use crate::cluster::tasks::Tasks;
-use crate::cluster::{Ask, Asked, ClusterSettings, NodeControl, peers_json};
+use crate::cluster::{Ask, Asked, ClusterSettings, NodeControl, Watched, peers_json};
 use crate::config::Config;
 use crate::coordinator::{Calls, Membership};
 use crate::db::sqlite::HAS_SYNCED;
 use crate::net::call::{Call, CallAnswer};
 use crate::net::{CallError, Claimant, Service, refuse_non_member};
 use crate::node::open::DATABASE_FILE;
-use crate::node::{NodeOptions, OpenError, Origin, Store, crash_note};
+use crate::node::recover::FILES_OF_HISTORY;
+use crate::node::{NodeOptions, OpenError, Origin, Store};
 use crate::sys::clock;
 use raft::disk::{Disk, SimDisk};
 use raft::{ClusterId, Suffrage};
@@ -71,12 +72,14 @@ impl Files for HostFiles {
 
     /// Nobody will look at them, so they are deleted.
     fn set_aside(&self, name: &str) -> io::Result<PathBuf> {
-        for name in [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE] {
+        for name in FILES_OF_HISTORY {
             let _ = std::fs::remove_file(self.options.data_dir.join(name));
         }
         self.log.list()?.iter().try_for_each(|name| self.log.unlink(name))?;
         HAS_SYNCED.set(true);
-        self.log.sync_dir().map(|()| name.into())
+        let aside = self.options.data_dir.join(format!("{name}-1"));
+        std::fs::create_dir_all(&aside)?;
+        self.log.sync_dir().map(|()| aside)
     }
 }
 
@@ -127,8 +130,11 @@ impl World {
         host.incarnation = incarnation;
         self.note(format!("n{at} is open: {:?}", formation.origin));
         let write_lock = self.setup.write_lock;
+        let was_unused = is_unused(&mut store, &formation).unwrap();
         let process = self.process(at);
         process.start_node(at, store, recovered, incarnation, write_lock);
+        let watched = Watched { node: process.node.clone(), was_unused, restores: false };
+        process.cluster.state.watch_histories(watched);
         process.cluster.attach(clock::now(), Arc::new(process.node.clone()), &formation);
     }
 

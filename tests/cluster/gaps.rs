@@ -250,7 +250,8 @@ fn a_replica_that_lacks_the_new_history_does_not_call_its_ids_foreign() {
     });
     group.restart(0);
     let answer = |target| {
-        poll("a verdict", LIMIT, || match Listener::connect(group.node(2), target) {
+        // The replica closes its port for a moment when it joins the recovered cluster.
+        poll("a verdict", LIMIT, || match Listener::open(port, target, "").ok()? {
             Err((503, _)) => None,
             verdict => Some(verdict),
         })

@@ -16,6 +16,7 @@ mod deadly;
 mod encryption;
 mod forming;
 mod gaps;
+mod histories;
 mod idempotency;
 mod leaving;
 mod loads;

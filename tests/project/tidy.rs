@@ -48,17 +48,22 @@ const MACHINES: &[&str] = &[
     "src/cluster/bootstrap",
     "src/cluster/claimed",
     "src/cluster/form",
+    "src/cluster/histories",
     "src/cluster/join",
     "src/cluster/leave",
     "src/cluster/lobby",
+    "src/cluster/neighbours",
     "src/cluster/open",
     "src/cluster/readmit",
     "src/cluster/reaper",
+    "src/cluster/recovery",
     "src/cluster/register",
     "src/cluster/service",
     "src/cluster/state",
     "src/cluster/step",
+    "src/cluster/superseded",
     "src/cluster/survivors",
+    "src/cluster/watch",
 ];
 
 const BANNED_IN_MACHINES: &[(&str, &str)] = &[

@@ -15,6 +15,7 @@ use crate::coordinator::{
     Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic,
 };
 use crate::node::NodeHandle;
+use crate::node::epoch::Cause;
 use crate::sys::cancel::Cancel;
 use crate::sys::durable;
 use crate::telemetry::vars;
@@ -236,7 +237,7 @@ pub(crate) fn fetch_single(
 }
 
 fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), String> {
-    let written = origin.write(dir, node.state().facts.cluster);
+    let written = origin.epoch(node.state().facts.cluster, Cause::AutoRestore).write(dir);
     written.map_err(|error| format!("{}: {error}", dir.join(ORIGIN_FILE).display()))
 }
 

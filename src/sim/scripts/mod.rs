@@ -2,6 +2,7 @@
 
 mod clocks;
 mod failover;
+mod histories;
 mod kit;
 mod leadership;
 mod membership;

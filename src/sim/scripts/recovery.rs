@@ -2,6 +2,7 @@
 
 use super::membership::{assert_rows, joined};
 use crate::coordinator::Level;
+use crate::node::epoch::Epoch;
 use crate::sim::joining::PEERS_FILE;
 use crate::sim::{ms, secs};
 
@@ -112,5 +113,7 @@ fn a_cluster_that_began_on_the_lost_volumes_does_not_outvote_the_survivor() {
     world.lose_volumes(&[]);
     (0..3).for_each(|at| world.start(at));
     assert_rows(&mut world, &[1]);
-    assert_eq!(world.cluster_of(0), cluster);
+    let epoch = Epoch::read_any(&world.hosts[2].dir).unwrap();
+    assert!(epoch.descends_from(cluster.unwrap()));
+    assert_eq!(world.cluster_of(0), Some(epoch.cluster));
 }

@@ -40,6 +40,11 @@ alarms! {
     Barred("barred", "store", None)
         "The node serves nobody until an operator decides about its data."
         => "Follow the advice in the alarm, then start the node again.";
+    OtherHistory("other_history", "cluster", None)
+        "A node that this one is told to join, or that takes this one for a member, has another \
+         history of the database. Clients may be reading and writing both."
+        => "[Decide which history to keep](recovery.md#two-histories), and let the nodes of the \
+            other one join it.";
     Quarantine("quarantine", "store", None)
         "This replica differs from the others or is damaged. It serves nothing until it has a \
          snapshot from the leader."

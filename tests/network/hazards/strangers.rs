@@ -160,7 +160,8 @@ fn calls() -> impl Iterator<Item = Call> {
             Call::ShortOfSpace => Call::Turn { id: 1, step: ferrolite::net::call::TurnStep::End },
             Call::Turn { .. } => Call::Stream(b"a request".to_vec()),
             Call::Stream(_) => Call::Extensions,
-            Call::Extensions => return None,
+            Call::Extensions => Call::History("{}".to_owned()),
+            Call::History(_) => return None,
         })
     };
     successors(Some(Call::Meta), next)

@@ -1,0 +1,146 @@
+//! What a node does about neighbours that have another history of the database. `open` asks this
+//! before the node serves, and `watch` while it runs.
+//!
+//! - An operator's recovery or restore wins over the cluster that it replaces, unless that one has
+//!   a leader: clients depend on it, and the operator may have made the new one only for a test.
+//! - A cluster that was never used gives way to any that its flags name.
+//! - In all other cases both go on, and raise an alarm.
+
+use super::ClusterSettings;
+use super::neighbours::Neighbour;
+use crate::node::epoch::Epoch;
+use raft::{ClusterId, Index, Member, Suffrage};
+
+/// The history of this node.
+#[derive(Clone, Debug)]
+pub(super) struct Own {
+    pub cluster: ClusterId,
+    pub epoch: Option<Epoch>,
+    pub members: Vec<Member>,
+    /// See [`Holdings`](crate::node::holdings::Holdings).
+    pub is_unused: bool,
+    pub has_leader: bool,
+}
+
+impl Own {
+    /// Whether this node would give up its cluster for one that it finds.
+    pub fn seeks(&self, settings: &ClusterSettings) -> bool {
+        self.is_unused && settings.looks_for_others()
+    }
+
+    pub fn is_replica(&self, settings: &ClusterSettings) -> bool {
+        let own = self.members.iter().find(|member| member.id == settings.node);
+        own.map_or(settings.flags.non_voter, |own| own.suffrage == Suffrage::NonVoter)
+    }
+
+    fn only_voter(&self) -> Option<&Member> {
+        let mut voters = self.members.iter().filter(|member| member.suffrage == Suffrage::Voter);
+        voters.next().filter(|_| voters.next().is_none())
+    }
+
+    fn is_only_voter(&self, settings: &ClusterSettings) -> bool {
+        self.only_voter().is_some_and(|voter| voter.id == settings.node)
+    }
+
+    fn is_ancestor(&self, cluster: ClusterId) -> bool {
+        self.epoch.as_ref().is_some_and(|epoch| epoch.descends_from(cluster))
+    }
+
+    /// Whether `other` runs in an epoch that has replaced this cluster.
+    fn is_superseded_by(&self, other: &Neighbour) -> bool {
+        let (Some(cluster), Some(epoch)) = (other.info.cluster, &other.epoch) else { return false };
+        if cluster == self.cluster || self.is_ancestor(cluster) {
+            return false;
+        }
+        match epoch.descends_from(self.cluster) {
+            true if epoch.is_decided() => true,
+            false if !epoch.ancestors.is_empty() => false,
+            // A weaker sign is enough if this cluster cannot go on anyway.
+            _ => self.only_voter().is_some_and(|voter| other.stands_for(voter)),
+        }
+    }
+
+    /// The node to follow, or to stop serving for.
+    pub fn successor<'a>(
+        &self,
+        settings: &ClusterSettings,
+        neighbours: &'a [Neighbour],
+    ) -> Option<&'a Neighbour> {
+        let leads = |it: &Neighbour| it.info.is_leader && it.info.cluster == Some(self.cluster);
+        if (self.has_leader || neighbours.iter().any(leads)) && !settings.flags.rejoin {
+            return None;
+        }
+        // A node that was removed before its recovery may still be among the `-join` addresses.
+        let was_member = |other: &Neighbour| self.members.iter().any(|it| other.stands_for(it));
+        let counts = |other: &&Neighbour| settings.flags.rejoin || was_member(other);
+        neighbours.iter().filter(counts).find(|other| self.is_superseded_by(other))
+    }
+
+    /// Whether `other` leads this same cluster, although only one of the two can. A leader that has
+    /// just removed itself does not count.
+    pub fn is_clone(&self, settings: &ClusterSettings, other: &Neighbour) -> bool {
+        other.info.cluster == Some(self.cluster)
+            && other.info.is_leader
+            && other.voters.contains(&other.info.id)
+            && (self.is_only_voter(settings)
+                || other.voters.len() == 1
+                    && self.has_leader
+                    && self
+                        .members
+                        .iter()
+                        .all(|it| Some(&*it.address) != other.advertised.as_deref()))
+    }
+
+    fn is_foreign(&self, settings: &ClusterSettings, other: &Neighbour) -> bool {
+        other.info.cluster.is_some_and(|it| it != self.cluster) || self.is_clone(settings, other)
+    }
+
+    /// Whether to give up an unused cluster. `found` are the nodes that the flags lead to. Of two
+    /// unused clusters that seek each other, the one with the lower address stays.
+    pub fn unites(&self, settings: &ClusterSettings, found: &[Neighbour]) -> bool {
+        let stays = |it: &Neighbour| !it.seeks || it.advertised.as_ref() < Some(&settings.address);
+        self.seeks(settings) && found.iter().any(|it| self.is_foreign(settings, it) && stays(it))
+    }
+
+    /// A replica that has committed entries which its only voter lacks.
+    pub fn ahead_of<'a>(
+        &self,
+        settings: &ClusterSettings,
+        log_end: Index,
+        neighbours: &'a [Neighbour],
+    ) -> Option<&'a Neighbour> {
+        neighbours.iter().filter(|_| self.is_only_voter(settings)).find(|other| {
+            other.info.cluster == Some(self.cluster) && other.info.commit_index > log_end
+        })
+    }
+
+    /// The text of the alarm, if `other` has another history.
+    pub fn conflict(&self, settings: &ClusterSettings, other: &Neighbour) -> Option<String> {
+        let cluster = other.info.cluster.filter(|_| self.is_foreign(settings, other))?;
+        let (here, there) = (&settings.address, &other.address);
+        let is_decided = self.epoch.as_ref().is_some_and(Epoch::is_decided);
+        let cause_and_remedy = if is_decided && self.is_ancestor(cluster) {
+            format!(
+                "it belongs to the cluster that this one was recovered or restored from. Stop all nodes of the old cluster, and \
+                 start them with -rejoin -join {here}, which sets their data aside"
+            )
+        } else if self.is_superseded_by(other) {
+            format!(
+                "it was recovered or restored from this cluster. To go on with that one, stop all nodes of this cluster, and start \
+                 them with -rejoin -join {there}, which sets their data aside. To go on with this one, stop that node, move its \
+                 directory away, and start it with -join {here}"
+            )
+        } else {
+            let cause = match cluster == self.cluster {
+                true => "one of the two runs on a clone or an old copy of a data directory",
+                false => "the two belong to different clusters",
+            };
+            format!(
+                "{cause}. Decide which database to keep. Then stop the nodes with the other one, move their directories away, and \
+                 start each with -join and a -node-id of its own. If both are to stay, take each out of the other's members and \
+                 -join addresses"
+            )
+        };
+        Some(format!("{} has another history of the database: {cause_and_remedy}", other.name()))
+    }
+}

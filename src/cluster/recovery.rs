@@ -1,0 +1,157 @@
+//! A start with `peers.json`: the survivors of a cluster begin a new epoch (`node::epoch`).
+//!
+//! Several survivors cannot draw its cluster id, because none of them leads yet. So each derives it
+//! from the old id and the voters in the file.
+
+use super::form::Formation;
+use super::open::{Opened, Opener, failed, no_cluster};
+use super::peers_json::Peers;
+use super::step::{Context, Step, check, random};
+use super::superseded::Superseded;
+use super::survivors::{Epochs, NO_DATA, Survey, SurvivorStanding};
+use super::{claimed, identity};
+use crate::node::Store;
+use crate::node::epoch::{Cause, Descent, Epoch};
+use crate::node::holdings::Holdings;
+use crate::node::quarantine::Quarantine;
+use crate::telemetry::vars;
+use raft::{ClusterId, Index, LogId, Member, Suffrage};
+
+/// The mark of a recovered node begins with this text if another node's log is longer.
+const BEHIND: &str = "recovered by hand, and missing what is only in the log of node ";
+
+impl Opener {
+    pub(super) fn recover(self, cx: &Context, exists: bool, peers: Peers) -> Step<Opened> {
+        // The operator has decided what these files ask for.
+        check!(Superseded::forget(&cx.settings.data_dir).map_err(failed));
+        check!(claimed::forget(&cx.settings.data_dir).map_err(failed));
+        if !exists {
+            return self.join_survivors(cx, peers);
+        }
+        random().then(cx, |cx, drawn| {
+            let drawn = ClusterId(check!(drawn.map_err(failed)));
+            self.open(cx, true).and_then(cx, move |cx, (me, store, formation)| {
+                me.compare_logs(cx, peers, (store, formation), drawn)
+            })
+        })
+    }
+
+    /// `peers.json` on a node without data: it joins when the nodes with data have a leader.
+    fn join_survivors(self, cx: &Context, peers: Peers) -> Step<Opened> {
+        log::info!(target: "store", "[recovery] this node has no data: waiting for a leader among the nodes of {}", peers.path.display());
+        self.coordinator.seeks_cluster();
+        self.coordinator.recovers(NO_DATA, LogId::default());
+        cx.await_survivors(&peers.members).then(cx, |cx, leader| match check!(leader.map_err(no_cluster)) {
+            Some(address) => self.join_recovered(cx, peers, address),
+            None => Step::Done(Err(failed(
+                "peers.json recovers what is there, and this directory is empty, as are those of all voters in the file: remove it, and \
+                 start with -join, or restore a backup",
+            ))),
+        })
+    }
+
+    fn join_recovered(self, cx: &Context, peers: Peers, address: String) -> Step<Opened> {
+        cx.join_at(address).map(cx, move |_, formed| {
+            let created = self.create(formed)?;
+            // Not earlier: after a crash, an empty node without the file might found a cluster.
+            peers.used().map_err(failed)?;
+            Ok(created)
+        })
+    }
+
+    /// `peers.json` on a node with data.
+    fn compare_logs(
+        self,
+        cx: &Context,
+        peers: Peers,
+        (mut store, formation): (Store, Formation),
+        drawn: ClusterId,
+    ) -> Step<Opened> {
+        let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
+        log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
+        // It knows its own incarnation. The leader fills in those of the other nodes when it hears
+        // from them.
+        let held = check!(store.holdings().map_err(failed));
+        let known = held.members.iter().find(|it| it.id == *name).map(|it| it.incarnation);
+        let own = check!(identity::settle(dir, name, held.cluster, known, false).map_err(failed));
+        let members = peers.members_with(name, own);
+        let old = cluster_to_recover(&held);
+        let epochs = Epochs { old, new: shared_id(old, &members).unwrap_or(drawn) };
+        self.coordinator.recovers(old, held.log_end);
+        let survey = cx.survey(&peers.members, epochs, held.log_end, held.last_write == Index(0));
+        survey.then(cx, move |cx, survey| {
+            let survey = check!(survey.map_err(no_cluster));
+            if let Some(other) = survey.yields_to {
+                drop(store);
+                let descent = other.epoch.as_ref().map(|it| it.descent(old, held.last_write));
+                let has_more = held.last_write > Index(0) && descent != Some(Descent::Complete);
+                check!(self.give_way(&other.name(), has_more));
+                return match survey.standing {
+                    SurvivorStanding::Late(address) => self.join_recovered(cx, peers, address),
+                    _ => self.join_survivors(cx, peers),
+                };
+            }
+            check!(keep_log(cx, &mut store, members, &held.members, survey));
+            let fork = (old, held.log_end.index);
+            let epoch = Epoch::recovered(epochs.new, fork, store.log_end(), held.epoch);
+            check!(store.begin_epoch(epoch).map_err(failed));
+            check!(peers.used().map_err(failed));
+            vars::store::NUM_RECOVERIES.add(1);
+            log::info!(target: "store", "[recovery] cluster {} begins as the successor of cluster {old}", epochs.new);
+            log::info!(target: "store", "[recovery] node recovered successfully using {}", peers.path.display());
+            Step::Done(Ok((store, formation)))
+        })
+    }
+}
+
+/// An epoch that has got no entry yet does not count, so an interrupted recovery can be repeated.
+fn cluster_to_recover(held: &Holdings) -> ClusterId {
+    match held.epoch.as_ref().map(|epoch| epoch.cause) {
+        Some(Cause::Recovery { parent, start, .. }) if start == held.log_end => parent,
+        _ => held.cluster,
+    }
+}
+
+/// `None`: there is only one voter. It draws an id, so that two recoveries never share one.
+fn shared_id(old: ClusterId, members: &[Member]) -> Option<ClusterId> {
+    let mut ids: Vec<&str> = voters(members).map(|voter| &*voter.id.0).collect();
+    ids.sort_unstable();
+    let hash = blake3::hash(serde_json::json!([old.to_string(), ids]).to_string().as_bytes());
+    let bytes = *hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
+    (ids.len() > 1).then_some(ClusterId(u128::from_le_bytes(bytes)))
+}
+
+fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
+    members.iter().filter(|member| member.suffrage == Suffrage::Voter)
+}
+
+/// Continues with the members that the operator has named.
+fn keep_log(
+    cx: &Context,
+    store: &mut Store,
+    mut members: Vec<Member>,
+    former: &[Member],
+    survey: Survey,
+) -> Result<(), String> {
+    let quarantine = Quarantine::open(&cx.settings.data_dir).map_err(failed)?;
+    members.retain(|member| !survey.left_out.contains(&member.id));
+    if let SurvivorStanding::Behind(by) = survey.standing {
+        store.recover_by_hand(members, false).map_err(failed)?;
+        quarantine.begin(&format!("{BEHIND}{by}"));
+        return Ok(());
+    }
+    // Lost voters may have handed out changes that no survivor has.
+    let forks = voters(former).any(|voter| !survey.survivors.contains(&voter.id))
+        && store.has_stream_to_protect().map_err(failed)?;
+    match survey.senior {
+        Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),
+        _ => {
+            if forks {
+                store.start_history(None, Index(0)).map_err(failed)?;
+            }
+            quarantine.end_if(BEHIND);
+        }
+    }
+    store.recover_by_hand(members, true).map_err(failed)?;
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! The file `superseded`: this node has met the history that replaces its own. It stays until the
+//! node has joined that one, so that no restart brings the old history back into service.
+
+use super::ClusterSettings;
+use super::histories::Own;
+use super::neighbours::Neighbour;
+use crate::node::epoch::parse_cluster;
+use crate::sys::durable;
+use raft::{ClusterId, Index};
+use serde_json::{Value, json};
+use std::io;
+use std::path::Path;
+
+const FILE: &str = "superseded";
+const FILE_BYTES_MAX: u64 = 64 * 1024;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Superseded {
+    /// The cluster that this node had.
+    pub cluster: ClusterId,
+    /// The node with the other history, as messages name it, and its address.
+    pub by: String,
+    pub address: String,
+    /// The other history has all writes of this one up to here.
+    pub known: Index,
+    /// This node joins without an operator's command.
+    pub follows: bool,
+    pub is_replica: bool,
+}
+
+impl Superseded {
+    /// A read replica follows by itself, because it decides nothing. So does a node that the
+    /// operator has named as a member of the new cluster.
+    pub fn by(settings: &ClusterSettings, own: &Own, other: &Neighbour) -> Superseded {
+        let known = other.epoch.as_ref().and_then(|it| it.ancestors.get(&own.cluster.to_string()));
+        let (is_listed, name) = (other.lists(&settings.node), &settings.node.0);
+        let is_replica = match is_listed {
+            true => other.replicas.iter().any(|id| **id == **name),
+            false => own.is_replica(settings),
+        };
+        Superseded {
+            cluster: own.cluster,
+            by: other.name(),
+            address: other.address.clone(),
+            known: Index(known.copied().unwrap_or(0)),
+            // A clone of the recovered node has its id, and must not try to take its place.
+            follows: is_replica || is_listed && other.info.id != **name,
+            is_replica,
+        }
+    }
+
+    pub fn why_barred(&self, data_dir: &Path) -> String {
+        let Superseded { by, address, .. } = self;
+        format!(
+            "{by} has another history of the database: it was recovered or restored from this node's cluster, and goes on without \
+             this node, which serves nobody. To join it, start this node with -rejoin -join {address}, which sets its data aside. \
+             To go on with the old cluster instead, stop that node, delete {}, and start this node again",
+            data_dir.join(FILE).display()
+        )
+    }
+
+    /// Durable on return.
+    pub fn write(&self, data_dir: &Path) -> Result<(), String> {
+        let text = json!({
+            "format": 1,
+            "cluster": self.cluster.to_string(),
+            "by": self.by,
+            "address": self.address,
+            "known": self.known.0,
+            "follows": self.follows,
+            "replica": self.is_replica,
+        });
+        durable::replace(data_dir, FILE, text.to_string().as_bytes()).map_err(named(data_dir))
+    }
+
+    pub fn read(data_dir: &Path) -> Result<Option<Superseded>, String> {
+        let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).map_err(named(data_dir))?;
+        let parse = |text: String| {
+            let value: Value = serde_json::from_str(&text).ok()?;
+            Some(Superseded {
+                cluster: parse_cluster(&value["cluster"])?,
+                by: value["by"].as_str()?.to_owned(),
+                address: value["address"].as_str()?.to_owned(),
+                known: Index(value["known"].as_u64()?),
+                follows: value["follows"].as_bool()?,
+                is_replica: value["replica"].as_bool()?,
+            })
+        };
+        let damaged = || named(data_dir)(io::Error::other("the file is damaged: delete it"));
+        text.map(|text| parse(text).ok_or_else(damaged)).transpose()
+    }
+
+    pub fn forget(data_dir: &Path) -> Result<(), String> {
+        durable::remove(data_dir, FILE).map_err(named(data_dir))
+    }
+}
+
+fn named(data_dir: &Path) -> impl Fn(io::Error) -> String + '_ {
+    move |error| format!("{}: {error}", data_dir.join(FILE).display())
+}

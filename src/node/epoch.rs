@@ -1,0 +1,264 @@
+//! Tells histories apart. Peers, backups and change ids all do that here.
+//!
+//! An epoch is one history of the database, and its name is a cluster id. A recovery or a restore
+//! begins a new epoch, which names its ancestors and how far each had come. So the members of the
+//! old cluster cannot exchange a single Raft message with the new one.
+//!
+//! A change id names no epoch, only a log index. Instead, a new epoch skips ahead to indexes that
+//! no ancestor can have used ([`first_index`]), and so has a range of its own.
+//!
+//! A clone or an old copy of a directory shares the epoch of its original. It shows itself by
+//! another entry at the same index ([`EntryHash`]).
+
+use crate::command::time::PLAUSIBLE_FROM_US;
+use crate::db::changes::INDEX_END;
+use crate::sys::durable;
+use raft::{ClusterId, Entry, Index, LogId, Term};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+/// The file in the data directory. A cluster that was neither restored nor recovered has none.
+pub(crate) const FILE: &str = "backup-origin";
+const FILE_BYTES_MAX: u64 = 64 * 1024;
+/// The metadata of a backup has capacity for no more.
+pub(crate) const ANCESTORS_MAX: usize = 16;
+/// A log may grow by 100,000 entries a second, on average since its start.
+const US_PER_INDEX: i64 = 10;
+/// Without a usable clock, the log skips a number of entries between this and its double.
+const BLIND_SKIP: u64 = 1 << 36;
+
+/// Cluster ids, each with the last index that its successor knows of.
+pub(crate) type Ancestors = BTreeMap<String, u64>;
+
+/// How a cluster relates to an epoch that may be its successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Descent {
+    Unrelated,
+    /// It is an ancestor, and its successor knows of all its writes.
+    Complete,
+    /// It is an ancestor, and has writes that its successor lacks.
+    Forked,
+}
+
+/// Compares `cluster`, whose last write has this index, with the epoch that has these ancestors.
+pub(crate) fn descent(ancestors: &Ancestors, cluster: &str, last_write: u64) -> Descent {
+    match ancestors.get(cluster) {
+        None => Descent::Unrelated,
+        Some(known) if last_write <= *known => Descent::Complete,
+        Some(_) => Descent::Forked,
+    }
+}
+
+/// A cluster that began with the data of another one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Epoch {
+    pub cluster: ClusterId,
+    /// Empty: it was restored from a file that names no cluster.
+    pub ancestors: Ancestors,
+    pub cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// `ferrolite restore`.
+    Restore,
+    /// `-auto-restore`. No operator has decided that the old cluster is lost.
+    AutoRestore,
+    /// `peers.json` or `ferrolite recover`.
+    Recovery {
+        parent: ClusterId,
+        /// Where this node's log ended then.
+        start: LogId,
+        /// The log or the database may still name the cluster before.
+        is_pending: bool,
+    },
+}
+
+impl Epoch {
+    /// The epoch `cluster`, recovered from `parent`, whose log ended at `fork`. `earlier` is the
+    /// epoch that the directory had.
+    pub fn recovered(
+        cluster: ClusterId,
+        (parent, fork): (ClusterId, Index),
+        start: LogId,
+        earlier: Option<Epoch>,
+    ) -> Epoch {
+        let mut ancestors = earlier.map(|earlier| earlier.ancestors).unwrap_or_default();
+        let fork = ancestors.remove(&parent.to_string()).unwrap_or(fork.0);
+        // Indexes rise from each epoch to the next.
+        while ancestors.len() >= ANCESTORS_MAX {
+            let oldest = ancestors.iter().min_by_key(|(_, index)| **index);
+            let oldest = oldest.expect("there are many").0.clone();
+            ancestors.remove(&oldest);
+        }
+        ancestors.insert(parent.to_string(), fork);
+        Epoch { cluster, ancestors, cause: Cause::Recovery { parent, start, is_pending: false } }
+    }
+
+    /// Whether an operator's command began it.
+    pub fn is_decided(&self) -> bool {
+        self.cause != Cause::AutoRestore
+    }
+
+    pub fn descent(&self, cluster: ClusterId, last_write: Index) -> Descent {
+        descent(&self.ancestors, &cluster.to_string(), last_write.0)
+    }
+
+    pub fn descends_from(&self, cluster: ClusterId) -> bool {
+        self.descent(cluster, Index(0)) != Descent::Unrelated
+    }
+
+    /// Readers ignore keys that they do not know.
+    pub fn to_json(&self) -> Value {
+        let mut value =
+            json!({"format": 1, "cluster": self.cluster.to_string(), "replaces": self.ancestors});
+        match self.cause {
+            Cause::Restore => {}
+            Cause::AutoRestore => value["automatic"] = json!(true),
+            Cause::Recovery { parent, start, is_pending } => {
+                value["recovered"] = json!({
+                    "parent": parent.to_string(),
+                    "term": start.term.0,
+                    "index": start.index.0,
+                    "pending": is_pending,
+                });
+            }
+        }
+        value
+    }
+
+    pub fn from_json(value: &Value) -> Option<Epoch> {
+        let cause = match &value["recovered"] {
+            Value::Null if value["automatic"] == true => Cause::AutoRestore,
+            Value::Null => Cause::Restore,
+            recovery => Cause::Recovery {
+                parent: parse_cluster(&recovery["parent"])?,
+                start: parse_log_id(recovery)?,
+                is_pending: recovery["pending"] == true,
+            },
+        };
+        let ancestors = serde_json::from_value(value["replaces"].clone()).ok()?;
+        Some(Epoch { cluster: parse_cluster(&value["cluster"])?, ancestors, cause })
+    }
+
+    /// Durable on return.
+    pub fn write(&self, dir: &Path) -> io::Result<()> {
+        durable::replace(dir, FILE, self.to_json().to_string().as_bytes())
+    }
+
+    /// The epoch in the file, of whichever cluster. A damaged file counts as none: the cluster then
+    /// supersedes no other, and an operator is asked instead.
+    pub fn read_any(dir: &Path) -> Option<Epoch> {
+        let text = durable::read(dir, FILE, FILE_BYTES_MAX).ok()??;
+        Epoch::from_json(&serde_json::from_str(&text).ok()?)
+    }
+
+    /// `None`: `cluster` was neither restored nor recovered, as far as this directory knows.
+    pub fn read(dir: &Path, cluster: ClusterId) -> Option<Epoch> {
+        Epoch::read_any(dir).filter(|epoch| epoch.cluster == cluster)
+    }
+}
+
+pub(crate) fn parse_cluster(value: &Value) -> Option<ClusterId> {
+    u128::from_str_radix(value.as_str()?, 16).ok().map(ClusterId)
+}
+
+fn parse_log_id(value: &Value) -> Option<LogId> {
+    Some(LogId { term: Term(value["term"].as_u64()?), index: Index(value["index"].as_u64()?) })
+}
+
+/// The index at which a new epoch continues a log that ends at `last`. Nobody knows how far the
+/// lost log went, so the index comes from the clock, which grows faster than any log. It also stays
+/// above `used`, the last index in the backups, in case a clock was wrong.
+pub(super) fn first_index(last: Index, used: Index, now_us: i64, random: u64) -> Index {
+    // A damaged name of a backup must not use up the indexes.
+    let last = if used.0 < INDEX_END / 2 { used.max(last) } else { last };
+    let by_clock = u64::try_from((now_us - PLAUSIBLE_FROM_US) / US_PER_INDEX).ok();
+    // If the old clock was ahead, this one still orders several restores of the same backup.
+    let blind = last.0 + BLIND_SKIP + by_clock.unwrap_or(random) % BLIND_SKIP;
+    Index(by_clock.filter(|index| (last.0 + 1..INDEX_END / 2).contains(index)).unwrap_or(blind))
+}
+
+/// Whether `index` lies in the range of a later epoch than the one whose leader has committed
+/// `commit`. A follower may be a little ahead of what the leader last said.
+pub(crate) fn is_of_later_epoch(index: Index, commit: Index) -> bool {
+    index.0 > commit.0 + (1 << 16)
+}
+
+/// Identifies a committed entry. Within one history, an index has only one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EntryHash {
+    pub id: LogId,
+    /// `None`: the log begins after this entry, and knows only its term.
+    pub hash: Option<String>,
+}
+
+impl EntryHash {
+    pub fn of(entry: &Entry) -> EntryHash {
+        EntryHash { id: entry.id, hash: Some(blake3::hash(&entry.payload).to_string()) }
+    }
+
+    /// Whether the two are of different histories.
+    pub fn contradicts(&self, other: &EntryHash) -> bool {
+        let hashes = self.hash.as_ref().zip(other.hash.as_ref());
+        self.id.index == other.id.index
+            && (self.id.term != other.id.term || hashes.is_some_and(|(one, other)| one != other))
+    }
+
+    pub fn to_json(&self) -> Value {
+        json!({"term": self.id.term.0, "index": self.id.index.0, "hash": self.hash})
+    }
+
+    pub fn from_json(value: &Value) -> Option<EntryHash> {
+        Some(EntryHash { id: parse_log_id(value)?, hash: value["hash"].as_str().map(String::from) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(term: u64, index: u64) -> LogId {
+        LogId { term: Term(term), index: Index(index) }
+    }
+
+    #[test]
+    fn a_new_epoch_starts_above_the_old_one_whatever_the_clock_says() {
+        let (now_us, none) = (1_800_000_000_000_000, Index(0));
+        let first = first_index(none, none, now_us, 0);
+        assert_eq!(first_index(none, none, now_us + 1_000_000, 0).0, first.0 + 100_000);
+        for wrong_us in [0, now_us - 1, i64::MAX] {
+            let next = first_index(none, first, wrong_us, u64::MAX);
+            assert!((first.0 + BLIND_SKIP..INDEX_END / 2).contains(&next.0), "{wrong_us}");
+            assert!(is_of_later_epoch(next, first) && !is_of_later_epoch(first, next));
+        }
+    }
+
+    #[test]
+    fn an_epoch_names_its_newest_ancestors_and_how_far_each_had_come() {
+        let recover = |earlier, n: u64| {
+            let parent = (ClusterId(n.into()), Index(10 * n));
+            Some(Epoch::recovered(ClusterId(u128::from(n) + 1), parent, at(1, 10 * n), earlier))
+        };
+        let epoch = (1..=20).fold(None, recover).unwrap();
+        let descent = |cluster, last_write| epoch.descent(ClusterId(cluster), Index(last_write));
+        assert_eq!([descent(20, 200), descent(20, 201)], [Descent::Complete, Descent::Forked]);
+        assert_eq!([descent(5, 50), descent(4, 0)], [Descent::Complete, Descent::Unrelated]);
+        for cause in [epoch.cause, Cause::Restore, Cause::AutoRestore] {
+            let epoch = Epoch { cause, ..epoch.clone() };
+            assert_eq!(Epoch::from_json(&epoch.to_json()), Some(epoch));
+        }
+    }
+
+    #[test]
+    fn entries_contradict_each_other_by_term_or_by_content() {
+        let entry = |id, hash: Option<&str>| EntryHash { id, hash: hash.map(String::from) };
+        let own = entry(at(2, 7), Some("a"));
+        assert!(own.contradicts(&entry(at(2, 7), Some("b"))));
+        assert!(own.contradicts(&entry(at(3, 7), None)));
+        assert!(!own.contradicts(&entry(at(2, 7), None)) && !own.contradicts(&own));
+        assert!(!own.contradicts(&entry(at(3, 8), Some("b"))));
+    }
+}

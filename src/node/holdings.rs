@@ -1,0 +1,77 @@
+//! What the files of a node hold, found without applying anything.
+
+use super::consensus::Skips;
+use super::epoch::Epoch;
+use super::open::{DATABASE_FILE, Lock, Node};
+use super::recover::{OpenError, each_entry, recovered};
+use crate::db::{Item, Writer, WriterOptions};
+use crate::sys::random;
+use raft::wal::{RecoveredLog, Wal, WalOptions};
+use raft::{ClusterId, Index, LogId, Member};
+use std::path::Path;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Holdings {
+    pub cluster: ClusterId,
+    pub epoch: Option<Epoch>,
+    /// The newest membership in the log and the database.
+    pub members: Vec<Member>,
+    pub log_end: LogId,
+    /// The last write of a client, applied or not; 0: there is none.
+    pub last_write: Index,
+    /// The time of the last entry that has one; 0: there is none.
+    pub last_time_us: i64,
+    /// The node has founded its cluster alone, no other has ever joined, and no client has written.
+    /// So nothing is lost if the cluster is given up.
+    pub is_unused: bool,
+}
+
+pub(super) fn of(
+    dir: &Path,
+    wal: &mut Wal,
+    found: &RecoveredLog,
+    writer: &Writer,
+) -> Result<Holdings, OpenError> {
+    let applied = writer.applied();
+    let (mut last_write, mut last_time_us) = (applied.changed, applied.time_us);
+    each_entry(wal, applied.id.index.next()..=found.last.index, |entry| {
+        let item = Item::decode(entry);
+        if !item.as_ref().is_ok_and(|item| !item.has_sql() && !item.may_exchange()) {
+            last_write = entry.id.index;
+        }
+        if let Ok(Item::Command(command)) = item {
+            last_time_us = command.unix_time_us;
+        }
+        Ok(())
+    })?;
+    let newest = recovered(wal, found, writer, &mut Skips::default())?.memberships.pop();
+    let (since, members) = newest.map(|(at, it)| (at, it.members().to_vec())).unwrap_or_default();
+    // A founder that skips indexes writes its membership into a snapshot.
+    let is_first =
+        since <= Index(1) || writer.installed_snapshot()?.is_some_and(|it| it.index == since);
+    let epoch = Epoch::read(dir, found.cluster_id);
+    Ok(Holdings {
+        is_unused: members.len() == 1 && is_first && last_write == Index(0) && epoch.is_none(),
+        cluster: found.cluster_id,
+        epoch,
+        members,
+        log_end: found.last,
+        last_write,
+        last_time_us,
+    })
+}
+
+/// Examines the directory of a node that does not run. It stays locked until the lock is dropped.
+///
+/// # Errors
+/// A node runs there, or the files cannot be read.
+pub(crate) fn inspect(dir: &Path) -> Result<(Holdings, Lock), OpenError> {
+    if !dir.join(DATABASE_FILE).exists() {
+        return Err(OpenError::Setup(format!("there is no {DATABASE_FILE} in {}", dir.display())));
+    }
+    let lock = Node::lock(dir)?;
+    let (mut wal, found) = Wal::open(lock.disk.clone(), &WalOptions::new(None, random::u64()?))?;
+    let options = WriterOptions { foreign_keys: false, cluster: found.cluster_id };
+    let writer = Writer::open(&dir.join(DATABASE_FILE), &options)?;
+    Ok((of(dir, &mut wal, &found, &writer)?, lock))
+}
