@@ -42,7 +42,14 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
     };
     let backup = read("auto-backup", &config.services.auto_backup);
     let restore = read("auto-restore", &config.services.auto_restore);
-    slips::find(backup.as_deref(), restore.as_deref(), &config.data_dir)
+    let mut found = slips::find(backup.as_deref(), restore.as_deref(), &config.data_dir);
+    let (backup, restore) = (&config.services.auto_backup, &config.services.auto_restore);
+    let restore = restore.as_ref().filter(|_| restore != backup);
+    for (flag, file) in [("auto-backup", backup.as_ref()), ("auto-restore", restore)] {
+        let slips = file.into_iter().flat_map(|file| slips::of_destination(file));
+        found.extend(slips.map(|slip| format!("-{flag}: {slip}")));
+    }
+    found
 }
 
 /// An error, or perhaps a warning.

@@ -1,9 +1,10 @@
 //! Finds settings of `-auto-backup` and `-auto-restore` that are valid, but hardly what was meant.
 
-use super::continuous::BASE_INTERVAL;
-use super::periodic::settings::{Keep, flag, keep, object, time};
+use super::periodic::settings::{BASE_INTERVAL, Keep, flag, keep, object, time};
 use super::storage::{Kind, Location};
 use crate::text::duration::format;
+use crate::text::expand::{expand, expand_env};
+use crate::text::file::read_text;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -35,6 +36,36 @@ pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec
         found.extend(of_any_file(text, keys).iter().map(|slip| format!("-auto-restore: {slip}")));
     }
     found
+}
+
+/// What a file loses to variables without a value, or leaves unused of the environment.
+pub fn of_destination(file: &Path) -> Vec<String> {
+    let text = read_text(file).unwrap_or_default();
+    let mut slips = omitted(&text, |name| std::env::var(name).ok());
+    let location = object(&expand_env(&text)).and_then(|keys| Location::from_json(&keys));
+    slips.extend(location.iter().flat_map(Location::unused_credentials));
+    slips
+}
+
+fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    let kept = |name: &str| value_of(name).filter(|it| !it.is_empty()).or(Some(format!("${name}")));
+    let sub = |text: String| object(&text).ok()?.get("sub")?.as_object().cloned();
+    let Some((written, actual)) = sub(expand(text, kept)).zip(sub(expand(text, &value_of))) else {
+        return Vec::new();
+    };
+    let slip = |(key, value): (&String, &Value)| {
+        let variable = value.as_str().filter(|it| !it.is_empty())?;
+        let result = match key.as_str() {
+            "access_key_id" | "secret_access_key" | "credentials_path" => {
+                ": these credentials are not used, and another identity may sign"
+            }
+            "endpoint" | "path" | "name" => ": this is another destination",
+            _ => "",
+        };
+        (actual.get(key)? == "")
+            .then(|| format!("{key:?} is left out, because {variable} is not set or empty{result}"))
+    };
+    written.iter().filter_map(slip).collect()
 }
 
 fn of_any_file(text: &str, keys: &Keys) -> Vec<String> {
@@ -173,6 +204,15 @@ mod tests {
             let slips = find(Some(&text), Some(&text), Path::new("/data"));
             assert!(matches!(&slips[..], [only] if only.contains(part)), "{keys}: {slips:?}");
         }
+    }
+
+    #[test]
+    fn a_key_that_a_variable_leaves_empty_is_named() {
+        let text =
+            r#"{"sub": {"bucket": "$B", "access_key_id": "${ID}", "region": "", "path": "$$x"}}"#;
+        let slips = omitted(text, |name| (name == "B").then(|| "b".to_owned()));
+        let expected = "\"access_key_id\" is left out, because $ID is not set";
+        assert!(matches!(&slips[..], [only] if only.starts_with(expected)), "{slips:?}");
     }
 
     #[test]

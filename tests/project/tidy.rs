@@ -143,7 +143,7 @@ const PARTS: &[(&str, &[&str])] = &[
     ),
     ("telemetry", &["vars", "metrics", "logging"]),
     ("coordinator", &["*", "queue"]),
-    ("backup", &["storage", "*", "periodic", "continuous", "slips", "check", "rqlite"]),
+    ("backup", &["storage", "*", "periodic", "slips", "continuous", "check", "rqlite"]),
     ("changes", &["*", "cdc"]),
     ("cluster", &["disco", "*"]),
     ("cli", &["shell", "bench", "*"]),

@@ -54,7 +54,7 @@ pub use place::{Place, Trouble};
 pub(crate) use restore::{Wish, restore};
 pub use restored::refusal;
 pub use rules::{History, Rules};
-pub(crate) use settings::{BASE_INTERVAL, Settings};
+pub(crate) use settings::Settings;
 pub(crate) use source::Wanted;
 pub(crate) use verify::verify;
 

@@ -4,6 +4,7 @@
 use super::recovery::{self, Recovered};
 use super::restored::Target;
 use super::source::{Source, Wanted};
+use crate::backup::slips;
 use crate::backup::storage::Location;
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::say;
@@ -20,7 +21,13 @@ pub struct Wish {
 }
 
 pub(super) fn find(source: &str) -> Result<Source, String> {
-    let source = Source::find(&Location::from_text(source)?, &Cancel::default())?;
+    let location = Location::from_text(source)?;
+    let slips = match source.ends_with(".json") {
+        true => slips::of_destination(Path::new(source)),
+        false => location.unused_credentials(),
+    };
+    slips.iter().for_each(|slip| say(format_args!("Attention: {slip}.")));
+    let source = Source::find(&location, &Cancel::default())?;
     source.warning().into_iter().for_each(say);
     Ok(source)
 }

@@ -1,7 +1,7 @@
 //! The settings of continuous backups, in the configuration file of `-auto-backup`.
 
 use crate::backup::periodic::settings::{
-    CONTINUOUS_KEYS, Keep, check_keys, flag, keep, object, read, time,
+    BASE_INTERVAL, CONTINUOUS_KEYS, Keep, check_keys, flag, keep, object, read, time,
 };
 use crate::backup::storage::Location;
 use std::path::Path;
@@ -9,7 +9,6 @@ use std::time::Duration;
 
 const LAG: Duration = Duration::from_secs(10);
 const LAG_MIN: Duration = Duration::from_millis(100);
-pub const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,6 +12,9 @@ use std::time::Duration;
 /// The newest version of these files that is known.
 const VERSION_MAX: i64 = 1;
 
+/// The default of `base_interval`.
+pub(crate) const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
 /// The keys of both flags: one file can serve for both.
 const KEYS: [&str; 12] = [
     "version",

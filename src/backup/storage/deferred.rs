@@ -23,9 +23,8 @@ impl Deferred {
         if let Some(storage) = self.opened.get() {
             return Ok(storage);
         }
-        let storage = self.directory.open_directory(&self.cancel).map_err(|error| {
-            Error::new(error.kind(), format_args!("failed to create storage client: {error}"))
-        })?;
+        let storage = self.directory.open_directory(&self.cancel);
+        let storage = storage.map_err(|error| error.within("failed to create storage client"))?;
         Ok(self.opened.get_or_init(|| storage))
     }
 }

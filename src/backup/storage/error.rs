@@ -8,6 +8,7 @@ pub struct Error {
     kind: ErrorKind,
     text: String,
     is_denial: bool,
+    is_incomplete: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +29,21 @@ pub enum ErrorKind {
 
 impl Error {
     pub fn new(kind: ErrorKind, text: impl fmt::Display) -> Error {
-        Error { kind, text: text.to_string(), is_denial: false }
+        Error { kind, text: text.to_string(), is_denial: false, is_incomplete: false }
+    }
+
+    /// Credentials are configured but unusable, and no others are taken in their stead.
+    pub(super) fn incomplete(text: impl fmt::Display) -> Error {
+        Error { is_incomplete: true, ..Error::new(ErrorKind::Refused, text) }
+    }
+
+    /// Earlier releases went on with another identity, so a node must start nevertheless.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
+    pub(super) fn within(self, context: &str) -> Error {
+        Error { text: format!("{context}: {}", self.text), ..self }
     }
 
     pub(super) fn denial_if(self, is_denial: bool) -> Error {

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::fmt;
 use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,8 @@ const ENDPOINT: &str = "https://storage.googleapis.com";
 const TOKEN_URL: &str = "https://oauth2.googleapis.com/token";
 const MACHINE_TOKEN_URL: &str =
     "http://metadata.google.internal/computeMetadata/v1/instance/service-accounts/default/token";
+/// Where `gcloud` keeps the credentials of a user.
+const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
 const SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
 /// A token is replaced when less than this is left.
 const SPARE: Duration = Duration::from_secs(300);
@@ -43,6 +46,21 @@ pub struct GcsSettings {
     pub bucket: String,
     /// The key file of a service account. `None`: the machine gives tokens.
     pub credentials_path: Option<String>,
+}
+
+impl GcsSettings {
+    pub fn unused_credentials(&self) -> Option<String> {
+        let file = Path::new(&std::env::var_os("HOME")?).join(GCLOUD_FILE);
+        let has_key = self.credentials_path.is_some() || key_file_of_environment().is_some();
+        (!has_key && self.endpoint.is_none() && file.exists()).then(|| {
+            format!("the account of the machine is used, and not the one in {}", file.display())
+        })
+    }
+}
+
+fn key_file_of_environment() -> Option<String> {
+    let file = std::env::var_os("GOOGLE_APPLICATION_CREDENTIALS").filter(|it| !it.is_empty())?;
+    Some(file.to_string_lossy().into_owned())
 }
 
 /// See the module.
@@ -98,14 +116,14 @@ impl Gcs {
     /// The key file cannot be used. Nothing is asked over the network.
     pub fn new(settings: &GcsSettings, prefix: &str, cancel: &Cancel) -> Result<Gcs, Error> {
         let GcsSettings { endpoint, bucket, credentials_path } = settings;
-        let file = || std::env::var("GOOGLE_APPLICATION_CREDENTIALS").ok();
-        let account = match (credentials_path.clone(), endpoint) {
+        let account = match (credentials_path.clone(), key_file_of_environment()) {
             (Some(file), _) => read_key(&file).map(|_| Account::KeyFile(file))?,
-            (None, Some(_)) => Account::Nobody,
-            (None, None) => match file().filter(|file| !file.is_empty()) {
-                Some(file) => read_key(&file).map(|_| Account::KeyFile(file))?,
-                None => Account::Machine,
+            (None, Some(file)) => match read_key(&file) {
+                Err(error) if endpoint.is_some() => return Err(Error::incomplete(error)),
+                key => key.map(|_| Account::KeyFile(file))?,
             },
+            (None, None) if endpoint.is_some() => Account::Nobody,
+            (None, None) => Account::Machine,
         };
         let endpoint = endpoint.as_deref().unwrap_or(ENDPOINT).trim_end_matches('/');
         // Emulators are often given with the path of the interface.

@@ -109,6 +109,15 @@ impl Location {
         }
     }
 
+    /// Credentials in the environment that will not be used, for a warning.
+    pub(crate) fn unused_credentials(&self) -> Vec<String> {
+        match &self.service {
+            Service::File => Vec::new(),
+            Service::S3(settings) => settings.unused_credentials(),
+            Service::Gcs(settings) => settings.unused_credentials().into_iter().collect(),
+        }
+    }
+
     /// A storage for the objects below this path. `cancel` ends its calls.
     ///
     /// # Errors
@@ -246,7 +255,7 @@ fn from_s3_settings(sub: &Map<String, Value>) -> Result<Location, String> {
         region: text(sub, "region"),
         bucket: demand(sub, "bucket")?,
         path_style: sub.get("force_path_style").and_then(Value::as_bool).unwrap_or(false),
-        keys: text(sub, "access_key_id").zip(text(sub, "secret_access_key")),
+        keys: (text(sub, "access_key_id"), text(sub, "secret_access_key")),
     };
     let path = text(sub, "path").unwrap_or_default().trim_matches('/').to_owned();
     Ok(Location { service: Service::S3(settings), path })
@@ -267,6 +276,9 @@ fn from_gcs_settings(sub: &Map<String, Value>) -> Result<Location, String> {
 fn from_url(scheme: &str, rest: &str) -> Result<Location, String> {
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (bucket, path) = place.split_once('/').unwrap_or((place, ""));
+    if bucket.contains('@') || bucket.contains(':') && path.contains('@') {
+        return Err(format!("{scheme}:// takes no credentials before the bucket"));
+    }
     let mut sub = Map::new();
     let path_key = if scheme == "s3" { "path" } else { "name" };
     sub.insert("bucket".to_owned(), bucket.into());
@@ -286,6 +298,9 @@ fn from_url(scheme: &str, rest: &str) -> Result<Location, String> {
             ("s3", "region") => drop(sub.insert("region".to_owned(), value.into())),
             ("s3", "path_style") => {
                 sub.insert("force_path_style".to_owned(), (value != "false").into());
+            }
+            ("gs", "credentials") if value.is_empty() => {
+                return Err("\"credentials\" names no file".to_owned());
             }
             ("gs", "credentials") => {
                 sub.insert("credentials_path".to_owned(), value.into());
@@ -348,7 +363,9 @@ mod tests {
             assert_eq!(location.to_string(), shown);
             assert_eq!(Location::from_text(url).expect(url), location);
         }
-        assert!(Location::from_text("s3://b/c?secret=1").is_err());
+        for wrong in ["s3://b/c?secret=1", "s3://id:se/cret@b/c", "gs://b/c?credentials="] {
+            assert!(Location::from_text(wrong).is_err(), "{wrong}");
+        }
     }
 
     #[test]

@@ -64,6 +64,29 @@ fn a_lost_log_segment_is_replaced() {
 }
 
 #[test]
+fn a_new_node_with_incomplete_credentials_starts_and_signs_nothing() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    listener.set_nonblocking(true).expect("a socket");
+    let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
+    let s3 = json!({"type": "s3", "sub": {
+        "endpoint": endpoint, "bucket": "b", "path": "db",
+        "access_key_id": "id", "secret_access_key": "$NO_SUCH_SECRET",
+    }});
+    let gcs = json!({"type": "gcs", "sub": {"endpoint": endpoint, "bucket": "b", "name": "db"}});
+    for (keys, destination, cause) in
+        [(periodic(), s3, "secret_access_key is missing"), (continuous(), gcs, "no-key")]
+    {
+        let site = Site { destination, ..Site::new(&keys) };
+        site.configure(&keys);
+        let launch = site.launch("node").env("GOOGLE_APPLICATION_CREDENTIALS", site.path("no-key"));
+        let node = launch.env("AWS_ACCESS_KEY_ID", "a").env("AWS_SECRET_ACCESS_KEY", "b").start();
+        node.wait_for_alarms(cause);
+        assert_eq!(node.log().contains("$NO_SUCH_SECRET is not set"), keys == periodic());
+    }
+    assert!(listener.accept().is_err(), "a request was sent");
+}
+
+#[test]
 fn a_node_with_data_serves_without_its_destination() {
     for keys in [json!({"interval": "1s"}), continuous()] {
         let mut site = Site::new(&keys);

@@ -119,6 +119,8 @@ impl Archive {
                 log::warn!(target: "archive", "{place} cannot be reached now: {error}");
                 Ok(())
             }
+            // The probe in the background logs it, and raises the alarm.
+            Err(error) if error.is_incomplete() => Ok(()),
             Err(error) => Err(format!("failed to test writing to {place}: {error}")),
         }
     }

@@ -101,6 +101,8 @@ impl Plan {
                 );
                 Ok(())
             }
+            // The probe in the background logs it, and raises the alarm.
+            Err(error) if error.is_incomplete() => Ok(()),
             Err(error) => Err(match self.settings.location.kind() {
                 Kind::File => format!("failed to test writing to directory: {error}"),
                 _ => format!("failed to test writing to {destination}: {error}"),

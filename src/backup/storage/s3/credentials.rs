@@ -11,7 +11,9 @@ use super::sts::{Proof, Sts};
 use crate::client::{self, Answer, Client};
 use crate::text::file::read_text;
 use parking_lot::Mutex;
+use std::cell::Cell;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// A service on the machine or in the platform answers fast, or is not there.
@@ -25,7 +27,9 @@ const CHAIN_MAX: usize = 8;
 
 /// Gives the keys for each request. `Debug` shows none.
 pub struct Source {
-    given: Option<Keys>,
+    given: (Option<String>, Option<String>),
+    /// Keys came from the environment or a file. If they vanish, the platform must not step in.
+    had_own: AtomicBool,
     environment: Environment,
     found: Mutex<Option<Keys>>,
 }
@@ -38,9 +42,8 @@ impl fmt::Debug for Source {
 
 impl Source {
     /// `given`: the id and the secret from the configuration.
-    pub fn new(given: Option<(String, String)>, environment: Environment) -> Source {
-        let given = given.map(|(id, secret)| Keys::lasting(id, secret));
-        Source { given, environment, found: Mutex::new(None) }
+    pub fn new(given: (Option<String>, Option<String>), environment: Environment) -> Source {
+        Source { given, had_own: AtomicBool::new(false), environment, found: Mutex::new(None) }
     }
 
     /// The keys that are valid now.
@@ -48,17 +51,31 @@ impl Source {
     /// # Errors
     /// There are none, or the service that has them does not answer.
     pub fn keys(&self, clients: &Clients, region: &str, until: Instant) -> Result<Keys, Error> {
-        if let Some(given) = &self.given {
-            return Ok(given.clone());
+        if let Some(given) = pair(self.given.clone(), ["access_key_id", "secret_access_key"])? {
+            // A temporary key is valid only with its token.
+            let is_same =
+                self.environment.variable("AWS_ACCESS_KEY_ID").as_ref() == Some(&given.id);
+            let token = self.environment.variable("AWS_SESSION_TOKEN").filter(|_| is_same);
+            return Ok(Keys { token, ..given });
         }
         let mut found = self.found.lock();
         let is_fresh = |keys: &&Keys| keys.renew_at.is_none_or(|at| Instant::now() < at);
         if let Some(keys) = found.as_ref().filter(is_fresh) {
             return Ok(keys.clone());
         }
-        let finder = Finder { environment: &self.environment, clients, region, until };
+        let finder = Finder {
+            environment: &self.environment,
+            clients,
+            region,
+            until,
+            had_own: self.had_own.load(Ordering::Relaxed),
+            has_defaulted: Cell::new(false),
+        };
         let keys = match (finder.find(), found.take()) {
-            (Ok(keys), _) => keys,
+            (Ok(keys), _) => {
+                self.had_own.store(!finder.has_defaulted.get(), Ordering::Relaxed);
+                keys
+            }
             // They serve until S3 refuses them.
             (Err(_), Some(old)) => Keys { renew_at: Some(end_of(RENEW_PAUSE)), ..old },
             // A 404 of another service must not look like a missing object.
@@ -71,7 +88,7 @@ impl Source {
     /// The service does not accept the keys any more. Returns whether there may be others.
     pub fn forget(&self) -> bool {
         *self.found.lock() = None;
-        self.given.is_none()
+        self.given.0.is_none()
     }
 }
 
@@ -80,6 +97,9 @@ struct Finder<'a> {
     clients: &'a Clients,
     region: &'a str,
     until: Instant,
+    had_own: bool,
+    /// No source was configured, so the platform was asked.
+    has_defaulted: Cell<bool>,
 }
 
 impl Finder<'_> {
@@ -88,10 +108,14 @@ impl Finder<'_> {
     }
 
     fn find(&self) -> Result<Keys, Error> {
-        if let Some(keys) = self.in_variables() {
+        if let Some(keys) = self.in_variables()? {
             return Ok(keys);
         }
         let Some(file) = self.variable("AWS_WEB_IDENTITY_TOKEN_FILE") else {
+            if self.variable("AWS_ROLE_ARN").is_some() {
+                return Err(incomplete("AWS_ROLE_ARN needs AWS_WEB_IDENTITY_TOKEN_FILE"));
+            }
+            self.environment.check_files().map_err(incomplete)?;
             return self.profile(&self.environment.profile_name(), 0);
         };
         let role = self.environment.setting("role_arn");
@@ -102,11 +126,12 @@ impl Finder<'_> {
         self.sts().assume(&role, &options, &Proof::WebIdentity(read(&file)?))
     }
 
-    fn in_variables(&self) -> Option<Keys> {
+    fn in_variables(&self) -> Result<Option<Keys>, Error> {
         let either = |name, older| self.variable(name).or_else(|| self.variable(older));
-        let id = either("AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY")?;
-        let secret = either("AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY")?;
-        Some(Keys { token: self.variable("AWS_SESSION_TOKEN"), ..Keys::lasting(id, secret) })
+        let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+        let keys =
+            pair((either(names[0], "AWS_ACCESS_KEY"), either(names[1], "AWS_SECRET_KEY")), names)?;
+        Ok(keys.map(|keys| Keys { token: self.variable("AWS_SESSION_TOKEN"), ..keys }))
     }
 
     /// `depth`: how many profiles have led here through `source_profile`.
@@ -137,13 +162,17 @@ impl Finder<'_> {
             return Err(wrong(&format!("uses {key}, which is not supported")));
         }
         let Some(role) = role else {
-            return if depth == 0 { self.platform() } else { Err(wrong("has no credentials")) };
+            return if depth == 0 {
+                self.platform(name, false)
+            } else {
+                Err(wrong("has no credentials"))
+            };
         };
         let proof = if let Some(source) = value("source_profile") {
             Proof::Keys(self.profile(&source, depth + 1)?)
         } else if let Some(source) = value("credential_source") {
             let keys = match source.as_str() {
-                "Environment" => self.in_variables().map(Ok),
+                "Environment" => self.in_variables().transpose(),
                 "EcsContainer" => self.container_url().map(|url| self.container(&url)),
                 "Ec2InstanceMetadata" => Some(self.machine()),
                 _ => None,
@@ -154,7 +183,7 @@ impl Finder<'_> {
         } else if let Some(file) = value("web_identity_token_file") {
             Proof::WebIdentity(read(&file)?)
         } else {
-            Proof::Keys(own.map_or_else(|| self.platform(), Ok)?)
+            Proof::Keys(own.map_or_else(|| self.platform(name, true), Ok)?)
         };
         self.sts().assume(&role, &profile, &proof)
     }
@@ -169,7 +198,16 @@ impl Finder<'_> {
         Sts { clients: self.clients, endpoint, region: self.region, until: end_of(self.limit()) }
     }
 
-    fn platform(&self) -> Result<Keys, Error> {
+    /// The default, for a profile that names no source.
+    fn platform(&self, profile: &str, has_role: bool) -> Result<Keys, Error> {
+        if let Some(line) = self.environment.stray_credentials(profile, has_role) {
+            let why = "is meant as credentials, but cannot be used: check its name and its section";
+            return Err(incomplete(format_args!("{line} {why}")));
+        }
+        if self.had_own {
+            return Err(none(format_args!("the profile {profile:?} has lost its credentials")));
+        }
+        self.has_defaulted.set(true);
         self.container_url().map_or_else(|| self.machine(), |url| self.container(&url))
     }
 
@@ -251,6 +289,21 @@ impl Finder<'_> {
 
 fn none(why: impl fmt::Display) -> Error {
     Error::new(ErrorKind::Refused, format_args!("there are no credentials for S3: {why}"))
+}
+
+fn incomplete(why: impl fmt::Display) -> Error {
+    Error::incomplete(none(why))
+}
+
+/// The key of an id and a secret with these names. `None`: neither is given.
+fn pair(given: (Option<String>, Option<String>), names: [&str; 2]) -> Result<Option<Keys>, Error> {
+    let [present, missing] = match given {
+        (Some(id), Some(secret)) => return Ok(Some(Keys::lasting(id, secret))),
+        (None, None) => return Ok(None),
+        (Some(_), None) => names,
+        (None, Some(_)) => [names[1], names[0]],
+    };
+    Err(incomplete(format_args!("{present} is set, but {missing} is missing or empty")))
 }
 
 fn read(file: &str) -> Result<String, Error> {

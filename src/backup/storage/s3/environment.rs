@@ -8,6 +8,11 @@ use std::path::PathBuf;
 /// The keys of a section. One that is nested under `s3 =` is named `s3.KEY`.
 pub type Section = BTreeMap<String, String>;
 
+/// The variable that names a shared file, and its name in `~/.aws`.
+type SharedFile = (&'static str, &'static str);
+const CONFIG: SharedFile = ("AWS_CONFIG_FILE", "config");
+const CREDENTIALS: SharedFile = ("AWS_SHARED_CREDENTIALS_FILE", "credentials");
+
 /// Variables by their names.
 pub struct Environment(pub BTreeMap<String, String>);
 
@@ -40,7 +45,7 @@ impl Environment {
 
     /// A profile from both files. The credentials file takes precedence.
     pub fn profile(&self, name: &str) -> Option<Section> {
-        let files = [self.config(), self.file("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
+        let files = [self.file(CONFIG), self.file(CREDENTIALS)];
         files.iter().filter_map(|text| section(text, name)).reduce(|mut config, credentials| {
             if credentials.contains_key("aws_access_key_id") {
                 // A token is valid only with its own key.
@@ -76,7 +81,7 @@ impl Environment {
         }
         let in_services = || {
             let name = format!("services {}", self.in_profile("services")?);
-            section(&self.config(), &name)?.remove(&format!("{service}.endpoint_url"))
+            section(&self.file(CONFIG), &name)?.remove(&format!("{service}.endpoint_url"))
         };
         self.variable(&format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()))
             .or_else(|| self.variable("AWS_ENDPOINT_URL"))
@@ -89,15 +94,75 @@ impl Environment {
         self.in_profile("s3.addressing_style").is_some_and(|style| style == "path")
     }
 
-    fn config(&self) -> String {
-        self.file("AWS_CONFIG_FILE", "config")
+    fn path(&self, (variable, name): SharedFile) -> Option<PathBuf> {
+        let in_home = || Some(PathBuf::from(self.variable("HOME")?).join(".aws").join(name));
+        self.variable(variable).map(PathBuf::from).or_else(in_home)
     }
 
-    fn file(&self, variable: &str, name: &str) -> String {
-        let in_home = || Some(PathBuf::from(self.variable("HOME")?).join(".aws").join(name));
-        let path = self.variable(variable).map(PathBuf::from).or_else(in_home);
-        path.and_then(|path| read_text(path).ok()).unwrap_or_default()
+    fn file(&self, file: SharedFile) -> String {
+        self.path(file).and_then(|path| read_text(path).ok()).unwrap_or_default()
     }
+
+    /// # Errors
+    /// A shared file exists, but cannot be read.
+    pub fn check_files(&self) -> Result<(), String> {
+        let paths = [CONFIG, CREDENTIALS].into_iter().filter_map(|file| self.path(file));
+        paths.filter(|path| path.exists()).try_for_each(|path| {
+            read_text(&path).map(drop).map_err(|error| format!("{}: {error}", path.display()))
+        })
+    }
+
+    /// Settings that AWS tools ignore too, so that they are no error.
+    pub fn unused_credentials(&self) -> Vec<String> {
+        if self.variable("AWS_ACCESS_KEY_ID").or(self.variable("AWS_ACCESS_KEY")).is_some() {
+            let profile = self.variable("AWS_PROFILE");
+            let unused = |name| format!("AWS_ACCESS_KEY_ID is used, and not the profile {name:?}");
+            return profile.map(unused).into_iter().collect();
+        }
+        let missing = [CONFIG, CREDENTIALS].into_iter().filter_map(|(variable, _)| {
+            let path = self.variable(variable)?;
+            let error = std::fs::metadata(&path).err()?;
+            Some(format!("{variable} is ignored, so another identity may sign: {path}: {error}"))
+        });
+        let token = self.variable("AWS_SESSION_TOKEN");
+        let token = token.map(|_| "AWS_SESSION_TOKEN is ignored without its key".to_owned());
+        missing.chain(token).collect()
+    }
+
+    /// For a profile that gives no credentials: a line of the files that was meant to give some.
+    pub fn stray_credentials(&self, profile: &str, has_role: bool) -> Option<String> {
+        [CREDENTIALS, CONFIG].into_iter().find_map(|file| {
+            let number = stray_line(&self.file(file), profile, has_role)?;
+            Some(format!("line {number} of {}", self.path(file)?.display()))
+        })
+    }
+}
+
+/// Also finds lines before the first section, and under a title that is nearly right.
+fn stray_line(text: &str, profile: &str, has_role: bool) -> Option<usize> {
+    let words = ["key", "secret", "token", "source", "credential", "sso"];
+    let mut is_meant = true;
+    for (line, number) in text.lines().map(|line| without_comment(line.trim())).zip(1..) {
+        if let Some(rest) = line.strip_prefix('[') {
+            let name = title(rest.split(']').next().unwrap_or_default());
+            is_meant = name.eq_ignore_ascii_case(profile);
+            continue;
+        }
+        let (key, value) = line.split_once(['=', ':']).unwrap_or((line, line));
+        let key = key.to_lowercase();
+        let fits = words.iter().any(|word| key.contains(word)) || !has_role && key.contains("role");
+        if is_meant && fits && !value.trim().is_empty() {
+            return Some(number);
+        }
+    }
+    None
+}
+
+/// The name of a profile, from the text between the brackets.
+fn title(text: &str) -> &str {
+    let text = text.trim();
+    let name = text.strip_prefix("profile").filter(|name| name.starts_with([' ', '\t']));
+    name.unwrap_or(text).trim().trim_matches(['"', '\''])
 }
 
 fn section(text: &str, name: &str) -> Option<Section> {
@@ -107,15 +172,13 @@ fn section(text: &str, name: &str) -> Option<Section> {
     for line in text.lines() {
         let indent = line.len() - line.trim_start().len();
         let line = without_comment(line.trim());
-        if let Some((title, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
-            let title = title.trim();
-            let title = title.strip_prefix("profile ").unwrap_or(title);
-            (is_chosen, parent) = (title.trim().trim_matches('"') == name, None);
+        if let Some((text, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
+            (is_chosen, parent) = (title(text) == name, None);
             if is_chosen {
                 found.get_or_insert_default();
             }
         } else if is_chosen
-            && let Some((keys, (key, value))) = found.as_mut().zip(line.split_once('='))
+            && let Some((keys, (key, value))) = found.as_mut().zip(line.split_once(['=', ':']))
         {
             let (key, value) = (key.trim().to_lowercase(), value.trim().trim_matches('"'));
             parent = parent.filter(|(_, outer)| indent > *outer);

@@ -57,8 +57,17 @@ pub struct S3Settings {
     pub bucket: String,
     /// The name of the bucket stands in the path, and not in the name of the host.
     pub path_style: bool,
-    /// The id and the secret of an access key. `None`: the environment knows them.
-    pub keys: Option<(String, String)>,
+    /// The id and the secret of an access key. Without both, the environment knows them.
+    pub keys: (Option<String>, Option<String>),
+}
+
+impl S3Settings {
+    pub fn unused_credentials(&self) -> Vec<String> {
+        match self.keys {
+            (None, None) => Environment::of_process().unused_credentials(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 impl fmt::Debug for S3Settings {
@@ -186,10 +195,9 @@ impl S3 {
         let endpoint = endpoint.unwrap_or_else(|| amazon("s3", region));
         let (scheme, host, base) = split_url(&endpoint);
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-        // An address cannot have a name before it, and no certificate is valid for a bucket with a
-        // dot before the host.
+        // An address cannot have a name before it.
         let is_address = name.parse::<IpAddr>().is_ok() || name.starts_with('[');
-        match *path_style || bucket.contains('.') || is_address {
+        match *path_style || !is_label(bucket) || is_address {
             true => BucketUrl {
                 scheme_and_host: format!("{scheme}://{host}"),
                 path: format!("{base}/{}", encode(bucket)),
@@ -592,6 +600,12 @@ impl Storage for S3 {
         let _ = self.abort(&key, &id);
         Ok(())
     }
+}
+
+/// Whether a bucket can be a part of a host name. With a dot, no certificate would be valid for it.
+fn is_label(bucket: &str) -> bool {
+    let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+    bucket.len() <= 63 && bucket.bytes().all(is_valid) && bucket.trim_matches('-') == bucket
 }
 
 /// The value of `Content-MD5`. `None`: this machine permits no MD5.

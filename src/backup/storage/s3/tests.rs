@@ -21,7 +21,7 @@ fn open(server: &Server, variables: &[(&str, &str)]) -> S3 {
         region: None,
         bucket: "b".into(),
         path_style: false,
-        keys: None,
+        keys: (None, None),
     };
     let environment = environment(&[&endpoints, variables].concat());
     S3::within(environment, settings, "", &Cancel::default()).expect("valid settings")
@@ -183,11 +183,19 @@ fn the_identity_is_the_configured_one_or_none() {
          [profile ec2]\nrole_arn = ec2\ncredential_source = Ec2InstanceMetadata
          [profile pod]\nrole_arn = pod\nweb_identity_token_file = {}
          [profile cycle]\nrole_arn = a\nsource_profile = cycle
+         [profile colon]\naws_access_key_id: colon\naws_secret_access_key: s=
+         [profile region]\nregion = us-east-1\naws_access_key_id =
+         [profile typo]\naws_access_key = a\naws_secret_key = s
+         [profile blank]\naws_access_key_id a
+         [profile Case]\n{keys}\n[profile case]
+         [profile rolearn]\nrolearn = a
+         [profile source]\nrole_arn = a\nsource-profile = keys
          [profile sso]\nsso_session = x",
         token.path()
     ));
     let server = Server::start(aws);
     let web = [("AWS_WEB_IDENTITY_TOKEN_FILE", token.path()), ("AWS_ROLE_ARN", "k8s")];
+    let headless = SharedFile::new(keys);
     let gone = server.url("/gone");
     for (profile, variables, expected) in [
         ("keys", &[][..], Ok("file")),
@@ -203,6 +211,18 @@ fn the_identity_is_the_configured_one_or_none() {
         ("", &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*gone)], Err("404")),
         ("cycle", &[], Err("cycle of source_profile")),
         ("sso", &[], Err("uses sso_session")),
+        ("colon", &[], Ok("colon")),
+        ("region", &[], Ok("machine")),
+        ("typo", &[], Err("is meant as credentials")),
+        ("blank", &[], Err("is meant as credentials")),
+        ("case", &[], Err("is meant as credentials")),
+        ("rolearn", &[], Err("is meant as credentials")),
+        ("source", &[], Err("is meant as credentials")),
+        ("", &[("AWS_SHARED_CREDENTIALS_FILE", headless.path())], Err("line 1 of")),
+        ("", &[("AWS_SHARED_CREDENTIALS_FILE", "/")], Err("directory")),
+        ("keys", &KEYS[..1], Err("AWS_SECRET_ACCESS_KEY is missing")),
+        ("", &KEYS[1..], Err("AWS_ACCESS_KEY_ID is missing")),
+        ("", &web[1..], Err("needs AWS_WEB_IDENTITY_TOKEN_FILE")),
         ("misspelt", &[], Err("is in no shared file")),
     ] {
         let chosen = [("AWS_CONFIG_FILE", config.path()), ("AWS_PROFILE", profile)];
@@ -212,6 +232,48 @@ fn the_identity_is_the_configured_one_or_none() {
                 assert!(expected.is_err_and(|why| error.to_string().contains(why)), "{error}")
             }
         }
+    }
+}
+
+#[test]
+fn half_a_key_in_the_configuration_signs_nothing() {
+    let server = Server::start(aws);
+    let mut storage = open(&server, &KEYS);
+    for given in [(Some("id".to_owned()), None), (None, Some("secret".to_owned()))] {
+        storage.credentials = Arc::new(Source::new(given, environment(&KEYS)));
+        assert!(storage.head("a", LIMIT).expect_err("half a key").is_incomplete());
+    }
+    assert_eq!(server.seen().len(), 0);
+}
+
+#[test]
+fn keys_that_vanish_are_not_replaced_by_those_of_the_machine() {
+    let file = SharedFile::new("[default]\naws_access_key_id = a\naws_secret_access_key = s");
+    let server = Server::start(aws);
+    let storage = open(&server, &[("AWS_SHARED_CREDENTIALS_FILE", file.path())]);
+    storage.head("a", LIMIT).expect("an answer");
+    std::fs::write(file.path(), "").expect("a file");
+    storage.credentials.forget();
+    let error = storage.head("a", LIMIT).expect_err("they are gone");
+    assert!(error.to_string().contains("has lost its credentials"), "{error}");
+}
+
+#[test]
+fn a_shared_file_that_is_named_but_missing_gets_a_warning() {
+    let unused = environment(&[("AWS_SHARED_CREDENTIALS_FILE", "/none")]).unused_credentials();
+    assert!(matches!(&unused[..], [only] if only.contains("/none")), "{unused:?}");
+    assert_eq!(environment(&KEYS).unused_credentials(), [""; 0]);
+}
+
+#[test]
+fn a_bucket_that_is_no_host_name_goes_in_the_path() {
+    let mut storage = open(&Server::start(aws), &KEYS);
+    storage.settings.endpoint = Some("https://s3.invalid".to_owned());
+    storage.settings.path_style = false;
+    for bucket in ["my_bucket", "MyBucket", "a.b", "-a", "a-", &"a".repeat(64), "my-bucket"] {
+        storage.settings.bucket = bucket.to_owned();
+        let is_in_path = storage.bucket("x").path == format!("/{bucket}");
+        assert_eq!(is_in_path, bucket != "my-bucket", "{bucket}");
     }
 }
 
