@@ -3,6 +3,7 @@
 //! - [`periodic`]: a whole SQLite file at intervals
 //! - [`continuous`]: base backups and the log, for point-in-time recovery
 //! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
+//! - `history`: tells the backups of a clone from those of its original
 //! - `schedule`: which node makes the next backup of either kind, and when
 //! - `age`, `access`: retention, and the check that a destination takes writes
 //! - `check`, `slips`: find mistakes in the configuration before a start
@@ -13,6 +14,7 @@ pub(crate) mod access;
 pub(crate) mod age;
 pub(crate) mod check;
 pub mod continuous;
+pub(crate) mod history;
 pub(crate) mod lineage;
 pub mod periodic;
 pub mod rqlite;

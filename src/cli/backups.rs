@@ -1,19 +1,28 @@
-//! `ferrolite backups`: its help and its argument.
+//! `ferrolite backups`: its help and its flag.
 
 use super::restore::parse;
-use crate::backup::continuous::list;
+use crate::backup::continuous::{list, set_aside};
 use crate::config::command_line;
 
 const USAGE: &str = "\
 Lists what can be restored.
 
-Usage: ferrolite backups <source>
+Usage: ferrolite backups [-set-aside ID] <source>
+
+  -set-aside ID   If a clone of the cluster has made backups too: moves the
+                  history with this id to set-aside-ID/ in the same destination.
 
 The source is a path, an address such as s3://bucket/path, or the configuration
-file of -auto-backup. Only names and sizes are read: see ferrolite verify.
+file of -auto-backup. The backups are not tested: see ferrolite verify.
 ";
 
 pub fn run(arguments: &[String]) -> i32 {
-    let wish = parse(arguments, &[], "backups needs a source");
-    command_line::run("backups", USAGE, wish, |(wish, [])| list(&wish.source).map(|()| 0))
+    let wish = parse(arguments, &["set-aside"], "backups needs a source");
+    command_line::run("backups", USAGE, wish, |(wish, [])| {
+        match &wish.wanted.history {
+            Some(id) => set_aside(&wish.source, id),
+            None => list(&wish.source),
+        }
+        .map(|()| 0)
+    })
 }

@@ -20,6 +20,7 @@ Usage: ferrolite restore [flags] <source> <new directory>
   -to-index N     The state at log index N.
   -cluster ID     Which cluster, if the source has backups of several.
   -backup NAME    Which of the periodic backups.
+  -history ID     Which history, if a clone of the cluster has made backups too.
   -extensions-path FILES
                   The extensions of SQLite that the cluster has used, separated
                   by commas. Only needed if it has used some. If one was
@@ -37,7 +38,7 @@ first node of a new cluster. Other nodes join it with -join.
 ";
 
 const FLAGS: &[&str] =
-    &["to-time", "to-index", "cluster", "backup", "extensions-path", "extensions-trust"];
+    &["to-time", "to-index", "cluster", "backup", "history", "extensions-path", "extensions-trust"];
 
 pub fn run(arguments: &[String]) -> i32 {
     let wish = parse(arguments, FLAGS, "restore needs a source and a new directory");
@@ -76,6 +77,7 @@ pub(super) fn parse<const N: usize>(
             _ if !known.contains(&name) => return Err(flag.not_defined()),
             _ if extensions.take_flag(name, value) => {}
             "backup" => wanted.backup = Some(value.to_owned()),
+            "history" | "set-aside" => wanted.history = Some(value.to_owned()),
             "cluster" => {
                 wanted.cluster = Some(parse_cluster(value).ok_or_else(|| wrong("a cluster's id"))?);
             }
@@ -92,6 +94,9 @@ pub(super) fn parse<const N: usize>(
                 wanted.moment = Moment::Index(Index(index));
             }
         }
+    }
+    if wanted.history.is_some() && wanted.backup.is_some() {
+        return Err("name one of -history and -backup".to_owned());
     }
     let (source, more) = arguments.positionals.split_first().ok_or(needs)?;
     let more = more.to_vec().try_into().map_err(|_| needs)?;

@@ -12,7 +12,7 @@ restored as by ferrolite restore. The exit status is 1 if something is wrong.
 
 Usage: ferrolite verify [flags] <source>
 
-  -cluster ID, -backup NAME
+  -cluster ID, -backup NAME, -history ID
                   As for ferrolite restore.
   -extensions-path FILES
                   The extensions of SQLite that the cluster has used, separated
@@ -24,7 +24,7 @@ The temporary file needs room for the database. The variable TMPDIR names the
 directory for it, instead of /tmp.
 ";
 
-const FLAGS: &[&str] = &["cluster", "backup", "extensions-path", "extensions-trust"];
+const FLAGS: &[&str] = &["cluster", "backup", "history", "extensions-path", "extensions-trust"];
 
 pub fn run(arguments: &[String]) -> i32 {
     let wish = parse(arguments, FLAGS, "verify needs a source");

@@ -3,12 +3,14 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
 use super::calls::Calls;
+use super::dispute::Watch;
 use super::name::{BaseName, SegmentName};
 use super::place::{Place, Trouble};
 use super::segment::Segment;
 use super::timeline;
 use crate::backup::lineage;
 use crate::backup::storage::{Entry, Error};
+use crate::node::NodeHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
@@ -33,6 +35,13 @@ pub struct Audit {
     /// The objects that were good, and when they had been stored.
     good: BTreeMap<String, SystemTime>,
     pub rivalry: Option<String>,
+    pub watch: Watch,
+}
+
+/// The prefixes of the chapters that hold these segments.
+pub fn chapters<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
+    let segments = names.into_iter().filter_map(|name| SegmentName::parse(name));
+    segments.map(|it| SegmentName::chapter(it.cluster, it.chapter)).collect()
 }
 
 fn failed(error: Error) -> Trouble {
@@ -50,16 +59,26 @@ impl Audit {
         &mut self,
         calls: &Calls,
         place: &Place,
+        node: &NodeHandle,
         expected: &Expected,
     ) -> Result<(), Trouble> {
         let base = expected.base.text();
+        let BaseName { cluster, applied, .. } = expected.base;
+        let chapter = SegmentName::chapter(cluster, applied.index);
+        // Here a clone goes on if this cluster is idle.
+        let sent = expected.segments.keys().filter_map(|name| SegmentName::parse(name));
+        let next = sent.map(|it| it.last.index).max().unwrap_or(applied.index).next();
+        let mut watched = BTreeSet::from([format!("{chapter}{:016}", next.0)]);
         let mut ends = expected.segments.keys().next_back().into_iter().chain([&base]);
         if self.rounds.is_multiple_of(1 + self.good.len() / OBJECTS_PER_ROUND)
             || !self.good.contains_key(&base)
             || !ends.all(|name| calls.has(name).unwrap_or(false))
         {
             self.check_all(calls, place, expected)?;
+            watched = chapters(expected.segments.keys());
+            watched.extend([chapter, BaseName::prefix(cluster)]);
         }
+        self.watch.round(calls, place, node, &watched).map_err(failed)?;
         if self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
             let timelines = timeline::read(place, &[]).map_err(failed)?;
             self.rivalry = lineage::rivalry(&timelines, &expected.base.cluster.to_string());
@@ -75,9 +94,8 @@ impl Audit {
         expected: &Expected,
     ) -> Result<(), Trouble> {
         let Expected { base, segments, verify } = expected;
-        let chapters =
-            segments.keys().filter_map(|name| Some(name[..=name.rfind('/')?].to_owned()));
-        let prefixes: BTreeSet<_> = chapters.chain([base.text(), base.pages()]).collect();
+        let mut prefixes = chapters(segments.keys());
+        prefixes.extend([base.text(), base.pages()]);
         let mut listed = BTreeMap::new();
         for prefix in prefixes {
             listed.extend(

@@ -42,7 +42,7 @@ fn fetch(location: &Location, dir: &Path, cancel: &Cancel) -> Result<(Fetched, O
         log::warn!(target: "downloader", "{warning}");
     }
     let fetched = match source.choose(&Wanted::NEWEST)? {
-        Choice::Continuous(cluster) => replayed(&source, cluster, dir)?,
+        Choice::Continuous(cluster, _) => replayed(&source, cluster, dir)?,
         Choice::Single(storage, single) => {
             log::info!(target: "downloader", "restoring the backup {}", single.entry.name);
             fetch_single(storage, &single.entry.name, dir)?
@@ -56,7 +56,7 @@ fn replayed(source: &Source, cluster: ClusterId, dir: &Path) -> Result<Fetched, 
     let on_disk = |error: io::Error| format!("{}: {error}", dir.display());
     let work = trial::clear(dir).and_then(|()| WorkDir::create(dir)).map_err(on_disk)?;
     let tell = |line: &str| log::info!(target: "downloader", "{line}");
-    let replay = recover(source, cluster, Moment::Newest, &work.path, &tell)?;
+    let replay = recover(source, cluster, None, Moment::Newest, &work.path, &tell)?;
     if let Some(difference) = replay.checks.difference() {
         return Err(difference);
     }

@@ -6,7 +6,7 @@
 //!
 //! Everything is done in small steps, so that the log goes on in between.
 
-use super::name::BaseName;
+use super::name::{BaseName, EntryHash};
 use super::place::{Place, Trouble};
 use super::rules::Rules;
 use crate::db::{CopyMeta, LogicalHash, hash};
@@ -45,6 +45,9 @@ pub struct Description {
     pub content: LogicalHash,
     /// Size and hash (BLAKE3) of each part.
     pub parts: Vec<(u64, [u8; 32])>,
+    /// Of its last entry, and see `history::writer`. Releases before 0.3 record neither.
+    pub entry: Option<EntryHash>,
+    pub writer: Option<String>,
 }
 
 impl Description {
@@ -60,6 +63,8 @@ impl Description {
             "content": hex::encode(self.content),
             "content_format": hash::FORMAT,
             "parts": self.parts.iter().map(part).collect::<Vec<_>>(),
+            "entry": self.entry.map(EntryHash::text),
+            "writer": self.writer,
         });
         let check = blake3::hash(content.to_string().as_bytes()).to_hex();
         (json!({ "base": content, "hash": check.as_str() }).to_string() + "\n").into_bytes()
@@ -105,6 +110,8 @@ fn parse(content: &Value) -> Option<Description> {
         checksum: bytes_of("checksum")?.try_into().ok()?,
         content: bytes_of("content")?.try_into().ok()?,
         parts: content.get("parts")?.as_array()?.iter().map(part).collect::<Option<_>>()?,
+        entry: content["entry"].as_str().and_then(EntryHash::parse),
+        writer: content["writer"].as_str().map(str::to_owned),
     })
 }
 
@@ -122,6 +129,9 @@ pub struct Copying {
     copy: OwnCopy,
     pub name: BaseName,
     rules: Rules,
+    /// For the description.
+    pub entry: Option<EntryHash>,
+    pub writer: Option<String>,
 }
 
 impl Copying {
@@ -141,7 +151,7 @@ impl Copying {
             rules: rules.digest(),
             id: random::u64()?,
         };
-        Ok(Some(Copying { copy, name, rules: rules.clone() }))
+        Ok(Some(Copying { copy, name, rules: rules.clone(), entry: None, writer: None }))
     }
 
     /// Copies all pages into a file in `dir`.
@@ -149,7 +159,7 @@ impl Copying {
     /// # Errors
     /// The snapshot must end, or the disk has no room.
     pub fn run(self, dir: &Path) -> Result<Sending, String> {
-        let Copying { mut copy, name, rules } = self;
+        let Copying { mut copy, name, rules, entry, writer } = self;
         let text = |error: io::Error| error.to_string();
         let file = UnnamedFile::new(dir).map_err(text)?;
         let mut encoder = zstd::Encoder::new(file, LEVEL).map_err(text)?;
@@ -176,7 +186,8 @@ impl Copying {
         };
         let meta = copy.source.meta().clone();
         let checksum = copy.source.checksum().expect("all pages were read");
-        let description = Description { rules, meta, checksum, content, parts: Vec::new() };
+        let description =
+            Description { rules, meta, checksum, content, parts: Vec::new(), entry, writer };
         Ok(Sending { name, file, bytes, sent: 0, description })
     }
 }

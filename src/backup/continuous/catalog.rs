@@ -6,6 +6,7 @@
 
 use super::name::{self, BASES, BaseName, LOG, PAGES, SegmentName};
 use super::rules::RulesDigest;
+use crate::backup::history::Mark;
 use crate::backup::storage::{self, Entry, Storage};
 use raft::{ClusterId, Index, LogId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,15 +158,39 @@ fn segments(found: Vec<Entry>) -> impl Iterator<Item = Segment> {
 /// The objects of the log that lead on from a base without a gap, by whatever rules. Behind
 /// a gap there may be more of them in `found`.
 pub fn log_after(base: &BaseName, found: Vec<Entry>) -> Vec<Segment> {
-    let is_later = |segment: &Segment| segment.name.last > base.applied;
-    let segments = segments(found).filter(is_later).collect();
-    let mut backups = Backups { bases: Vec::new(), segments };
+    let mut backups = Backups { bases: Vec::new(), segments: segments(found).collect() };
     backups.sort();
-    let base = Base { name: base.clone(), bytes: 0 };
-    backups.follow(&base, Moment::Newest, &backups.rules(), &BadObjects::new()).0
+    backups.log_after(base)
 }
 
 impl Backups {
+    /// Without the sizes of the bases.
+    pub(super) fn read(
+        storage: &dyn Storage,
+        cluster: ClusterId,
+    ) -> Result<Backups, storage::Error> {
+        let names = storage.list(&BaseName::prefix(cluster), LIST_TIME_MAX)?.into_iter();
+        let bases =
+            names.filter_map(|it| Some(Base { name: BaseName::parse(&it.name)?, bytes: 0 }));
+        let log = storage.list(&SegmentName::prefix(cluster), LIST_TIME_MAX)?;
+        let mut backups = Backups { bases: bases.collect(), segments: segments(log).collect() };
+        backups.sort();
+        Ok(backups)
+    }
+
+    /// See [`log_after`].
+    pub(super) fn log_after(&self, base: &BaseName) -> Vec<Segment> {
+        let later = self.segments.iter().filter(|it| it.name.last > base.applied);
+        let later = Backups { bases: Vec::new(), segments: later.cloned().collect() };
+        let base = Base { name: base.clone(), bytes: 0 };
+        later.follow(&base, Moment::Newest, &later.rules(), &BadObjects::new()).0
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        let bases = self.bases.iter().map(|base| base.bytes);
+        bases.chain(self.segments.iter().map(|segment| segment.bytes)).sum()
+    }
+
     pub fn sort(&mut self) {
         // The term comes first: after a recovery by hand, the log goes on from an earlier entry
         // with a higher term, and what the old log has after that entry is given up.
@@ -174,9 +199,9 @@ impl Backups {
     }
 
     /// The last entry that any object holds.
-    pub(super) fn end(&self) -> Option<LogId> {
-        let bases = self.bases.iter().map(|base| base.name.applied);
-        bases.chain(self.segments.iter().map(|segment| segment.name.last)).max()
+    pub(super) fn tip(&self) -> Option<Mark> {
+        let bases = self.bases.iter().map(|base| Mark::unhashed(base.name.applied));
+        bases.chain(self.segments.iter().map(|it| it.name.mark())).max_by_key(|mark| mark.id)
     }
 
     /// The rules of all segments, for a plan that replays the entries of any build.

@@ -9,15 +9,19 @@
 //! Reading order: `name` (what lies at the place), `segment` and `base` (the objects), `archivist`
 //! (how they get there), `audit` (whether they stay), `source` and `timeline` (which backup a
 //! restore takes), `catalog` (which objects a moment needs), `recovery`, `replay` and `restored`
-//! (the way back). `rules` says which build has applied an entry.
+//! (the way back). `rules` says which build has applied an entry. `forks`, `dispute` and `aside`
+//! find a second history of a cluster, raise the alarm, and move it away.
 
 mod archivist;
+mod aside;
 mod audit;
 mod auto_restore;
 mod base;
 mod calls;
 pub mod catalog;
 mod checks;
+mod dispute;
+mod forks;
 mod list;
 mod name;
 mod old;
@@ -47,6 +51,7 @@ mod verify;
 use crate::node::applier_thread::now_us;
 
 pub use archivist::{Archive, Archiving};
+pub(crate) use aside::set_aside;
 pub(crate) use auto_restore::{auto_restore, last_index, restorable};
 pub(crate) use list::list;
 pub(crate) use name::parse_cluster;

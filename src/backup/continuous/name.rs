@@ -4,6 +4,7 @@
 //! ```text
 //! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.json                       a copy of the database, ready
 //! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.passed                     empty: it has passed its trial
+//! bases/CLUSTER/INDEX.rival-ID                                      empty: see `BaseName::rival`
 //! pages/CLUSTER/INDEX-ID/NUMBER                                     its parts
 //! log/CLUSTER/CHAPTER/FIRST-LAST-BEFORE-TERM-FROM-TO-RULES-HASH     entries of the log
 //! ```
@@ -13,37 +14,13 @@
 //! entries.
 
 use super::rules::RulesDigest;
-use raft::{ClusterId, Entry, EntryKind, Index, LogId, Term};
+use crate::backup::history::Mark;
+pub use crate::backup::history::{EntryHash, kind_byte};
+use raft::{ClusterId, Index, LogId, Term};
 
 pub const BASES: &str = "bases/";
 pub const PAGES: &str = "pages/";
 pub const LOG: &str = "log/";
-
-/// Tells the content of an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EntryHash(pub u64);
-
-impl EntryHash {
-    pub fn of(entry: &Entry) -> EntryHash {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&entry.id.index.0.to_le_bytes());
-        hasher.update(&entry.id.term.0.to_le_bytes());
-        hasher.update(&[kind_byte(entry.kind)]);
-        hasher.update(&entry.payload);
-        let bytes = hasher.finalize();
-        let (first, _) = bytes.as_bytes().split_first_chunk().expect("a hash is longer");
-        EntryHash(u64::from_le_bytes(*first))
-    }
-}
-
-/// How the kind of an entry is written. Also in the objects.
-pub fn kind_byte(kind: EntryKind) -> u8 {
-    match kind {
-        EntryKind::Noop => 0,
-        EntryKind::Command => 1,
-        EntryKind::Membership => 2,
-    }
-}
 
 /// A copy of the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +53,13 @@ impl BaseName {
         self.text().replace(".json", ".passed")
     }
 
+    /// The name of the object that says that this base and its chapter do not lead to `other`.
+    /// Without the log between the two, nothing else would show it.
+    pub(super) fn rival(&self, other: &BaseName) -> String {
+        let prefix = BaseName::prefix(self.cluster);
+        format!("{prefix}{:016}.rival-{:016x}", self.applied.index.0, other.id)
+    }
+
     pub fn parse(name: &str) -> Option<BaseName> {
         let (cluster, rest) = name.strip_prefix(BASES)?.split_once('/')?;
         let fields = fields::<5>(rest.strip_suffix(".json")?)?;
@@ -97,6 +81,12 @@ impl BaseName {
     pub fn page(&self, number: usize) -> String {
         format!("{}{number:06}", self.pages())
     }
+}
+
+/// The chapter, and the id of the other base. See [`BaseName::rival`].
+pub(super) fn parse_rival(name: &str) -> Option<(Index, u64)> {
+    let (index, id) = name.rsplit_once('/')?.1.split_once(".rival-")?;
+    Some((Index(number(index)?), u64::from_str_radix(id, 16).ok()?))
 }
 
 /// Index and id of the base to which a part belongs.
@@ -135,6 +125,10 @@ impl SegmentName {
     /// The prefix of a chapter.
     pub fn chapter(cluster: ClusterId, chapter: Index) -> String {
         format!("{}{:016}/", SegmentName::prefix(cluster), chapter.0)
+    }
+
+    pub(super) fn mark(&self) -> Mark {
+        Mark { id: self.last, hash: Some(self.hash) }
     }
 
     pub fn first(&self) -> Index {

@@ -50,8 +50,8 @@ pub fn of_choice(
             let database = of_file(file, dir).map_err(|trouble| trouble.to_string())?;
             Ok(Recovered { database, what: name.clone(), difference: None })
         }
-        Choice::Continuous(cluster) => {
-            let replay = recover(source, cluster, moment, dir, tell)?;
+        Choice::Continuous(cluster, history) => {
+            let replay = recover(source, cluster, history, moment, dir, tell)?;
             let written = match replay.time_us {
                 0 => "before the first write".to_owned(),
                 time_us => format!("last write at {}", time::utc_us(time_us)),
@@ -73,16 +73,18 @@ fn unpack(storage: &dyn Storage, name: &str, dir: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Replays the continuous backups of a cluster into `dir`.
+/// Replays the continuous backups of a cluster, or of one `history` of it, into `dir`.
 pub fn recover(
     source: &Source,
     cluster: ClusterId,
+    history: Option<&Backups>,
     moment: Moment,
     dir: &Path,
     tell: Tell<'_>,
 ) -> Result<Replay, String> {
     let (place, gone) = (&source.place, "there are no backups of this cluster");
-    let (mut backups, mut renewed) = (source.catalog.clusters.get(&cluster).ok_or(gone)?, None);
+    let mut backups = history.or(source.catalog.clusters.get(&cluster)).ok_or(gone)?;
+    let mut renewed = None;
     let moment = past_clock_steps(place, backups, moment, tell)?;
     let mut bad = BadObjects::new();
     loop {
@@ -113,9 +115,11 @@ pub fn recover(
                 tell(&format!("{name}: {text}"));
                 bad.insert(if name.starts_with(PAGES) { plan.base.name.text() } else { name });
                 // A node that runs may just have replaced it by another one.
-                let mut catalog =
-                    Catalog::read(&*place.storage).map_err(|error| error.to_string())?;
-                backups = renewed.insert(catalog.clusters.remove(&cluster).ok_or(gone)?);
+                if history.is_none() {
+                    let mut catalog =
+                        Catalog::read(&*place.storage).map_err(|error| error.to_string())?;
+                    backups = renewed.insert(catalog.clusters.remove(&cluster).ok_or(gone)?);
+                }
                 remove_files(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
             }
             Err(Trouble::Failed(text)) => return Err(text),

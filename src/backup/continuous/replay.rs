@@ -30,7 +30,7 @@ pub type Progress<'a> = &'a mut dyn FnMut(u64);
 pub struct Replay {
     pub database: Database,
     pub(crate) checks: Checks,
-    /// The last entry in it, and its hash if it was in an object of the log.
+    /// The last entry in it, and its hash if that is known.
     at: LogId,
     hash: Option<EntryHash>,
     /// The highest entry time so far.
@@ -145,7 +145,7 @@ impl Replay {
             at: writer.applied().id,
             time_us: writer.applied().time_us,
             database: Database::new(writer, options),
-            hash: None,
+            hash: description.entry,
             batch: Vec::new(),
             batch_bytes: 0,
         })

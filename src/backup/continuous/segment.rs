@@ -35,6 +35,8 @@ pub struct Head {
     pub rules: Rules,
     /// Entries that were not applied but failed, as the cluster or its operator has decided.
     pub skipped: Vec<LogId>,
+    /// See `history::writer`.
+    pub writer: Option<String>,
 }
 
 /// Collects entries.
@@ -84,9 +86,10 @@ impl Builder {
         let line = json!({
             "format": FORMAT,
             "name": head.name.text(),
-            "before_hash": head.before_hash.map(|hash| format!("{:016x}", hash.0)),
+            "before_hash": head.before_hash.map(EntryHash::text),
             "rules": head.rules.to_json(),
             "skipped": Value::Array(ids(&head.skipped)),
+            "writer": head.writer,
         });
         let mut object = (line.to_string() + "\n").into_bytes();
         object.append(&mut self.encoder.finish()?);
@@ -160,13 +163,14 @@ fn parse_head(head: &Value) -> Option<Head> {
     };
     let before_hash = match head.get("before_hash")? {
         Value::Null => None,
-        hash => Some(EntryHash(u64::from_str_radix(hash.as_str()?, 16).ok()?)),
+        hash => Some(EntryHash::parse(hash.as_str()?)?),
     };
     Some(Head {
         name: SegmentName::parse(head.get("name")?.as_str()?)?,
         before_hash,
         rules: Rules::from_json(head.get("rules")?)?,
         skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
+        writer: head["writer"].as_str().map(str::to_owned),
     })
 }
 
@@ -252,7 +256,13 @@ mod tests {
             hash,
         };
         let skipped = vec![id(9, 3)];
-        let head = Head { name: name.clone(), before_hash: Some(EntryHash(5)), rules, skipped };
+        let head = Head {
+            name: name.clone(),
+            before_hash: Some(EntryHash(5)),
+            rules,
+            skipped,
+            writer: None,
+        };
         (name, builder.finish(&head).expect("memory"))
     }
 

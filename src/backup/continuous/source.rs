@@ -1,16 +1,20 @@
 //! All backups at a location, of both kinds, and which of them a restore takes.
 
-use super::catalog::{Catalog, Moment};
+use super::catalog::{Backups, Catalog, Moment};
+use super::forks::{self, Fork};
 use super::name::{BASES, LOG, PAGES, parse_cluster};
 use super::place::Place;
 use super::single::{self, Singles};
-use super::table;
+use super::table::{self, Part};
 use super::timeline;
+use crate::backup::history::{self, Summary};
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
+use crate::backup::periodic::forks::Branch;
 use crate::backup::periodic::survey::Single;
 use crate::backup::storage::{Error, Location, Storage};
 use crate::sys::cancel::Cancel;
 use raft::ClusterId;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const LIST_TIME_MAX: Duration = Duration::from_secs(600);
@@ -22,23 +26,36 @@ pub struct Wanted {
     pub cluster: Option<ClusterId>,
     /// The name of a periodic backup.
     pub backup: Option<String>,
+    /// The id of one of the histories of a cluster.
+    pub history: Option<String>,
 }
 
 impl Wanted {
-    pub const NEWEST: Wanted = Wanted { moment: Moment::Newest, cluster: None, backup: None };
+    pub const NEWEST: Wanted =
+        Wanted { moment: Moment::Newest, cluster: None, backup: None, history: None };
 }
 
 pub enum Choice<'a> {
-    Continuous(ClusterId),
+    /// With the objects of the chosen history, if the cluster has several.
+    Continuous(ClusterId, Option<&'a Backups>),
     Single(&'a dyn Storage, &'a Single),
 }
 
+/// The history that the operator names.
+pub enum Picked<'a> {
+    Continuous(ClusterId, &'a Fork),
+    Periodic(&'a Singles, &'a Branch),
+}
+
 pub struct Source {
+    pub location: Location,
     pub place: Place,
     pub catalog: Catalog,
     /// `None`: there are none.
     pub singles: Option<Singles>,
     timelines: Vec<Timeline>,
+    /// Of each cluster in the catalog. Empty: it has one history.
+    forks: BTreeMap<ClusterId, Vec<Fork>>,
 }
 
 impl Source {
@@ -79,7 +96,54 @@ impl Source {
                 return Err(nothing + &unasked.unwrap_or_default());
             }
         };
-        Ok(Source { place, catalog, singles, timelines })
+        let mut forks = BTreeMap::new();
+        for (cluster, backups) in &catalog.clusters {
+            forks.insert(*cluster, forks::find(&place, *cluster, backups).map_err(text)?);
+        }
+        Ok(Source { location: location.clone(), place, catalog, singles, timelines, forks })
+    }
+
+    /// # Errors
+    /// There is none with this id.
+    pub fn history(&self, id: &str) -> Result<Picked<'_>, String> {
+        let continuous = self.forks.iter().find_map(|(cluster, forks)| {
+            Some(Picked::Continuous(*cluster, forks.iter().find(|it| it.summary.id == id)?))
+        });
+        let periodic = self.singles.as_ref().and_then(|singles| {
+            let branch = singles.survey.branches.iter().find(|it| it.summary.id == id)?;
+            Some(Picked::Periodic(singles, branch))
+        });
+        continuous.or(periodic).ok_or_else(|| {
+            let known: String = self.fork_lists().map(|list| format!("\n{list}")).collect();
+            format!("there is no history {id:?} at {}{known}", self.location)
+        })
+    }
+
+    /// The histories of a cluster, if it has several.
+    fn fork_list(&self, cluster: &str) -> Option<String> {
+        let forks = parse_cluster(cluster).and_then(|cluster| self.forks.get(&cluster));
+        let branches = self.singles.iter().flat_map(|it| it.survey.branches_of(cluster));
+        let summaries = forks.into_iter().flatten().map(|it| it.summary.clone());
+        let all: Vec<Summary> = summaries.chain(branches.map(|it| it.summary.clone())).collect();
+        (!all.is_empty()).then(|| history::choices(cluster, &all))
+    }
+
+    /// One for each cluster that has several histories.
+    pub fn fork_lists(&self) -> impl Iterator<Item = String> {
+        self.timelines.iter().filter_map(|it| self.fork_list(&it.cluster))
+    }
+
+    /// The continuous backups, each history by itself.
+    pub fn parts(&self) -> Vec<Part<'_>> {
+        let mut parts = Vec::new();
+        for (&cluster, backups) in &self.catalog.clusters {
+            let forks = &self.forks[&cluster];
+            parts.extend(forks.is_empty().then_some(Part { cluster, history: None, backups }));
+            for Fork { summary, backups, .. } in forks {
+                parts.push(Part { cluster, history: Some(&summary.id), backups });
+            }
+        }
+        parts
     }
 
     /// What a cluster that is restored from here replaces.
@@ -91,6 +155,19 @@ impl Source {
     /// # Errors
     /// There is no such backup, or the operator must choose among those that the text lists.
     pub fn choose(&self, wanted: &Wanted) -> Result<Choice<'_>, String> {
+        let Some(id) = &wanted.history else { return self.choose_cluster(wanted) };
+        match self.history(id)? {
+            Picked::Continuous(cluster, fork) => {
+                Ok(Choice::Continuous(cluster, Some(&fork.backups)))
+            }
+            Picked::Periodic(_, branch) => self.choose_cluster(&Wanted {
+                backup: Some(branch.tip().to_owned()),
+                ..wanted.clone()
+            }),
+        }
+    }
+
+    fn choose_cluster(&self, wanted: &Wanted) -> Result<Choice<'_>, String> {
         let survey = self.singles.as_ref().map(|singles| &singles.survey);
         let (continuous, single) = match (&wanted.backup, wanted.cluster, survey) {
             (Some(name), ..) => (None, survey.and_then(|survey| survey.named(name))),
@@ -99,6 +176,7 @@ impl Source {
             }
             (None, named, _) => {
                 let cluster = named.map_or_else(|| self.cluster_at(wanted.moment), Ok)?;
+                self.fork_list(&cluster.to_string()).map_or(Ok(()), Err)?;
                 if named.is_none() && wanted.moment == Moment::Newest {
                     self.refuse_unplaced(cluster)?;
                 }
@@ -107,7 +185,8 @@ impl Source {
         };
         let single = self.singles.as_ref().zip(single);
         let is_newest = wanted.moment == Moment::Newest;
-        let end = continuous.and_then(|cluster| self.catalog.clusters.get(&cluster)?.end());
+        let end =
+            continuous.and_then(|cluster| Some(self.catalog.clusters.get(&cluster)?.tip()?.id));
         // The cluster may have made one kind of backup first, and then the other.
         let is_ahead = |single: &Single| {
             end.zip(single.id.as_ref()).is_none_or(|(end, id)| {
@@ -118,7 +197,7 @@ impl Source {
         let why = match (single.filter(|(_, single)| is_ahead(single)), continuous) {
             (Some((all, single)), _) if is_newest => return Ok(Choice::Single(&*all.storage, single)),
             (Some(_), _) => "a single backup holds only one moment. Leave out -to-time and -to-index, and name one of these".to_owned(),
-            (None, Some(cluster)) if end.is_some() => return Ok(Choice::Continuous(cluster)),
+            (None, Some(cluster)) if end.is_some() => return Ok(Choice::Continuous(cluster, None)),
             (None, Some(cluster)) => format!("there is no complete backup of cluster {cluster}. Name another one with -cluster"),
             (None, None) => "there is no such backup among these".to_owned(),
         };
@@ -172,7 +251,7 @@ impl Source {
     }
 
     pub fn table(&self) -> String {
-        let continuous = Some(table::of_catalog(&self.catalog, None)).filter(|it| !it.is_empty());
+        let continuous = Some(table::of_parts(&self.parts(), None)).filter(|it| !it.is_empty());
         let singles = self.singles.as_ref().map(|singles| singles.table(None));
         continuous.into_iter().chain(singles).collect::<Vec<_>>().join("\n")
     }

@@ -1,6 +1,6 @@
 //! What a place holds, as a table for people.
 
-use super::catalog::{Catalog, Point, Range};
+use super::catalog::{Backups, Point, Range};
 use super::rules::{Rules, RulesDigest};
 use crate::text::size::friendly;
 use crate::text::time;
@@ -18,13 +18,21 @@ pub struct Damage {
     pub last: Index,
 }
 
-/// Each cluster with the ranges of its log in which every moment can be restored. `damages`: all
+/// The objects of a cluster, or of one of its histories.
+pub struct Part<'a> {
+    pub cluster: ClusterId,
+    pub history: Option<&'a str>,
+    pub backups: &'a Backups,
+}
+
+/// Each part with the ranges of its log in which every moment can be restored. `damages`: all
 /// that was found when every object was read; `None`: only names were read.
-pub fn of_catalog(catalog: &Catalog, damages: Option<&[Damage]>) -> String {
+pub fn of_parts(parts: &[Part<'_>], damages: Option<&[Damage]>) -> String {
     let own = [false, true].map(|fk| Rules::now(fk).map(|rules| rules.digest()).ok());
     let mut lines = Vec::new();
-    for (cluster, backups) in &catalog.clusters {
-        lines.push(format!("cluster {cluster}"));
+    for Part { cluster, history, backups } in parts {
+        let history = history.map(|id| format!(", history {id}")).unwrap_or_default();
+        lines.push(format!("cluster {cluster}{history}"));
         let is_in = |damage: &Damage, range: &Range| {
             damage.cluster == *cluster
                 && damage.first <= range.to.index

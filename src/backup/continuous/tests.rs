@@ -8,6 +8,7 @@ mod script;
 
 use super::base::{Copying, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
+use super::forks;
 use super::name::{EntryHash, SegmentName};
 use super::place::{Place, Trouble};
 use super::replay::{self, Replay};
@@ -180,6 +181,7 @@ fn send(place: &Place, replica: &Replica, before: u64, last: u64, chapter: u64) 
         before_hash: earlier.map(EntryHash::of),
         rules: rules(),
         skipped,
+        writer: None,
     };
     put(&place.storage, &name.text(), &builder.finish(&head).expect("memory"));
     name
@@ -299,6 +301,92 @@ fn after_a_recovery_by_hand_the_new_history_is_restored() {
     let ranges = catalog.clusters[&CLUSTER].ranges();
     let ranges: Vec<_> = ranges.iter().map(|it| (it.from.index.0, it.to.index.0, it.gap)).collect();
     assert_eq!(ranges, [(5, 20, None), (14, 16, None)]);
+}
+
+/// Goes on from the first `shared` entries of `from` up to `last`, with the given term and times.
+fn branch(from: &Replica, shared: usize, last: u64, term: u64, start_us: i64) -> Replica {
+    let mut replica = Replica::new();
+    from.entries[..shared].iter().for_each(|entry| replica.apply(entry.clone()));
+    for index in shared as u64 + 1..=last {
+        let sql = format!("CREATE TABLE t{index}(x)");
+        replica.apply(command(index, term, START_US + start_us + index as i64, &sql));
+    }
+    replica
+}
+
+/// The entry at which each history ends. Each must give the database of one of the `replicas`.
+fn histories(place: &Place, replicas: [&Replica; 2]) -> Vec<u64> {
+    let catalog = Catalog::read(&*place.storage).expect("the disk works");
+    let forks = forks::find(place, CLUSTER, &catalog.clusters[&CLUSTER]).expect("the disk works");
+    let end = |fork: &forks::Fork| {
+        let plan = fork.backups.plan(Moment::Newest, &digests(), &BadObjects::new());
+        let dir = Scratch::new();
+        let replay =
+            replay::restore(place, &plan.expect("a plan"), Moment::Newest, dir.dir(), &mut |_| {});
+        let hash = hash::of_connection(replay.expect("a replay").database.connection()).ok();
+        let is_it = |it: &&&Replica| it.states.last().map(|state| state.0) == hash;
+        replicas.iter().find(is_it).expect("a database that existed").last().index.0
+    };
+    forks.iter().map(end).collect()
+}
+
+/// The objects are those of release 0.2: without writers, and without entry hashes in bases.
+#[test]
+fn a_clone_is_told_from_its_original() {
+    let trunk = branch(&Replica::new(), 0, 5, 1, 0);
+    // The clone's term, and whether it begins with a base of its own.
+    for (term, has_base, expected) in
+        [(2, false, [20, 14]), (3, false, [14, 20]), (2, true, [20, 14]), (3, true, [14, 20])]
+    {
+        let scratch = Scratch::new();
+        let place = place(scratch.dir());
+        let original = branch(&trunk, 5, 20, 2, 1000);
+        send_base(&place, &trunk);
+        send(&place, &original, 5, 12, 5);
+        send(&place, &original, 12, 20, 5);
+        send(&place, &original, 8, 15, 5);
+        assert_eq!(histories(&place, [&original; 2]), [0; 0], "a deposed leader has overlapped");
+        let early = branch(&trunk, 5, 9, term, 2000);
+        let clone = branch(&early, 9, 14, term, 2000);
+        if has_base {
+            send_base(&place, &early);
+            send(&place, &clone, 9, 14, 9);
+        } else {
+            send(&place, &clone, 5, 14, 5);
+        }
+        assert_eq!(histories(&place, [&original, &clone]), expected, "{term} {has_base}");
+        send_base(&place, &original);
+        assert_eq!(histories(&place, [&original, &clone]), expected, "{term} {has_base}");
+    }
+}
+
+/// Release 0.2 kept the cluster id at a recovery, and skipped a thousand terms.
+#[test]
+fn an_earlier_recovery_is_a_fork_only_if_the_old_cluster_went_on() {
+    let trunk = branch(&Replica::new(), 0, 5, 1, 0);
+    for (old_us, expected) in [(1000, &[][..]), (3000, &[12, 20])] {
+        let scratch = Scratch::new();
+        let place = place(scratch.dir());
+        let old = branch(&trunk, 5, 20, 1, old_us);
+        let early = branch(&trunk, 5, 7, 1002, 2000);
+        let recovered = branch(&early, 7, 12, 1002, 2000);
+        send_base(&place, &trunk);
+        send(&place, &old, 5, 20, 5);
+        send_base(&place, &early);
+        send(&place, &recovered, 7, 12, 7);
+        assert_eq!(histories(&place, [&old, &recovered]), expected);
+    }
+}
+
+#[test]
+fn an_old_copy_names_its_rival_if_no_log_lies_between_them() {
+    let (trunk, scratch) = (branch(&Replica::new(), 0, 5, 1, 0), Scratch::new());
+    let (original, old) = (branch(&trunk, 5, 20, 2, 1000), branch(&trunk, 5, 7, 2, 2000));
+    let place = place(scratch.dir());
+    let (rival, base) = (send_base(&place, &original), send_base(&place, &old));
+    assert_eq!(histories(&place, [&original, &old]), [0; 0], "it looks like a gap");
+    put(&place.storage, &base.rival(&rival), b"");
+    assert_eq!(histories(&place, [&original, &old]), [20, 7]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::recovery;
 use super::restore::{Wish, find, load_extensions};
 use super::segment;
 use super::single::{Singles, Verdict};
-use super::source::Source;
+use super::source::{Source, Wanted};
 use super::table::{self, Damage};
 use super::trial::{self, User, WorkDir};
 use crate::config::command_line::say;
@@ -24,8 +24,12 @@ pub fn verify(wish: &Wish) -> Result<(), String> {
     })?;
     load_extensions(wish, &work.path)?;
     let source = find(&wish.source)?;
-    let summary = verify_objects(&source)?;
-    let choice = source.choose(&wish.wanted)?;
+    let (summary, choice) = (verify_objects(&source, &wish.wanted), source.choose(&wish.wanted));
+    source
+        .fork_lists()
+        .filter(|list| summary.is_err() || choice.as_ref().err() != Some(list))
+        .for_each(say);
+    let (summary, choice) = (summary?, choice?);
     let recovered =
         recovery::of_choice(&source, &choice, Moment::Newest, &work.path, &|line| say(line))?;
     recovered.difference.map_or(Ok(()), Err)?;
@@ -34,18 +38,15 @@ pub fn verify(wish: &Wish) -> Result<(), String> {
 }
 
 /// Prints what it finds. If all is good, gives the lines that say so.
-fn verify_objects(source: &Source) -> Result<Vec<String>, String> {
-    let Source { place, catalog, singles, .. } = source;
-    let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(place, catalog));
+fn verify_objects(source: &Source, wanted: &Wanted) -> Result<Vec<String>, String> {
+    let Source { catalog, singles, .. } = source;
+    let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(source, wanted));
     continuous.into_iter().chain(singles.as_ref().map(verify_singles)).collect()
 }
 
-fn verify_continuous(place: &Place, catalog: &Catalog) -> Result<String, String> {
-    let sizes = catalog.clusters.values().map(|backups| {
-        backups.bases.iter().map(|base| base.bytes).sum::<u64>()
-            + backups.segments.iter().map(|segment| segment.bytes).sum::<u64>()
-    });
-    let mut meter = Meter::new(sizes.sum());
+fn verify_continuous(source: &Source, wanted: &Wanted) -> Result<String, String> {
+    let Source { place, catalog, .. } = source;
+    let mut meter = Meter::new(catalog.clusters.values().map(Backups::bytes).sum());
     let (mut objects, mut found) = (0, Vec::new());
     // `listed`: the object that the catalog names. What is wrong may be a part of it.
     let mut note = |checked: Result<(), Trouble>, listed: String, damage| {
@@ -74,11 +75,13 @@ fn verify_continuous(place: &Place, catalog: &Catalog) -> Result<String, String>
         found.retain(|(_, listed, _)| names.contains(listed));
     }
     let damages: Vec<Damage> = found.iter().map(|(_, _, damage)| *damage).collect();
-    say(table::of_catalog(catalog, Some(&damages)));
+    let mut parts = source.parts();
+    say(table::of_parts(&parts, Some(&damages)));
     for (trouble, ..) in &found {
         say(trouble);
     }
-    let ranges = catalog.clusters.values().flat_map(Backups::ranges);
+    parts.retain(|it| it.history.is_none() || it.history == wanted.history.as_deref());
+    let ranges = parts.iter().flat_map(|it| it.backups.ranges());
     let gaps: Vec<_> = ranges.filter_map(|range| range.gap).collect();
     for (first, last) in &gaps {
         say(format_args!(

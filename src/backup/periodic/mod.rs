@@ -5,11 +5,13 @@
 //! - `pipe`: carries a backup from the thread that makes it to the one that uploads it
 //! - `objects`: the names and metadata of backups, and which are too old
 //! - `survey`: the backups at a destination, in their order
+//! - `forks`: the histories among them, if a clone has used the destination
 //! - `trial`: fetches a backup and tries it out, because only a restored backup is one
 //! - `restore`: gives a new cluster its data, before anybody can use it
 //!
 //! Nobody waits for these threads: not Raft, not the applier, and no client.
 
+pub(crate) mod forks;
 pub mod objects;
 mod pipe;
 mod restore;

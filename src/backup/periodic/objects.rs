@@ -134,6 +134,10 @@ pub(super) fn delete_among(
     keep: Keep,
     now: SystemTime,
 ) -> Result<usize, Error> {
+    // The backups of a clone have the same cluster.
+    if survey.branches_of(cluster).next().is_some() {
+        return Ok(0);
+    }
     let mut stamped: Vec<_> = survey.backups.iter().filter(|it| it.stamp_us.is_some()).collect();
     // The backups of others must not take the places of those that stay.
     stamped.retain(|it| it.id.is_none() || it.is_of(cluster));

@@ -4,8 +4,10 @@
 //! times. Each upload notes the latest time that it has seen, so that it stays ahead of them
 //! whatever its own clock says.
 
+use super::forks::{self, Branch, EXCLUDES};
 use super::objects::{ASK_TIME_MAX, Id, split_stamp};
 use crate::backup::age::unix_us;
+use crate::backup::history;
 use crate::backup::lineage::{self, AMBIGUOUS, Replaced, Timeline};
 use crate::backup::storage::{Entry, Error, Metadata, Storage};
 use crate::text::time::utc_us;
@@ -35,7 +37,7 @@ pub struct Single {
 }
 
 impl Single {
-    fn new(entry: Entry, metadata: Metadata, name: &str) -> Single {
+    pub(super) fn new(entry: Entry, metadata: Metadata, name: &str) -> Single {
         let stamp = split_stamp(&entry.name).filter(|_| entry.name != name);
         let stamp_us = stamp.map(|(stamp_us, _)| stamp_us + 999_999);
         Single { id: Id::from_metadata(&metadata), entry, metadata, stamp_us }
@@ -56,6 +58,11 @@ impl Single {
 
     pub fn term(&self) -> Option<u64> {
         self.metadata.get(TERM)?.parse().ok()
+    }
+
+    /// The latest time that its leader had seen at the destination.
+    pub(super) fn after_us(&self) -> Option<i64> {
+        self.metadata.get(AFTER)?.parse().ok()
     }
 
     fn timeline(&self) -> Option<Timeline> {
@@ -83,6 +90,8 @@ pub struct Survey {
     /// From the oldest to the newest.
     pub backups: Vec<Single>,
     pub timelines: Vec<Timeline>,
+    /// Of the clusters that have several histories.
+    pub branches: Vec<Branch>,
     /// Why backups with a time in their names are not known.
     pub unlisted: Option<String>,
     /// See [`Storage::last_upload`].
@@ -108,7 +117,8 @@ impl Survey {
                 vec![Entry { name: name.to_owned(), bytes: head.bytes, modified: UNIX_EPOCH }]
             }
         };
-        let is_directory = survey.last_upload.is_some();
+        // In a directory, metadata cost no request.
+        let mut inspects_all = survey.last_upload.is_some();
         let latest = |entries: &[Entry]| -> BTreeSet<String> {
             entries.iter().rev().take(INSPECTED_MAX).map(|entry| entry.name.clone()).collect()
         };
@@ -119,9 +129,9 @@ impl Survey {
         let older =
             self.backups.iter().rev().skip(1).filter(|it| it.id.is_some() && it.stamp_us.is_some());
         let known: BTreeMap<_, _> = older.map(|it| (&it.entry.name, it)).collect();
-        for entry in entries {
+        for entry in entries.into_iter().rev() {
             let metadata = match known.get(&entry.name) {
-                _ if !is_directory && !inspected.contains(&entry.name) => Metadata::new(),
+                _ if !inspects_all && !inspected.contains(&entry.name) => Metadata::new(),
                 Some(known) if known.entry == entry => known.metadata.clone(),
                 // A listed backup stays a choice: a proxy's 404 must not lead to an older one.
                 _ => storage
@@ -129,13 +139,16 @@ impl Survey {
                     .map(|it| it.metadata)
                     .unwrap_or_default(),
             };
+            // Another history must not drop out of sight.
+            inspects_all |= metadata.contains_key(EXCLUDES);
             survey.backups.push(Single::new(entry, metadata, name));
         }
+        survey.backups.reverse();
         survey.sort();
         Ok(survey)
     }
 
-    fn sort(&mut self) {
+    pub(super) fn sort(&mut self) {
         self.timelines = lineage::ordered(self.backups.iter().filter_map(Single::timeline));
         self.backups.sort_by_key(Single::made_us);
         // After a recovery by hand, a higher term may have a lower index. A backup of release 0.1
@@ -150,8 +163,10 @@ impl Survey {
         let is_last_upload = |it: &Single| self.last_upload.as_ref() == Some(&it.entry.name);
         placed.sort_by_key(|(position, it)| (*position, is_last_upload(it)));
         self.backups = placed.into_iter().map(|(_, backup)| backup).collect();
+        let branches = self.timelines.iter().flat_map(|it| forks::find(&self.backups, &it.cluster));
+        self.branches = branches.collect();
         let Some(newest) = self.backups.last().filter(|it| it.id.is_some()) else { return };
-        let seen_us = match newest.metadata.get(AFTER).and_then(|it| it.parse::<i64>().ok()) {
+        let seen_us = match newest.after_us() {
             None if is_last_upload(newest) => i64::MAX,
             after_us => newest.made_us().max(after_us.unwrap_or(0)),
         };
@@ -161,6 +176,10 @@ impl Survey {
 
     pub fn named(&self, name: &str) -> Option<&Single> {
         self.backups.iter().find(|it| it.entry.name == name)
+    }
+
+    pub fn branches_of<'a>(&'a self, cluster: &str) -> impl Iterator<Item = &'a Branch> {
+        self.branches.iter().filter(move |it| it.cluster == cluster)
     }
 
     pub fn newest_of(&self, cluster: &str) -> Option<&Single> {
@@ -173,6 +192,12 @@ impl Survey {
     /// The choices, if there are several.
     pub fn newest(&self) -> Result<Option<&Single>, String> {
         let heads = lineage::heads(&self.timelines);
+        if let [Timeline { cluster, .. }] = heads[..] {
+            let all: Vec<_> = self.branches_of(cluster).map(|it| it.summary.clone()).collect();
+            if !all.is_empty() {
+                return Err(history::choices(cluster, &all));
+            }
+        }
         let choices = match &self.backups[..] {
             _ if heads.len() > 1 => {
                 heads.iter().filter_map(|it| self.newest_of(&it.cluster)).collect()

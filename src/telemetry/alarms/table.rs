@@ -150,13 +150,15 @@ alarms! {
             advance.";
 
     PeriodicBackups("periodic_backups", "auto_backups", None)
-        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, or \
-         retention cannot delete."
-        => "Check the destination, its credentials and its free space. The node keeps trying.";
+        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, \
+         retention cannot delete, or a clone uses the destination."
+        => "Check the destination, its credentials and its free space. The node keeps trying. \
+            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies).";
     ContinuousBackups("continuous_backups", "continuous_backups", None)
-        "The continuous [backup](backups.md) is behind, has a gap or cannot be restored, or \
-         retention cannot delete."
-        => "Check the destination, its credentials and its free space. The node keeps trying.";
+        "The continuous [backup](backups.md) is behind, has a gap or cannot be restored, \
+         retention cannot delete, or a clone uses the destination."
+        => "Check the destination, its credentials and its free space. The node keeps trying. \
+            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies).";
 
     ChangesUnclaimed("changes_unclaimed", "store", None)
         "[Changes](changes.md) are kept for a receiver that the leader's flags do not name."

@@ -5,6 +5,7 @@
 
 mod alarms;
 mod clocks;
+mod forks;
 mod minio;
 mod order;
 

@@ -74,11 +74,11 @@ fn a_cluster_gives_way_to_its_ancestor_only_if_it_never_completed_a_backup() {
 }
 
 /// The rows of each backup that a refused restore offers.
-fn choices(site: &Site) -> Vec<u32> {
+pub(super) fn choices(site: &Site) -> Vec<u32> {
     let said = site.restore(&[]).expect_err("it is ambiguous");
     assert!(said.contains("cannot tell which") && !site.path("restored").exists(), "{said}");
-    let offers =
-        said.lines().filter(|line| line.starts_with("  -cluster") || line.starts_with("  -backup"));
+    let flags = ["  -cluster", "  -backup", "  -history"];
+    let offers = said.lines().filter(|line| flags.iter().any(|flag| line.starts_with(flag)));
     let restore = |line: &str| site.restore(&line.split_whitespace().take(2).collect::<Vec<_>>());
     let mut rows: Vec<_> = offers.map(|line| restore(line).expect(line)).collect();
     rows.sort_unstable();

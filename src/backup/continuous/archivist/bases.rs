@@ -10,6 +10,7 @@ use crate::backup::continuous::place::Trouble;
 use crate::backup::continuous::report::Trial;
 use crate::backup::continuous::timeline;
 use crate::backup::continuous::trial::{self, User};
+use crate::backup::history::{self, Mark};
 use crate::backup::lineage::Origin;
 use crate::backup::schedule::{Wait, backoff};
 use crate::node::applier_thread::now_us;
@@ -118,11 +119,13 @@ impl Archivist {
         let node = &self.node;
         let copy = node.copy().map_err(Failure)?;
         let begun = Copying::begin(copy, self.history.now()).map_err(failure)?;
-        let Some(copying) = begun else { return Ok(false) };
+        let Some(mut copying) = begun else { return Ok(false) };
         let BaseName { applied, time_us, .. } = copying.name;
+        let hash = history::own_mark(node, applied.index).and_then(|mark| mark.hash);
+        (copying.entry, copying.writer) = (hash, Some(history::writer(node, &self.dir)));
         if known.position.is_none() {
             known.position =
-                Some(Position { chapter: applied.index, last: applied, hash: None, time_us });
+                Some(Position { chapter: applied.index, last: applied, hash, time_us });
             node.keep_log_after(Some(applied.index));
         }
         let (copied_tx, copied_rx) = bounded(1);
@@ -145,6 +148,7 @@ impl Archivist {
         }
         // The next leader goes on after the newest base. So nothing before it may be missing.
         self.send_log(known)?;
+        self.send_rival(&sending.name)?;
         let is_pending = self.send_timeline(&sending.name)?;
         self.calls.put(&sending.name.text(), &sending.description())?;
         if is_pending {
@@ -176,6 +180,17 @@ impl Archivist {
             known.old.is_search_due = true;
         }
         Ok(false)
+    }
+
+    /// An old copy of a data directory must not pass for an ancestor of what the destination holds.
+    fn send_rival(&mut self, base: &BaseName) -> Result<(), Failure> {
+        let found = self.calls.list(&BaseName::prefix(base.cluster))?;
+        let newest = found.iter().filter_map(|it| BaseName::parse(&it.name));
+        let rival = newest.max_by_key(|it| it.applied).filter(|it| {
+            it.applied > base.applied
+                && history::owns(&self.node, Mark::unhashed(it.applied)) == Some(false)
+        });
+        Ok(rival.map_or(Ok(()), |rival| self.calls.put(&base.rival(&rival), b""))?)
     }
 
     /// Comes before the description, so that no base backup is ever without its ancestry.

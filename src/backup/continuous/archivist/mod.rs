@@ -2,7 +2,8 @@
 //!
 //! It runs on every node, and works on the leader. A new leader looks up where the last one has
 //! stopped, and goes on there. Two leaders do no harm to each other: what is committed is the same
-//! on both, and the names of their objects never collide with other content.
+//! on both, and the names of their objects never collide with other content. A clone is no such
+//! leader: see `forks`.
 //!
 //! Nobody waits for this thread. While the place does not answer, the log is kept for it up to
 //! `ARCHIVE_LOG_BYTES_MAX`. If entries are lost nevertheless, a new copy of the database begins
@@ -252,8 +253,8 @@ struct Known {
     base_wait: Wait,
     /// Why the last one could not be made.
     uncopied: Option<String>,
-    /// The destination had this entry before the node: its data directory is an older copy.
-    ahead: Option<LogId>,
+    /// Another history has left the destination, so all this must be looked up again.
+    is_outdated: bool,
     upkeep: Upkeep,
     work: BaseWork,
     /// A base is needed although there is one.
@@ -345,7 +346,7 @@ impl Archivist {
         let done = match self.known.take() {
             Some(mut known) => {
                 let done = self.lead(&mut known);
-                self.known = Some(known);
+                self.known = Some(known).filter(|known| !known.is_outdated);
                 done
             }
             None => self.begin(),
@@ -462,12 +463,7 @@ impl Archivist {
 
 impl Known {
     fn alarms(&self) -> impl Iterator<Item = String> {
-        let ahead =
-            self.ahead.filter(|ahead| self.bases.last().is_none_or(|it| it.applied <= *ahead));
-        let ahead = ahead.map(|ahead| {
-            format!("a restore would not give this node's data, because the destination has a later state of its cluster ({ahead}): move that away")
-        });
-        self.upkeep.alarms().chain(self.uncopied.clone()).chain(ahead)
+        self.upkeep.alarms().chain(self.uncopied.clone())
     }
 }
 

@@ -5,15 +5,16 @@ use super::segments::Small;
 use super::upkeep::Upkeep;
 use super::{Archivist, Failure, Known, Position, failure, tell_break};
 use crate::backup::age::unix_us;
-use crate::backup::continuous::catalog::{self, Segment};
+use crate::backup::continuous::catalog::{self, Backups, Segment};
+use crate::backup::continuous::forks;
 use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
 use crate::backup::continuous::old::Old;
 use crate::backup::continuous::timeline;
+use crate::backup::history;
 use crate::backup::schedule::{Wait, rest_of};
-use crate::backup::storage::Entry;
 use crate::node::applier_thread::now_us;
 use crate::node::log_read::LogReadError;
-use raft::{LogId, LogRange};
+use raft::LogRange;
 use std::time::{Duration, Instant};
 
 /// How long some places need until a list shows what was stored last.
@@ -56,8 +57,8 @@ impl Archivist {
         let mut bases: Vec<_> =
             found.iter().filter_map(|found| BaseName::parse(&found.name)).collect();
         bases.sort_by_key(|base| base.applied);
-        let (mut position, mut base_bytes, mut segments) = (None, None, Vec::new());
-        let mut base_rest = Duration::ZERO;
+        let (position, segments) = self.end_of_log(&mut bases)?;
+        let (mut base_bytes, mut base_rest) = (None, Duration::ZERO);
         if let Some(newest) = bases.last() {
             let stored = found.iter().find(|it| it.name == newest.text());
             let stored_us = stored.map_or(0, |it| unix_us(it.modified));
@@ -65,25 +66,10 @@ impl Archivist {
             base_rest = self.base_rest(newest).min(rest_of(interval, stored_us, now_us()));
             let parts = self.calls.list(&newest.pages())?;
             base_bytes = Some(parts.iter().map(|part| part.bytes).sum());
-            // What follows a base is usually in its chapter and in the one before. All chapters can
-            // have a million objects.
-            let mut log = Vec::new();
-            for base in bases.iter().rev().take(2) {
-                let chapter = SegmentName::chapter(cluster, base.applied.index);
-                log.extend(self.calls.list(&chapter)?);
-            }
-            (position, segments) = self.end_of_log(newest, log)?;
-            if position.is_none() {
-                // A base that was given up has a chapter, too.
-                let log = self.calls.list(&SegmentName::prefix(cluster))?;
-                (position, segments) = self.end_of_log(newest, log)?;
-            }
         }
         let has_passed = |base: &&BaseName| found.iter().any(|it| it.name == base.passed());
         let untried = bases.last().filter(|newest| !has_passed(newest));
         let now = Instant::now();
-        let end = segments.last().map(|it| it.name.last).or(bases.last().map(|it| it.applied));
-        let own = LogId { term: self.node.term(), index: self.node.applied() };
         let mut upkeep = Upkeep::default();
         upkeep.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
         Ok(Known {
@@ -93,7 +79,7 @@ impl Archivist {
             bases,
             base_wait: Wait::new(base_rest),
             uncopied: None,
-            ahead: end.filter(|end| *end > own),
+            is_outdated: false,
             upkeep,
             work: BaseWork::None,
             next_log: now,
@@ -108,16 +94,45 @@ impl Archivist {
         })
     }
 
-    /// Where this node can go on after the base and the objects `found` that follow it, and
-    /// those objects. If some are not among them, their entries are only sent once more.
+    /// Where this node can go on, and the segments that lead there from the last of `bases`. Takes
+    /// the bases of other histories out.
     fn end_of_log(
         &self,
-        base: &BaseName,
-        found: Vec<Entry>,
+        bases: &mut Vec<BaseName>,
     ) -> Result<(Option<Position>, Vec<Segment>), Failure> {
-        let log = catalog::log_after(base, found);
-        let position = self.check(Position::after(base, log.last()))?;
-        Ok((position, log))
+        let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
+        let (cluster, place) = (newest.cluster, self.archive.place());
+        // What follows a base is usually in its chapter and in the one before. All chapters can
+        // have a million objects. If some are missed, their entries are only sent once more.
+        let mut found = Vec::new();
+        for base in bases.iter().rev().take(2) {
+            found.extend(self.calls.list(&SegmentName::chapter(cluster, base.applied.index))?);
+        }
+        let log = catalog::log_after(newest, found);
+        if log.iter().any(|it| it.name.chapter == newest.applied.index)
+            && let Some(position) = self.check(Position::after(newest, log.last()))?
+        {
+            return Ok((Some(position), log));
+        }
+        // A base that was given up has a chapter too, and the newest may be that of a clone.
+        let report = &self.calls.report;
+        let mut backups = report.watched(|| Backups::read(&*place.storage, cluster))?;
+        let forks = report.watched(|| forks::find(&place, cluster, &backups))?;
+        if !forks.is_empty() {
+            let own =
+                forks.into_iter().find(|it| history::owns(&self.node, it.tip.1) == Some(true));
+            let Some(own) = own else { return Ok((None, Vec::new())) };
+            backups = own.backups;
+            *bases = backups.bases.iter().map(|base| base.name.clone()).collect();
+        }
+        let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
+        let log = backups.log_after(newest);
+        let mut end = Position::after(newest, log.last());
+        if log.is_empty() {
+            end.hash =
+                report.watched(|| forks::description(&place, newest))?.and_then(|it| it.entry);
+        }
+        Ok((self.check(end)?, log))
     }
 
     /// Whether the log of this node goes on from there.

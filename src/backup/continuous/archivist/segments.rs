@@ -4,6 +4,7 @@ use super::{Archivist, Failure, Known, Position, failure, tell_break};
 use crate::backup::continuous::base::PART_BYTES;
 use crate::backup::continuous::name::SegmentName;
 use crate::backup::continuous::segment::{Builder, Head, time_after};
+use crate::backup::history;
 use crate::node::log_read::LogReadError;
 use raft::{Index, LogId, LogRange};
 
@@ -126,6 +127,7 @@ impl Archivist {
             before_hash: position.hash,
             rules: rules.clone(),
             skipped: skipped.into_iter().filter(is_here).collect(),
+            writer: Some(history::writer(node, &self.dir)),
         };
         let object = builder.finish(&head).map_err(failure)?;
         let position = Position { last, hash: Some(hash), time_us, ..position };

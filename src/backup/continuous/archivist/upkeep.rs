@@ -4,10 +4,12 @@
 use super::bases::BaseWork;
 use super::segments::Small;
 use super::{Archivist, Failure, Known, failure, retry_pause};
-use crate::backup::continuous::audit::{Audit, Expected};
+use crate::backup::continuous::audit::{Audit, Expected, chapters};
+use crate::backup::continuous::dispute::{self, Dispute, Watch};
 use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::old::Old;
 use crate::backup::continuous::place::Trouble;
+use crate::backup::history;
 use crate::backup::storage::Error;
 use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::vars::archive as counters;
@@ -71,6 +73,10 @@ pub(super) struct Upkeep {
     auditing: Chore<(Audit, BaseName, Result<(), Trouble>)>,
     audit: Audit,
     rivalry: Option<String>,
+    /// The alarm for another history of this cluster.
+    fork: Option<String>,
+    /// Audits in a row after which the destination showed only that other history.
+    hidden: u32,
     /// What was lost, until an audit finds the next base backup complete.
     loss: Option<String>,
 }
@@ -81,7 +87,8 @@ impl Upkeep {
         let hanging = running.filter(|since| since.elapsed() > AUDIT_TIME_USUAL);
         let hanging =
             hanging.map(|_| "the check of the backups does not come to an end".to_owned());
-        let problems = [&self.loss, &self.auditing.problem, &self.rivalry, &self.deleting.problem];
+        let problems =
+            [&self.fork, &self.loss, &self.auditing.problem, &self.rivalry, &self.deleting.problem];
         problems.into_iter().flatten().cloned().chain(hanging)
     }
 
@@ -105,8 +112,19 @@ impl Archivist {
         }
         let (mut old, mut bases) = (std::mem::take(&mut known.old), known.bases.clone());
         let (calls, cluster) = (self.calls.for_another_thread(), self.node.state().facts.cluster);
+        let (place, node) = (self.archive.place(), self.node.clone());
         known.upkeep.deleting.start("archive-delete", move || {
             let mut work = || {
+                // Another history may need what this one does not, even a segment that was joined.
+                let mut watch = Watch::default();
+                match keep {
+                    Some(_) => watch.dispute = dispute::examine(&place, &node)?,
+                    None => watch.round(&calls, &place, &node, &chapters(&old.names))?,
+                }
+                if watch.dispute.is_some() {
+                    old = Old::default();
+                    return Ok(());
+                }
                 if let Some(keep) = keep {
                     old.find(&calls, cluster, keep, &mut bases)?;
                     old.is_search_due = false;
@@ -124,7 +142,9 @@ impl Archivist {
             if let (None, Some(rivalry)) = (&known.upkeep.rivalry, &audit.rivalry) {
                 log::warn!(target: "archive", "{rivalry}");
             }
+            let dispute = audit.watch.dispute.clone();
             (known.upkeep.rivalry, known.upkeep.audit) = (audit.rivalry.clone(), audit);
+            self.answer(known, dispute);
             self.end_audit(known, &base, result);
         }
         let Known { upkeep, bases, is_broken, .. } = known;
@@ -134,11 +154,34 @@ impl Archivist {
         let verify = self.archive.settings.verify;
         let expected = Expected { base: base.clone(), segments: upkeep.segments.clone(), verify };
         let (calls, place) = (self.calls.for_another_thread(), self.archive.place());
-        let mut audit = std::mem::take(&mut upkeep.audit);
+        let (mut audit, node) = (std::mem::take(&mut upkeep.audit), self.node.clone());
         upkeep.auditing.start("archive-audit", move || {
-            let result = audit.round(&calls, &place, &expected);
+            let result = audit.round(&calls, &place, &node, &expected);
             (audit, expected.base, result)
         })
+    }
+
+    /// Raises the alarm, and sees to it that a restore finds both histories.
+    fn answer(&self, known: &mut Known, dispute: Option<Dispute>) {
+        let upkeep = &mut known.upkeep;
+        let Some(Dispute { alarm, tips }) = dispute else {
+            known.is_outdated |= upkeep.fork.take().is_some();
+            return;
+        };
+        if upkeep.fork.is_none() {
+            log::error!(target: "archive", "{alarm}");
+        }
+        upkeep.fork = Some(alarm);
+        upkeep.hidden = if tips.is_empty() { upkeep.hidden + 1 } else { 0 };
+        match upkeep.hidden {
+            1 => {
+                history::distinguish(&self.node);
+                known.next_log = Instant::now();
+            }
+            // The other history has no log at that entry.
+            2 => known.is_broken = true,
+            _ => {}
+        }
     }
 
     fn end_audit(&mut self, known: &mut Known, base: &BaseName, result: Result<(), Trouble>) {
@@ -183,7 +226,7 @@ impl Archivist {
         }
         // A base backup that is under way may have lost parts too.
         (known.work, known.untried, known.small) = (BaseWork::None, None, Small::default());
-        (known.is_broken, known.ahead) = (true, None);
+        known.is_broken = true;
         known.upkeep.segments.clear();
     }
 }

@@ -14,8 +14,9 @@ use std::time::SystemTime;
 impl Uploader {
     /// Looks at what the destination holds now, and forgets a backup that it has lost.
     pub(super) fn check_destination(&mut self) {
-        let doubt = match self.renew_survey().and_then(|()| self.look_for_loss()) {
-            Ok(()) => self.rivalry(),
+        let fork = self.renew_survey().map(|()| self.look_for_fork());
+        let doubt = match fork.and_then(|fork| self.look_for_loss().map(|()| fork)) {
+            Ok(fork) => fork.or_else(|| self.rivalry()),
             Err(_) if self.plan.cancel.is_cancelled() => return,
             Err(error) => self.unchecked(&error),
         };
@@ -145,7 +146,10 @@ impl Uploader {
 
     pub(super) fn delete_old(&mut self) {
         let cluster = self.cluster();
-        let Known { current, survey, .. } = &mut self.known;
+        let Known { current, survey, dispute, .. } = &mut self.known;
+        if dispute.is_open() {
+            return;
+        }
         let good = current
             .as_mut()
             .filter(|it| it.has_older && it.untested.is_none() && it.stored.is_some());

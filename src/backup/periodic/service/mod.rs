@@ -6,9 +6,11 @@
 //!
 //! - `upload`: makes and stores one backup
 //! - `checks`: makes sure that a restore would give it, and deletes older ones
+//! - `dispute`: finds the backups of a clone
 //! - `report`: `/status` and the alarms
 
 mod checks;
+mod dispute;
 mod report;
 mod upload;
 
@@ -29,6 +31,7 @@ use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crate::text::duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use dispute::Dispute;
 use parking_lot::Mutex;
 use raft::Term;
 use report::{Reporter, State};
@@ -178,6 +181,16 @@ struct Known {
     current: Option<Current>,
     survey: Survey,
     replaced: Option<Replaced>,
+    dispute: Dispute,
+    /// The next backup does not wait for the interval.
+    is_urgent: bool,
+}
+
+impl Known {
+    /// Whether the backup is from before two histories parted.
+    fn is_shared(&self, name: &String) -> bool {
+        self.survey.branches.iter().any(|it| it.names.contains(name) && !it.own.contains(name))
+    }
 }
 
 struct Uploader {
@@ -219,14 +232,15 @@ impl Uploader {
         while !self.plan.cancel.sleep(backup.left().min(check.left()).min(LOOK_INTERVAL))
             && leading_term(&self.node) == Some(term)
         {
-            let is_due = backup.left().is_zero();
+            let is_due = std::mem::take(&mut self.known.is_urgent) || backup.left().is_zero();
             if !is_due && !check.left().is_zero() {
                 continue;
             }
             let began = Wait::new(interval);
             let had_one = self.known.current.is_some();
             self.check_destination();
-            let is_due = is_due || had_one && self.known.current.is_none();
+            let is_urgent = std::mem::take(&mut self.known.is_urgent);
+            let is_due = is_due || is_urgent || had_one && self.known.current.is_none();
             if is_due {
                 self.back_up();
             }
@@ -255,9 +269,15 @@ impl Uploader {
         self.check_destination();
         let (cluster, index, settings) =
             (self.cluster(), self.changed_index(), &self.plan.settings);
-        let mut backups = self.known.survey.backups.iter();
+        let (survey, foreign) = (&self.known.survey, &self.known.dispute.foreign);
+        if self.known.is_urgent {
+            return Wait::new(Duration::ZERO);
+        }
         let newest =
-            backups.rfind(|it| it.is_of(&cluster) && it.stamp_us.is_some() == settings.timestamp);
+            survey.backups.iter().filter(|it| !foreign.contains(&it.entry.name)).rfind(|it| {
+                it.is_of(&cluster)
+                    && (it.stamp_us.is_some() == settings.timestamp || !foreign.is_empty())
+            });
         let Some((newest, id)) = newest.and_then(|it| Some((it, it.id.as_ref()?))) else {
             return self.first_wait;
         };

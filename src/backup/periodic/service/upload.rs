@@ -2,9 +2,12 @@
 
 use super::report::{Reporter, Upload};
 use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use crate::backup::history;
 use crate::backup::lineage::REPLACED_MAX;
+use crate::backup::periodic::forks;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id};
 use crate::backup::periodic::pipe::pipe;
+use crate::backup::periodic::survey::Single;
 use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
 use crate::coordinator::LeaderBackup;
 use crate::db::backup::{BackupOptions, Format};
@@ -27,7 +30,13 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 impl Uploader {
     pub(super) fn upload(&mut self) -> Result<(), String> {
         let (began, time) = (Instant::now(), SystemTime::now());
+        if self.known.dispute.is_open() {
+            history::distinguish(&self.node);
+        }
         let LeaderBackup { index, hash, stream } = self.snapshot()?;
+        // After the snapshot, so that it stands for all that is in there.
+        let entry = history::own_mark(&self.node, self.node.applied());
+        self.known.dispute.note_upload(entry);
         let (pins, cancel) = (Arc::clone(&self.node.state().copy.pins), self.plan.cancel.clone());
         // The node must not wait for the storage when it stops or gets another database.
         let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
@@ -40,16 +49,14 @@ impl Uploader {
             writer.end(made);
         };
         Builder::new().name("backup-read".into()).spawn(make).map_err(|error| error.to_string())?;
-        let Plan { settings, storage, name, .. } = &self.plan;
-        let name = match settings.timestamp {
-            true => self.free_name(time),
-            false => name.clone(),
-        };
+        let (Plan { settings, storage, .. }, name) = (&self.plan, self.next_name(time));
         let kind = settings.location.kind();
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
         let replaced =
             self.known.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
+        let writer = history::writer(&self.node, &self.dir);
+        metadata.extend(forks::metadata(entry, &self.known.dispute.excluded, writer));
         let bytes = storage
             .put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX)
             .map_err(|error| error.to_string());
@@ -81,10 +88,11 @@ impl Uploader {
     }
 
     /// The hidden file that identifies a backup after a crash, until the description names it.
-    /// Scripts for rqlite expect no such files. `None`: it stays, for `keep` or `verify`.
+    /// Scripts for rqlite expect no such files. `None`: `keep`, `verify` or a fork needs it.
     pub(super) fn interim_metadata(&self, name: &str) -> Option<PathBuf> {
         let (settings, location) = (&self.plan.settings, &self.plan.settings.location);
-        (location.kind() == Kind::File && settings.keep.is_none() && !settings.verify)
+        let is_needed = settings.keep.is_some() || settings.verify || self.known.dispute.is_open();
+        (location.kind() == Kind::File && !is_needed)
             .then(|| metadata_path(&Path::new(&location.to_string()).with_file_name(name), "meta"))
     }
 
@@ -132,16 +140,32 @@ impl Uploader {
         put.map(drop).map_err(|error| error.to_string())
     }
 
-    /// What ordering needs to know of older backups: the last of each other cluster, and the one
-    /// without a time in its name. They may have no metadata of their own.
+    /// What ordering needs to know of older backups: the last of each other cluster or history,
+    /// and the one without a time in its name. They may have no metadata of their own.
     fn earlier(&self, name: &str) -> Vec<Value> {
         let (survey, cluster) = (&self.known.survey, self.cluster());
         let others = survey.timelines.iter().rev().filter(|it| it.cluster != cluster);
         let last = others.take(REPLACED_MAX).filter_map(|it| survey.newest_of(&it.cluster));
-        last.chain(survey.named(&self.plan.name))
+        let is_rival = |it: &&Single| {
+            it.identity().is_some_and(|it| self.known.dispute.excluded.contains(&it))
+        };
+        last.chain(survey.backups.iter().filter(is_rival))
+            .chain(survey.named(&self.plan.name))
             .filter(|it| it.id.is_some() && it.entry.name != name)
             .map(|it| json!({"name": it.entry.name, "bytes": it.entry.bytes, "metadata": it.metadata}))
             .collect()
+    }
+
+    /// The backup of another history is never overwritten. Without `timestamp`, this history then
+    /// keeps its one backup under a name with a time.
+    fn next_name(&self, time: SystemTime) -> String {
+        let (Plan { settings, name, .. }, known) = (&self.plan, &self.known);
+        match &known.current {
+            _ if settings.timestamp => self.free_name(time),
+            _ if !known.dispute.foreign.contains(name) => name.clone(),
+            Some(current) if !known.is_shared(&current.name) => current.name.clone(),
+            _ => self.free_name(time),
+        }
     }
 
     /// A clock that was set back must not overwrite an older backup.
@@ -150,7 +174,8 @@ impl Uploader {
         loop {
             let name = objects::stamped(&self.plan.name, time);
             // Within one second, a backup replaces the one before it.
-            if survey.named(&name).is_none() || current.as_ref().is_some_and(|it| it.name == name) {
+            let is_own = current.as_ref().is_some_and(|it| it.name == name);
+            if survey.named(&name).is_none() || is_own && !self.known.is_shared(&name) {
                 return name;
             }
             time += Duration::from_secs(1);

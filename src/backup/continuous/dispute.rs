@@ -1,0 +1,89 @@
+//! The leader watches its destination for another history of its cluster.
+
+use super::calls::Calls;
+use super::catalog::Backups;
+use super::forks::{self, Fork};
+use super::name::{BaseName, SegmentName};
+use super::place::Place;
+use crate::backup::history::{self, Mark};
+use crate::backup::storage::Error;
+use crate::node::NodeHandle;
+use std::collections::BTreeSet;
+
+/// A known fork is examined anew every so many rounds, or when one of its histories has gone.
+const FORK_ROUNDS: usize = 10;
+
+/// Why a plain restore would not give this node's data.
+#[derive(Clone, Debug)]
+pub struct Dispute {
+    pub alarm: String,
+    /// The newest object of each history. Empty: the destination shows only the other one so far.
+    pub tips: Vec<String>,
+}
+
+/// Lists all objects of the cluster.
+///
+/// # Errors
+/// The destination cannot be asked.
+pub fn examine(place: &Place, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
+    let cluster = node.state().facts.cluster;
+    let backups = Backups::read(&*place.storage, cluster)?;
+    let forks = forks::find(place, cluster, &backups)?;
+    if forks.is_empty() {
+        let is_foreign = backups.tip().is_some_and(|tip| history::owns(node, tip) == Some(false));
+        return Ok(is_foreign.then(|| Dispute { alarm: history::alarm([]), tips: Vec::new() }));
+    }
+    let is_rival = |fork: &&Fork| history::owns(node, fork.tip.1) != Some(true);
+    let alarm = history::alarm(forks.iter().filter(is_rival).map(|fork| &fork.summary));
+    Ok(Some(Dispute { alarm, tips: forks.into_iter().map(|fork| fork.tip.0).collect() }))
+}
+
+/// What one audit hands to the next.
+#[derive(Default)]
+pub struct Watch {
+    /// Objects that are no news.
+    seen: BTreeSet<String>,
+    rounds: usize,
+    pub dispute: Option<Dispute>,
+}
+
+impl Watch {
+    /// Lists `prefixes`, and examines the destination if they hold a new base, or a segment that
+    /// this node's log contradicts.
+    ///
+    /// # Errors
+    /// The destination cannot be asked.
+    pub fn round(
+        &mut self,
+        calls: &Calls,
+        place: &Place,
+        node: &NodeHandle,
+        prefixes: &BTreeSet<String>,
+    ) -> Result<(), Error> {
+        let mut is_due = self.dispute.as_ref().is_some_and(|Dispute { tips, .. }| {
+            tips.is_empty()
+                || self.rounds.is_multiple_of(FORK_ROUNDS)
+                || !tips.iter().all(|name| calls.has(name).unwrap_or(true))
+        });
+        let mut listed = BTreeSet::new();
+        for prefix in prefixes {
+            listed.extend(calls.list(prefix)?.into_iter().map(|it| it.name));
+        }
+        let is_foreign = |mark: Mark| history::owns(node, mark) == Some(false);
+        let is_news = |name: &String| match SegmentName::parse(name) {
+            Some(segment) => self.dispute.is_none() && is_foreign(segment.mark()),
+            None => BaseName::parse(name).is_some(),
+        };
+        is_due = is_due || listed.difference(&self.seen).any(is_news);
+        if is_due {
+            self.dispute = examine(place, node)?;
+        }
+        // A round that lists the bases lists all that is watched.
+        if listed.iter().any(|name| BaseName::parse(name).is_some()) {
+            self.seen.clear();
+        }
+        self.seen.append(&mut listed);
+        self.rounds += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,301 @@
+//! Sorts the objects of one cluster into histories (see `backup::history`).
+//!
+//! It goes from the newest object to the oldest. Names usually show which history an object leads
+//! to. Only objects that overlap are read, to compare their entries.
+
+use super::base::{DESCRIPTION_BYTES_MAX, Description};
+use super::catalog::{self, Backups, Base};
+use super::name::{BaseName, SegmentName, parse_rival};
+use super::place::{Place, Trouble};
+use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
+use crate::backup::age::unix_us;
+use crate::backup::history::{self, Mark, Summary, Trail};
+use crate::backup::storage::{Entry, Error, ErrorKind};
+use raft::{ClusterId, Index, LogId};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+
+const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
+
+/// One of several histories of a cluster.
+pub struct Fork {
+    pub summary: Summary,
+    /// With those from before the histories parted.
+    pub backups: Backups,
+    /// The names of the bases and segments that no other history has.
+    pub own: BTreeSet<String>,
+    /// The name of its newest object, and the last entry in it.
+    pub tip: (String, Mark),
+}
+
+#[derive(Clone, Copy)]
+enum Object<'a> {
+    Base(&'a Base),
+    Segment(&'a catalog::Segment),
+}
+
+impl Object<'_> {
+    fn name(self) -> String {
+        match self {
+            Object::Base(base) => base.name.text(),
+            Object::Segment(segment) => segment.name.text(),
+        }
+    }
+
+    /// The last entry, and the time of the log there.
+    fn end(self) -> (Mark, i64) {
+        match self {
+            Object::Base(Base { name, .. }) => (Mark::unhashed(name.applied), name.time_us),
+            Object::Segment(it) => (it.name.mark(), it.name.to_us),
+        }
+    }
+
+    fn start(self) -> (Mark, i64) {
+        match self {
+            Object::Base(_) => self.end(),
+            Object::Segment(it) => (Mark::unhashed(it.name.before), it.name.from_us),
+        }
+    }
+
+    fn last(self) -> LogId {
+        self.end().0.id
+    }
+
+    fn chapter(self) -> Index {
+        match self {
+            Object::Base(base) => base.name.applied.index,
+            Object::Segment(segment) => segment.name.chapter,
+        }
+    }
+}
+
+/// A history while it is put together.
+#[derive(Default)]
+struct Line<'a> {
+    /// The newest first.
+    objects: Vec<Object<'a>>,
+    trail: Trail,
+    /// Where its objects begin and end, with the time of the log there.
+    joints: HashSet<(LogId, i64)>,
+    chapters: HashSet<Index>,
+    bases: Vec<&'a BaseName>,
+    /// The segment that begins first.
+    earliest: Option<&'a SegmentName>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fit<'a> {
+    Yes,
+    No,
+    /// Nothing speaks against it, as across a gap.
+    Maybe,
+    /// This segment holds an entry at the object's last index.
+    Overlaps(&'a SegmentName),
+}
+
+impl<'a> Line<'a> {
+    fn add(&mut self, object: Object<'a>) {
+        self.objects.push(object);
+        for (mark, time_us) in [object.start(), object.end()] {
+            self.trail.add(mark);
+            self.joints.insert((mark.id, time_us));
+        }
+        match object {
+            Object::Base(base) => self.bases.push(&base.name),
+            Object::Segment(catalog::Segment { name, .. }) => {
+                self.chapters.insert(name.chapter);
+                if self.earliest.is_none_or(|it| name.before.index < it.before.index) {
+                    self.earliest = Some(name);
+                }
+            }
+        }
+    }
+
+    /// By names alone. `has_twin`: another base has the index of this one.
+    fn fit(&self, object: Object<'_>, has_twin: bool, rivals: &[(Index, u64)]) -> Fit<'a> {
+        let (last, time_us) = object.end();
+        let is_base = matches!(object, Object::Base(_));
+        let is_other_state = |it: &&BaseName| it.applied == last.id && it.time_us != time_us;
+        if self.trail.contradicts(last)
+            || self.trail.contradicts(object.start().0)
+            || is_base && self.bases.last().is_some_and(is_other_state)
+        {
+            return Fit::No;
+        }
+        // A leader begins a chapter only after a base of its own history.
+        if self.joints.contains(&(last.id, time_us))
+            || is_base && !has_twin && self.chapters.contains(&last.id.index)
+        {
+            return Fit::Yes;
+        }
+        let is_rival = |(chapter, base): &(Index, u64)| {
+            *chapter == object.chapter() && self.bases.iter().any(|it| it.id == *base)
+        };
+        match self.earliest.filter(|it| it.before.index <= last.id.index) {
+            Some(segment) => Fit::Overlaps(segment),
+            None if rivals.iter().any(is_rival) => Fit::No,
+            None => Fit::Maybe,
+        }
+    }
+
+    /// Whether `other` is a recovery of an earlier release, which gave this line up. If this one
+    /// has gone on since, the recovered node was a clone.
+    fn is_given_up_for(&self, other: &Line<'_>, stored_us: &HashMap<String, i64>) -> bool {
+        let (last, ended_us) = self.objects[0].end();
+        let is_later = |it: &&Object<'_>| history::is_across_recovery(last.id.term, it.last().term);
+        let mut recovered = other.objects.iter().rev().filter(is_later).peekable();
+        let Some(first) = recovered.peek() else { return false };
+        // The first state may have a time from before the recovery.
+        let first_us = first.end().1;
+        let beginnings = recovered.flat_map(|it| {
+            [Some(it.end().1).filter(|us| *us > first_us), stored_us.get(&it.name()).copied()]
+        });
+        beginnings.flatten().min().is_none_or(|began_us| ended_us <= began_us)
+    }
+}
+
+/// The histories in `backups`. Empty: there is only one.
+///
+/// # Errors
+/// The destination cannot be asked.
+pub fn find(place: &Place, cluster: ClusterId, backups: &Backups) -> Result<Vec<Fork>, Error> {
+    let listed = place.storage.list(&BaseName::prefix(cluster), LIST_TIME_MAX)?;
+    let rivals: Vec<_> = listed.iter().filter_map(|it| parse_rival(&it.name)).collect();
+    let lines = split(place, backups, &rivals)?;
+    let stored = |entry: Entry| (entry.name, unix_us(entry.modified));
+    let stored_us = listed.into_iter().map(stored).collect();
+    let is_live = |it: &&Line<'_>| !lines.iter().any(|other| it.is_given_up_for(other, &stored_us));
+    let live: Vec<_> = lines.iter().filter(is_live).collect();
+    if live.len() < 2 {
+        return Ok(Vec::new());
+    }
+    let mut holders = HashMap::<String, usize>::new();
+    for object in live.iter().flat_map(|line| &line.objects) {
+        *holders.entry(object.name()).or_default() += 1;
+    }
+    live.into_iter().map(|line| describe(place, line, &holders)).collect()
+}
+
+fn split<'a>(
+    place: &Place,
+    backups: &'a Backups,
+    rivals: &[(Index, u64)],
+) -> Result<Vec<Line<'a>>, Error> {
+    let segments = backups.segments.iter().map(Object::Segment);
+    let mut objects: Vec<_> = segments.chain(backups.bases.iter().map(Object::Base)).collect();
+    objects.sort_by_key(|it| std::cmp::Reverse(it.last()));
+    let mut lines = Vec::<Line<'_>>::new();
+    for object in objects {
+        let is_base = matches!(object, Object::Base(_));
+        let twins = backups.bases.iter().filter(|it| it.name.applied.index == object.chapter());
+        let has_twin = is_base && twins.count() > 1;
+        let mut fits: Vec<_> = lines.iter().map(|it| it.fit(object, has_twin, rivals)).collect();
+        // A history that overlaps a segment has those entries without it.
+        if is_base || !fits.contains(&Fit::Yes) {
+            for fit in &mut fits {
+                if let Fit::Overlaps(segment) = *fit {
+                    *fit = compare(place, object, segment)?;
+                }
+            }
+        }
+        let best = if fits.contains(&Fit::Yes) { Fit::Yes } else { Fit::Maybe };
+        if !fits.contains(&best) {
+            lines.push(Line::default());
+            fits.push(best);
+        }
+        for (line, _) in lines.iter_mut().zip(fits).filter(|(_, fit)| *fit == best) {
+            line.add(object);
+        }
+    }
+    Ok(lines)
+}
+
+fn compare<'a>(place: &Place, object: Object<'_>, with: &SegmentName) -> Result<Fit<'a>, Error> {
+    let known = entries(place, with)?;
+    let mut trail = Trail::default();
+    known.iter().for_each(|(mark, _)| trail.add(*mark));
+    let (mut last, time_us) = object.end();
+    let mut others = Vec::new();
+    match object {
+        Object::Base(base) => last.hash = description(place, &base.name)?.and_then(|it| it.entry),
+        Object::Segment(segment) => others = entries(place, &segment.name)?,
+    }
+    if trail.contradicts(last) || others.iter().any(|(mark, _)| trail.contradicts(*mark)) {
+        return Ok(Fit::No);
+    }
+    // A base of an earlier release has no hash. Its time may differ after a clock was set back.
+    let is_same = |(mark, at_us): &(Mark, i64)| {
+        mark.id == last.id && if last.hash.is_some() { *mark == last } else { *at_us == time_us }
+    };
+    Ok(if known.iter().any(is_same) { Fit::Yes } else { Fit::Maybe })
+}
+
+/// `None`: it is missing or may not be read. A restore that needs it says so.
+fn read(place: &Place, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Error> {
+    place.read_if_permitted(name, bytes_max).or_else(|_| match place.read(name, bytes_max) {
+        Ok(object) => Ok(Some(object)),
+        Err(Trouble::Bad { .. }) => Ok(None),
+        Err(Trouble::Failed(text)) => Err(Error::new(ErrorKind::Temporary, text)),
+    })
+}
+
+/// `None`: it is missing, damaged, or may not be read.
+///
+/// # Errors
+/// The destination cannot be asked.
+pub fn description(place: &Place, name: &BaseName) -> Result<Option<Description>, Error> {
+    let object = read(place, &name.text(), DESCRIPTION_BYTES_MAX)?;
+    Ok(object.and_then(|object| Description::decode(name, &object).ok()))
+}
+
+fn segment(place: &Place, name: &SegmentName) -> Result<Option<Segment>, Error> {
+    let object = read(place, &name.text(), OBJECT_BYTES_MAX)?;
+    Ok(object.and_then(|object| Segment::open(name, object).ok()))
+}
+
+/// The entries of a segment and the one before them, each with the time of the log.
+fn entries(place: &Place, name: &SegmentName) -> Result<Vec<(Mark, i64)>, Error> {
+    let Some(segment) = segment(place, name)? else { return Ok(Vec::new()) };
+    let mut time_us = name.from_us;
+    let mut all = vec![(Mark { id: name.before, hash: segment.head.before_hash }, time_us)];
+    for entry in segment.entries().into_iter().flatten().flatten() {
+        time_us = time_after(time_us, &entry);
+        all.push((Mark::of(&entry), time_us));
+    }
+    Ok(all)
+}
+
+/// `holders`: how many histories have each object.
+fn describe(
+    place: &Place,
+    line: &Line<'_>,
+    holders: &HashMap<String, usize>,
+) -> Result<Fork, Error> {
+    let mut backups = Backups::default();
+    for object in &line.objects {
+        match *object {
+            Object::Base(base) => backups.bases.push(base.clone()),
+            Object::Segment(segment) => backups.segments.push(segment.clone()),
+        }
+    }
+    backups.sort();
+    let bytes = backups.bytes();
+    let names = line.objects.iter().map(|it| it.name());
+    let own: Vec<_> = names.filter(|name| holders[name] == 1).collect();
+    let tip = line.objects[0];
+    let (mut last, time_us) = tip.end();
+    let writer = match tip {
+        Object::Base(base) => description(place, &base.name)?.and_then(|it| {
+            last.hash = it.entry;
+            it.writer
+        }),
+        Object::Segment(it) => segment(place, &it.name)?.and_then(|it| it.head.writer),
+    };
+    let id = history::id_of(own.last().expect("a line begins with an object that fits no other"));
+    Ok(Fork {
+        summary: Summary { id, index: last.id.index, time_us, bytes, writer },
+        backups,
+        own: own.into_iter().collect(),
+        tip: (tip.name(), last),
+    })
+}

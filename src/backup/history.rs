@@ -1,0 +1,272 @@
+//! Tells the histories of one cluster id apart, for both kinds of backup.
+//!
+//! A clone or an old copy of a data directory keeps the cluster id, and may reach the same terms
+//! and indexes as its original. It shows itself by another entry at the same index.
+
+use super::lineage::AMBIGUOUS;
+use super::schedule::leading_term;
+use crate::command::Action;
+use crate::node::NodeHandle;
+use crate::node::log_read::LogReadError;
+use crate::text::size::friendly;
+use crate::text::time::utc_us;
+use crossbeam_channel::bounded;
+use raft::{Entry, EntryKind, Index, LogId, LogRange, Term};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+/// Up to release 0.2, a recovery kept the cluster id and skipped a thousand terms. The survivor may
+/// have been some terms behind.
+const RECOVERY_TERMS_MIN: u64 = 500;
+const QUORUM_TIME_MAX: Duration = Duration::from_secs(30);
+/// The metadata of an object are small.
+const WRITER_CHARS_MAX: usize = 200;
+
+/// Tells the content of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct EntryHash(pub u64);
+
+impl EntryHash {
+    pub fn of(entry: &Entry) -> EntryHash {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&entry.id.index.0.to_le_bytes());
+        hasher.update(&entry.id.term.0.to_le_bytes());
+        hasher.update(&[kind_byte(entry.kind)]);
+        hasher.update(&entry.payload);
+        let bytes = hasher.finalize();
+        let (first, _) = bytes.as_bytes().split_first_chunk().expect("a hash is longer");
+        EntryHash(u64::from_le_bytes(*first))
+    }
+
+    pub(crate) fn text(self) -> String {
+        format!("{:016x}", self.0)
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<EntryHash> {
+        u64::from_str_radix(text, 16).ok().map(EntryHash)
+    }
+}
+
+/// How the kind of an entry is written. Also in the objects.
+pub fn kind_byte(kind: EntryKind) -> u8 {
+    match kind {
+        EntryKind::Noop => 0,
+        EntryKind::Command => 1,
+        EntryKind::Membership => 2,
+    }
+}
+
+/// A committed entry, as far as it is known. Written `INDEX:TERM:HASH`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Mark {
+    pub id: LogId,
+    pub hash: Option<EntryHash>,
+}
+
+impl Mark {
+    pub fn of(entry: &Entry) -> Mark {
+        Mark { id: entry.id, hash: Some(EntryHash::of(entry)) }
+    }
+
+    pub fn unhashed(id: LogId) -> Mark {
+        Mark { id, hash: None }
+    }
+
+    pub fn parse(text: &str) -> Option<Mark> {
+        let (index, rest) = text.split_once(':')?;
+        let (term, hash) = rest.split_once(':')?;
+        let id = LogId { index: Index(index.parse().ok()?), term: Term(term.parse().ok()?) };
+        Some(Mark { id, hash: EntryHash::parse(hash) })
+    }
+
+    /// Whether no log can hold both. In one log, the terms never fall.
+    pub fn contradicts(self, other: Mark) -> bool {
+        let (early, late) =
+            if self.id.index <= other.id.index { (self, other) } else { (other, self) };
+        if early.id.index < late.id.index {
+            return early.id.term > late.id.term;
+        }
+        early.id.term != late.id.term || early.hash.zip(late.hash).is_some_and(|(a, b)| a != b)
+    }
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hash = self.hash.map(EntryHash::text).unwrap_or_default();
+        write!(f, "{}:{}:{hash}", self.id.index.0, self.id.term.0)
+    }
+}
+
+/// Entries of one history.
+#[derive(Default)]
+pub struct Trail(BTreeMap<Index, Mark>);
+
+impl Trail {
+    pub fn contradicts(&self, mark: Mark) -> bool {
+        let at = mark.id.index;
+        let neighbours = [self.0.range(..=at).next_back(), self.0.range(at..).next()];
+        neighbours.into_iter().flatten().any(|(_, known)| known.contradicts(mark))
+    }
+
+    pub fn add(&mut self, mark: Mark) {
+        let known = self.0.entry(mark.id.index).or_insert(mark);
+        known.hash = known.hash.or(mark.hash);
+    }
+}
+
+/// Whether a recovery that kept the cluster id lies between two terms.
+pub fn is_across_recovery(earlier: Term, later: Term) -> bool {
+    later.0.saturating_sub(earlier.0) >= RECOVERY_TERMS_MIN
+}
+
+/// This node's entry at `index`. Otherwise the entry after which its log begins.
+fn read_mark(node: &NodeHandle, index: Index) -> Option<Mark> {
+    if index == Index(0) || index > node.applied() {
+        return None;
+    }
+    match node.read_log(LogRange { first: index, last: index }) {
+        Ok(piece) => piece.entries.first().map(Mark::of),
+        Err(LogReadError::Dropped(start)) => Some(Mark::unhashed(start)),
+        Err(LogReadError::Stopped) => None,
+    }
+}
+
+/// `None`: this node has not applied the entry, or its log has dropped it.
+pub fn own_mark(node: &NodeHandle, index: Index) -> Option<Mark> {
+    read_mark(node, index).filter(|mark| mark.id.index == index)
+}
+
+/// Whether an entry that was found at the destination is of this node's history. `None`: the node
+/// cannot tell.
+pub fn owns(node: &NodeHandle, mark: Mark) -> Option<bool> {
+    // Only committed entries are backed up, and a confirmed leader has applied all of them.
+    if mark.id.index > node.applied() {
+        confirm_leader(node)?;
+        if mark.id.index > node.applied() {
+            return Some(false);
+        }
+    }
+    let own = read_mark(node, mark.id.index)?;
+    let is_foreign = own.contradicts(mark)
+        || term_start(node).is_some_and(|start| Mark::unhashed(start).contradicts(mark));
+    (is_foreign || own.id == mark.id).then_some(!is_foreign)
+}
+
+/// Whether a backup was made since this node was elected. Then no other node of its history can
+/// have made it.
+pub fn is_since_election(node: &NodeHandle, backup: LogId) -> bool {
+    let is_since = |start: LogId| backup.term >= start.term || backup.index >= start.index;
+    term_start(node)
+        .is_some_and(|start| is_since(start) && confirm_leader(node) == Some(start.term))
+}
+
+/// The first entry of the term in which this node leads.
+fn term_start(node: &NodeHandle) -> Option<LogId> {
+    let start = LogId { term: leading_term(node)?, index: node.leads_from() };
+    (start.index > Index(0) && leading_term(node) == Some(start.term)).then_some(start)
+}
+
+/// The term in which a quorum confirms that this node leads. It has then applied all that is
+/// committed.
+fn confirm_leader(node: &NodeHandle) -> Option<Term> {
+    let (done_tx, done_rx) = bounded(1);
+    node.apply_committed(Box::new(move |index| drop(done_tx.send(index))));
+    done_rx.recv_timeout(QUORUM_TIME_MAX).ok()?.ok()?;
+    leading_term(node)
+}
+
+/// Appends an entry that changes nothing. Without it, an idle cluster would look like an ancestor
+/// of its clone.
+pub fn distinguish(node: &NodeHandle) {
+    let (done_tx, done_rx) = bounded(1);
+    node.propose(Action::Barrier, Box::new(move |outcome| drop(done_tx.send(outcome))));
+    // If it fails, the alarm stays.
+    let _ = done_rx.recv_timeout(QUORUM_TIME_MAX);
+}
+
+/// `NODE@HOST:DIRECTORY` of this leader. A clone has the node id of its original.
+pub fn writer(node: &NodeHandle, dir: &Path) -> String {
+    let id = node.known_leader().map(|(id, _)| id).unwrap_or_default();
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let dir = std::path::absolute(dir).unwrap_or_default();
+    let text = format!("{id}@{}:{}", host.trim(), dir.display());
+    let printable = |it: char| if it.is_ascii_graphic() { it } else { '?' };
+    text.chars().map(printable).take(WRITER_CHARS_MAX).collect()
+}
+
+/// The value of `-history`, from the name of the first object that only this history has.
+pub fn id_of(first_object: &str) -> String {
+    blake3::hash(first_object.as_bytes()).to_hex()[..8].to_owned()
+}
+
+/// Where `-set-aside` moves a history, within its destination.
+pub fn aside_prefix(id: &str) -> String {
+    format!("set-aside-{id}/")
+}
+
+/// What tells a history from its rivals, for the operator.
+#[derive(Clone, Debug)]
+pub struct Summary {
+    pub id: String,
+    pub index: Index,
+    pub time_us: i64,
+    pub bytes: u64,
+    /// See [`writer`]. Releases before 0.3 do not record it.
+    pub writer: Option<String>,
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Summary { id, index, time_us, bytes, writer } = self;
+        let time = if *time_us == 0 { "no write".to_owned() } else { utc_us(*time_us) };
+        write!(f, "-history {id}   up to entry {index}, {time}, {}", friendly(*bytes))?;
+        writer.iter().try_for_each(|writer| write!(f, ", by {writer}"))
+    }
+}
+
+const CAUSE: &str = "a clone or an old copy of a data directory has used this destination";
+
+/// Lists the histories of a cluster.
+pub fn choices(cluster: &str, histories: &[Summary]) -> String {
+    let lines: String = histories.iter().map(|it| format!("\n  {it}")).collect();
+    format!(
+        "{AMBIGUOUS}: cluster {cluster} has {} histories, because {CAUSE}. Choose one with ferrolite restore -history ID, or move \
+         the others away with ferrolite backups -set-aside ID:{lines}",
+        histories.len()
+    )
+}
+
+/// The alarm of a leader. `rivals`: the histories that are not its own, if they can be listed yet.
+pub fn alarm<'a>(rivals: impl IntoIterator<Item = &'a Summary>) -> String {
+    let rival = |it: &Summary| match &it.writer {
+        Some(writer) => format!(" ({}, by {writer})", it.id),
+        None => format!(" ({})", it.id),
+    };
+    let rivals: String = rivals.into_iter().map(rival).collect();
+    format!(
+        "the destination holds another history of this cluster{rivals}, because {CAUSE}. A restore needs -history, and retention is \
+         suspended. Stop the clone or give it another destination, list the histories with ferrolite backups, and move the \
+         unwanted one away with ferrolite backups -set-aside ID"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trail_rejects_another_entry_at_an_index_and_a_falling_term() {
+        let mark = |text: &str| Mark::parse(text).expect(text);
+        let mut trail = Trail::default();
+        ["10:2:", "10:2:a", "20:4:b"].into_iter().for_each(|text| trail.add(mark(text)));
+        for fitting in ["5:1:", "10:2:", "10:2:a", "15:2:", "15:4:c", "21:4:", "30:9:"] {
+            assert!(!trail.contradicts(mark(fitting)), "{fitting}");
+            assert_eq!(mark(&mark(fitting).to_string()), mark(fitting));
+        }
+        for foreign in ["5:3:", "10:2:f", "10:3:", "15:1:", "15:5:", "21:3:"] {
+            assert!(trail.contradicts(mark(foreign)), "{foreign}");
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Sorts the periodic backups of one cluster into histories (see `backup::history`).
+//!
+//! Each backup names the last entry of its log. Two entries rarely have one index, so a leader
+//! also compares the backups with its own log, and its next backup excludes those that differ.
+
+use super::survey::Single;
+use crate::backup::history::{self, Mark, Summary, Trail};
+use crate::backup::storage::Metadata;
+use raft::{Index, LogId, Term};
+use std::collections::{BTreeMap, HashSet};
+
+/// Names of metadata: the last entry, those of other histories, and the node.
+const ENTRY: &str = "ferrolite-entry";
+pub const EXCLUDES: &str = "ferrolite-excludes";
+const WRITER: &str = "ferrolite-writer";
+const EXCLUDED_MAX: usize = 6;
+
+/// One of several histories of a cluster. Names go from the oldest backup to the newest.
+#[derive(Clone, Debug)]
+pub struct Branch {
+    pub cluster: String,
+    pub summary: Summary,
+    /// With those from before the histories parted.
+    pub names: Vec<String>,
+    /// Those that no other history has. Never empty.
+    pub own: Vec<String>,
+}
+
+impl Branch {
+    pub fn tip(&self) -> &str {
+        self.own.last().expect("a branch begins with a backup that fits no other")
+    }
+}
+
+pub fn metadata(entry: Option<Mark>, excluded: &[Mark], writer: String) -> Metadata {
+    let excluded: Vec<_> = excluded.iter().take(EXCLUDED_MAX).map(Mark::to_string).collect();
+    let entry = entry.map(|it| it.to_string()).unwrap_or_default();
+    let all = [(ENTRY, entry), (EXCLUDES, excluded.join("/")), (WRITER, writer)].into_iter();
+    all.filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+impl Single {
+    /// `None` for releases before 0.3.
+    pub fn last_entry(&self) -> Option<Mark> {
+        Mark::parse(self.metadata.get(ENTRY)?)
+    }
+
+    /// How other backups name this one. For an earlier release it is no entry, but the term of the
+    /// leader and the index of the last write.
+    pub fn identity(&self) -> Option<Mark> {
+        self.last_entry().or_else(|| {
+            let (term, index) = (Term(self.term()?), Index(self.id.as_ref()?.index));
+            Some(Mark::unhashed(LogId { term, index }))
+        })
+    }
+
+    fn excluded(&self) -> Vec<Mark> {
+        let marks = self.metadata.get(EXCLUDES).into_iter().flat_map(|it| it.split('/'));
+        marks.filter_map(Mark::parse).collect()
+    }
+
+    /// Whether it was made although its leader saw the backup of a later term. A deposed leader
+    /// begins none.
+    fn defies(&self, later: &Single) -> bool {
+        let times = |it: &Single| it.stamp_us.zip(it.after_us());
+        times(self).zip(times(later)).is_some_and(|((own_us, saw_us), (later_us, later_saw_us))| {
+            later_saw_us < later_us && later_us <= saw_us && later_us < own_us
+        })
+    }
+}
+
+#[derive(Default)]
+struct Line<'a> {
+    /// The newest first.
+    backups: Vec<&'a Single>,
+    trail: Trail,
+    identities: HashSet<Mark>,
+    excluded: HashSet<Mark>,
+}
+
+/// The histories among `all`, which are in their order. Empty: there is only one.
+pub fn find(all: &[Single], cluster: &str) -> Vec<Branch> {
+    let backups = all.iter().filter(|it| it.is_of(cluster));
+    let backups: Vec<_> = backups.filter_map(|it| Some((it, it.identity()?))).collect();
+    let first_of_term: BTreeMap<_, _> = backups.iter().rev().map(|it| (it.1.id.term, it)).collect();
+    let last_term = first_of_term.keys().next_back().copied().unwrap_or_default();
+    let mut lines = Vec::<Line<'_>>::new();
+    for &(backup, identity) in backups.iter().rev() {
+        let term = identity.id.term;
+        let entry = backup.last_entry().filter(|_| !history::is_across_recovery(term, last_term));
+        let mut excluded = backup.excluded();
+        if backup.last_entry().is_none() {
+            let later = first_of_term.range(term..).skip(1).map(|(_, it)| **it);
+            excluded.extend(later.filter(|(it, _)| backup.defies(it)).map(|(_, mark)| mark));
+        }
+        // Nothing else shows that two backups of an earlier release are of one leader.
+        let is_named = |it: &Mark| it.id.term == term && backup.last_entry().is_none();
+        let fits = |line: &Line<'_>| {
+            !entry.is_some_and(|entry| line.trail.contradicts(entry))
+                && !line.excluded.contains(&identity)
+                && !line.excluded.iter().any(|it| it.hash.is_none() && is_named(it))
+                && !excluded.iter().any(|it| line.identities.contains(it))
+        };
+        if !lines.iter().any(fits) {
+            lines.push(Line::default());
+        }
+        for line in lines.iter_mut().filter(|line| fits(line)) {
+            line.backups.push(backup);
+            entry.into_iter().for_each(|entry| line.trail.add(entry));
+            line.identities.insert(identity);
+            line.excluded.extend(&excluded);
+        }
+    }
+    if lines.len() < 2 {
+        return Vec::new();
+    }
+    let mut holders = BTreeMap::<&str, usize>::new();
+    for backup in lines.iter().flat_map(|line| &line.backups) {
+        *holders.entry(&backup.entry.name).or_default() += 1;
+    }
+    let branch = |line: &Line<'_>| {
+        let names: Vec<_> = line.backups.iter().rev().map(|it| it.entry.name.clone()).collect();
+        let own: Vec<_> = names.iter().filter(|it| holders[it.as_str()] == 1).cloned().collect();
+        let tip = line.backups[0];
+        let summary = Summary {
+            id: history::id_of(&own[0]),
+            index: Index(tip.id.as_ref().map_or(0, |id| id.index)),
+            time_us: tip.made_us(),
+            bytes: tip.entry.bytes,
+            writer: tip.metadata.get(WRITER).cloned(),
+        };
+        Branch { cluster: cluster.to_owned(), summary, names, own }
+    };
+    lines.iter().map(branch).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::periodic::objects::{Id, stamped};
+    use crate::backup::periodic::survey::Survey;
+    use crate::backup::storage::{Entry, Kind};
+    use std::time::{Duration, UNIX_EPOCH};
+
+    /// One backup each second, in this order: `ENTRY`, or `ENTRY EXCLUDED`. Without a hash it is of
+    /// an earlier release. Gives the positions of the backups that only one history has.
+    fn own(uploads: &[&str]) -> Vec<Vec<usize>> {
+        let (mut survey, mut names) = (Survey::default(), Vec::new());
+        for (upload, second) in uploads.iter().zip(1..) {
+            let marks: Vec<_> = upload.split(' ').filter_map(Mark::parse).collect();
+            let id = Id { index: marks[0].id.index.0, cluster: "a".into() };
+            let mut all = id.to_metadata(Kind::S3, None);
+            all.extend(survey.marks(marks[0].id.term.0, None));
+            all.extend(metadata(marks[0].hash.map(|_| marks[0]), &marks[1..], String::new()));
+            let modified = UNIX_EPOCH + Duration::from_secs(second);
+            names.push(stamped("b", modified));
+            let entry = Entry { name: stamped("b", modified), bytes: 1, modified };
+            survey.backups.push(Single::new(entry, all, "b"));
+            survey.sort();
+        }
+        assert_eq!(survey.newest().is_ok(), survey.branches.is_empty());
+        let position = |name: &String| names.iter().position(|it| it == name).expect("a name");
+        survey.branches.iter().map(|it| it.own.iter().map(position).collect()).collect()
+    }
+
+    #[test]
+    fn clones_part_from_their_originals() {
+        assert_eq!(own(&["5:2:a", "9:2:b", "7:3:c"]), [[2], [1]], "the terms show it");
+        assert_eq!(own(&["5:2:a", "9:3:b", "9:3:c"]), [[2], [1]], "only the hashes differ");
+        assert_eq!(own(&["5:2:a", "9:3:b", "6:2:c 9:3:b"]), [[1], [2]], "the original is idle");
+        assert_eq!(own(&["5:1:", "9:2:", "7:3:c 9:2:"]), [[2], [1]], "a rollback and an upgrade");
+        assert_eq!(own(&["5:2:", "7:3:", "8:2:", "9:2:"]), [vec![1], vec![2, 3]], "release 0.2");
+        let upgraded = own(&["5:2:", "6:3:", "7:3:", "9:2:", "12:4:a 7:3:"]);
+        assert_eq!(upgraded, [[3, 4], [1, 2]]);
+    }
+
+    #[test]
+    fn failovers_upgrades_and_earlier_recoveries_are_one_history() {
+        for uploads in [
+            &["5:2:a", "9:3:b", "7:2:c", "12:5:d"][..],
+            &["5:2:", "9:3:b", "9:4:", "12:5:d"],
+            &["5:2:", "20:2:", "12:1003:", "15:1004:a"],
+        ] {
+            assert_eq!(own(uploads).len(), 0, "{uploads:?}");
+        }
+    }
+}

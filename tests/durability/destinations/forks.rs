@@ -1,0 +1,129 @@
+//! A clone or an old copy of a data directory uses the destination of its original.
+
+use super::order::choices;
+use super::*;
+use crate::support::group::{Group, execute_until_done};
+
+const ALARM: &str = "another history of this cluster";
+
+fn clone(site: &Site, from: &str, to: &str) {
+    let status = Command::new("cp").arg("-a").args([site.path(from), site.path(to)]).status();
+    assert!(status.is_ok_and(|it| it.success()));
+}
+
+/// The id of the history that the node in this directory has written.
+fn history_of(site: &Site, name: &str) -> String {
+    let writer = site.path(name).display().to_string();
+    poll("two histories", LIMIT, || {
+        let list = site.run(&["backups", "backup.json"]).ok()?;
+        let line = list.lines().find(|it| it.starts_with("  -history") && it.ends_with(&writer))?;
+        line.split_whitespace().nth(1).map(str::to_owned)
+    })
+}
+
+/// Both have restarted once, so their terms are equal. The original writes nothing at first.
+fn a_clone_is_found_and_set_aside(keys: &Value) {
+    let site = Site::new(keys);
+    let mut node = site.launch("node").start();
+    back_up(&node, 20);
+    node.terminate();
+    clone(&site, "node", "clone");
+    let node = node.launch().start();
+    let mut other = site.launch("clone").start();
+    back_up(&other, 3);
+    node.wait_for_alarms(ALARM);
+    other.wait_for_alarms(ALARM);
+    other.terminate();
+    let id = history_of(&site, "clone");
+    assert_eq!(choices(&site), [3, 20]);
+
+    // Retention would have deleted all that the clone needs by now.
+    for rows in 21..=23 {
+        let index = back_up(&node, rows);
+        let has_base = || backups(&node)["copy_index"].as_u64().is_none_or(|base| base >= index);
+        poll("a base backup", LIMIT, || has_base().then_some(()));
+    }
+    drop(node);
+    assert_eq!(choices(&site), [3, 23]);
+    assert!(site.run(&["verify", "backup.json"]).is_err_and(|it| it.contains("2 histories")));
+    site.run(&["verify", "-history", &id, "backup.json"]).expect("it is whole");
+    let exit = site.launch_with("new", &["-auto-restore"]).spawn().wait_exit();
+    assert!(exit.code == Some(1) && exit.log.contains("2 histories"), "{}", exit.log);
+
+    let node = site.launch("node").start();
+    node.wait_for_alarms(ALARM);
+    let said = site.run(&["backups", "-set-aside", &id, "backup.json"]).expect("it is moved");
+    node.wait_for_alarms("no alarms");
+    back_up(&node, 24);
+    drop(node);
+    assert_eq!(site.restore(&[]), Ok(24));
+    let aside = said.split([' ', ',']).find(|it| it.contains("set-aside-")).expect("a path");
+    site.run(&["restore", aside, "rescued"]).expect("it is whole");
+    assert_eq!(site.launch_with("rescued", &[]).start().number(COUNT), 3);
+}
+
+#[test]
+fn a_clone_with_continuous_backups() {
+    a_clone_is_found_and_set_aside(&json!({
+        "continuous": true, "lag": "100ms", "base_interval": "200ms", "keep": "1h",
+    }));
+}
+
+#[test]
+fn a_clone_with_one_periodic_backup() {
+    a_clone_is_found_and_set_aside(&periodic());
+}
+
+#[test]
+fn a_clone_with_periodic_backups_and_retention() {
+    a_clone_is_found_and_set_aside(&json!({"interval": "100ms", "timestamp": true, "keep": 1}));
+}
+
+#[test]
+fn a_node_that_was_rolled_back_keeps_what_it_has_lost() {
+    let short =
+        json!({"continuous": true, "lag": "100ms", "base_interval": "200ms", "keep": "1ms"});
+    for keys in [short, periodic()] {
+        let site = Site::new(&keys);
+        let mut node = site.launch("node").start();
+        back_up(&node, 1);
+        node.terminate();
+        clone(&site, "node", "old");
+        // The old copy will have a lower term and a lower index than all that retention leaves.
+        for rows in 2..=4 {
+            let mut node = node.launch().start();
+            back_up(&node, rows);
+            node.terminate();
+        }
+        let old = site.launch("old").start();
+        back_up(&old, 9);
+        old.wait_for_alarms(ALARM);
+        history_of(&site, "old");
+        drop(old);
+        assert_eq!(choices(&site), [4, 9], "{keys}");
+        // The choice holds from then on.
+        let restored = site.launch("restored").start();
+        back_up(&restored, 5);
+        restored.wait_for_alarms("no alarms");
+        assert_eq!(site.restore(&[]), Ok(5), "{keys}");
+    }
+}
+
+#[test]
+fn changes_of_leader_make_no_second_history() {
+    for keys in [stamped(), continuous()] {
+        let site = Site::new(&keys);
+        let flag = format!("-auto-backup={}", site.path("backup.json").display());
+        let mut group = Group::for_failover("one-history", 3, &[&flag]);
+        for _ in 0..2 {
+            let leader = group.leader();
+            execute_until_done(group.node(leader), "CREATE TABLE IF NOT EXISTS t(x)");
+            execute_until_done(group.node(leader), "INSERT OR IGNORE INTO t(rowid) VALUES(1)");
+            assert!(!group.node(leader).log().contains(ALARM));
+            group.kill(leader);
+            group.restart(leader);
+        }
+        poll("a backup", LIMIT, || site.run(&["verify", "backup.json"]).ok());
+        assert!((0..3).all(|at| !group.node(at).log().contains(ALARM)), "{keys}");
+    }
+}
