@@ -77,7 +77,7 @@ fn describe(dir: &Path, owner: &NodeId, held: &Holdings) -> String {
         Some(Cause::Restore | Cause::AutoRestore) => ", restored from a backup".to_owned(),
         Some(Cause::Recovery { parent, .. }) => format!(", recovered from {parent}"),
     };
-    let last_write = match held.last_write.0 {
+    let last_write = match held.last_write.index.0 {
         0 => "none".to_owned(),
         index => format!("index {index}"),
     };

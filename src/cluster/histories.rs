@@ -11,6 +11,8 @@ use super::neighbours::Neighbour;
 use crate::node::epoch::Epoch;
 use raft::{ClusterId, Index, Member, Suffrage};
 
+const WITH_DISCOVERY: &str = " (only -rejoin with -disco-mode)";
+
 /// The history of this node.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
@@ -19,7 +21,8 @@ pub(super) struct Own {
     pub members: Vec<Member>,
     /// See [`Holdings`](crate::node::holdings::Holdings).
     pub is_unused: bool,
-    pub has_leader: bool,
+    /// The address of its leader.
+    pub leader: Option<String>,
 }
 
 impl Own {
@@ -67,11 +70,18 @@ impl Own {
         neighbours: &'a [Neighbour],
     ) -> Option<&'a Neighbour> {
         let leads = |it: &Neighbour| it.info.is_leader && it.info.cluster == Some(self.cluster);
-        if (self.has_leader || neighbours.iter().any(leads)) && !settings.flags.rejoin {
+        if (self.leader.is_some() || neighbours.iter().any(leads)) && !settings.flags.rejoin {
             return None;
         }
         // A node that was removed before its recovery may still be among the `-join` addresses.
-        let was_member = |other: &Neighbour| self.members.iter().any(|it| other.stands_for(it));
+        // And a copy that was recovered for a test has the id of a member that still answers.
+        let answers = |member: &Member| {
+            let is_it =
+                |it: &Neighbour| it.stands_for(member) && it.info.cluster == Some(self.cluster);
+            member.id == settings.node || neighbours.iter().any(is_it)
+        };
+        let was_member =
+            |other: &Neighbour| self.members.iter().any(|it| other.stands_for(it) && !answers(it));
         let counts = |other: &&Neighbour| settings.flags.rejoin || was_member(other);
         neighbours.iter().filter(counts).find(|other| self.is_superseded_by(other))
     }
@@ -79,16 +89,14 @@ impl Own {
     /// Whether `other` leads this same cluster, although only one of the two can. A leader that has
     /// just removed itself does not count.
     pub fn is_clone(&self, settings: &ClusterSettings, other: &Neighbour) -> bool {
+        let is_known = |it: &Member| Some(&*it.address) == other.advertised.as_deref();
+        let is_alone_there = other.voters.len() == 1 && !self.members.iter().any(is_known);
         other.info.cluster == Some(self.cluster)
             && other.info.is_leader
             && other.voters.contains(&other.info.id)
-            && (self.is_only_voter(settings)
-                || other.voters.len() == 1
-                    && self.has_leader
-                    && self
-                        .members
-                        .iter()
-                        .all(|it| Some(&*it.address) != other.advertised.as_deref()))
+            // A node that still waits for its snapshot knows no members, or early ones.
+            && self.leader != other.advertised
+            && (self.is_only_voter(settings) || is_alone_there && self.leader.is_some())
     }
 
     fn is_foreign(&self, settings: &ClusterSettings, other: &Neighbour) -> bool {
@@ -122,12 +130,13 @@ impl Own {
         let cause_and_remedy = if is_decided && self.is_ancestor(cluster) {
             format!(
                 "it belongs to the cluster that this one was recovered or restored from. Stop all nodes of the old cluster, and \
-                 start them with -rejoin -join {here}, which sets their data aside"
+                 start them with -rejoin -join {here}, which sets their data aside{WITH_DISCOVERY}"
             )
         } else if self.is_superseded_by(other) {
             format!(
                 "it was recovered or restored from this cluster. To go on with that one, stop all nodes of this cluster, and start \
-                 them with -rejoin -join {there}, which sets their data aside. To go on with this one, stop that node, move its \
+                 them with -rejoin -join {there}, which sets their data aside{WITH_DISCOVERY}. \
+                 To go on with this one, stop that node, move its \
                  directory away, and start it with -join {here}"
             )
         } else {
@@ -142,5 +151,27 @@ impl Own {
             )
         };
         Some(format!("{} has another history of the database: {cause_and_remedy}", other.name()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::settings;
+    use super::*;
+    use crate::net::call::NodeInfo;
+
+    #[test]
+    fn a_replica_that_waits_for_its_first_snapshot_does_not_take_its_leader_for_a_clone() {
+        let (cluster, address) = (ClusterId(1), "a:1".to_owned());
+        let id = "a".to_owned();
+        let info = NodeInfo { id, cluster: Some(cluster), is_leader: true, ..NodeInfo::default() };
+        let (advertised, voters) = (Some(address.clone()), vec![info.id.clone()]);
+        let other = Neighbour { address, info, advertised, voters, ..Neighbour::default() };
+        let has_conflict = |leader: &str| {
+            let leader = Some(leader.to_owned());
+            let own = Own { cluster, epoch: None, members: Vec::new(), is_unused: false, leader };
+            own.conflict(&settings("b", "data".as_ref(), &[]), &other).is_some()
+        };
+        assert!(!has_conflict("a:1") && has_conflict("c:1"));
     }
 }

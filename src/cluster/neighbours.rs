@@ -148,7 +148,7 @@ impl Context<'_> {
         for (key, members) in [("voters", voters), ("replicas", replicas)] {
             answer[key] = members.iter().map(|member| &*member.id.0).collect();
         }
-        answer["leader"] = json!(self.node().leader().map(|leader| leader.address));
+        answer["leader"] = json!(own.leader);
         answer["seeks"] = json!(own.seeks(&self.settings));
         let entry = question["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
         entry.map(self, move |_, entry| {

@@ -105,19 +105,18 @@ impl Opener {
     fn meet_neighbours(self, cx: &Context, mut store: Store, formation: Formation) -> Step<Opened> {
         let Holdings { cluster, epoch, members, is_unused, .. } =
             check!(store.holdings().map_err(failed));
-        let own = Own { cluster, epoch, members, is_unused, has_leader: false };
+        let own = Own { cluster, epoch, members, is_unused, leader: None };
         if own.seeks(&cx.settings) && cx.settings.flags.bootstrap_expect > 1 {
             return self.unite(cx, store);
         }
-        // Discovery may be slow, and a member does not wait for it.
-        let addresses = match own.seeks(&cx.settings) {
+        let others = own.members.iter().filter(|member| member.id != cx.settings.node);
+        let others: Vec<String> = others.map(|member| member.address.to_string()).collect();
+        // Discovery may be slow, and an ordinary start does not wait for it.
+        let targets = match own.seeks(&cx.settings) || cx.settings.flags.rejoin {
             true => look_up().map(cx, |_, targets| targets.unwrap_or_default()),
-            false => {
-                let others = own.members.iter().filter(|member| member.id != cx.settings.node);
-                let others = others.map(|member| member.address.to_string());
-                Step::Done(others.chain(cx.settings.flags.join.clone()).collect())
-            }
+            false => Step::Done(cx.settings.flags.join.clone()),
         };
+        let addresses = targets.map(cx, |_, targets| [others, targets].concat());
         addresses.then(cx, |cx, it| cx.inquire_with_leaders(it, ASK_TIMEOUT)).then(
             cx,
             move |cx, found| {
@@ -166,7 +165,6 @@ impl Opener {
     fn follow_successor(self, cx: &Context, superseded: Superseded, exists: bool) -> Step<Opened> {
         let dir = &cx.settings.data_dir;
         if exists {
-            // A crash may have come while the files were moved.
             let holdings = self.files.open(Origin::Existing).and_then(|mut it| it.holdings()).ok();
             if holdings.as_ref().is_some_and(|it| it.cluster != superseded.cluster) {
                 check!(Superseded::forget(dir).map_err(failed));
@@ -175,8 +173,8 @@ impl Opener {
             if !superseded.follows && !cx.settings.flags.rejoin {
                 return self.bar(cx, superseded.why_barred(dir));
             }
-            let last_write = holdings.map_or(Index(u64::MAX), |it| it.last_write);
-            check!(self.give_way(&superseded.by, last_write > superseded.known));
+            let has_more = |it: Holdings| it.has_more_than(superseded.epoch.as_ref(), it.cluster);
+            check!(self.give_way(&superseded.by, holdings.is_none_or(has_more)));
         }
         self.coordinator.seeks_cluster();
         cx.join_as(superseded.address, superseded.is_replica).map(cx, move |cx, formed| {

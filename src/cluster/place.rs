@@ -1,7 +1,7 @@
 //! The address and the name that a node takes when its flags leave both to itself
 //! (`-disco-mode=lan`).
 
-use super::identity;
+use super::{identity, peers_json};
 use crate::cluster::disco::lan;
 use crate::config::address::{is_unspecified, split_host_port};
 use crate::config::{Config, DiscoMode};
@@ -76,7 +76,8 @@ fn name(config: &Config) -> Result<String, String> {
     let known = identity::owner(&config.data_dir).map_err(|error| error.to_string())?;
     // The first boot of an image or a package leaves the same name on every machine.
     let is_unused = || holdings::inspect(&config.data_dir).is_ok_and(|(held, _)| held.is_unused);
-    if let Some(known) = known.filter(|_| config.cluster.bootstrap_expect == 1 || !is_unused()) {
+    let stays = config.cluster.bootstrap_expect == 1 || peers_json::is_there(&config.data_dir);
+    if let Some(known) = known.filter(|_| stays || !is_unused()) {
         return Ok(known.to_string());
     }
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

@@ -11,7 +11,7 @@ use super::superseded::Superseded;
 use super::survivors::{Epochs, NO_DATA, Survey, SurvivorStanding};
 use super::{claimed, identity};
 use crate::node::Store;
-use crate::node::epoch::{Cause, Descent, Epoch};
+use crate::node::epoch::{Cause, Epoch};
 use crate::node::holdings::Holdings;
 use crate::node::quarantine::Quarantine;
 use crate::telemetry::vars;
@@ -78,23 +78,23 @@ impl Opener {
         let old = cluster_to_recover(&held);
         let epochs = Epochs { old, new: shared_id(old, &members).unwrap_or(drawn) };
         self.coordinator.recovers(old, held.log_end);
-        let survey = cx.survey(&peers.members, epochs, held.log_end, held.last_write == Index(0));
+        let survey = cx.survey(&peers.members, epochs, held.log_end, held.is_blank());
         survey.then(cx, move |cx, survey| {
             let survey = check!(survey.map_err(no_cluster));
             if let Some(other) = survey.yields_to {
                 drop(store);
-                let descent = other.epoch.as_ref().map(|it| it.descent(old, held.last_write));
-                let has_more = held.last_write > Index(0) && descent != Some(Descent::Complete);
+                let has_more = held.has_more_than(other.epoch.as_ref(), old);
                 check!(self.give_way(&other.name(), has_more));
                 return match survey.standing {
                     SurvivorStanding::Late(address) => self.join_recovered(cx, peers, address),
                     _ => self.join_survivors(cx, peers),
                 };
             }
+            // First, because the end of the old log is known only until its indexes are skipped.
+            let epoch = |start| Epoch::recovered(epochs.new, (old, held.log_end.index), start, held.epoch.clone());
+            check!(store.begin_epoch(epoch(held.log_end)).map_err(failed));
             check!(keep_log(cx, &mut store, members, &held.members, survey));
-            let fork = (old, held.log_end.index);
-            let epoch = Epoch::recovered(epochs.new, fork, store.log_end(), held.epoch);
-            check!(store.begin_epoch(epoch).map_err(failed));
+            check!(epoch(store.log_end()).write(&cx.settings.data_dir).map_err(failed));
             check!(peers.used().map_err(failed));
             vars::store::NUM_RECOVERIES.add(1);
             log::info!(target: "store", "[recovery] cluster {} begins as the successor of cluster {old}", epochs.new);

@@ -4,9 +4,9 @@
 use super::ClusterSettings;
 use super::histories::Own;
 use super::neighbours::Neighbour;
-use crate::node::epoch::parse_cluster;
+use crate::node::epoch::{Epoch, parse_cluster};
 use crate::sys::durable;
-use raft::{ClusterId, Index};
+use raft::ClusterId;
 use serde_json::{Value, json};
 use std::io;
 use std::path::Path;
@@ -21,8 +21,8 @@ pub(super) struct Superseded {
     /// The node with the other history, as messages name it, and its address.
     pub by: String,
     pub address: String,
-    /// The other history has all writes of this one up to here.
-    pub known: Index,
+    /// The epoch there, which says how much of this history it has.
+    pub epoch: Option<Epoch>,
     /// This node joins without an operator's command.
     pub follows: bool,
     pub is_replica: bool,
@@ -32,7 +32,6 @@ impl Superseded {
     /// A read replica follows by itself, because it decides nothing. So does a node that the
     /// operator has named as a member of the new cluster.
     pub fn by(settings: &ClusterSettings, own: &Own, other: &Neighbour) -> Superseded {
-        let known = other.epoch.as_ref().and_then(|it| it.ancestors.get(&own.cluster.to_string()));
         let (is_listed, name) = (other.lists(&settings.node), &settings.node.0);
         let is_replica = match is_listed {
             true => other.replicas.iter().any(|id| **id == **name),
@@ -42,7 +41,7 @@ impl Superseded {
             cluster: own.cluster,
             by: other.name(),
             address: other.address.clone(),
-            known: Index(known.copied().unwrap_or(0)),
+            epoch: other.epoch.clone(),
             // A clone of the recovered node has its id, and must not try to take its place.
             follows: is_replica || is_listed && other.info.id != **name,
             is_replica,
@@ -53,7 +52,8 @@ impl Superseded {
         let Superseded { by, address, .. } = self;
         format!(
             "{by} has another history of the database: it was recovered or restored from this node's cluster, and goes on without \
-             this node, which serves nobody. To join it, start this node with -rejoin -join {address}, which sets its data aside. \
+             this node, which serves nobody. To join it, start this node with -rejoin -join {address} (only -rejoin with \
+             -disco-mode), which sets its data aside. \
              To go on with the old cluster instead, stop that node, delete {}, and start this node again",
             data_dir.join(FILE).display()
         )
@@ -66,7 +66,7 @@ impl Superseded {
             "cluster": self.cluster.to_string(),
             "by": self.by,
             "address": self.address,
-            "known": self.known.0,
+            "epoch": self.epoch.as_ref().map(Epoch::to_json),
             "follows": self.follows,
             "replica": self.is_replica,
         });
@@ -81,7 +81,7 @@ impl Superseded {
                 cluster: parse_cluster(&value["cluster"])?,
                 by: value["by"].as_str()?.to_owned(),
                 address: value["address"].as_str()?.to_owned(),
-                known: Index(value["known"].as_u64()?),
+                epoch: Epoch::from_json(&value["epoch"]),
                 follows: value["follows"].as_bool()?,
                 is_replica: value["replica"].as_bool()?,
             })

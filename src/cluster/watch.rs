@@ -62,7 +62,7 @@ impl ClusterState {
         Some(Own {
             epoch: Epoch::read(&self.settings.data_dir, cluster),
             is_unused: watched.was_unused && members.len() == 1 && !self.holds_writes(),
-            has_leader: node.leader().is_some(),
+            leader: node.leader().map(|leader| leader.address),
             cluster,
             members,
         })

@@ -239,7 +239,8 @@ fn node_tls(raw: &RawFlags) -> Check {
 /// Rules for flags that rqlite does not have or does not check.
 fn own_rules(raw: &RawFlags) -> Check {
     node_tls(raw)?;
-    refuse_if(raw.bool("rejoin") && raw.list("join").is_empty(), "-rejoin requires -join")?;
+    let finds_nobody = raw.list("join").is_empty() && raw.text("disco-mode").is_empty();
+    refuse_if(raw.bool("rejoin") && finds_nobody, "-rejoin requires -join")?;
     // rqlite would speak plain HTTP then, and let everybody in.
     for (name, is_set) in [
         ("http-verify-client", raw.bool("http-verify-client")),

@@ -102,12 +102,21 @@ impl Epoch {
         self.cause != Cause::AutoRestore
     }
 
-    pub fn descent(&self, cluster: ClusterId, last_write: Index) -> Descent {
-        descent(&self.ancestors, &cluster.to_string(), last_write.0)
+    pub fn descent(&self, cluster: ClusterId, last_write: LogId) -> Descent {
+        let descent = descent(&self.ancestors, &cluster.to_string(), last_write.index.0);
+        match self.cause {
+            // The survivor's log may end in entries that a later leader has replaced.
+            Cause::Recovery { parent, start, .. }
+                if parent == cluster && last_write.term > start.term =>
+            {
+                Descent::Forked
+            }
+            _ => descent,
+        }
     }
 
     pub fn descends_from(&self, cluster: ClusterId) -> bool {
-        self.descent(cluster, Index(0)) != Descent::Unrelated
+        self.descent(cluster, LogId::default()) != Descent::Unrelated
     }
 
     /// Readers ignore keys that they do not know.
@@ -243,7 +252,8 @@ mod tests {
             Some(Epoch::recovered(ClusterId(u128::from(n) + 1), parent, at(1, 10 * n), earlier))
         };
         let epoch = (1..=20).fold(None, recover).unwrap();
-        let descent = |cluster, last_write| epoch.descent(ClusterId(cluster), Index(last_write));
+        let descent = |cluster, last_write| epoch.descent(ClusterId(cluster), at(1, last_write));
+        assert_eq!(epoch.descent(ClusterId(20), at(2, 199)), Descent::Forked, "a later leader");
         assert_eq!([descent(20, 200), descent(20, 201)], [Descent::Complete, Descent::Forked]);
         assert_eq!([descent(5, 50), descent(4, 0)], [Descent::Complete, Descent::Unrelated]);
         for cause in [epoch.cause, Cause::Restore, Cause::AutoRestore] {

@@ -1,7 +1,7 @@
 //! What the files of a node hold, found without applying anything.
 
 use super::consensus::Skips;
-use super::epoch::Epoch;
+use super::epoch::{Descent, Epoch};
 use super::open::{DATABASE_FILE, Lock, Node};
 use super::recover::{OpenError, each_entry, recovered};
 use crate::db::{Item, Writer, WriterOptions};
@@ -17,13 +17,27 @@ pub(crate) struct Holdings {
     /// The newest membership in the log and the database.
     pub members: Vec<Member>,
     pub log_end: LogId,
-    /// The last write of a client, applied or not; 0: there is none.
-    pub last_write: Index,
+    /// The last write of a client, applied or not; index 0: there is none. If the log no longer
+    /// has it, the term may be too high.
+    pub last_write: LogId,
     /// The time of the last entry that has one; 0: there is none.
     pub last_time_us: i64,
     /// The node has founded its cluster alone, no other has ever joined, and no client has written.
     /// So nothing is lost if the cluster is given up.
     pub is_unused: bool,
+}
+
+impl Holdings {
+    pub fn is_blank(&self) -> bool {
+        self.last_write.index == Index(0)
+    }
+
+    /// Whether there may be writes here that `successor` lacks. `cluster` is the name that it has
+    /// for this history.
+    pub fn has_more_than(&self, successor: Option<&Epoch>, cluster: ClusterId) -> bool {
+        let descent = successor.map(|epoch| epoch.descent(cluster, self.last_write));
+        !self.is_blank() && descent != Some(Descent::Complete)
+    }
 }
 
 pub(super) fn of(
@@ -44,6 +58,11 @@ pub(super) fn of(
         }
         Ok(())
     })?;
+    let id = wal.id_at(last_write.max(found.first.index))?.unwrap_or(applied.id);
+    let last_write = match last_write {
+        Index(0) => LogId::default(),
+        index => LogId { term: id.term, index },
+    };
     let newest = recovered(wal, found, writer, &mut Skips::default())?.memberships.pop();
     let (since, members) = newest.map(|(at, it)| (at, it.members().to_vec())).unwrap_or_default();
     // A founder that skips indexes writes its membership into a snapshot.
@@ -51,7 +70,10 @@ pub(super) fn of(
         since <= Index(1) || writer.installed_snapshot()?.is_some_and(|it| it.index == since);
     let epoch = Epoch::read(dir, found.cluster_id);
     Ok(Holdings {
-        is_unused: members.len() == 1 && is_first && last_write == Index(0) && epoch.is_none(),
+        is_unused: members.len() == 1
+            && is_first
+            && last_write.index == Index(0)
+            && epoch.is_none(),
         cluster: found.cluster_id,
         epoch,
         members,

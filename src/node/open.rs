@@ -111,6 +111,7 @@ impl Node {
         crate::db::copy::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
         crate::db::backup::discard(data_dir)?;
         crate::db::load::discard(data_dir)?;
+        super::aside::finish(data_dir)?;
         super::diverged::discard_interrupted(data_dir).map_err(naming(data_dir))?;
         Ok(Lock { disk })
     }

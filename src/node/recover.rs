@@ -7,10 +7,9 @@
 use super::consensus::Skips;
 use super::crash_note;
 use super::database::Database;
-use super::epoch::{self, Cause, Epoch};
+use super::epoch::{Cause, Epoch};
 use super::holdings::{self, Holdings};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
-use super::quarantine::HASH_FILE;
 use super::space::Disk;
 use crate::command::{Command, Level};
 use crate::db::changes::Wanted;
@@ -24,16 +23,12 @@ use raft::{
 use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+
+pub use super::aside::set_aside;
 
 /// Log bytes that one read brings into memory while the log is searched at start.
 const SCAN_BYTES_MAX: u64 = 1024 * 1024;
-
-/// The files beside the log that belong to one history.
-pub(crate) const FILES_OF_HISTORY: [&str; 6] =
-    [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE, epoch::FILE, HASH_FILE];
 
 /// The log and the database of a node that does not run yet.
 pub struct Store {
@@ -103,41 +98,6 @@ impl From<Fatal> for OpenError {
     fn from(error: Fatal) -> Self {
         OpenError::Database(error)
     }
-}
-
-/// Moves the log and the database into a new directory beside them, so that the node can start
-/// without data. The name of the directory begins with `name`. Returns its path. Nothing is
-/// deleted.
-///
-/// # Errors
-/// A file cannot be moved. The files that were moved before it are in the new directory.
-pub fn set_aside(data_dir: &Path, name: &str) -> io::Result<PathBuf> {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let aside = data_dir.join(format!("{name}-{}", since_epoch.as_millis()));
-    std::fs::create_dir(&aside)?;
-    for name in FILES_OF_HISTORY {
-        match std::fs::rename(data_dir.join(name), aside.join(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-    }
-    // The directory of the log stays, with its lock.
-    let (log, log_aside) = (data_dir.join(WAL_DIR), aside.join(WAL_DIR));
-    std::fs::create_dir(&log_aside)?;
-    for file in std::fs::read_dir(&log)? {
-        let file = file?;
-        if file
-            .path()
-            .extension()
-            .is_some_and(|extension| extension == "wal" || extension == "spare")
-        {
-            std::fs::rename(file.path(), log_aside.join(file.file_name()))?;
-        }
-    }
-    for dir in [&log, &log_aside, &aside, data_dir] {
-        std::fs::File::open(dir)?.sync_all()?;
-    }
-    Ok(aside)
 }
 
 impl Store {
@@ -290,7 +250,7 @@ impl Store {
 
     /// Whether neither the database nor the log holds a write of a client. Applies nothing.
     pub(crate) fn is_blank(&mut self) -> Result<bool, OpenError> {
-        Ok(self.writer.applied().changed == Index(0) && self.holdings()?.last_write == Index(0))
+        Ok(self.writer.applied().changed == Index(0) && self.holdings()?.is_blank())
     }
 
     fn apply_all(&mut self) -> Result<(), OpenError> {

@@ -6,6 +6,7 @@ use crate::command::{Action, Request, Statement};
 use crate::config::{RaftTiming, SnapshotConfig};
 use crate::db::tests::Scratch;
 use raft::{Entry, Suffrage, Term};
+use std::path::Path;
 use std::time::Duration;
 
 fn open(dir: &Path, skip_entry: Option<Index>) -> Store {

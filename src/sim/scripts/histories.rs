@@ -1,6 +1,7 @@
 //! Two histories of one database meet.
 
 use super::membership::{assert_rows, joined};
+use crate::command::Action;
 use crate::coordinator::Level;
 use crate::node::diverged;
 use crate::node::epoch::{Cause, Epoch};
@@ -123,6 +124,44 @@ fn an_old_cluster_with_a_leader_goes_on_and_both_sides_raise_an_alarm() {
     assert_rows(&mut world, &[1, 3]);
     assert!(world.has_kept_writes(0) && world.has_kept_writes(1));
     world.assert_calm();
+}
+
+#[test]
+fn writes_of_a_later_leader_are_named_although_the_survivor_has_a_longer_log() {
+    let mut world = joined(&[]);
+    world.isolate(&[0]);
+    for _ in 0..10 {
+        drop(world.request(0, |process, done: Box<dyn FnOnce(()) + Send>| {
+            process.node.propose(Action::Barrier, Box::new(move |_| done(())));
+        }));
+    }
+    let leader = world.until("another leader", |world| world.leader().filter(|at| *at != 0));
+    world.write(leader, "INSERT INTO t VALUES(2)");
+    assert!(world.last_log_index(0) > world.last_log_index(leader));
+    (0..3).for_each(|at| world.kill(at));
+    world.network.heal();
+    world.recover_alone(0);
+    (1..3).for_each(|at| world.restart_with(at, &["-rejoin", "-join=n0:4002"]));
+    assert_rows(&mut world, &[1]);
+    assert!(world.has_kept_writes(leader));
+}
+
+#[test]
+fn a_copy_that_is_recovered_for_a_test_does_not_stop_a_cluster_without_a_leader() {
+    let mut world = World::empty(1, Setup { replicas: 1, ..Setup::voters(4) });
+    (0..4).for_each(|at| world.start(at));
+    world.await_leader();
+    world.await_replicas();
+    world.stop(0);
+    let image = world.hosts[0].image();
+    world.start(0);
+    world.hosts[4].put_image(&image);
+    world.hosts[4].id = world.hosts[0].id.clone();
+    world.recover_alone(4);
+    world.await_alarm(1, Alarm::OtherHistory);
+    (2..4).for_each(|at| world.kill(at));
+    world.run_for(secs(60));
+    assert!(world.node(0).is_some() && world.node(1).is_some());
 }
 
 #[test]
