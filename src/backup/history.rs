@@ -7,11 +7,12 @@ use super::lineage::AMBIGUOUS;
 use super::schedule::leading_term;
 use crate::command::Action;
 use crate::node::NodeHandle;
+pub use crate::node::epoch::{EntryHash, Mark, kind_byte};
 use crate::node::log_read::LogReadError;
 use crate::text::size::friendly;
 use crate::text::time::utc_us;
 use crossbeam_channel::bounded;
-use raft::{Entry, EntryKind, Index, LogId, LogRange, Term};
+use raft::{Index, LogId, LogRange, Term};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
@@ -23,81 +24,6 @@ const RECOVERY_TERMS_MIN: u64 = 500;
 const QUORUM_TIME_MAX: Duration = Duration::from_secs(30);
 /// The metadata of an object are small.
 const WRITER_CHARS_MAX: usize = 200;
-
-/// Tells the content of an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct EntryHash(pub u64);
-
-impl EntryHash {
-    pub fn of(entry: &Entry) -> EntryHash {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&entry.id.index.0.to_le_bytes());
-        hasher.update(&entry.id.term.0.to_le_bytes());
-        hasher.update(&[kind_byte(entry.kind)]);
-        hasher.update(&entry.payload);
-        let bytes = hasher.finalize();
-        let (first, _) = bytes.as_bytes().split_first_chunk().expect("a hash is longer");
-        EntryHash(u64::from_le_bytes(*first))
-    }
-
-    pub(crate) fn text(self) -> String {
-        format!("{:016x}", self.0)
-    }
-
-    pub(crate) fn parse(text: &str) -> Option<EntryHash> {
-        u64::from_str_radix(text, 16).ok().map(EntryHash)
-    }
-}
-
-/// How the kind of an entry is written. Also in the objects.
-pub fn kind_byte(kind: EntryKind) -> u8 {
-    match kind {
-        EntryKind::Noop => 0,
-        EntryKind::Command => 1,
-        EntryKind::Membership => 2,
-    }
-}
-
-/// A committed entry, as far as it is known. Written `INDEX:TERM:HASH`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Mark {
-    pub id: LogId,
-    pub hash: Option<EntryHash>,
-}
-
-impl Mark {
-    pub fn of(entry: &Entry) -> Mark {
-        Mark { id: entry.id, hash: Some(EntryHash::of(entry)) }
-    }
-
-    pub fn unhashed(id: LogId) -> Mark {
-        Mark { id, hash: None }
-    }
-
-    pub fn parse(text: &str) -> Option<Mark> {
-        let (index, rest) = text.split_once(':')?;
-        let (term, hash) = rest.split_once(':')?;
-        let id = LogId { index: Index(index.parse().ok()?), term: Term(term.parse().ok()?) };
-        Some(Mark { id, hash: EntryHash::parse(hash) })
-    }
-
-    /// Whether no log can hold both. In one log, the terms never fall.
-    pub fn contradicts(self, other: Mark) -> bool {
-        let (early, late) =
-            if self.id.index <= other.id.index { (self, other) } else { (other, self) };
-        if early.id.index < late.id.index {
-            return early.id.term > late.id.term;
-        }
-        early.id.term != late.id.term || early.hash.zip(late.hash).is_some_and(|(a, b)| a != b)
-    }
-}
-
-impl fmt::Display for Mark {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hash = self.hash.map(EntryHash::text).unwrap_or_default();
-        write!(f, "{}:{}:{hash}", self.id.index.0, self.id.term.0)
-    }
-}
 
 /// Entries of one history.
 #[derive(Default)]

@@ -12,7 +12,7 @@
 use super::step::{Context, Step, ask_all, read_entry};
 use crate::net::call::{Call, CallAnswer, NodeInfo};
 use crate::net::handshake::printable;
-use crate::node::epoch::{EntryHash, Epoch};
+use crate::node::epoch::{Epoch, Mark};
 use raft::{Index, Member, NodeId, Suffrage};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(super) struct Neighbour {
     /// It would give up its unused cluster for one that it finds.
     pub seeks: bool,
     /// Its entry at the index in the question.
-    pub entry: Option<EntryHash>,
+    pub entry: Option<Mark>,
 }
 
 impl Neighbour {
@@ -50,7 +50,7 @@ impl Neighbour {
             voters: ids("voters"),
             replicas: ids("replicas"),
             seeks: answer["seeks"] == true,
-            entry: EntryHash::from_json(&answer["entry"]),
+            entry: answer["entry"].as_str().and_then(Mark::parse),
             address,
             info,
         }
@@ -152,7 +152,7 @@ impl Context<'_> {
         answer["seeks"] = json!(own.seeks(&self.settings));
         let entry = question["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
         entry.map(self, move |_, entry| {
-            answer["entry"] = json!(entry.map(|entry| entry.to_json()));
+            answer["entry"] = json!(entry.map(|entry| entry.to_string()));
             CallAnswer::History(answer.to_string())
         })
     }

@@ -6,7 +6,7 @@ use super::lobby::Lobby;
 use super::readmit::Removals;
 use super::reaper::Announced;
 use super::watch::Watched;
-use crate::node::epoch::EntryHash;
+use crate::node::epoch::Mark;
 use parking_lot::Mutex;
 use raft::{Incarnation, Index};
 use std::collections::{BTreeSet, HashSet};
@@ -68,8 +68,8 @@ impl ClusterState {
     }
 
     /// For the driver of `Effect::ReadEntry`.
-    pub(super) fn read_entry(&self, index: Index, done: Box<dyn FnOnce(Option<EntryHash>) + Send>) {
-        self.watched.get().expect("the node runs").node.entry_hash(index, done);
+    pub(super) fn read_entry(&self, index: Index, done: Box<dyn FnOnce(Option<Mark>) + Send>) {
+        self.watched.get().expect("the node runs").node.mark_at(index, done);
     }
 
     pub(super) fn restart(&self) {

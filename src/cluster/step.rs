@@ -8,7 +8,7 @@ use super::disco::registry::Place;
 use super::state::ClusterState;
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
-use crate::node::epoch::EntryHash;
+use crate::node::epoch::Mark;
 use crate::node::handle::AdminError;
 use raft::{Change, Index, NodeId};
 use std::io;
@@ -105,7 +105,7 @@ pub(crate) enum Outcome {
     Transferred(Option<Result<NodeId, AdminError>>),
     Locked(bool),
     Random(io::Result<u128>),
-    Entry(Option<EntryHash>),
+    Entry(Option<Mark>),
     /// For the effects that have no result.
     Done,
 }
@@ -218,7 +218,7 @@ pub(super) fn random() -> Step<io::Result<u128>> {
     effect!(Effect::Random => Random)
 }
 
-pub(super) fn read_entry(index: Index) -> Step<Option<EntryHash>> {
+pub(super) fn read_entry(index: Index) -> Step<Option<Mark>> {
     effect!(Effect::ReadEntry(index) => Entry)
 }
 

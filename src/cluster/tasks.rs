@@ -6,7 +6,7 @@ use super::step::{Answer, Context, Effect, Next, Outcome, READ_ENTRY_TIME_MAX, S
 use super::{Ask, ClusterSettings, Formation, NodeControl};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
-use crate::node::epoch::EntryHash;
+use crate::node::epoch::Mark;
 use crate::node::handle::AdminError;
 use parking_lot::Mutex;
 use std::io;
@@ -43,7 +43,7 @@ enum Wait {
     Answers(Vec<Slot<Answer>>),
     Change(Slot<Result<raft::LogId, AdminError>>),
     Transfer(Slot<Result<raft::NodeId, AdminError>>),
-    Entry(Slot<Option<EntryHash>>),
+    Entry(Slot<Option<Mark>>),
 }
 
 impl Tasks {

@@ -143,7 +143,7 @@ impl Watch {
             learn_epoch(cx, &leader);
             read_entry(index).then(cx, move |cx, own| {
                 let has_own = own.is_some();
-                let differs = own.zip(leader.entry.as_ref()).is_some_and(|(a, b)| a.contradicts(b));
+                let differs = own.zip(leader.entry).is_some_and(|(a, b)| a.contradicts(b));
                 if differs || leader.info.log_end.index < index {
                     return self.follow(cx, &leader, index);
                 }

@@ -8,14 +8,15 @@
 //! no ancestor can have used ([`first_index`]), and so has a range of its own.
 //!
 //! A clone or an old copy of a directory shares the epoch of its original. It shows itself by
-//! another entry at the same index ([`EntryHash`]).
+//! another entry at the same index ([`Mark`]).
 
 use crate::command::time::PLAUSIBLE_FROM_US;
 use crate::db::changes::INDEX_END;
 use crate::sys::durable;
-use raft::{ClusterId, Entry, Index, LogId, Term};
+use raft::{ClusterId, Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io;
 use std::path::Path;
 
@@ -196,32 +197,78 @@ pub(crate) fn is_of_later_epoch(index: Index, commit: Index) -> bool {
     index.0 > commit.0 + (1 << 16)
 }
 
-/// Identifies a committed entry. Within one history, an index has only one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct EntryHash {
-    pub id: LogId,
-    /// `None`: the log begins after this entry, and knows only its term.
-    pub hash: Option<String>,
-}
+/// Identifies the content of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct EntryHash(pub u64);
 
 impl EntryHash {
     pub fn of(entry: &Entry) -> EntryHash {
-        EntryHash { id: entry.id, hash: Some(blake3::hash(&entry.payload).to_string()) }
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&entry.id.index.0.to_le_bytes());
+        hasher.update(&entry.id.term.0.to_le_bytes());
+        hasher.update(&[kind_byte(entry.kind)]);
+        hasher.update(&entry.payload);
+        let bytes = hasher.finalize();
+        let (first, _) = bytes.as_bytes().split_first_chunk().expect("a hash is longer");
+        EntryHash(u64::from_le_bytes(*first))
     }
 
-    /// Whether the two are of different histories.
-    pub fn contradicts(&self, other: &EntryHash) -> bool {
-        let hashes = self.hash.as_ref().zip(other.hash.as_ref());
-        self.id.index == other.id.index
-            && (self.id.term != other.id.term || hashes.is_some_and(|(one, other)| one != other))
+    pub(crate) fn text(self) -> String {
+        format!("{:016x}", self.0)
     }
 
-    pub fn to_json(&self) -> Value {
-        json!({"term": self.id.term.0, "index": self.id.index.0, "hash": self.hash})
+    pub(crate) fn parse(text: &str) -> Option<EntryHash> {
+        u64::from_str_radix(text, 16).ok().map(EntryHash)
+    }
+}
+
+/// How the kind of an entry is written. Also in the objects.
+pub fn kind_byte(kind: EntryKind) -> u8 {
+    match kind {
+        EntryKind::Noop => 0,
+        EntryKind::Command => 1,
+        EntryKind::Membership => 2,
+    }
+}
+
+/// A committed entry, as far as it is known. Written `INDEX:TERM:HASH`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Mark {
+    pub id: LogId,
+    pub hash: Option<EntryHash>,
+}
+
+impl Mark {
+    pub fn of(entry: &Entry) -> Mark {
+        Mark { id: entry.id, hash: Some(EntryHash::of(entry)) }
     }
 
-    pub fn from_json(value: &Value) -> Option<EntryHash> {
-        Some(EntryHash { id: parse_log_id(value)?, hash: value["hash"].as_str().map(String::from) })
+    pub fn unhashed(id: LogId) -> Mark {
+        Mark { id, hash: None }
+    }
+
+    pub fn parse(text: &str) -> Option<Mark> {
+        let (index, rest) = text.split_once(':')?;
+        let (term, hash) = rest.split_once(':')?;
+        let id = LogId { index: Index(index.parse().ok()?), term: Term(term.parse().ok()?) };
+        Some(Mark { id, hash: EntryHash::parse(hash) })
+    }
+
+    /// Whether no log can hold both. In one log, the terms never fall.
+    pub fn contradicts(self, other: Mark) -> bool {
+        let (early, late) =
+            if self.id.index <= other.id.index { (self, other) } else { (other, self) };
+        if early.id.index < late.id.index {
+            return early.id.term > late.id.term;
+        }
+        early.id.term != late.id.term || early.hash.zip(late.hash).is_some_and(|(a, b)| a != b)
+    }
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hash = self.hash.map(EntryHash::text).unwrap_or_default();
+        write!(f, "{}:{}:{hash}", self.id.index.0, self.id.term.0)
     }
 }
 
@@ -264,11 +311,11 @@ mod tests {
 
     #[test]
     fn entries_contradict_each_other_by_term_or_by_content() {
-        let entry = |id, hash: Option<&str>| EntryHash { id, hash: hash.map(String::from) };
-        let own = entry(at(2, 7), Some("a"));
-        assert!(own.contradicts(&entry(at(2, 7), Some("b"))));
-        assert!(own.contradicts(&entry(at(3, 7), None)));
-        assert!(!own.contradicts(&entry(at(2, 7), None)) && !own.contradicts(&own));
-        assert!(!own.contradicts(&entry(at(3, 8), Some("b"))));
+        let entry = |id, hash: Option<u64>| Mark { id, hash: hash.map(EntryHash) };
+        let own = entry(at(2, 7), Some(1));
+        assert!(own.contradicts(entry(at(2, 7), Some(2))));
+        assert!(own.contradicts(entry(at(3, 7), None)));
+        assert!(!own.contradicts(entry(at(2, 7), None)) && !own.contradicts(own));
+        assert!(!own.contradicts(entry(at(3, 8), Some(2))));
     }
 }

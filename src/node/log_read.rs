@@ -3,7 +3,7 @@
 //! Runs on the caller's thread, which waits for the WAL thread.
 
 use super::NodeHandle;
-use super::epoch::EntryHash;
+use super::epoch::Mark;
 use super::raft_thread::RaftInput;
 use crossbeam_channel::bounded;
 use raft::{Entry, Index, LogId, LogRange};
@@ -45,16 +45,14 @@ impl NodeHandle {
     }
 
     /// Does not wait. The result is `None` if the entry is not applied here, or no longer known.
-    pub(crate) fn entry_hash(&self, index: Index, done: Box<dyn FnOnce(Option<EntryHash>) + Send>) {
+    pub(crate) fn mark_at(&self, index: Index, done: Box<dyn FnOnce(Option<Mark>) + Send>) {
         if index == Index(0) || index > self.applied() {
             return done(None);
         }
         let done = Box::new(move |piece: Result<LogPiece, _>| {
             done(match piece {
-                Ok(piece) => piece.entries.first().map(EntryHash::of),
-                Err(LogReadError::Dropped(id)) if id.index == index => {
-                    Some(EntryHash { id, hash: None })
-                }
+                Ok(piece) => piece.entries.first().map(Mark::of),
+                Err(LogReadError::Dropped(id)) if id.index == index => Some(Mark::unhashed(id)),
                 Err(_) => None,
             });
         });

@@ -263,7 +263,7 @@ fn alarm_text(alarm: &raft::Alarm) -> String {
         }
         Alarm::PeerLostEntries { peer, acknowledged, has } => format!(
             "node {peer} had acknowledged the log up to {acknowledged} and now holds it only up to {has}: its data was \
-             set back. Stop it, empty its directory, and start it again with -join"
+             set back. Restart this node, the leader, or transfer the leadership: in a new term the entries are sent again"
         ),
         Alarm::TwoLeaders { term, other } => format!(
             "node {other} claims to lead term {term}, which this node leads: the files of one of them were copied or set \

@@ -117,7 +117,8 @@ alarms! {
         => "Stop one. Move its directory away, and start it with `-join` and its own `-node-id`.";
     PeerSetBack("peer_set_back", "links", None)
         "A member has lost entries that it had acknowledged. The leader raises this."
-        => "Stop that member, move its directory away, and start it with `-join`.";
+        => "Restart the leader, or transfer the leadership. In a new term the entries are sent \
+            again.";
     PeerUnreachable("peer_unreachable", "links", None)
         "A voter has not answered for a minute, so the cluster tolerates one failure less. The \
          leader raises this."
