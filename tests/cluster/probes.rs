@@ -128,6 +128,40 @@ fn a_load_does_not_wait_for_a_reader_in_another_process() {
 }
 
 #[test]
+fn a_reader_in_another_process_that_lets_the_wal_grow_raises_an_alarm() {
+    let (group, outside) = with_outside_reader("probes-wal");
+    let node = group.node(0);
+    for _ in 0..14 {
+        node.execute(r#"["INSERT INTO t VALUES(zeroblob(10000000))"]"#);
+    }
+    let alarms_after_a_write = || {
+        node.execute(r#"["INSERT INTO t VALUES(1)"]"#);
+        node.client().get("/readyz?alarms").expect("an answer").text()
+    };
+    poll("the alarm", LIMIT, || alarms_after_a_write().contains("another process").then_some(()));
+    drop(outside);
+    poll("its end", LIMIT, || alarms_after_a_write().contains("no alarms").then_some(()));
+}
+
+#[test]
+fn a_read_that_finds_a_damaged_page_raises_an_alarm() {
+    let mut group = Group::start("probes-damage", 1, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES('on this page')"]"#);
+    // The start reads the last page of each table.
+    group.node(0).execute(r#"["INSERT INTO t VALUES(zeroblob(4050)), (zeroblob(4050))"]"#);
+    group.stop(0);
+    let _ = std::fs::remove_file(group.data(0).join("db.sqlite-wal"));
+    let file = group.data(0).join("db.sqlite");
+    let mut bytes = std::fs::read(&file).expect("it is there");
+    let page = bytes.chunks_mut(4096).find(|page| page.ends_with(b"on this page"));
+    page.expect("a checkpoint wrote it").fill(0xff);
+    std::fs::write(&file, bytes).expect("writable");
+    group.restart(0);
+    group.node(0).client().get("/db/query?q=SELECT+x+FROM+t").expect("an answer");
+    group.node(0).wait_for_alarms("store: the database cannot be read: ");
+}
+
+#[test]
 fn an_exchange_that_the_machine_refuses_is_no_panic_and_the_next_start_makes_it() {
     let (mut group, _outside) = with_outside_reader("probes-refused");
     let obstacle = group.data(0).join("db.sqlite.next");
