@@ -113,7 +113,8 @@ fn retention(keys: &Keys) -> Option<String> {
     };
     let minutes = value.as_str()?.strip_suffix('m').and_then(|it| it.parse::<u32>().ok());
     let (shown, every) = (format(kept), format(interval));
-    if let Some(minutes) = minutes.filter(|_| kept <= HOUR && interval >= MINUTE) {
+    let is_long = interval >= MINUTE || too_short(keys, key).is_some();
+    if let Some(minutes) = minutes.filter(|_| kept <= HOUR && is_long) {
         let days = 31 * minutes;
         return Some(format!(
             "\"keep\": {value} is {minutes} minutes, and {key:?} is {every}: older backups are deleted. For months, write \"{days}d\""
@@ -213,6 +214,12 @@ mod tests {
         let slips = omitted(text, |name| (name == "B").then(|| "b".to_owned()));
         let expected = "\"access_key_id\" is left out, because $ID is not set";
         assert!(matches!(&slips[..], [only] if only.starts_with(expected)), "{slips:?}");
+    }
+
+    #[test]
+    fn a_wrong_interval_does_not_hide_a_wrong_retention() {
+        let text = file(r#""interval": 3600, "keep": "6m""#);
+        assert_eq!(find(Some(&text), None, Path::new("/data")).len(), 2);
     }
 
     #[test]
