@@ -3,9 +3,9 @@
 //!
 //! Reading order: [`cluster`] (the processes) and [`proxy`] (the links between them), [`client`]
 //! and [`workload`] (the requests and their history), [`nemesis`] (the faults), [`check`] (finds
-//! violations in histories), [`modes`] (complete runs). [`operate`] and `life` are separate: they
-//! test steps of operators instead of faults. Nothing here may repair, repeat or excuse what the
-//! product does.
+//! violations in histories), [`modes`] (complete runs). [`operate`], `life` and `histories` are
+//! separate: they test steps of operators instead of faults. Nothing here may repair, repeat or
+//! excuse what the product does.
 
 pub mod args;
 mod bottleneck;
@@ -14,6 +14,7 @@ pub mod client;
 pub mod cluster;
 mod consumer;
 pub mod context;
+mod histories;
 mod life;
 pub mod modes;
 pub mod nemesis;

@@ -51,7 +51,7 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
 }
 
 /// Leaves out every step without which the rest still fails.
-pub(crate) fn shrink(mut steps: Vec<Step>, mut fails: impl FnMut(&[Step]) -> bool) -> Vec<Step> {
+pub(crate) fn shrink<S>(mut steps: Vec<S>, mut fails: impl FnMut(&[S]) -> bool) -> Vec<S> {
     for at in (0..steps.len()).rev() {
         let step = steps.remove(at);
         if !fails(&steps) {
@@ -62,7 +62,7 @@ pub(crate) fn shrink(mut steps: Vec<Step>, mut fails: impl FnMut(&[Step]) -> boo
 }
 
 /// Whether `steps` contain those of `known` in the same order.
-pub(crate) fn contains(steps: &[Step], known: &[Step]) -> bool {
+pub(crate) fn contains<S: PartialEq>(steps: &[S], known: &[S]) -> bool {
     let mut rest = steps.iter();
     known.iter().all(|wanted| rest.any(|step| step == wanted))
 }

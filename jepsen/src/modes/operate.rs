@@ -55,7 +55,8 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     match about.as_str() {
         "members" => operate::<crate::operate::step::Step>(args, report),
         "life" => operate::<crate::life::step::Step>(args, report),
-        other => Err(format!("--about {other:?}: members or life")),
+        "histories" => operate::<crate::histories::step::Step>(args, report),
+        other => Err(format!("--about {other:?}: members, life or histories")),
     }
 }
 

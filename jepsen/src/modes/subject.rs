@@ -1,9 +1,9 @@
-//! The kinds of sequences that `operate` plays: about the members of a cluster, and about the life
-//! around its log.
+//! The kinds of sequences that `operate` plays: about the members of a cluster, about the life
+//! around its log, and about two histories of one database.
 
 use crate::operate::play::Played;
 use crate::operate::world::{Ports, Setting};
-use crate::{life, operate};
+use crate::{histories, life, operate};
 use std::fmt::Display;
 use std::path::Path;
 
@@ -63,6 +63,32 @@ impl Subject for life::step::Step {
 
     fn play(steps: &[Self], setting: &Setting, dir: &Path, _: &mut Ports) -> Played {
         life::world::play(steps, setting, dir)
+    }
+
+    fn shrink(steps: Vec<Self>, fails: impl FnMut(&[Self]) -> bool) -> Vec<Self> {
+        life::plan::shrink(steps, fails)
+    }
+
+    fn contains(steps: &[Self], known: &[Self]) -> bool {
+        life::plan::contains(steps, known)
+    }
+}
+
+impl Subject for histories::step::Step {
+    fn sequence(seed: u64) -> Vec<Self> {
+        histories::plan::sequence(seed)
+    }
+
+    fn parse(text: &str) -> Result<Vec<Self>, String> {
+        histories::step::parse(text)
+    }
+
+    fn is_legal(_: &[Self]) -> bool {
+        true
+    }
+
+    fn play(steps: &[Self], setting: &Setting, dir: &Path, _: &mut Ports) -> Played {
+        histories::world::play(steps, setting, dir)
     }
 
     fn shrink(steps: Vec<Self>, fails: impl FnMut(&[Self]) -> bool) -> Vec<Self> {

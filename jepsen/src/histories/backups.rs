@@ -1,0 +1,195 @@
+//! The steps with backups: restores beside old members, and what a restore gives after another
+//! history has used the destination.
+
+use super::machine::{Machine, copy, remove};
+use super::model::{CLONE, Rows};
+use super::step::{Step, Word, name};
+use super::view::{View, status};
+use super::world::{LIMIT, World};
+use crate::cluster::retry;
+use crate::http::Client;
+use crate::operate::world::{Failure, failure};
+use crate::operator;
+use serde_json::json;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+impl World<'_> {
+    pub(super) fn backup_configuration(&self) -> PathBuf {
+        let path = self.dir.join("backup.json");
+        if !path.exists() {
+            let keys = json!({"version": 1, "type": "file", "continuous": true, "lag": "100ms",
+                "sub": {"dir": self.dir.join("bucket")}});
+            fs::write(&path, keys.to_string()).expect("the directory of the run is writable");
+        }
+        path
+    }
+
+    /// A voter of production, if that has a quorum.
+    fn voter(&self) -> Option<usize> {
+        let production = self.model.production;
+        self.model.has_quorum(production).then(|| self.model.running_voters(production)[0])
+    }
+
+    pub(super) fn download(&mut self) -> Result<(), Failure> {
+        let Some(at) = self.voter() else { return Ok(()) };
+        let file =
+            retry(LIMIT, || match Client::new(self.machines[at].http_port).get("/db/backup") {
+                Ok(reply) if reply.status == 200 => Ok(reply.body),
+                other => {
+                    failure("no backup is made", format!("{:?}", other.map(|reply| reply.text())))
+                }
+            })?;
+        fs::write(self.dir.join("backup.sqlite"), file).expect("the directory is writable");
+        self.download = Some((self.model.production, self.model.nodes[at].rows.clone()));
+        Ok(())
+    }
+
+    /// Waits until one of the nodes reports an index as backed up. Returns false if they have an
+    /// alarm about a disputed destination instead.
+    pub(super) fn wait_stored(&self, nodes: &[usize], index: u64) -> Result<bool, Failure> {
+        let ports: Vec<u16> = nodes.iter().map(|at| self.machines[*at].http_port).collect();
+        let is_stored = |port: &u16| {
+            let status = status(*port, "continuous_backups");
+            status["copy_index"].is_u64() && status["sent_index"].as_u64() >= Some(index)
+        };
+        retry(LIMIT, || {
+            if ports.iter().any(is_stored) {
+                return Ok(true);
+            }
+            let alarms: String =
+                ports.iter().filter_map(|port| View::of(*port)).map(|view| view.alarms).collect();
+            let has_stopped = nodes == [CLONE] && !alarms.is_empty();
+            match has_stopped || self.is_disputed && alarms.contains("backup") {
+                true => Ok(ports.iter().any(is_stored)),
+                false => failure("no backup is made", format!("index {index}; {alarms}")),
+            }
+        })
+    }
+
+    pub(super) fn check_backup_alarm(&self) -> Result<(), Failure> {
+        let nodes = self.model.running(self.model.production);
+        match nodes.iter().any(|at| self.views[at].alarms.contains("backup")) {
+            true => Ok(()),
+            false => failure("a disputed destination raises no alarm", "production has none"),
+        }
+    }
+
+    fn restored(&self) -> PathBuf {
+        self.dir.join("restored")
+    }
+
+    fn run_restore(&mut self, source: &Path) -> Result<(), String> {
+        let target = self.restored();
+        remove(&target);
+        self.note(format!("ferrolite restore {} restored", source.display()));
+        let mut command = Command::new(&self.setting.server);
+        operator::run(command.arg("restore").args([source, &target])).map(drop)
+    }
+
+    /// The rows in the restored directory. A copy of it is served, so that it stays unused.
+    fn restored_rows(&self) -> Result<Rows, Failure> {
+        let mut machine = Machine::new(&self.dir, CLONE + 1);
+        copy(&self.restored(), &machine.dir);
+        machine.start(&self.setting.server, &self.setting.flags);
+        retry(LIMIT, || match View::of(machine.http_port) {
+            Some(View { serves: true, rows: Some(rows), .. }) => Ok(rows),
+            _ => failure("a restored node does not serve", machine.last_words()),
+        })
+    }
+
+    /// Writes a row, waits for its backup, and restores the newest state. Returns its rows, if
+    /// they are all of production's.
+    pub(super) fn rehearse(&mut self) -> Result<Option<Rows>, Failure> {
+        let Some(at) = self.voter().filter(|_| self.has_backups) else { return Ok(None) };
+        let index = self.insert(at)?.expect("production must serve");
+        let voters = self.model.running_voters(self.model.production);
+        let wanted = self.model.current().rows.clone();
+        self.wait_stored(&voters, index)?;
+        // With an alarm, production may still be storing its rows. What it reports must be there.
+        let mut gave = String::new();
+        let restored = retry(LIMIT, || {
+            let is_stored = self.wait_stored(&voters, index)?;
+            if let Err(text) = self.run_restore(&self.backup_configuration()) {
+                let is_empty = !self.restored().join("db.sqlite").exists();
+                let lists = text.contains("-cluster") || text.contains("-history");
+                return Ok(match self.is_disputed && is_empty && lists {
+                    true => Ok(None),
+                    false => failure("a restore fails", text),
+                });
+            }
+            let rows = self.restored_rows()?;
+            gave = format!("it gives {rows:?}, and production holds {wanted:?}");
+            match (rows.is_superset(&wanted), is_stored) {
+                (true, _) => Ok(Ok(Some(rows))),
+                (false, true) => Ok(failure("a restore lacks production's rows", &gave)),
+                (false, false) => failure("a restore lacks production's rows", &gave),
+            }
+        })??;
+        if restored.is_none() {
+            self.note("# it lists the choices".to_owned());
+            self.settle_until(World::check_backup_alarm)?;
+        }
+        self.settle().map(|()| restored)
+    }
+
+    pub(super) fn restore(&mut self, step: &Step) -> Result<(), Failure> {
+        let (at, old) = (step.nodes[0], self.model.production);
+        if !self.model.is_in_production(at) {
+            return Ok(());
+        }
+        let (rows, ancestors) = if step.has(Word::File) {
+            let Some((_, rows)) = self.download.clone().filter(|(of, _)| *of == old) else {
+                return Ok(());
+            };
+            let file = self.dir.join("backup.sqlite");
+            self.run_restore(&file).or_else(|text| failure("a restore fails", text))?;
+            // A plain SQLite file need not say where it comes from. Still, a read replica has
+            // nobody else to follow if the node was its only voter.
+            self.is_disputed = true;
+            (rows, Vec::from_iter(self.model.current().voters.iter().eq([&at]).then_some(old)))
+        } else {
+            let Some(rows) = self.rehearse()? else { return Ok(()) };
+            // The old members are ahead of the backup.
+            self.write()?;
+            self.settle()?;
+            (rows, self.model.lineage(old))
+        };
+        self.kill_all();
+        self.empty(at);
+        self.note(format!("mv restored {}", name(at)));
+        fs::rename(self.restored(), &self.machines[at].dir).expect("the directory is writable");
+        self.model.nodes[at].is_replica = false;
+        if step.has(Word::Bare) {
+            self.set_join(at, &[], false);
+        }
+        self.succeed(&[at], rows, ancestors);
+        self.start(at, &[]);
+        Ok(())
+    }
+
+    /// A voter loses its directory, and starts with `-auto-restore` and without `-join`.
+    pub(super) fn auto_restore(&mut self, step: &Step) -> Result<(), Failure> {
+        let (at, voters) = (step.nodes[0], self.model.current().voters.clone());
+        // One of two voters would take the quorum with it.
+        if !self.model.is_whole() || !voters.contains(&at) || voters.len() == 2 {
+            return Ok(());
+        }
+        let Some(rows) = self.rehearse()? else { return Ok(()) };
+        if step.has(Word::Unseen) {
+            self.kill_all();
+        }
+        self.kill(at);
+        self.empty(at);
+        self.copies.remove(&at);
+        self.set_join(at, &[], false);
+        if voters.len() == 1 {
+            self.succeed(&[at], rows, vec![self.model.production]);
+        } else {
+            self.model.begin(&[at], rows, Vec::new());
+        }
+        self.start(at, &[format!("-auto-restore={}", self.backup_configuration().display())]);
+        Ok(())
+    }
+}

@@ -1,0 +1,290 @@
+//! Makes a sequence from a seed: a cluster is formed, and then meets with one or two accidents,
+//! among writes, restarts and kills. At the end the operator follows the advice of the nodes.
+
+use super::step::{NODES, Step, Verb, Word};
+use crate::rng::Rng;
+
+struct Plan {
+    rng: Rng,
+    steps: Vec<Step>,
+    /// The roles that the nodes have once the advice is followed.
+    voters: Vec<usize>,
+    replicas: Vec<usize>,
+    continuous: bool,
+}
+
+pub(crate) fn sequence(seed: u64) -> Vec<Step> {
+    let mut rng = Rng::new(seed);
+    let continuous = rng.below(5) < 2;
+    let mut plan =
+        Plan { rng, steps: Vec::new(), voters: Vec::new(), replicas: Vec::new(), continuous };
+    let is_plain = plan.form();
+    for _ in 0..plan.rng.between(1, 2) - u64::from(!is_plain) {
+        plan.noise();
+        plan.accident();
+        plan.add(Verb::Advice, &[]);
+    }
+    plan.add(Verb::Write, &[]);
+    if continuous {
+        plan.add(Verb::Rehearse, &[]);
+    }
+    plan.steps
+}
+
+impl Plan {
+    fn one_in(&mut self, n: u64) -> bool {
+        self.rng.below(n) == 0
+    }
+
+    fn pick<T: Copy>(&mut self, among: &[T]) -> T {
+        among[self.rng.below(among.len() as u64) as usize]
+    }
+
+    fn add(&mut self, verb: Verb, nodes: &[usize]) {
+        self.steps.push(Step { verb, nodes: nodes.to_vec(), words: Vec::new() });
+    }
+
+    /// Gives the last step a word, in one of `n` cases.
+    fn word(&mut self, word: Word, n: u64) {
+        if self.one_in(n) {
+            self.steps.last_mut().expect("a word follows its step").words.push(word);
+        }
+    }
+
+    fn maybe_write(&mut self) {
+        if !self.one_in(3) {
+            self.add(Verb::Write, &[]);
+        }
+    }
+
+    /// Stops or kills.
+    fn end(&mut self, nodes: &[usize]) {
+        let verb = self.pick(&[Verb::Stop, Verb::Kill]);
+        if !nodes.is_empty() {
+            self.add(verb, nodes);
+        }
+    }
+
+    /// Starts nodes together, or in turn.
+    fn start(&mut self, nodes: &[usize]) {
+        let size = if self.one_in(2) { 1 } else { NODES };
+        nodes.chunks(size).for_each(|some| self.add(Verb::Start, some));
+    }
+
+    /// The members but these, in random order.
+    fn others(&mut self, but: &[usize]) -> Vec<usize> {
+        let mut nodes = [&self.voters[..], &self.replicas].concat();
+        nodes.retain(|at| !but.contains(at));
+        nodes.sort_by_cached_key(|_| self.rng.next_u64());
+        nodes
+    }
+
+    fn any(&mut self) -> usize {
+        self.others(&[])[0]
+    }
+
+    /// Returns whether the cluster was formed without an accident.
+    fn form(&mut self) -> bool {
+        let verb = self.pick(&[[Verb::Form; 7].as_slice(), &[Verb::Image, Verb::Apart]].concat());
+        let is_plain = verb == Verb::Form;
+        let count = self.pick(if is_plain { &[1, 1, 1, 2, 3, 3, 3] } else { &[2, 3] });
+        self.voters = (0..count).collect();
+        self.add(verb, &self.voters.clone());
+        match (verb, self.rng.below(4)) {
+            (Verb::Form, 0 | 1) if count > 1 => self.word(Word::Expect, 1),
+            (Verb::Image | Verb::Apart, 0) => self.word(Word::Written, 1),
+            (Verb::Image, 1) => self.word(Word::SameId, 1),
+            (Verb::Apart, 1) => self.word(Word::FirstWritten, 1),
+            _ => {}
+        }
+        if self.one_in(if is_plain { 5 } else { 2 }) && !self.steps[0].has(Word::SameId) {
+            self.steps[0].words.push(Word::DefaultIds);
+        }
+        if self.continuous {
+            self.word(Word::Continuous, 1);
+        }
+        if !is_plain {
+            self.noise();
+            self.add(Verb::Advice, &[]);
+        }
+        let replicas = self.pick(if count == 1 { &[0, 1, 1, 1, 2] } else { &[0, 0, 1] });
+        for at in count..count + replicas {
+            self.replicas.push(at);
+            self.add(Verb::Replica, &[at]);
+        }
+        self.add(Verb::Write, &[]);
+        is_plain
+    }
+
+    /// What happens to any cluster.
+    fn noise(&mut self) {
+        self.maybe_write();
+        if self.one_in(3) {
+            let nodes = if self.one_in(3) { self.others(&[]) } else { vec![self.any()] };
+            self.end(&nodes);
+            self.maybe_write();
+            self.start(&nodes);
+        }
+    }
+
+    fn accident(&mut self) {
+        let is_alone = self.voters.len() + self.replicas.len() == 1;
+        match self.rng.below(14) {
+            _ if self.continuous && self.voters.len() == 1 && self.one_in(3) => self.run_clone(),
+            0..=4 if !is_alone => self.recover(),
+            5..=7 => self.restore(),
+            8..=9 if self.continuous && self.voters.len() != 2 => self.auto_restore(),
+            8..=11 => self.put_back(),
+            12 => self.run_clone(),
+            _ => self.stray(),
+        }
+    }
+
+    fn recover(&mut self) {
+        let mut nodes = vec![self.any()];
+        let copied = self.others(&nodes)[0];
+        let is_copied = self.one_in(6);
+        if is_copied {
+            self.add(Verb::Copy, &[copied]);
+        }
+        if self.one_in(3) {
+            // The survivor misses the last writes.
+            self.end(&nodes);
+            self.add(Verb::Write, &[]);
+        }
+        let more = self.pick(&[0, 0, 0, 0, 1, 2]);
+        nodes.extend(self.others(&nodes.clone()).into_iter().take(more));
+        self.add(Verb::Recover, &nodes);
+        self.word(Word::Bare, 2);
+        match nodes.len() {
+            1 => self.word(Word::Command, 2),
+            2 => self.word(Word::Late, 3),
+            _ => self.word(Word::Late, 1),
+        }
+        self.maybe_write();
+        let lost = self.others(&nodes);
+        match self.rng.below(6) {
+            0 => {
+                // The lost nodes are two epochs behind.
+                nodes.truncate(1);
+                self.add(Verb::Recover, &nodes);
+                self.word(Word::Command, 2);
+            }
+            1 if !lost.is_empty() && self.replicas.is_empty() => self.add(Verb::Rival, &lost[..1]),
+            _ => {}
+        }
+        self.meet(&nodes);
+        if is_copied {
+            self.add(Verb::Advice, &[]);
+            self.add(Verb::PutBack, &[copied]);
+        }
+    }
+
+    fn restore(&mut self) {
+        let at = if self.one_in(4) { self.any() } else { self.voters[0] };
+        let from_file = !self.continuous || self.one_in(4);
+        if from_file {
+            self.add(Verb::Download, &[]);
+            self.maybe_write();
+        }
+        self.add(Verb::Restore, &[at]);
+        if from_file {
+            self.word(Word::File, 1);
+        }
+        self.word(Word::Bare, 2);
+        self.maybe_write();
+        self.meet(&[at]);
+    }
+
+    fn auto_restore(&mut self) {
+        let at = self.pick(&self.voters.clone());
+        self.add(Verb::AutoRestore, &[at]);
+        self.word(Word::Unseen, 2);
+        self.maybe_write();
+        let others = self.others(&[at]);
+        self.start(&others);
+        self.noise();
+    }
+
+    /// The lost nodes return to the nodes of a new epoch.
+    fn meet(&mut self, new: &[usize]) {
+        if self.replicas.contains(&new[0]) {
+            self.replicas.retain(|at| *at != new[0]);
+            self.voters.push(new[0]);
+        }
+        let lost = self.others(new);
+        let is_unseen = !lost.is_empty() && self.one_in(3);
+        if is_unseen {
+            self.end(new);
+        }
+        self.start(&lost);
+        if is_unseen {
+            self.add(Verb::Write, &[]);
+            self.start(new);
+        }
+        self.noise();
+    }
+
+    fn copy(&mut self) -> usize {
+        let at = if self.one_in(4) { self.any() } else { self.voters[0] };
+        let is_stopped = self.one_in(3);
+        if is_stopped {
+            self.end(&[at]);
+        }
+        self.add(Verb::Copy, &[at]);
+        if is_stopped {
+            self.start(&[at]);
+        }
+        self.add(Verb::Write, &[]);
+        self.noise();
+        at
+    }
+
+    fn put_back(&mut self) {
+        let at = self.copy();
+        let mut away = self.replicas.clone();
+        if self.one_in(2) || away.contains(&at) {
+            away.clear();
+        }
+        self.end(&away);
+        self.add(Verb::PutBack, &[at]);
+        for _ in 0..self.rng.below(4) {
+            self.add(Verb::Write, &[]);
+        }
+        self.start(&away);
+    }
+
+    fn run_clone(&mut self) {
+        let at = self.copy();
+        self.add(Verb::Clone, &[at]);
+        self.noise();
+    }
+
+    fn stray(&mut self) {
+        let at = self.voters.len() + self.replicas.len();
+        if at < NODES {
+            self.add(Verb::Stray, &[at]);
+            self.word(Word::Written, 2);
+            self.word(Word::Expect, 2);
+            self.voters.push(at);
+            self.noise();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::step::parse;
+    use super::*;
+
+    #[test]
+    fn printed_sequences_can_be_repeated() {
+        for steps in (0..1000).map(sequence) {
+            let text: Vec<String> = steps.iter().map(Step::to_string).collect();
+            assert_eq!(parse(&text.join("; ")), Ok(steps));
+        }
+        for wrong in ["recover", "recover n9", "recover n1,n1", "write n1", "form n1 soon"] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Carries out one sequence on real processes, as an operator would, and records it as a script.
+//! This file has the everyday steps. There is one client, so every acknowledged row is known.
+
+use super::forks::Copied;
+use super::judge::Views;
+use super::machine::{Machine, remove};
+use super::model::{CLONE, Model, Rows};
+use super::step::{NODES, Step, Verb, Word, name};
+use super::view;
+use crate::cluster::retry;
+use crate::operate::play::Played;
+use crate::operate::world::{Failure, Setting, failure};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The longest wait for anything.
+pub(super) const LIMIT: Duration = Duration::from_secs(45);
+
+/// Runs the steps in their own directory, which is removed if nothing failed.
+pub(crate) fn play(steps: &[Step], setting: &Setting, dir: &Path) -> Played {
+    // Files of another run with the same name would be taken for data.
+    remove(dir);
+    std::fs::create_dir_all(dir).expect("the directory of the run can be made");
+    let mut world = World::new(setting, dir);
+    let (mut done, mut slowest) = (0, Duration::ZERO);
+    let result = steps.iter().try_for_each(|step| {
+        let began = Instant::now();
+        done += 1;
+        let result = world.take(step);
+        slowest = slowest.max(began.elapsed());
+        result
+    });
+    let (script, rows) = (std::mem::take(&mut world.script), world.model.ledger.len());
+    drop(world);
+    if result.is_ok() {
+        remove(dir);
+    }
+    Played { failure: result.err(), done, script, rows, slowest }
+}
+
+pub(super) struct World<'a> {
+    pub(super) setting: &'a Setting,
+    pub(super) dir: PathBuf,
+    pub(super) machines: Vec<Machine>,
+    pub(super) model: Model,
+    pub(super) views: Views,
+    pub(super) copies: BTreeMap<usize, Copied>,
+    /// Whether all nodes make continuous backups to one destination.
+    pub(super) has_backups: bool,
+    /// Whether two histories may have used that destination.
+    pub(super) is_disputed: bool,
+    /// The history and the rows of the downloaded backup.
+    pub(super) download: Option<(usize, Rows)>,
+    /// The key of the last write.
+    key: u64,
+    script: String,
+}
+
+impl<'a> World<'a> {
+    fn new(setting: &'a Setting, dir: &Path) -> World<'a> {
+        World {
+            setting,
+            dir: dir.to_owned(),
+            machines: (0..=CLONE).map(|at| Machine::new(dir, at)).collect(),
+            model: Model::default(),
+            views: Views::new(),
+            copies: BTreeMap::new(),
+            has_backups: false,
+            is_disputed: false,
+            download: None,
+            key: 0,
+            script: String::new(),
+        }
+    }
+
+    fn take(&mut self, step: &Step) -> Result<(), Failure> {
+        let began = Instant::now();
+        let forms = matches!(step.verb, Verb::Form | Verb::Image | Verb::Apart);
+        if forms != self.model.histories.is_empty() {
+            return Ok(());
+        }
+        self.note(format!("# {step}"));
+        if forms {
+            self.has_backups = step.has(Word::Continuous);
+            for at in (0..NODES).filter(|_| !step.has(Word::DefaultIds)) {
+                self.model.nodes[at].id_flag = Some(name(at));
+            }
+        }
+        match step.verb {
+            Verb::Form => self.form(step)?,
+            Verb::Image => self.image(step)?,
+            Verb::Apart => self.apart(step)?,
+            Verb::Replica => self.add_replica(step.nodes[0]),
+            Verb::Stray => self.stray(step)?,
+            Verb::Write => self.write()?,
+            Verb::Start => step.nodes.iter().for_each(|at| self.start(*at, &[])),
+            Verb::Stop => step.nodes.iter().try_for_each(|at| self.stop(*at))?,
+            Verb::Kill => step.nodes.iter().for_each(|at| self.kill(*at)),
+            Verb::Recover => self.recover(step)?,
+            Verb::Rival => self.rival(step.nodes[0])?,
+            Verb::Download => self.download()?,
+            Verb::Restore => self.restore(step)?,
+            Verb::AutoRestore => self.auto_restore(step)?,
+            Verb::Rehearse => self.rehearse().map(drop)?,
+            Verb::Copy => self.copy(step.nodes[0]),
+            Verb::PutBack => self.put_back(step.nodes[0])?,
+            Verb::Clone => self.run_clone(step.nodes[0])?,
+            Verb::Advice => self.follow_advice()?,
+        }
+        self.settle_rollback()?;
+        let state = |(at, view): (&usize, &view::View)| {
+            let serves = if view.serves { "serves" } else { "refuses" };
+            let alarm = if view.alarms.is_empty() { "" } else { " with an alarm" };
+            format!("{} {serves} {:?}{alarm}", name(*at), self.model.nodes[*at].rows)
+        };
+        let states = self.views.iter().map(state).collect::<Vec<_>>().join("; ");
+        self.note(format!("#   after {:.1?}: {states}", began.elapsed()));
+        Ok(())
+    }
+
+    pub(super) fn note(&mut self, line: String) {
+        self.script += &(line + "\n");
+    }
+
+    /// Starts a node that has a history and is down. `once` are flags for this start only.
+    pub(super) fn start(&mut self, at: usize, once: &[String]) {
+        let node = &self.model.nodes[at];
+        if node.is_up || node.history.is_none() {
+            return;
+        }
+        let mut flags = Vec::from_iter(node.id_flag.iter().map(|id| format!("-node-id={id}")));
+        let join: Vec<&str> =
+            node.join.iter().map(|at| self.machines[*at].raft_address.as_str()).collect();
+        flags.extend((!join.is_empty()).then(|| format!("-join={}", join.join(","))));
+        flags.extend(node.expects.then(|| format!("-bootstrap-expect={}", join.len())));
+        flags.extend(node.is_replica.then(|| "-raft-non-voter".to_owned()));
+        if self.has_backups {
+            flags.push(format!("-auto-backup={}", self.backup_configuration().display()));
+        }
+        // Small files are copied quickly.
+        flags.push("-raft-wal-segment-size=65536".to_owned());
+        flags.extend(self.setting.flags.iter().chain(once).cloned());
+        let line = self.machines[at].start(&self.setting.server, &flags);
+        self.note(line);
+        self.model.nodes[at].is_up = true;
+        self.model.note_meetings();
+        let model = &self.model;
+        self.is_disputed |= model.nodes[at].history.is_some_and(|history| {
+            let has_rows = !model.histories[history].rows.is_empty();
+            history != model.production && has_rows && model.has_quorum(history)
+        });
+    }
+
+    pub(super) fn stop(&mut self, at: usize) -> Result<(), Failure> {
+        if !self.machines[at].terminate(LIMIT) {
+            return failure("a node does not stop", name(at));
+        }
+        self.kill(at);
+        Ok(())
+    }
+
+    pub(super) fn kill(&mut self, at: usize) {
+        self.machines[at].kill();
+        self.model.nodes[at].is_up = false;
+    }
+
+    pub(super) fn kill_all(&mut self) {
+        self.note("# all nodes are killed".to_owned());
+        (0..NODES).for_each(|at| self.kill(at));
+    }
+
+    /// The operator takes the directory of a stopped node away.
+    pub(super) fn empty(&mut self, at: usize) {
+        self.note(format!("rm -r {}", name(at)));
+        remove(&self.machines[at].dir);
+        let node = &mut self.model.nodes[at];
+        (node.rows, node.ever, node.owes_alarm) = (Rows::new(), Rows::new(), false);
+    }
+
+    pub(super) fn set_join(&mut self, at: usize, join: &[usize], expects: bool) {
+        (self.model.nodes[at].join, self.model.nodes[at].expects) = (join.to_vec(), expects);
+    }
+
+    fn form(&mut self, step: &Step) -> Result<(), Failure> {
+        let expects = step.has(Word::Expect) && step.nodes.len() > 1;
+        self.model.begin(&[], Rows::new(), Vec::new());
+        for (n, at) in step.nodes.iter().enumerate() {
+            self.set_join(*at, if expects { &step.nodes } else { &step.nodes[..n] }, expects);
+            self.model.admit(*at, self.model.production);
+            self.start(*at, &[]);
+            if !expects {
+                self.settle()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_replica(&mut self, at: usize) {
+        if self.model.nodes[at].history.is_none() && self.model.is_whole() {
+            self.model.nodes[at].is_replica = true;
+            self.set_join(at, &self.model.running_voters(self.model.production), false);
+            self.model.admit(at, self.model.production);
+            self.start(at, &[]);
+        }
+    }
+
+    /// Writes to each history that serves.
+    pub(super) fn write(&mut self) -> Result<(), Failure> {
+        for history in 0..self.model.histories.len() {
+            let mut nodes = self.model.running(history);
+            nodes.retain(|at| self.views.get(at).is_some_and(|view| view.serves));
+            if !nodes.is_empty() {
+                self.insert(nodes[self.key as usize % nodes.len()])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a row through a node, and returns its log index. Only a rival may refuse it.
+    pub(super) fn insert(&mut self, at: usize) -> Result<Option<u64>, Failure> {
+        self.key += 1;
+        let history = self.model.nodes[at].history.expect("a running node has a history");
+        let must = self.model.must_serve(history);
+        let limit = if must { LIMIT } else { Duration::ZERO };
+        let (rows, index) = match retry(limit, || {
+            view::insert(self.machines[at].http_port, self.key)
+        }) {
+            Ok(written) => written,
+            Err(text) if must => return failure("a write fails", format!("{}: {text}", name(at))),
+            Err(_) => return Ok(None),
+        };
+        let known = &mut self.model.histories[history].rows;
+        if must && !rows.is_superset(known) {
+            let text = format!("a write through {} finds {rows:?} of {known:?}", name(at));
+            return failure("acknowledged rows are not served", text);
+        }
+        known.insert(self.key);
+        self.model.ledger.insert(self.key, rows);
+        Ok(Some(index))
+    }
+
+    /// Starts all nodes, and moves those of rival histories to production as they advise.
+    fn follow_advice(&mut self) -> Result<(), Failure> {
+        for at in 0..NODES {
+            self.start(at, &[]);
+        }
+        self.settle_rollback()?;
+        // The advice for a rollback leaves nodes down.
+        for at in 0..NODES {
+            self.start(at, &[]);
+        }
+        self.settle()?;
+        let rivals = self.model.rivals();
+        let advice = std::mem::take(&mut self.views);
+        rivals.iter().try_for_each(|at| self.stop(*at))?;
+        for at in rivals {
+            // The alarm of a rival that is not replaced may be about a third node.
+            let rejoins = advice.get(&at).is_some_and(|view| match self.model.is_replaced(at) {
+                true => view.says("-rejoin"),
+                false => view.refusal.contains("-rejoin"),
+            });
+            if !rejoins {
+                self.empty(at);
+            }
+            if self.model.current().members.contains(&at) {
+                self.copies.remove(&at);
+            }
+            if let Some(id) = &mut self.model.nodes[at].id_flag {
+                *id = name(at);
+            }
+            self.set_join(at, &self.model.running_voters(self.model.production), false);
+            self.model.admit(at, self.model.production);
+            self.start(at, &Vec::from_iter(rejoins.then(|| "-rejoin".to_owned())));
+            // Until it votes, the quorum is not the one that the model counts.
+            self.settle()?;
+        }
+        self.check_united()
+    }
+}
