@@ -5,7 +5,7 @@
 use crate::copies::{falsify, verify};
 use crate::support::databases::{load, made};
 use crate::support::fault::hold_writes;
-use crate::support::group::{Group, LIMIT, applied, local_rows, query, status};
+use crate::support::group::{Group, LIMIT, PATIENT, applied, local_rows, query, status};
 use crate::support::{Node, poll};
 use ferrolite::db::sqlite::{Access, Connection};
 use serde_json::json;
@@ -24,7 +24,7 @@ fn assert_passes(node: &Node, path: &str) {
 
 #[test]
 fn one_long_write_fails_no_probe() {
-    let mut group = Group::start("probes-write", 3, &[]);
+    let mut group = Group::start("probes-write", 3, &PATIENT);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     let scratch = group.data(0).with_extension("fault");
     std::fs::create_dir_all(&scratch).expect("it can be made");

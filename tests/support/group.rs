@@ -11,6 +11,9 @@ pub const LIMIT: Duration = Duration::from_secs(90);
 /// killed leader is replaced in half a second, because its connections close.
 pub const STEADY: [&str; 3] =
     ["-raft-leader-lease-timeout=3s", "-raft-heartbeat-timeout=3s", "-raft-election-timeout=3s"];
+/// For a test that no election may disturb, even if a thread stalls for several seconds.
+pub const PATIENT: [&str; 3] =
+    ["-raft-leader-lease-timeout=15s", "-raft-heartbeat-timeout=15s", "-raft-election-timeout=15s"];
 /// For a node whose join is refused. One attempt is too few: it ends after a second, answered or
 /// not.
 pub const FEW_JOINS: [&str; 2] = ["-join-attempts=3", "-join-interval=10ms"];

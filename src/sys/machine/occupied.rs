@@ -13,15 +13,18 @@ pub(crate) fn is_locked(file: &Path) -> bool {
     let Ok(file) = file.metadata() else { return false };
     // Only the inode: on Btrfs and OverlayFS, the table names another device than `stat`.
     let inode = format!(":{} ", file.ino());
-    fs::read_to_string("/proc/locks").is_ok_and(|table| table.contains(&inode))
+    // The kernel skips lines if other locks end while the table is read.
+    (0..5).any(|_| fs::read_to_string("/proc/locks").is_ok_and(|table| table.contains(&inode)))
 }
 
 pub(crate) fn has_listener(wanted: &SocketAddr) -> bool {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
+    // These tables skip lines too.
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].repeat(3).into_iter().map(fs::read_to_string);
     let covers = |one: IpAddr, other: IpAddr| {
         one == other || one.is_unspecified() && (one.is_ipv6() || other.is_ipv4())
     };
-    tables.iter().flatten().flat_map(|table| table.lines()).filter_map(listener).any(|taken| {
+    let listeners = |table: String| table.lines().filter_map(listener).collect::<Vec<_>>();
+    tables.flatten().flat_map(listeners).any(|taken| {
         taken.port() == wanted.port()
             && (covers(taken.ip(), wanted.ip()) || covers(wanted.ip(), taken.ip()))
     })

@@ -81,7 +81,10 @@ fn a_new_node_with_incomplete_credentials_starts_and_signs_nothing() {
         let launch = site.launch("node").env("GOOGLE_APPLICATION_CREDENTIALS", site.path("no-key"));
         let node = launch.env("AWS_ACCESS_KEY_ID", "a").env("AWS_SECRET_ACCESS_KEY", "b").start();
         node.wait_for_alarms(cause);
-        assert_eq!(node.log().contains("$NO_SUCH_SECRET is not set"), keys == periodic());
+        match keys == periodic() {
+            true => node.wait_for_log("$NO_SUCH_SECRET is not set"),
+            false => assert!(!node.log().contains("$NO_SUCH_SECRET is not set")),
+        }
     }
     assert!(listener.accept().is_err(), "a request was sent");
 }

@@ -4,17 +4,16 @@ use super::Uploader;
 use crate::backup::history::{self, Mark};
 use crate::backup::periodic::forks::Branch;
 use crate::backup::periodic::survey::Single;
-use std::collections::{BTreeSet, HashMap};
-
-const UPLOADS_MAX: usize = 100;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// What the leader of one term knows of other histories.
 #[derive(Default)]
 pub(super) struct Dispute {
     /// Whether the backup with this identity is of this node's history. `None`: it cannot tell.
     verdicts: HashMap<Mark, Option<bool>>,
-    /// The last ones of this leader. Its log may have dropped their entries when they are listed.
-    uploads: Vec<Mark>,
+    /// Those of this leader, even if they seemed to fail, back to the oldest that is listed. Its
+    /// log may have dropped their entries when they are listed.
+    uploads: HashSet<Mark>,
     /// The backups that must be neither continued, overwritten nor deleted.
     pub foreign: BTreeSet<String>,
     /// What the next backup excludes. The first is the newest.
@@ -29,8 +28,7 @@ impl Dispute {
     }
 
     pub fn note_upload(&mut self, entry: Option<Mark>) {
-        self.uploads.splice(..0, entry);
-        self.uploads.truncate(UPLOADS_MAX);
+        self.uploads.extend(entry);
     }
 }
 
@@ -57,6 +55,9 @@ impl Uploader {
             let known = known.filter(|it| it.is_some() || identity.id.index < node.leads_from());
             verdicts.insert(identity, known.unwrap_or_else(judge));
         }
+        let own = verdicts.keys().filter(|mark| dispute.uploads.contains(mark));
+        let oldest = own.map(|mark| mark.id.index).min().unwrap_or_default();
+        dispute.uploads.retain(|mark| mark.id.index >= oldest);
         dispute.verdicts = verdicts;
 
         let verdict = |backup: &Single| *dispute.verdicts.get(&backup.identity()?)?;

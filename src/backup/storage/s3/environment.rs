@@ -151,7 +151,10 @@ fn stray_line(text: &str, profile: &str, has_role: bool) -> Option<usize> {
         let (key, value) = line.split_once(['=', ':']).unwrap_or((line, line));
         let key = key.to_lowercase();
         let fits = words.iter().any(|word| key.contains(word)) || !has_role && key.contains("role");
-        if is_meant && fits && !value.trim().is_empty() {
+        // These name no other identity than the platform's.
+        let is_harmless = key.trim() == "role_session_name"
+            || ["Ec2InstanceMetadata", "EcsContainer"].contains(&value.trim());
+        if is_meant && fits && !is_harmless && !value.trim().is_empty() {
             return Some(number);
         }
     }
