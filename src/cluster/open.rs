@@ -4,13 +4,14 @@
 
 use super::form::{FormError, Formation, Formed};
 use super::histories::Own;
-use super::neighbours::Neighbour;
+use super::neighbours::{Neighbour, Question};
 use super::peers_json::Peers;
 use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
 use super::superseded::Superseded;
 use super::{claimed, identity};
 use crate::coordinator::Coordinator;
 use crate::net::Claimant;
+use crate::node::epoch::Mark;
 use crate::node::holdings::Holdings;
 use crate::node::{OpenError, Origin, Store, diverged, known_incarnation};
 use crate::sys::durable;
@@ -117,36 +118,52 @@ impl Opener {
             false => Step::Done(cx.settings.flags.join.clone()),
         };
         let addresses = targets.map(cx, |_, targets| [others, targets].concat());
-        addresses.then(cx, |cx, it| cx.inquire_with_leaders(it, ASK_TIMEOUT)).then(
-            cx,
-            move |cx, found| {
-                let settings = &cx.settings;
-                let clone = found.iter().find(|other| own.is_clone(settings, other));
-                if own.unites(settings, &found) {
-                    return match clone.filter(|other| other.lists(&settings.node)) {
-                        Some(other) => self.bar(cx, why_same_id(cx, other)),
-                        None => self.unite(cx, store),
-                    };
-                }
-                if let Some(successor) = own.successor(settings, &found) {
-                    drop(store);
-                    let superseded = Superseded::by(settings, &own, successor);
-                    check!(superseded.write(&settings.data_dir).map_err(failed));
-                    return self.follow_successor(cx, superseded, true);
-                }
-                let log_end = store.log_end().index;
-                // Of two that lead, neither can tell which is the original.
-                if let Some(ahead) =
-                    own.ahead_of(settings, log_end, &found).filter(|_| clone.is_none())
-                {
-                    return self.bar(cx, why_old_copy(cx, log_end, ahead));
-                }
-                let conflicts =
-                    found.iter().filter(|other| own.conflict(settings, other).is_some());
-                conflicts.for_each(|other| cx.suspect(other.address.clone()));
-                Step::Done(Ok((store, formation)))
-            },
-        )
+        addresses
+            .then(cx, |cx, addresses| cx.inquire_with_leaders(addresses, ASK_TIMEOUT))
+            .then(cx, move |cx, found| self.judge(cx, own, &found, (store, formation)))
+    }
+
+    fn judge(
+        self,
+        cx: &Context,
+        own: Own,
+        found: &[Neighbour],
+        (mut store, formation): (Store, Formation),
+    ) -> Step<Opened> {
+        let settings = &cx.settings;
+        let clone = found.iter().find(|other| own.is_clone(settings, other));
+        if own.unites(settings, found) {
+            return match clone.filter(|other| other.lists(&settings.node)) {
+                Some(other) => self.bar(cx, why_same_id(cx, other)),
+                None => self.unite(cx, store),
+            };
+        }
+        if let Some(successor) = own.successor(settings, found) {
+            return self.leave(cx, store, Superseded::by(settings, &own, successor));
+        }
+        let log_end = store.log_end().index;
+        // Of two that lead, neither can tell which is the original.
+        if let Some(ahead) = own.ahead_of(settings, log_end, found).filter(|_| clone.is_none()) {
+            return self.bar(cx, why_old_copy(cx, log_end, ahead));
+        }
+        let conflicts = found.iter().filter(|other| own.conflict(settings, other).is_some());
+        conflicts.for_each(|other| cx.suspect(other.address.clone()));
+        let leads = |it: &&Neighbour| it.info.is_leader && it.info.cluster == Some(own.cluster);
+        let Some(leader) = found.iter().find(leads).filter(|_| clone.is_none()).cloned() else {
+            return Step::Done(Ok((store, formation)));
+        };
+        // Before Raft can put the leader's entries on top of those of another history.
+        let marks = check!(store.last_marks().map_err(failed));
+        contradicts(cx, leader.address.clone(), marks).then(cx, move |cx, differs| match differs {
+            true => self.leave(cx, store, Superseded::by_leader(&cx.settings, &own, &leader)),
+            false => Step::Done(Ok((store, formation))),
+        })
+    }
+
+    fn leave(self, cx: &Context, store: Store, superseded: Superseded) -> Step<Opened> {
+        drop(store);
+        check!(superseded.write(&cx.settings.data_dir).map_err(failed));
+        self.follow_successor(cx, superseded, true)
     }
 
     fn unite(self, cx: &Context, store: Store) -> Step<Opened> {
@@ -259,6 +276,20 @@ impl Opener {
             Ok(created)
         })
     }
+}
+
+/// Whether the leader has another entry than one of `marks`. An entry that is not applied here may
+/// rightly have been replaced in a later term.
+fn contradicts(cx: &Context, leader: String, mut marks: Vec<(Mark, bool)>) -> Step<bool> {
+    let Some((own, is_applied)) = marks.pop() else { return Step::Done(false) };
+    let question = Question { entry: Some(own.id.index), ..Question::default() };
+    cx.inquire(vec![leader.clone()], question, ASK_TIMEOUT).then(cx, move |cx, answers| {
+        let theirs = answers.first().and_then(|leader| leader.entry);
+        match theirs.is_some_and(|it| it.contradicts(own) && (is_applied || it.id == own.id)) {
+            true => Step::Done(true),
+            false => contradicts(cx, leader, marks),
+        }
+    })
 }
 
 fn why_same_id(cx: &Context, other: &Neighbour) -> String {

@@ -48,6 +48,16 @@ impl Superseded {
         }
     }
 
+    /// The leader of this node's own cluster has other entries than this node.
+    pub fn by_leader(settings: &ClusterSettings, own: &Own, leader: &Neighbour) -> Superseded {
+        log::error!(
+            target: "cluster",
+            "the leader, {}, has another history than this node: one of them was started from a clone or an old copy of its directory",
+            leader.name()
+        );
+        Superseded { follows: true, ..Superseded::by(settings, own, leader) }
+    }
+
     pub fn why_barred(&self, data_dir: &Path) -> String {
         let Superseded { by, address, .. } = self;
         format!(

@@ -71,9 +71,10 @@ impl ClusterState {
 
 pub(super) struct Watch {
     node: NodeHandle,
-    /// The term in which this node last had a leader, and what it had applied a tick ago.
+    /// The term in which this node last had a leader, and what it had applied and logged a tick ago.
     term: Option<u64>,
     applied: Index,
+    logged: Index,
     /// Applied entries to compare with those of the leader.
     unchecked: BTreeSet<Index>,
     check_until: Instant,
@@ -90,6 +91,7 @@ impl Watch {
         let node = cx.watched.get()?.node.clone();
         let watch = Watch {
             applied: node.state().facts.applied_at_start,
+            logged: Index(node.state().raft_status().last_log_index),
             node,
             term: None,
             unchecked: BTreeSet::new(),
@@ -115,10 +117,11 @@ impl Watch {
         }
         if term.is_some() && term != self.term {
             // The new leader may have added entries already, or the old one until just now.
-            self.unchecked = BTreeSet::from([self.applied, applied]);
+            self.unchecked = BTreeSet::from([self.applied, self.logged.min(applied), applied]);
             self.check_until = cx.now + CHECK_TIME_MAX;
         }
-        (self.term, self.applied) = (term, applied);
+        let logged = Index(self.node.state().raft_status().last_log_index);
+        (self.term, self.applied, self.logged) = (term, applied, logged);
         match leader.filter(|leader| *leader.id != *cx.settings.node.0).zip(self.unchecked.first())
         {
             Some((leader, &index)) => self.compare(cx, leader.address, index),
@@ -145,7 +148,8 @@ impl Watch {
                 let has_own = own.is_some();
                 let differs = own.zip(leader.entry).is_some_and(|(a, b)| a.contradicts(b));
                 if differs || leader.info.log_end.index < index {
-                    return self.follow(cx, &leader, index);
+                    let own = cx.own_history().expect("the node runs");
+                    return self.leave(cx, &Superseded::by_leader(&cx.settings, &own, &leader));
                 }
                 // The leader may still have to apply the entry.
                 let is_awaited = has_own && leader.entry.is_none() && leader.advertised.is_some();
@@ -155,17 +159,6 @@ impl Watch {
                 self.survey_if_due(cx)
             })
         })
-    }
-
-    fn follow(self, cx: &Context, leader: &Neighbour, index: Index) -> Step<()> {
-        log::error!(
-            target: "cluster",
-            "the leader, {}, has another history than this node at index {index}: one of them was started from a clone or an old \
-             copy of its directory",
-            leader.name()
-        );
-        let own = cx.own_history().expect("the node runs");
-        self.leave(cx, &Superseded { follows: true, ..Superseded::by(&cx.settings, &own, leader) })
     }
 
     fn leave(self, cx: &Context, superseded: &Superseded) -> Step<()> {

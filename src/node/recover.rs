@@ -7,7 +7,7 @@
 use super::consensus::Skips;
 use super::crash_note;
 use super::database::Database;
-use super::epoch::{Cause, Epoch};
+use super::epoch::{Cause, Epoch, Mark};
 use super::holdings::{self, Holdings};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::space::Disk;
@@ -20,6 +20,7 @@ use raft::{
     ClusterId, Entry, EntryKind, Incarnation, Index, LogId, Member, Membership, NodeId,
     RecoveredState,
 };
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
@@ -187,6 +188,20 @@ impl Store {
         }
         save(false)?;
         Ok(())
+    }
+
+    /// The last applied entry and the last one of the log, each with whether it is applied.
+    pub(crate) fn last_marks(&mut self) -> Result<Vec<(Mark, bool)>, OpenError> {
+        let (applied, mut marks) = (self.writer.applied().id.index, Vec::new());
+        for index in BTreeSet::from([applied, self.found.last.index]) {
+            if (self.found.first.index.next()..=self.found.last.index).contains(&index) {
+                each_entry(&mut self.wal, index..=index, |entry| {
+                    marks.push((Mark::of(entry), index == applied));
+                    Ok(())
+                })?;
+            }
+        }
+        Ok(marks)
     }
 
     pub(crate) fn holdings(&mut self) -> Result<Holdings, OpenError> {

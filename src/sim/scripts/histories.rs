@@ -419,7 +419,11 @@ fn a_replica_keeps_its_data_aside_if_its_leader_has_other_entries_of_the_same_te
         world.run_for(secs(5));
         world.network.heal();
         world.start(1);
-        world.until("the replica to notice", |world| world.has_kept_writes(1).then_some(()));
+        world.until("the replica to notice", |world| {
+            let has_noticed = world.has_kept_writes(1);
+            assert!(runs || has_noticed || world.node(1).is_none(), "it serves a mix");
+            has_noticed.then_some(())
+        });
         assert_rows(&mut world, &rows);
     }
 }
