@@ -80,6 +80,31 @@ fn a_clone_with_periodic_backups_and_retention() {
 }
 
 #[test]
+fn a_clone_that_has_continued_the_log_before_its_original_is_found() {
+    for base_interval in ["1h", "200ms"] {
+        let keys = json!({"continuous": true, "lag": "100ms", "base_interval": base_interval});
+        let site = Site::new(&keys);
+        let mut node = site.launch("node").start();
+        back_up(&node, 20);
+        node.terminate();
+        clone(&site, "node", "clone");
+        let mut other = site.launch("clone").start();
+        back_up(&other, 3);
+        other.terminate();
+        // The original gets past the clone before it looks at the destination.
+        let elsewhere = Site::new(&keys);
+        let flag = format!("-auto-backup={}", elsewhere.path("backup.json").display());
+        let mut alone = Launch::new(&site.path("node"), &[&flag]).start();
+        (0..10).for_each(|_| drop(alone.execute(r#"["CREATE TABLE u(x)", "DROP TABLE u"]"#)));
+        alone.terminate();
+        let node = site.launch("node").start();
+        back_up(&node, 21);
+        node.wait_for_alarms(ALARM);
+        history_of(&site, "clone");
+    }
+}
+
+#[test]
 fn a_node_that_was_rolled_back_keeps_what_it_has_lost() {
     let short =
         json!({"continuous": true, "lag": "100ms", "base_interval": "200ms", "keep": "1ms"});

@@ -10,7 +10,7 @@ use crate::backup::continuous::forks;
 use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
 use crate::backup::continuous::old::Old;
 use crate::backup::continuous::timeline;
-use crate::backup::history;
+use crate::backup::history::{self, Mark};
 use crate::backup::schedule::{Wait, rest_of};
 use crate::node::applier_thread::now_us;
 use crate::node::log_read::LogReadError;
@@ -109,7 +109,9 @@ impl Archivist {
             found.extend(self.calls.list(&SegmentName::chapter(cluster, base.applied.index))?);
         }
         let log = catalog::log_after(newest, found);
-        if log.iter().any(|it| it.name.chapter == newest.applied.index)
+        // A leader begins a chapter only after a base of its own history.
+        let has_chapter = log.iter().any(|it| it.name.chapter == newest.applied.index);
+        if (has_chapter || self.check(self.position_after(newest, None)?)?.is_some())
             && let Some(position) = self.check(Position::after(newest, log.last()))?
         {
             return Ok((Some(position), log));
@@ -127,12 +129,46 @@ impl Archivist {
         }
         let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
         let log = backups.log_after(newest);
-        let mut end = Position::after(newest, log.last());
-        if log.is_empty() {
-            end.hash =
-                report.watched(|| forks::description(&place, newest))?.and_then(|it| it.entry);
+        let end = self.position_after(newest, log.last())?;
+        let position = self.check(end)?;
+        let is_foreign =
+            || history::owns(&self.node, Mark { id: end.last, hash: end.hash }) == Some(false);
+        if position.is_none() && is_foreign() {
+            return self.last_common(&backups, bases);
         }
-        Ok((self.check(end)?, log))
+        Ok((position, log))
+    }
+
+    /// A clone has continued the log. This node goes on from where they parted, because only
+    /// objects that overlap show that there are two histories.
+    fn last_common(
+        &self,
+        backups: &Backups,
+        bases: &mut Vec<BaseName>,
+    ) -> Result<(Option<Position>, Vec<Segment>), Failure> {
+        for (at, base) in bases.iter().enumerate().rev() {
+            let mut log = backups.log_after(base);
+            loop {
+                if let Some(position) = self.check(self.position_after(base, log.last())?)? {
+                    bases.truncate(at + 1);
+                    return Ok((Some(position), log));
+                }
+                if log.pop().is_none() {
+                    break;
+                }
+            }
+        }
+        Ok((None, Vec::new()))
+    }
+
+    /// As [`Position::after`], but also a base gives the hash of its last entry.
+    fn position_after(&self, base: &BaseName, last: Option<&Segment>) -> Result<Position, Failure> {
+        let mut position = Position::after(base, last);
+        if last.is_none() {
+            let description = || forks::description(&self.archive.place(), base);
+            position.hash = self.calls.report.watched(description)?.and_then(|it| it.entry);
+        }
+        Ok(position)
     }
 
     /// Whether the log of this node goes on from there.
