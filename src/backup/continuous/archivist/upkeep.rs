@@ -77,6 +77,8 @@ pub(super) struct Upkeep {
     fork: Option<String>,
     /// Audits in a row after which the destination showed only that other history.
     hidden: u32,
+    /// This history has a base backup that the leader of the other one will notice.
+    is_announced: bool,
     /// What was lost, until an audit finds the next base backup complete.
     loss: Option<String>,
 }
@@ -166,6 +168,7 @@ impl Archivist {
         let upkeep = &mut known.upkeep;
         let Some(Dispute { alarm, tips }) = dispute else {
             known.is_outdated |= upkeep.fork.take().is_some();
+            upkeep.is_announced = false;
             return;
         };
         if upkeep.fork.is_none() {
@@ -180,6 +183,11 @@ impl Archivist {
             }
             // The other history has no log at that entry.
             2 => known.is_broken = true,
+            // The other leader lists all bases, but only the newest segments.
+            0 if !std::mem::replace(&mut upkeep.is_announced, true) => {
+                let newest = known.bases.last().map(|base| base.applied.index);
+                known.is_broken |= newest < Some(self.node.applied());
+            }
             _ => {}
         }
     }
