@@ -10,11 +10,11 @@ use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
 use std::net::TcpListener;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 /// The longest time from start to ready before a test gives up.
@@ -346,7 +346,7 @@ pub fn free_port() -> u16 {
     let mut rng = super::Rng::new(u64::from_le_bytes(random));
     poll("a free loopback port", Duration::from_secs(5), || {
         let port = rng.between(15_000, 31_999) as u16;
-        if !used.insert(port) {
+        if !used.insert(port) || !reserve(port) {
             return None;
         }
         match TcpListener::bind(("127.0.0.1", port)) {
@@ -355,6 +355,21 @@ pub fn free_port() -> u16 {
             Err(e) => panic!("loopback cannot be bound: {e}"),
         }
     })
+}
+
+/// Keeps other test runs off the port, also while its node is down. See `jepsen/src/ports.rs`.
+fn reserve(port: u16) -> bool {
+    static FILE: LazyLock<File> = LazyLock::new(|| {
+        // SAFETY: a plain system call.
+        let name = format!("ferrolite-test-ports-{}", unsafe { libc::getuid() });
+        let file = File::options().create(true).append(true).open(std::env::temp_dir().join(name));
+        file.expect("the temporary directory is writable")
+    });
+    // SAFETY: zero is valid for every field.
+    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
+    (lock.l_type, lock.l_start, lock.l_len) = (libc::F_WRLCK as libc::c_short, port.into(), 1);
+    // SAFETY: the file is open, and the pointer is to a value on this stack.
+    unsafe { libc::fcntl(FILE.as_raw_fd(), libc::F_SETLK, &raw const lock) == 0 }
 }
 
 /// Limits the size of every file that the process writes. A write beyond it returns EFBIG without a

@@ -130,6 +130,7 @@ fn a_node_that_was_rolled_back_keeps_what_it_has_lost() {
         let restored = site.launch("restored").start();
         back_up(&restored, 5);
         restored.wait_for_alarms("no alarms");
+        drop(restored);
         assert_eq!(site.restore(&[]), Ok(5), "{keys}");
     }
 }
