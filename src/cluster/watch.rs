@@ -71,7 +71,7 @@ impl ClusterState {
 
 pub(super) struct Watch {
     node: NodeHandle,
-    /// The term in which this node last had a leader, and what it had applied and logged a tick ago.
+    /// As of the last tick: the term of its leader, and what this node had applied and logged.
     term: Option<u64>,
     applied: Index,
     logged: Index,
