@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
 
 /// The memory budget of a statement in the log, in bytes, while it is compiled and run. Ordinary
 /// statements need far less. It is equal on all nodes, because the machine must not decide whether
@@ -31,6 +32,8 @@ const SHARED_PORTION_BYTES: i64 = MIB;
 /// From this size on, a large read claims the shared budget. Both at their limits would be more
 /// than a node may use.
 const CLAIM_FROM_BYTES: i64 = LARGE_READ_BYTES - SHARED_BYTES;
+/// A small read may run for long, and the large one does not wait for that.
+const CLAIM_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What an allocation uses in addition to its size. This is counted only for reads, because most of
 /// their allocations are tiny. For statements of the log, the way of counting must not change.
@@ -233,11 +236,22 @@ fn take(bytes: i64) -> bool {
     if account.most - account.left > LARGE_STATEMENT_BYTES {
         IS_LARGE.set(true);
         if account.may_claim && account.most - account.left > CLAIM_FROM_BYTES {
-            SHARED_LEFT.fetch_sub(SHARED_BYTES, Ordering::Relaxed);
+            claim_shared();
             ACCOUNT.set(Some(Account { may_claim: false, has_claimed: true, ..account }));
         }
     }
     true
+}
+
+/// The memory is free only when the small reads that hold it have ended, and the C library has
+/// given it back.
+fn claim_shared() {
+    SHARED_LEFT.fetch_sub(SHARED_BYTES, Ordering::Relaxed);
+    let began = Instant::now();
+    while SHARED_LEFT.load(Ordering::Relaxed) < 0 && began.elapsed() < CLAIM_WAIT_MAX {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    crate::sys::machine::memory::release();
 }
 
 fn give_back(bytes: i64) {
@@ -290,7 +304,16 @@ mod tests {
     #[test]
     fn small_reads_do_not_grow_beside_a_large_read_that_is_near_its_limit() {
         let _large = Budget::begin_large_read(0);
+        // A small read still holds a part of the shared budget.
+        SHARED_LEFT.fetch_sub(SHARED_PORTION_BYTES, Ordering::Relaxed);
+        let (began, pause) = (Instant::now(), Duration::from_millis(20));
+        let holder = std::thread::spawn(move || {
+            std::thread::sleep(pause);
+            SHARED_LEFT.fetch_add(SHARED_PORTION_BYTES, Ordering::Relaxed);
+        });
         assert!(take(CLAIM_FROM_BYTES + 1));
+        assert!(began.elapsed() >= pause, "the large read waits for it");
+        holder.join().unwrap();
         let small = std::thread::spawn(|| {
             let _small = Budget::begin_small_read();
             (take(SMALL_READ_BYTES), take(1))
