@@ -291,7 +291,11 @@ fn describe(
         }),
         Object::Segment(it) => segment(place, &it.name)?.and_then(|it| it.head.writer),
     };
-    let id = history::id_of(own.last().expect("a line begins with an object that fits no other"));
+    // A base may follow a segment with the same last entry, and the id must not change with it.
+    let first = line.objects.iter().filter(|it| holders[&it.name()] == 1);
+    let first = first.min_by_key(|it| (it.last(), matches!(it, Object::Base(_))));
+    let id =
+        history::id_of(&first.expect("a line begins with an object that fits no other").name());
     Ok(Fork {
         summary: Summary { id, index: last.id.index, time_us, bytes, writer },
         backups,
