@@ -45,6 +45,10 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     compile_sqlite();
+    if is_release() && loads_packed_relocations() {
+        // Unpacked, they take a megabyte of the file and of an idle node's memory.
+        println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+    }
     let tell = |name: &str, value: Option<String>| {
         println!("cargo:rustc-env={name}={}", value.as_deref().unwrap_or("unknown"));
     };
@@ -125,6 +129,19 @@ fn checked_out_commit() -> Option<String> {
 fn rustc_version() -> Option<String> {
     let line = output(Command::new(std::env::var_os("RUSTC")?).arg("--version"))?;
     line.split_whitespace().nth(1).map(str::to_owned)
+}
+
+/// Whether the program is linked against this machine's glibc, and that is 2.36 or later. Packages
+/// are built with another linker, for an older one.
+fn loads_packed_relocations() -> bool {
+    let is_native = std::env::var("TARGET") == std::env::var("HOST")
+        && std::env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|name| name == "gnu")
+        && std::env::var_os("RUSTC_LINKER").is_none();
+    let minor = || {
+        let line = output(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
+        line.strip_prefix("glibc 2.")?.split('.').next()?.trim().parse::<u32>().ok()
+    };
+    is_native && minor().is_some_and(|minor| minor >= 36)
 }
 
 fn is_release() -> bool {
