@@ -3,6 +3,7 @@
 //! - [`machine`]: memory, disk and thread priority
 //! - `access`: owners and permissions of files
 //! - [`admission`]: bounds the memory for large requests and results
+//! - `budget`: the memory budget, and its shares
 //! - [`durable`]: small files that survive a crash
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread looks for work for a moment before it sleeps
@@ -11,6 +12,7 @@
 
 pub(crate) mod access;
 pub mod admission;
+pub(crate) mod budget;
 pub(crate) mod busy_poll;
 pub mod cancel;
 pub(crate) mod clock;
