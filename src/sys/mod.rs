@@ -4,6 +4,7 @@
 //! - `access`: owners and permissions of files
 //! - [`admission`]: bounds the memory for large requests and results
 //! - `budget`: the memory budget, and its shares
+//! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread looks for work for a moment before it sleeps
@@ -16,6 +17,7 @@ pub(crate) mod budget;
 pub(crate) mod busy_poll;
 pub mod cancel;
 pub(crate) mod clock;
+pub(crate) mod descriptors;
 pub mod durable;
 pub mod machine;
 pub(crate) mod mutant;

@@ -1,0 +1,56 @@
+//! The budget of file descriptors. Any thread.
+//!
+//! A node ends if it cannot open its next log segment. So whatever clients can multiply is counted
+//! here before it is opened: connections, read connections, transactions and spill files. The rest
+//! of the process's limit is a reserve for the log, the database, snapshots, backups and the links
+//! between nodes, which are not counted.
+#![allow(dead_code)]
+
+use rustix::process::{Resource, getrlimit};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fmt, io};
+
+static SHARE: LazyLock<usize> = LazyLock::new(|| {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    limit.saturating_sub((limit / 8).clamp(48, 1024))
+});
+static USED: AtomicUsize = AtomicUsize::new(0);
+
+/// The right to keep some descriptors open. Drop it after they are closed.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct Descriptors(usize);
+
+/// Clients have used up their share. The text names the limit and how to raise it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Exhausted;
+
+/// Takes `count` descriptors from the clients' share, without waiting.
+pub(crate) fn take(count: usize) -> Result<Descriptors, Exhausted> {
+    let fits = |used: usize| Some(used + count).filter(|used| *used <= *SHARE);
+    let taken = USED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
+    taken.map(|_| Descriptors(count)).map_err(|_| Exhausted)
+}
+
+impl Drop for Descriptors {
+    fn drop(&mut self) {
+        USED.fetch_sub(self.0, Ordering::Relaxed);
+    }
+}
+
+impl fmt::Display for Exhausted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let share = *SHARE;
+        write!(f, "clients use all of their {share} file descriptors (raise ulimit -n)")
+    }
+}
+
+impl std::error::Error for Exhausted {}
+
+impl From<Exhausted> for io::Error {
+    fn from(error: Exhausted) -> io::Error {
+        io::Error::other(error)
+    }
+}
