@@ -55,6 +55,18 @@ impl Replica {
         Ok(self.append_own(EntryKind::Command, payload))
     }
 
+    /// Like `propose`, but never `Busy`. For a small command that the state machine needs before it
+    /// can take further entries.
+    ///
+    /// # Errors
+    /// As `propose`.
+    pub fn propose_reserved(&mut self, payload: Arc<[u8]>) -> Result<LogId, ProposeError> {
+        match self.check_proposal(payload.len()) {
+            Ok(()) | Err(ProposeError::Busy) => Ok(self.append_own(EntryKind::Command, payload)),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Appends several commands, either all or none. Returns the id of the first; the others follow
     /// it in the same term.
     ///

@@ -253,6 +253,8 @@ fn memory_is_bounded_while_the_disk_or_the_applier_is_slow() {
         taken += 1;
         assert!(taken < 20, "the disk does not answer, so proposals must be refused");
     }
+    replica.propose_reserved(vec![0; 20].into()).expect("it passes the limit");
+    taken += 1;
     let mut handed = settle(&mut replica, &mut disk).len();
     assert!(handed < taken, "the applier's share is bounded");
     assert!(replica.status().tail_bytes <= 20_000);
