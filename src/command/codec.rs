@@ -18,7 +18,7 @@
 //!   changes sent: index u64; use extensions: see [`Extensions`]
 //! - since feature level 2, configure: level u8, foreign keys u8
 //! - since feature level 3, batch: see `batch_codec`
-//! - since feature level 4, commit: see `commit`
+//! - since feature level 4, commit: see `commit`; decide: see `decision`
 //!
 //! Until the leader stamps a command, the place of its time holds how long it may wait for the
 //! write lock, in microseconds; 0: as long as the leader allows.
@@ -29,10 +29,10 @@ use super::bytes::{
     Input, KIND_NAMED, decode_value, encode_bytes, encode_length, encode_value, kind_of,
 };
 use super::{
-    Action, Batch, Command, Commit, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk,
+    Action, Batch, Command, Commit, Decision, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk,
     LoadCommit, Parameter, Request, RequestId, Settings, Statement, Value,
 };
-use raft::{Index, LogId, Term};
+use raft::{Entry, EntryKind, Index, LogId, Term};
 use std::fmt;
 use std::time::Duration;
 
@@ -56,6 +56,7 @@ const ACTION_USE_EXTENSIONS: u8 = 14;
 const ACTION_CONFIGURE: u8 = 15;
 const ACTION_BATCH: u8 = 16;
 const ACTION_COMMIT: u8 = 17;
+const ACTION_DECIDE: u8 = 20;
 
 /// A request id follows.
 const FLAG_ID: u8 = 1;
@@ -145,7 +146,8 @@ pub fn has_sql(bytes: &[u8]) -> bool {
 /// Whether the command may change what a transaction reads or how it runs. Every kind does, unless
 /// it is listed here. Only the tag is checked.
 pub(crate) fn is_write(bytes: &[u8]) -> bool {
-    const HARMLESS: [u8; 6] = [
+    const HARMLESS: [u8; 7] = [
+        ACTION_DECIDE,
         ACTION_BARRIER,
         ACTION_HASH,
         ACTION_VERDICT,
@@ -186,6 +188,17 @@ pub fn skipped(bytes: &[u8]) -> Option<LogId> {
     let [_, ACTION_SKIP, ..] = bytes else { return None };
     match Command::decode(bytes).ok()?.action {
         Action::Skip { entry } => Some(entry),
+        _ => None,
+    }
+}
+
+/// If the entry is a valid [`Action::Decide`]: its decision.
+pub(crate) fn decision(entry: &Entry) -> Option<Decision> {
+    let (EntryKind::Command, [_, ACTION_DECIDE, ..]) = (entry.kind, &*entry.payload) else {
+        return None;
+    };
+    match Command::decode(&entry.payload).ok()?.action {
+        Action::Decide(decision) => Some(decision),
         _ => None,
     }
 }
@@ -301,6 +314,7 @@ fn tag(action: &Action) -> u8 {
         Action::Configure(_) => ACTION_CONFIGURE,
         Action::Batch(_) => ACTION_BATCH,
         Action::Commit(_) => ACTION_COMMIT,
+        Action::Decide(_) => ACTION_DECIDE,
     }
 }
 
@@ -323,6 +337,7 @@ fn encode_action(out: &mut Vec<u8>, action: &Action) {
         Action::UseExtensions(extensions) => extensions.encode_into(out),
         Action::Batch(batch) => batch.encode(out),
         Action::Commit(commit) => commit.encode(out),
+        Action::Decide(decision) => decision.encode(out),
         Action::Configure(settings) => out.extend_from_slice(&settings.encode()),
         Action::KeepChanges(KeepChanges { bytes_max, age_max }) => {
             out.extend_from_slice(&bytes_max.to_le_bytes());
@@ -358,6 +373,7 @@ fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> 
         ACTION_USE_EXTENSIONS => Action::UseExtensions(Extensions::decode_from(input)?),
         ACTION_BATCH => Action::Batch(Batch::decode(input)?),
         ACTION_COMMIT => Action::Commit(Commit::decode(input)?),
+        ACTION_DECIDE => Action::Decide(Decision::decode(input)?),
         ACTION_CONFIGURE => Action::Configure(Settings::decode(input.rest())?),
         ACTION_KEEP_CHANGES => {
             Action::KeepChanges(KeepChanges { bytes_max: input.u64()?, age_max: input.u32()? })
@@ -503,6 +519,10 @@ mod tests {
             Action::Skip { entry: LogId { term: Term(3), index: Index(1 << 40) } },
             Action::KeepChanges(KeepChanges { bytes_max: 1 << 40, age_max: 7 }),
             Action::ChangesSent(Index(5)),
+            Action::Decide(Decision {
+                statement: crate::command::StatementId { entry: Index(1 << 40), number: 7 },
+                ending: crate::command::Ending::TimedOut,
+            }),
             Action::UseExtensions(Extensions {
                 libraries: vec![crate::command::Extension {
                     name: "a.so".to_owned(),

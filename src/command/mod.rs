@@ -12,6 +12,7 @@ mod bytes;
 pub mod change;
 pub mod codec;
 mod commit;
+mod decision;
 pub mod extensions;
 pub mod outcome;
 pub mod request_id;
@@ -27,6 +28,7 @@ pub use batch::{
 };
 pub use codec::DecodeError;
 pub(crate) use commit::{Commit, CommitStep};
+pub(crate) use decision::{Decision, Ending, StatementId};
 pub use extensions::{Extension, Extensions};
 pub use outcome::{Outcome, Repeat};
 pub use request_id::{KeyError, RequestId};

@@ -100,6 +100,9 @@ pub enum Action {
     /// An interactive transaction that the leader has decided to commit. Its outcome is like that
     /// of a batch, with the result of the COMMIT alone.
     Commit(Commit),
+    /// Says whether a long statement of an earlier entry commits (`db::applying`). Changes nothing
+    /// itself.
+    Decide(super::Decision),
 }
 
 impl Action {

@@ -66,6 +66,8 @@ pub(crate) struct AddedConfig {
     /// `-idempotency-keys-max`. `None`: the default.
     pub idempotency_keys_max: Option<u64>,
     pub write_lock_times: WriteLockTimes,
+    /// `-db-write-timeout`.
+    pub write_timeout: Option<Duration>,
 }
 
 /// How long a transaction may keep the write lock from others.
@@ -99,6 +101,8 @@ impl AddedConfig {
             busy_poll: duration(raw.duration_ns("busy-poll")),
             idempotency_keys_max: Some(raw.uint("idempotency-keys-max")),
             write_lock_times: WriteLockTimes::from_flags(raw),
+            write_timeout: Some(duration(raw.duration_ns("db-write-timeout")))
+                .filter(|it| !it.is_zero()),
         }
     }
 }

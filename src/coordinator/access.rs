@@ -28,6 +28,7 @@ pub(super) fn operation(
         | Call::Readmit(_)
         | Call::Hash { .. }
         | Call::Fate { .. }
+        | Call::Remind { .. }
         | Call::SendCopy { .. }
         | Call::ShortOfSpace => None,
         // The session checks each statement.
@@ -76,6 +77,7 @@ pub(super) fn of_action(action: &Action) -> Option<Operation> {
         | Action::Hash
         | Action::Verdict { .. }
         | Action::Skip { .. }
+        | Action::Decide(_)
         | Action::KeepChanges(_)
         | Action::UseExtensions(_)
         | Action::Configure(_)

@@ -102,6 +102,10 @@ impl Service for Inbound {
                 }
                 Err(answer) => reply.send(*answer),
             },
+            Call::Remind { entry } => {
+                self.coordinator.hear_reminder(entry);
+                reply.send(CallAnswer::Done);
+            }
             Call::ShortOfSpace => {
                 if let (Some(node), Some(from)) = (self.coordinator.member(), from) {
                     node.state().space.hear_short(from);

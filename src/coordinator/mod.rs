@@ -29,6 +29,7 @@ pub mod queue;
 pub mod read;
 pub(crate) mod readiness;
 pub(crate) mod relay;
+mod reminders;
 mod session;
 pub mod space;
 pub mod status;
@@ -234,6 +235,7 @@ impl Coordinator {
 
     /// The store is open: from now on requests are served.
     pub fn attach_node(&self, node: NodeHandle) {
+        self.send_reminders_of(&node);
         assert!(self.node.set(node).is_ok(), "a node is attached once");
         self.watch_leader();
         self.show_links();

@@ -55,6 +55,8 @@ pub struct Fatal {
     own_advice: Option<&'static str>,
     /// The operator has set up this node wrongly. No entry is the cause.
     is_setup: bool,
+    /// Nothing has failed. The writer puts the entry down, and returns no error.
+    is_undecided: bool,
 }
 
 impl Fatal {
@@ -65,12 +67,22 @@ impl Fatal {
             entry: None,
             own_advice: None,
             is_setup: false,
+            is_undecided: false,
         }
     }
 
     /// The node is set up wrongly. The text says what to do.
     pub(super) fn of_setup(text: impl Into<String>) -> Fatal {
         Fatal { is_setup: true, ..Fatal::new(text).with_advice("nothing is lost") }
+    }
+
+    /// A long statement will get no decision now (`apply::supervision`).
+    pub(super) fn undecided() -> Fatal {
+        Fatal { is_undecided: true, ..Fatal::new("a long statement has no decision") }
+    }
+
+    pub(super) fn is_undecided(&self) -> bool {
+        self.is_undecided
     }
 
     /// SQLite has checked the file and found this damage.

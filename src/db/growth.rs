@@ -33,6 +33,7 @@ pub fn may_grow(action: &Action) -> bool {
         | Action::Hash
         | Action::Verdict { .. }
         | Action::Skip { .. }
+        | Action::Decide(_)
         | Action::KeepChanges(_)
         | Action::UseExtensions(_)
         | Action::Configure(_)

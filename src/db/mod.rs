@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `writer` | the one connection that writes: the interface for the applier thread |
 //! | `apply` | applies log entries; its `mod.rs` explains the flow |
+//! | `applying` | the statement that is being applied, and whether a long one may commit |
 //! | `read` | the pool of read-only connections for clients' reads |
 //! | `session` | the private layers on which open transactions run |
 //! | [`changes`] | reads the list of what has changed |
@@ -20,6 +21,7 @@
 //! and `copy` use the writer.
 
 mod apply;
+pub(crate) mod applying;
 pub mod backup;
 mod bind;
 pub mod build;
@@ -55,6 +57,7 @@ mod writer;
 pub use crate::command::Outcome;
 pub(crate) use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
+pub(crate) use apply::supervision::Supervised;
 pub(crate) use copy::delta;
 pub use copy::source::{CopyMeta, CopySource};
 pub use copy::target::{CopyTarget, Incoming};
@@ -69,6 +72,8 @@ pub use sqlite::pace;
 pub use status::{DbStatus, FileRoom};
 pub use writer::{AppliedState, Writer, WriterOptions};
 
+#[cfg(test)]
+mod applying_tests;
 #[cfg(test)]
 mod hash_tests;
 #[cfg(test)]

@@ -190,20 +190,33 @@ impl Writer {
 
     /// The same for entries that are not durable yet. They are executed at once, but nothing is
     /// committed before `await_durable` has returned.
+    ///
+    /// While clients wait (`Supervised`), it may apply only the first entries, and gives their
+    /// outcomes: it returns before an entry that may take long, and at an undecided statement.
     pub(crate) fn apply_batch_when(
         &mut self,
         entries: &[(LogId, Item)],
         await_durable: &dyn Fn(),
     ) -> Result<Vec<Outcome>, Fatal> {
-        let mut outcomes = Vec::new();
+        let (mut outcomes, before) = (Vec::with_capacity(entries.len()), self.applied().id.index);
         for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
             if let (Some(lack), Some(entry)) = (&self.lack, needy(part)) {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
             }
-            let mut applied = self.applier.apply_batch(part, await_durable)?;
-            match outcomes.is_empty() {
-                true => outcomes = applied,
-                false => outcomes.append(&mut applied),
+            let expected = outcomes.len() + part.len();
+            match self.applier.apply_batch(part, &mut outcomes, await_durable) {
+                Err(fatal) if fatal.is_undecided() => {
+                    // As after a crash, only what is committed remains.
+                    let deviation = self.applier.deviation;
+                    self.applier.roll_back()?;
+                    self.reconnect()?;
+                    self.applier.deviation = deviation;
+                    outcomes.truncate((self.applied().id.index.0 - before.0) as usize);
+                }
+                applied => applied?,
+            }
+            if outcomes.len() < expected {
+                break;
             }
             if part.last().is_some_and(|(_, item)| item.reconnects()) {
                 self.reconnect()?;

@@ -65,6 +65,8 @@ pub enum Call {
     Hash { index: Index },
     /// Asks whether the node has applied this entry of the log.
     Fate { entry: Index },
+    /// The caller waits for a decision about a long statement of this entry. For the leader.
+    Remind { entry: Index },
     /// The disk of this node is nearly full. For the leader.
     ShortOfSpace,
     /// Asks which extensions of SQLite the node was started with.

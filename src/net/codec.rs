@@ -21,7 +21,7 @@
 //!             Hash 10:      index u64
 //!             SendCopy 11:  id
 //!             Verify 12:    timeout in milliseconds u64
-//!             Fate 13:      index u64
+//!             Fate 13, Remind 24: index u64
 //!             Readmit 14:   id, cluster u128, incarnation u64, removed u8
 //!             ShortOfSpace 15: nothing
 //!             Extensions 16: nothing
@@ -187,6 +187,10 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
         }
         Call::Fate { entry } => {
             out.push(13);
+            put_u64(out, entry.0);
+        }
+        Call::Remind { entry } => {
+            out.push(24);
             put_u64(out, entry.0);
         }
         Call::ShortOfSpace => out.push(15),
@@ -473,6 +477,7 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
         32 => Call::Stream(rest.bytes()?.to_vec()),
         12 => Call::Verify { timeout: Duration::from_millis(rest.u64()?) },
         13 => Call::Fate { entry: Index(rest.u64()?) },
+        24 => Call::Remind { entry: Index(rest.u64()?) },
         14 => Call::Readmit(Readmission {
             id: rest.node_id()?,
             cluster: rest.cluster()?,

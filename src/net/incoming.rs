@@ -644,6 +644,7 @@ pub(crate) fn refuse_non_member(
         | Call::ReadIndex { .. }
         | Call::Hash { .. }
         | Call::Fate { .. }
+        | Call::Remind { .. }
         | Call::SendCopy { .. }
         | Call::ShortOfSpace
         | Call::Turn { .. }

@@ -108,6 +108,7 @@ pub fn call(
             | Call::SendCopy { .. }
             | Call::Hash { .. }
             | Call::Fate { .. }
+            | Call::Remind { .. }
             | Call::Extensions
     );
     let is_stream = matches!(call.call, Call::Stream(_));

@@ -1,9 +1,9 @@
 //! The applier's thread: drives `node::applier`. It gives it what is in the inbox, has it run its
 //! tasks, and carries out their effects.
 //!
-//! It waits only for its inbox, the disk, the log's sync (`early`), and room in the inbox of the
-//! raft thread. The only foreign code that it runs are short completions, which must return at
-//! once.
+//! It waits only for its inbox, the disk, the log's sync (`early`), the decision about a long
+//! statement, and room in the inbox of the raft thread. The only foreign code that it runs are
+//! short completions, which must return at once.
 
 pub use super::applier::{ApplierInput, Committed, CompactionPolicy};
 
@@ -44,6 +44,10 @@ impl ApplierThread {
         policy: CompactionPolicy,
         note: CrashNote,
     ) -> Self {
+        let wake = raft_tx.clone();
+        // If its inbox is full, the raft thread is about to run anyway.
+        let wake = Box::new(move |()| drop(wake.try_send(RaftInput::Applied)));
+        let _ = state.added().applying.wake_raft.set(wake);
         let applier = Applier::new(writer, readers, Arc::clone(&state), policy, note);
         ApplierThread { applier, inbox, raft_tx, state }
     }
@@ -80,7 +84,9 @@ impl ApplierThread {
         }
         loop {
             let now = clock::now();
-            match self.applier.next_task(now) {
+            let task = self.applier.next_task(now);
+            self.carry_out(now);
+            match task {
                 Some(Task::Stop) => return None,
                 Some(task) => self.applier.run(task, now, &|| self.state.added().gate.pass()),
                 None => break,
@@ -109,6 +115,7 @@ impl ApplierThread {
                     self.state.copy.taken_over.fetch_add(1, Ordering::Release);
                     self.state.copy.quarantine.end();
                 }
+                Effect::CaughtUp => self.state.applier.caught_up.store(true, Ordering::Release),
                 Effect::Unusable(lack) => {
                     stop_process("the database of the cluster cannot be used", &lack)
                 }
@@ -126,6 +133,11 @@ impl ApplierThread {
                 Effect::Took(work) => report_time(&work, ended - began),
             }
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_rest(&self) -> bool {
+        self.applier.schedule.has_rest()
     }
 
     pub(crate) fn close(self) {

@@ -9,6 +9,7 @@
 pub mod applied;
 mod applier;
 pub mod applier_thread;
+pub(crate) mod applying;
 pub(crate) mod aside;
 pub mod backup;
 pub(crate) mod change_list;

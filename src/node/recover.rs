@@ -12,6 +12,8 @@ use super::holdings::{self, Holdings};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::space::Disk;
 use crate::command::{Command, Level};
+use crate::db::Supervised;
+use crate::db::applying::Applying;
 use crate::db::changes::Wanted;
 use crate::db::{Fatal, Item, Writer, WriterOptions};
 use crate::sys::random;
@@ -284,6 +286,8 @@ impl Store {
         })?;
         let mut skipped = skips.decided(commit, applied);
         skipped.extend(self.skip);
+        // A long statement without a decision is done: no leader is left that could cancel it.
+        let _supervised = Supervised::by(&Arc::new(Applying::of_replay(skips.decisions.all())));
         each_entry(wal, applied.next()..=commit.min(found.last.index), |entry| {
             if skipped.contains(&entry.id) {
                 let command = Command::decode(&entry.payload).ok();

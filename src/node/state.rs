@@ -13,6 +13,7 @@ use super::space::Space;
 use super::status::{PeerContact, RaftStatus};
 use super::upgrade::UpgradeState;
 use super::verify::Hashes;
+use crate::db::applying::Applying;
 use crate::db::{InForce, KeyRetention};
 use crate::sys::admission::Room;
 use crate::sys::clock;
@@ -68,6 +69,10 @@ pub(crate) struct Added {
     pub is_applying: AtomicBool,
     /// Any thread raises and clears them.
     pub alarms: Board,
+    /// The statement that the applier runs, and the decisions about long ones.
+    pub applying: Arc<Applying>,
+    /// The lowest index from which the log before the start was searched for cancellations.
+    pub cancellations_from: Mutex<Option<Index>>,
 }
 
 /// Known at the start, and the same until the end.

@@ -11,13 +11,15 @@ use super::name::EntryHash;
 use super::place::{Place, Trouble};
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::command::{Action, Command, codec};
-use crate::db::{CopyTarget, Fatal, Item, LogicalHash, Writer, WriterOptions};
+use crate::db::applying::Applying;
+use crate::db::{CopyTarget, Fatal, Item, LogicalHash, Supervised, Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::open::DATABASE_FILE;
 use raft::{Entry, EntryKind, LogId};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 /// One transaction takes at most this many entries, and at most this many bytes.
 const BATCH_ENTRIES_MAX: usize = 1024;
@@ -71,12 +73,15 @@ pub(super) fn restore_and_compare(
     progress: Progress<'_>,
 ) -> Result<Replay, Trouble> {
     let mut replay = Replay::begin(place, plan, dir, progress)?;
+    let applying = Arc::new(Applying::of_replay([]));
+    let _supervised = Supervised::by(&applying);
     for segment in &plan.segments {
         let name = segment.name.text();
         let bad = |text: String| Trouble::Bad { name: name.clone(), text };
         let object = place.read(&name, OBJECT_BYTES_MAX)?;
         progress(object.len() as u64);
         let segment = Segment::open(&segment.name, object).map_err(bad)?;
+        applying.decided(segment.head.cancelled.iter().copied());
         replay.set_foreign_keys(segment.head.rules.foreign_keys)?;
         if replay.apply(&segment, moment, &hashes).map_err(|trouble| match trouble {
             ApplyError::Bad(text) => bad(text),

@@ -13,7 +13,7 @@ use super::name::{EntryHash, SegmentName, kind_byte};
 use super::place::{Place, Trouble};
 use super::rules::Rules;
 use crate::backup::schedule::CLOCK_SET_US;
-use crate::command::codec;
+use crate::command::{Decision, Ending, StatementId, codec};
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
@@ -35,6 +35,8 @@ pub struct Head {
     pub rules: Rules,
     /// Entries that were not applied but failed, as the cluster or its operator has decided.
     pub skipped: Vec<LogId>,
+    /// The statements that were cancelled. The decisions themselves may be in later segments.
+    pub(crate) cancelled: Vec<Decision>,
     /// See `history::writer`.
     pub writer: Option<String>,
 }
@@ -83,12 +85,15 @@ impl Builder {
     /// No memory.
     pub fn finish(self, head: &Head) -> io::Result<Vec<u8>> {
         let ids = |ids: &[LogId]| ids.iter().map(|id| json!([id.index.0, id.term.0])).collect();
+        let cancelled =
+            |it: &Decision| json!([it.statement.entry.0, it.statement.number, it.ending as u8]);
         let line = json!({
             "format": FORMAT,
             "name": head.name.text(),
             "before_hash": head.before_hash.map(EntryHash::text),
             "rules": head.rules.to_json(),
             "skipped": Value::Array(ids(&head.skipped)),
+            "cancelled": Value::Array(head.cancelled.iter().map(cancelled).collect()),
             "writer": head.writer,
         });
         let mut object = (line.to_string() + "\n").into_bytes();
@@ -161,6 +166,16 @@ fn parse_head(head: &Value) -> Option<Head> {
         let (index, term) = (id.get(0)?.as_u64()?, id.get(1)?.as_u64()?);
         Some(LogId { index: Index(index), term: Term(term) })
     };
+    let decision = |it: &Value| {
+        let number = |at: usize| it.get(at)?.as_u64();
+        let statement =
+            StatementId { entry: Index(number(0)?), number: number(1)?.try_into().ok()? };
+        Some(Decision { statement, ending: Ending::from_code(number(2)?.try_into().ok()?)? })
+    };
+    let cancelled = match head.get("cancelled") {
+        Some(cancelled) => cancelled.as_array()?.iter().map(decision).collect::<Option<_>>()?,
+        None => Vec::new(),
+    };
     let before_hash = match head.get("before_hash")? {
         Value::Null => None,
         hash => Some(EntryHash::parse(hash.as_str()?)?),
@@ -170,6 +185,7 @@ fn parse_head(head: &Value) -> Option<Head> {
         before_hash,
         rules: Rules::from_json(head.get("rules")?)?,
         skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
+        cancelled,
         writer: head["writer"].as_str().map(str::to_owned),
     })
 }
@@ -261,6 +277,7 @@ mod tests {
             before_hash: Some(EntryHash(5)),
             rules,
             skipped,
+            cancelled: Vec::new(),
             writer: None,
         };
         (name, builder.finish(&head).expect("memory"))

@@ -177,6 +177,7 @@ fn send(place: &Place, replica: &Replica, before: u64, last: u64, chapter: u64) 
     };
     let skipped = replica.database.skipped().expect("it can be read");
     let head = Head {
+        cancelled: Vec::new(),
         name: name.clone(),
         before_hash: earlier.map(EntryHash::of),
         rules: rules(),

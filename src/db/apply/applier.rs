@@ -44,6 +44,8 @@ pub struct Applier {
     pub extensions: ExtensionsInUse,
     /// See [`Writer::take_deviation`](crate::db::Writer::take_deviation).
     pub deviation: Option<Index>,
+    /// This entry is known to need transactions of its own.
+    pub(super) needs_alone: Option<LogId>,
     /// Foreign keys of a client's table point to our own table; see
     /// [`Applier::with_foreign_keys_off`].
     own_table_is_parent: bool,
@@ -228,6 +230,7 @@ impl Applier {
             pragmas: Pragmas::new(foreign_keys),
             extensions,
             deviation: None,
+            needs_alone: None,
             own_table_is_parent: connection
                 .query_integer(names_own_table.as_str())
                 .map_err(failed)?

@@ -3,6 +3,7 @@
 use crate::command::{Outcome, Repeat};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
+use crate::db::apply::supervision;
 use crate::db::fatal::{self, Fatal};
 use crate::sys::clock;
 use raft::LogId;
@@ -23,44 +24,50 @@ enum Next {
 }
 
 impl Applier {
-    /// See [`Writer::apply_batch_when`](crate::db::Writer::apply_batch_when).
+    /// See [`Writer::apply_batch_when`](crate::db::Writer::apply_batch_when). Appends to `outcomes`.
     pub fn apply_batch(
         &mut self,
         entries: &[(LogId, Item)],
+        outcomes: &mut Vec<Outcome>,
         await_durable: &dyn Fn(),
-    ) -> Result<Vec<Outcome>, Fatal> {
+    ) -> Result<(), Fatal> {
         fatal::forget_failures();
         let mut expected = self.record.applied.index;
         for (id, _) in entries {
             expected = expected.next();
             self.check_follows_at(*id, expected)?;
         }
-        self.in_context(|applier| applier.apply_all(entries, await_durable))
+        self.in_context(|applier| applier.apply_all(entries, outcomes, await_durable))
     }
 
     fn apply_all(
         &mut self,
-        entries: &[(LogId, Item)],
+        mut rest: &[(LogId, Item)],
+        outcomes: &mut Vec<Outcome>,
         await_durable: &dyn Fn(),
-    ) -> Result<Vec<Outcome>, Fatal> {
-        let mut outcomes = Vec::with_capacity(entries.len());
-        while outcomes.len() < entries.len() {
-            let rest = &entries[outcomes.len()..];
+    ) -> Result<(), Fatal> {
+        while let Some((first, _)) = rest.first() {
             let is_begun = self.record.progress.statements > 0;
-            let (together, next) = if is_begun {
+            let (together, next) = if is_begun || self.needs_alone == Some(*first) {
                 (0, Next::Alone)
             } else {
-                self.apply_together(rest, &mut outcomes, await_durable)?
+                self.apply_together(rest, outcomes, await_durable)?
             };
-            if next == Next::Alone && together < rest.len() {
-                let (id, item) = &rest[together];
+            rest = &rest[together..];
+            if let (Next::Alone, [(id, item), after @ ..]) = (next, rest) {
+                // It may take minutes, and the clients of earlier entries must not wait for that.
+                if !outcomes.is_empty() && supervision::has_clients() {
+                    self.needs_alone = Some(*id);
+                    return Ok(());
+                }
                 await_durable();
                 let outcome =
                     self.apply_alone(*id, item).map_err(|fatal| fatal.at_entry(id.index))?;
                 outcomes.push(outcome);
+                rest = after;
             }
         }
-        Ok(outcomes)
+        Ok(())
     }
 
     /// Applies entries in one transaction: up to the first that needs transactions of its own, or

@@ -45,6 +45,10 @@ impl Applier {
         let agreement = self.run_commit(&mut session, commit)?;
         self.leave_session(&session)?;
         let Some(agreement) = agreement else { return Ok(None) };
+        let agreement = match agreement {
+            Ok(agreement) => agreement,
+            Err(cancelled) => return Ok(Some(Commit::outcome(Err(cancelled)))),
+        };
         if agreement != Agreement::Equal {
             self.deviation = Some(index);
         }
@@ -54,11 +58,12 @@ impl Applier {
         })))
     }
 
+    /// The inner error: the leader has cancelled a step.
     fn run_commit(
         &mut self,
         session: &mut SessionRun,
         commit: &Commit,
-    ) -> Result<Option<Agreement>, Fatal> {
+    ) -> Result<Option<Result<Agreement, SqlError>>, Fatal> {
         context::with(|c| c.now_us.set(Some(commit.time_us)));
         let mut agreement = Agreement::Equal;
         for (at, step) in commit.steps.iter().enumerate() {
@@ -67,8 +72,11 @@ impl Applier {
             (session.statements, session.used.result_bytes) = (step.number.into(), 0);
             agreement = agreement.max(match self.run_step(session, &step.statement)? {
                 Stepped::NeedsAlone => return Ok(None),
+                Stepped::Lost(error) if session.used.is_cancelled() => {
+                    return Ok(self.give_up(session)?.map(|_| Err(error)));
+                }
                 // The rest must not run outside of the transaction.
-                Stepped::Lost(_) => return self.give_up(session),
+                Stepped::Lost(_) => return Ok(self.give_up(session)?.map(Ok)),
                 Stepped::Done(result) if result.is_err() != step.has_failed => Agreement::OtherEnd,
                 // The text of an error may depend on what the connection has cached.
                 Stepped::Done(Err(_)) => Agreement::Equal,
@@ -78,7 +86,7 @@ impl Applier {
                 Stepped::Done(_) => Agreement::OtherResult,
             });
         }
-        if session.is_autocommit() { Ok(Some(agreement)) } else { self.give_up(session) }
+        Ok(if session.is_autocommit() { Some(agreement) } else { self.give_up(session)? }.map(Ok))
     }
 
     /// SQLite itself has refused to commit the transaction on this replica.

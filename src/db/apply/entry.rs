@@ -11,6 +11,7 @@ use crate::db::apply::run::Run;
 use crate::db::apply::schema::may_fail_partly;
 use crate::db::apply::statement::TEXT_FOREIGN_KEY;
 use crate::db::apply::steps::Bytes;
+use crate::db::apply::supervision;
 use crate::db::apply::trail::{self, Lost, Within};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
@@ -67,12 +68,14 @@ impl Applier {
     ) -> Result<Option<Outcome>, Fatal> {
         // A cluster that has only its settings has not been written to, and has no time yet.
         if !matches!(command.action, Action::Configure(_)) {
-            self.begin_entry(id.index, command, EntryProgress::default(), false)?;
+            self.begin_entry(id, command, EntryProgress::default(), false)?;
         }
         match &command.action {
-            Action::Barrier | Action::Hash | Action::Verdict { .. } | Action::Skip { .. } => {
-                Ok(Some(Outcome::default()))
-            }
+            Action::Barrier
+            | Action::Hash
+            | Action::Verdict { .. }
+            | Action::Skip { .. }
+            | Action::Decide(_) => Ok(Some(Outcome::default())),
             Action::Vacuum | Action::Optimize { .. } => Ok(None),
             Action::LoadChunk(chunk) => {
                 let time_us = self.record.time_us;
@@ -321,7 +324,7 @@ impl Applier {
         {
             self.observers.schema.reload(&self.connection)?;
         }
-        self.begin_entry(id.index, command, progress, true)?;
+        self.begin_entry(id, command, progress, true)?;
         let mut outcome = match &command.action {
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 let mut run = Run::new(id, command, request, true);
@@ -348,6 +351,7 @@ impl Applier {
                 self.apply_commit(id.index, commit, true)?.expect(TEXT_IS_ALONE)
             }
             Action::Vacuum => {
+                supervision::show("VACUUM", 0);
                 let request_error = self.vacuum()?;
                 self.observers.changes.add_schema("VACUUM");
                 self.begin()?;
@@ -355,6 +359,7 @@ impl Applier {
                 Outcome { request_error, ..Outcome::default() }
             }
             Action::Optimize { mask } => {
+                supervision::show("PRAGMA optimize", 0);
                 self.begin()?;
                 let request_error = self.optimize_or_undo(*mask)?;
                 self.observers.schema.note_new_statistics();
@@ -364,6 +369,7 @@ impl Applier {
             | Action::Hash
             | Action::Verdict { .. }
             | Action::Skip { .. }
+            | Action::Decide(_)
             | Action::LoadChunk(_)
             | Action::LoadCommit(_)
             | Action::KeepChanges(_)
@@ -467,11 +473,12 @@ impl Applier {
     /// Sets the clock and the state of the connection to what the entry may know.
     fn begin_entry(
         &mut self,
-        index: Index,
+        id: LogId,
         command: &Command,
         progress: EntryProgress,
         is_alone: bool,
     ) -> Result<(), Fatal> {
+        supervision::entry_begins(id, command);
         self.note_time(command.unix_time_us);
         // A session puts its own in force.
         if !matches!(command.action, Action::Batch(_) | Action::Commit(_)) {
@@ -479,7 +486,7 @@ impl Applier {
         }
         context::with(|c| c.now_us.set(Some(self.record.time_us)));
         let time_us = self.record.time_us;
-        let entry = EntryStart { index, time_us, command, progress: &progress, is_alone };
+        let entry = EntryStart { index: id.index, time_us, command, progress: &progress, is_alone };
         self.observers.entry_began(&self.connection, &entry)?;
         if self.observers.counters.uses_changes && !self.connection.is_autocommit() {
             self.reset_changes()?;

@@ -70,6 +70,7 @@ pub(super) mod squashing;
 pub mod statement;
 mod steps;
 mod strings;
+pub(super) mod supervision;
 mod tally;
 mod temporary;
 mod trail;

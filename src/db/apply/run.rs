@@ -1,10 +1,14 @@
 //! The state of one entry while its statements run.
 
-use crate::command::{Action, Command, Outcome, Request, StatementResult};
+use crate::command::{Action, Command, Ending, Outcome, Request, StatementResult};
 use crate::db::apply::result::{PendingRows, Rows};
+use crate::db::apply::statement::TEXT_WRITE_TIMEOUT;
 use crate::db::apply::steps::{self, Bytes};
 use crate::db::apply::trail::{Position, Resumed, Trail, Within};
+use crate::db::own_table::record::STEPS_MAX;
 use raft::LogId;
+
+const TEXT_AFTER_CANCEL: &str = "not executed: an earlier statement of the request was cancelled";
 
 /// See the module.
 pub struct Run<'a> {
@@ -26,6 +30,8 @@ pub struct Run<'a> {
     pub within: Option<Within>,
     /// SQLite's code of the last error.
     pub sqlite_code: Option<i32>,
+    /// The leader's decision about the statement that has just run, until it is carried out.
+    pub(super) ending: Ending,
 }
 
 /// The entry itself, which does not change.
@@ -59,6 +65,16 @@ pub struct Used {
 impl Used {
     pub fn nothing() -> Used {
         Used { steps: 0, bytes: Bytes::begin(0), result_bytes: 0 }
+    }
+
+    /// Uses up the steps with a count that no request reaches. So it survives a crash like any
+    /// other count. The request collects no more rows.
+    pub(super) fn cancel(&mut self) {
+        (self.steps, self.result_bytes) = (STEPS_MAX, 0);
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.steps >= STEPS_MAX
     }
 }
 
@@ -153,6 +169,7 @@ impl<'a> Run<'a> {
         Run {
             entry,
             sqlite_code: None,
+            ending: Ending::Done,
             statements: 0,
             changes_set: false,
             session_changes: None,
@@ -162,6 +179,14 @@ impl<'a> Run<'a> {
             client: ClientState::default(),
             resumed: None,
             within: None,
+        }
+    }
+
+    /// Why no further statement of the request may begin.
+    pub(super) fn stop_reason(&self) -> Option<&'static str> {
+        match self.used.is_cancelled() {
+            true => Some(TEXT_AFTER_CANCEL),
+            false => self.is_out_of_steps().then_some(TEXT_WRITE_TIMEOUT),
         }
     }
 

@@ -19,6 +19,7 @@ use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::statement::{
     TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE, TEXT_WRITE_TIMEOUT,
 };
+use crate::db::apply::supervision;
 use crate::db::apply::temporary::Ending;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::rules::context::{self, Changes, Noticed};
@@ -378,6 +379,7 @@ impl Applier {
             return Ok(Stepped::NeedsAlone);
         }
         self.show_counters(&session.state);
+        supervision::show(&step.sql, session.statements);
         let mut run = session.run();
         let stepped = match self.alter_column(&mut run, alter)? {
             Ok(()) => done(),

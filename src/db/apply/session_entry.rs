@@ -105,7 +105,7 @@ impl Applier {
         batch: &Batch,
         new: impl Fn() -> SessionRun,
     ) -> Result<Option<BatchResult>, Fatal> {
-        let mut steps = &batch.steps[..];
+        let (mut steps, mut cancelled) = (&batch.steps[..], None);
         'again: loop {
             let mut session = new();
             session.is_whole = true;
@@ -123,6 +123,13 @@ impl Applier {
                     Some(Stepped::Done(result)) => Some(result),
                     Some(Stepped::NeedsAlone) => {
                         return self.leave_session(&session).map(|()| None);
+                    }
+                    Some(Stepped::Lost(error)) if session.used.is_cancelled() => {
+                        // What the client had committed runs again. All other steps fail.
+                        self.begin()?;
+                        self.leave_session(&session)?;
+                        (steps, cancelled) = (&steps[..settled], Some(Err(error)));
+                        continue 'again;
                     }
                     Some(Stepped::Lost(error)) => {
                         self.begin()?;
@@ -152,6 +159,9 @@ impl Applier {
             }
             if is_intact {
                 results.truncate(settled);
+                if cancelled.is_some() {
+                    results.resize(batch.steps.len(), cancelled);
+                }
                 return Ok(Some(BatchResult { steps: results, state }));
             }
             if !session.is_alone {

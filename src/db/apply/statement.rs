@@ -4,13 +4,13 @@
 //! A client's SQL error is a result. A failure of the machine is fatal. Only [`Applier::sql_error`]
 //! decides between the two.
 
-use crate::command::{Column, Level, VALUE_BYTES, ValueRef};
+use crate::command::{Column, Ending, Level, VALUE_BYTES, ValueRef};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::Run;
 use crate::db::apply::schema::StatementInfo;
-use crate::db::apply::steps::{Limit, STEPS_PER_PORTION};
-use crate::db::apply::{added_column, new_trigger, rowids};
+use crate::db::apply::steps::{Limit, STEPS_PER_PORTION, UNLIMITED};
+use crate::db::apply::{added_column, new_trigger, rowids, supervision};
 use crate::db::extensions;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
@@ -112,7 +112,7 @@ impl Applier {
         let steps_before = run.used.steps;
         let mut ran = self.run_once(run, cached, number)?;
         let digest = context::with(|c| c.suspect_digest.get());
-        if digest != 0 {
+        if digest != 0 && run.ending == Ending::Done {
             // SQLite may have chosen rowids at random. Then it chooses others in a second run. If a
             // second run is impossible because the transaction is gone, the rowids count as random:
             // chance must not decide between two results.
@@ -129,6 +129,10 @@ impl Applier {
                 ran =
                     Ran::Failed { text: rowids::TEXT_FULL.to_owned(), is_read: false, undo: true };
             }
+        }
+        if run.ending != Ending::Done {
+            let is_read = run.entry.rows_from_reads && cached.meta.readonly;
+            return self.undo_cancelled(run, &before, is_read);
         }
         if self.connection.is_autocommit() {
             assert!(
@@ -235,6 +239,8 @@ impl Applier {
         }
         let own_table = catalogue::hide(&self.connection, &meta.noticed, meta.ddl)?;
         let limit = self.limit_steps(run, cached);
+        let may_be_long = limit.is_some() && self.record.level >= Level::FOURTH;
+        supervision::statement_begins(cached.statement.sql(), number, may_be_long);
         let total_before = self.connection.total_changes();
         let began = self.observers.changes.statement_begins(&self.connection, meta)?;
         if let Some(changes) = run.session_changes {
@@ -311,7 +317,9 @@ impl Applier {
         }
         run.changes_set |= meta.dml;
         // Inside a batch, the limit may be smaller than what the entry has left.
-        if limit.is_some() && context::with(|c| c.steps_exceeded.get()) {
+        let is_stopped = limit.is_some() && context::with(|c| c.steps_exceeded.get());
+        run.ending = supervision::statement_ended(is_stopped && !run.entry.is_alone)?;
+        if is_stopped || run.ending != Ending::Done {
             return Ok(if run.entry.is_alone { out_of_steps(run, meta) } else { Ran::NeedsAlone });
         }
         self.judge(run, meta, completed.and(stepped))
@@ -380,7 +388,10 @@ impl Applier {
         run: &Run<'_>,
         cached: &mut Cached<StatementInfo>,
     ) -> Option<Limit> {
-        let steps_max = run.entry.request.vm_steps_max;
+        let steps_max = match run.entry.request.vm_steps_max {
+            0 if self.record.level >= Level::FOURTH => UNLIMITED,
+            steps_max => steps_max,
+        };
         if steps_max == 0 || cached.meta.leading == Leading::Vacuum {
             return None;
         }

@@ -21,6 +21,7 @@
 //! itself in between could have different results. SQLite gives no count of bytes that is the same
 //! on all nodes.
 
+use crate::db::apply::supervision;
 use crate::db::fatal::Fatal;
 use crate::db::rules::context;
 use crate::db::sqlite::{Connection, PreparedStatement, Step, bytes_written};
@@ -30,6 +31,9 @@ use std::sync::OnceLock;
 
 /// Steps are counted in portions of this many.
 pub const STEPS_PER_PORTION: u64 = 100;
+
+/// The budget of a request without a limit, whose steps are counted all the same.
+pub const UNLIMITED: u64 = 1 << 60;
 
 /// Steps between two looks whether the client has gone.
 const STEPS_PER_LOOK: u64 = 10_000;
@@ -135,7 +139,8 @@ pub struct Limit {
 impl Limit {
     /// `steps`: what is left of the budget.
     pub fn alone(steps: u64, vm_steps_max: u64) -> Limit {
-        Limit { steps, inner_steps: INNER_STEPS_MAX, bytes: bytes_max(vm_steps_max) }
+        let inner_steps = if vm_steps_max == UNLIMITED { UNLIMITED } else { INNER_STEPS_MAX };
+        Limit { steps, inner_steps, bytes: bytes_max(vm_steps_max) }
     }
 
     /// For a statement inside the transaction of a batch. `used`: the steps of the entry so far. If
@@ -181,8 +186,10 @@ fn count(depth: usize) -> bool {
         let is_unwanted = left % STEPS_PER_LOOK < STEPS_PER_PORTION
             && c.is_session.get()
             && cancel::is_work_unwanted();
-        let exceeded =
-            left < STEPS_PER_PORTION || bytes_written() > c.bytes_written_max.get() || is_unwanted;
+        let exceeded = left < STEPS_PER_PORTION
+            || bytes_written() > c.bytes_written_max.get()
+            || is_unwanted
+            || supervision::count(depth == own);
         c.steps_exceeded.set(exceeded);
         exceeded
     })

@@ -5,7 +5,6 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::result::{End, PendingRows, Ran, Rows};
 use crate::db::apply::run::{ClientTransaction, Run, RunEntry};
 use crate::db::apply::schema::StatementInfo;
-use crate::db::apply::statement::TEXT_WRITE_TIMEOUT;
 use crate::db::apply::trail::Position;
 use crate::db::apply::transactions::{TEXT_AFTER_REFUSAL, TEXT_SKIPPED};
 use crate::db::bind::{BindError, Binder};
@@ -33,8 +32,8 @@ impl Applier {
             return Ok(failed(TEXT_AFTER_REFUSAL.to_owned(), false));
         }
         let within = run.within.take();
-        if within.is_none() && run.is_out_of_steps() {
-            return Ok(failed(TEXT_WRITE_TIMEOUT.to_owned(), false));
+        if let Some(text) = run.stop_reason().filter(|_| within.is_none()) {
+            return Ok(failed(text.to_owned(), false));
         }
         let started = Instant::now();
         let mut binder = match Binder::new(&string.parameters) {
@@ -173,8 +172,8 @@ impl Applier {
     ) -> Result<Ran, Fatal> {
         let number = run.statements;
         run.statements += 1;
-        if run.is_out_of_steps() {
-            return Ok(Ran::failed(TEXT_WRITE_TIMEOUT));
+        if let Some(text) = run.stop_reason() {
+            return Ok(Ran::failed(text));
         }
         if let Some(refusal) = self.refusal(cached)? {
             return Ok(Ran::failed(refusal));

@@ -54,6 +54,7 @@ impl Tally {
             | Action::Hash
             | Action::Verdict { .. }
             | Action::Skip { .. }
+            | Action::Decide(_)
             | Action::LoadChunk(_)
             | Action::LoadCommit(_)
             | Action::KeepChanges(_)

@@ -94,7 +94,7 @@ const WRITTEN_UNIT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Steps and bytes written share one number. No budget is as large as this.
 const STEPS_BITS: u32 = 48;
-const STEPS_MAX: u64 = (1 << STEPS_BITS) - 1;
+pub const STEPS_MAX: u64 = (1 << STEPS_BITS) - 1;
 
 impl EntryProgress {
     fn encode_used(&self) -> u64 {

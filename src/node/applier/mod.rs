@@ -12,15 +12,16 @@ pub(crate) use schedule::{BATCH_ENTRIES_MAX, Schedule, Task};
 use super::consensus::{ArrivedCopy, RaftInput};
 use super::crash_note::CrashNote;
 use super::database::Database;
-use super::handle::{AppliedEntry, ApplyDone, SnapshotDone};
+use super::handle::{AppliedEntry, ApplyDone, NodeError, SnapshotDone};
 use super::pins::Pin;
 use super::quarantine::Hash;
 use super::space;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
 use super::state::NodeState;
 use crate::command::{Action, Command, Level, Outcome, Settings};
+use crate::db::applying::Next;
 use crate::db::copy::swap;
-use crate::db::{Fatal, HashSource, Incoming, Item, Readers, pace};
+use crate::db::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::{metrics, vars};
 use raft::{Index, LogId, Suffrage};
@@ -43,6 +44,8 @@ pub(crate) enum Effect {
     Publish(Index),
     /// The database is a snapshot of the leader's, so it can be trusted again.
     Installed,
+    /// The log that was there at the start is applied.
+    CaughtUp,
     /// The snapshot needs extensions that this node lacks, so the process must end.
     Unusable(String),
     Report(RaftInput),
@@ -74,6 +77,8 @@ pub(crate) struct Applier {
     readers: Arc<Readers>,
     state: Arc<NodeState>,
     note: CrashNote,
+    /// The log of the start was discarded, so only the next snapshot catches up with it.
+    owes_caught_up: bool,
 }
 
 impl Applier {
@@ -85,11 +90,31 @@ impl Applier {
         note: CrashNote,
     ) -> Applier {
         let schedule = Schedule::new(policy, note.careful_to(), state.facts.started.0);
-        Applier { schedule, effects: Vec::new(), writer, readers, state, note }
+        Applier {
+            schedule,
+            effects: Vec::new(),
+            writer,
+            readers,
+            state,
+            note,
+
+            owes_caught_up: false,
+        }
     }
 
     pub fn next_task(&mut self, now: Instant) -> Option<Task> {
+        match self.state.added().applying.next() {
+            Next::Apply => {}
+            Next::Wait => return None,
+            Next::Discard => self.discard(),
+        }
         self.schedule.next(now, self.writer.applied().id.index)
+    }
+
+    fn discard(&mut self) {
+        let answer =
+            |done: ApplyDone| Effect::Answer(Box::new(|| done(Err(NodeError::LeadershipLost))));
+        self.effects.extend(self.schedule.discard().map(answer));
     }
 
     /// `await_log` returns when all entries that the applier has are durable (`node::early`).
@@ -102,6 +127,7 @@ impl Applier {
             Task::Apply(batch) => {
                 self.state.added().is_applying.store(true, Ordering::Relaxed);
                 self.apply(batch, now, await_log);
+                self.state.added().applying.task_ended();
             }
             Task::Skip(committed) => {
                 await_log();
@@ -112,26 +138,38 @@ impl Applier {
             }
             Task::Tidy => self.tidy(),
             Task::Install(snapshot) => self.install(*snapshot),
-            Task::CaughtUp => self.state.applier.caught_up.store(true, Ordering::Release),
+            Task::CaughtUp if self.state.added().applying.next() == Next::Discard => {
+                self.owes_caught_up = true
+            }
+            Task::CaughtUp => self.effects.push(Effect::CaughtUp),
             Task::MakeDurable { trailing, done } => self.make_durable(trailing, done),
             Task::Stop => unreachable!("the driver calls `close`"),
         }
     }
 
-    fn apply(&mut self, Batch { items, waiters }: Batch, now: Instant, await_log: &dyn Fn()) {
+    fn apply(
+        &mut self,
+        Batch { mut items, mut waiters }: Batch,
+        now: Instant,
+        await_log: &dyn Fn(),
+    ) {
         let (last, item) = items.last().expect("a batch has an entry");
         let outcomes = match item.may_exchange() && self.exchange_for(*last, item) {
             true => vec![Outcome::default()],
             false => self.apply_items(&items, now, await_log),
         };
-        assert_eq!(outcomes.len(), items.len(), "an outcome for each entry");
+        if outcomes.len() < items.len() {
+            let at = outcomes.len();
+            self.schedule
+                .put_back(Batch { items: items.split_off(at), waiters: waiters.split_off(at) });
+        }
         for ((outcome, waiter), (id, _)) in outcomes.into_iter().zip(waiters).zip(&items) {
             if let Some((done, since)) = waiter {
                 let applied = AppliedEntry { id: *id, outcome };
                 self.effects.push(Effect::Applied { done, applied, since });
             }
         }
-        if let Item::Command(Command { action: Action::Hash, .. }) = item {
+        if let Some((last, Item::Command(Command { action: Action::Hash, .. }))) = items.last() {
             self.hash_copy(*last);
         }
     }
@@ -142,7 +180,7 @@ impl Applier {
         now: Instant,
         await_log: &dyn Fn(),
     ) -> Vec<Outcome> {
-        let (last, item) = items.last().expect("a batch has an entry");
+        let (_, item) = items.last().expect("a batch has an entry");
         if let Some(lack) = self.writer.lack_for(items).map(str::to_owned) {
             self.take_copy_for(&lack);
         }
@@ -159,8 +197,11 @@ impl Applier {
         // if a log waits too long, the leader loses its leadership. Clients wait for the leader's
         // applier, so only followers pause.
         pace(!self.state.raft.is_leader.load(Ordering::Acquire));
+        let supervised = Supervised::by(&self.state.added().applying);
         let outcomes = self.writer.apply_batch_when(items, await_log);
+        drop(supervised);
         let outcomes = outcomes.unwrap_or_else(|fatal| self.stop(&fatal));
+        let Some((last, item)) = items[..outcomes.len()].last() else { return outcomes };
         if item.reconnects() {
             self.show_setup();
         }
@@ -168,7 +209,7 @@ impl Applier {
             self.state.added().deviation.note(index, now);
         }
         self.publish(*last);
-        metrics::APPLY_ENTRIES.record(items.len() as u64);
+        metrics::APPLY_ENTRIES.record(outcomes.len() as u64);
         self.effects.push(Effect::Took(Work::Batch));
         outcomes
     }
@@ -279,6 +320,10 @@ impl Applier {
         self.state.added().difference.settle(applied.index);
         self.publish(applied);
         self.effects.push(Effect::Installed);
+        self.state.added().applying.snapshot_installed();
+        if std::mem::take(&mut self.owes_caught_up) {
+            self.effects.push(Effect::CaughtUp);
+        }
         if let Some(lack) = self.writer.lack() {
             return self.effects.push(Effect::Unusable(lack.to_owned()));
         }

@@ -62,6 +62,8 @@ pub(crate) struct Batch {
 
 pub(crate) struct Schedule {
     policy: CompactionPolicy,
+    /// The rest of a batch that was applied only in part.
+    rest: Option<Batch>,
     entries: VecDeque<Committed>,
     /// What came after the entries. Nothing else is taken before it is done.
     behind: Option<ApplierInput>,
@@ -83,6 +85,7 @@ impl Schedule {
         Schedule {
             check_at: now + policy.interval,
             policy,
+            rest: None,
             entries: VecDeque::new(),
             behind: None,
             skips: Vec::new(),
@@ -111,6 +114,23 @@ impl Schedule {
         self.skips.push(entry);
     }
 
+    /// These entries come next.
+    pub fn put_back(&mut self, rest: Batch) {
+        self.rest = Some(rest);
+    }
+
+    /// Drops the entries that wait, and gives their clients. A snapshot or the next start brings
+    /// their result.
+    pub fn discard(&mut self) -> impl Iterator<Item = ApplyDone> {
+        let begun = self.rest.take().into_iter().flat_map(|rest| rest.waiters).flatten();
+        begun.map(|(done, _)| done).chain(self.entries.drain(..).filter_map(|it| it.done))
+    }
+
+    #[cfg(test)]
+    pub fn has_rest(&self) -> bool {
+        self.rest.is_some()
+    }
+
     pub fn is_durable_to(&self, index: Index) -> bool {
         index <= self.durable
     }
@@ -129,6 +149,10 @@ impl Schedule {
     pub fn next(&mut self, now: Instant, applied: Index) -> Option<Task> {
         if std::mem::take(&mut self.is_untidy) && !self.is_durable_to(applied) {
             return Some(Task::Tidy);
+        }
+        if let Some(rest) = self.rest.take() {
+            self.is_untidy = true;
+            return Some(Task::Apply(rest));
         }
         if let Some(first) = self.entries.front() {
             return Some(self.task_for(first.entry.id));

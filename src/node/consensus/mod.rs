@@ -6,11 +6,12 @@
 //! any effect of the round is carried out.
 //!
 //! Reading order: `input`, `effects`, [`Consensus::round`]. Then the way of a write: `proposals`,
-//! `pending`, `handover`. Then `reads`, `write_lock` and `commits` (transactions), `peers`,
-//! `snapshots`, `admin`.
+//! `pending`, `handover`. Then `reads`, `write_lock` and `commits` (transactions),
+//! `decisions` (long statements), `peers`, `snapshots`, `admin`.
 
 mod admin;
 mod commits;
+mod decisions;
 mod effects;
 mod handover;
 mod input;
@@ -37,6 +38,7 @@ use super::clock::EntryClock;
 use super::handle::{AdminError, NodeError, TransferDone};
 use super::state::NodeState;
 use super::wal_thread::WalInput;
+use crate::db::applying::Next;
 use crate::sys::mutant::mutant;
 use crate::telemetry::alarms::Alarm;
 use raft::{Index, LogId, NodeId, Replica, RoleChange, RoleKind, Suffrage};
@@ -164,6 +166,7 @@ impl Consensus {
         self.replica.tick(self.now_ms());
         self.tell_applied();
         self.expire_turns();
+        self.decide();
         self.propose_held();
         self.follow_replica();
         self.grant_turn();
@@ -186,6 +189,7 @@ impl Consensus {
     pub fn stop(&mut self, inputs: impl Iterator<Item = RaftInput>, links: &dyn Links) {
         inputs.for_each(|input| self.take(input, links));
         let stopped = NodeError::Stopped;
+        self.state.added().applying.give_up(Index(u64::MAX));
         // Others may have these entries, and will apply them.
         self.pending.fail_all(&NodeError::LeadershipLost, &mut self.effects);
         self.refuse_turns(&stopped);
@@ -201,8 +205,13 @@ impl Consensus {
         let propose_at = self.proposals.due_at(gathers_until, self.now.at);
         let left_ms = self.replica.next_deadline_ms().saturating_sub(self.now_ms());
         let tick_at = self.now.at + Duration::from_millis(left_ms.max(1)).min(SLEEP_MAX);
-        let others =
-            [propose_at, self.tail_until, self.turns.due_at(), self.proposals.needs_lock_at()];
+        let others = [
+            propose_at,
+            self.tail_until,
+            self.turns.due_at(),
+            self.proposals.needs_lock_at(),
+            self.skips.decisions.due_at,
+        ];
         Wait {
             until: others.into_iter().flatten().fold(tick_at, Instant::min),
             for_applied: (!self.proposals.is_empty() && gathers_until.is_none())
@@ -261,6 +270,7 @@ impl Consensus {
                 self.log.bytes = log_bytes;
                 self.log.purged_to = purged_to;
                 self.replica.purged(purged_to);
+                self.state.added().applying.purged(purged_to.index);
             }
             RaftInput::DatabaseDurable { durable, trailing } => {
                 self.database_durable(durable, trailing)
@@ -285,6 +295,7 @@ impl Consensus {
         if let Some(append) = asked.append.take() {
             self.append(append);
         }
+        self.settle_decisions();
         self.hand_over(asked.committed_in_log, std::mem::take(&mut asked.committed));
         self.answer_reads(&asked);
         self.serve_peers(&mut asked);
@@ -295,7 +306,10 @@ impl Consensus {
             self.transfer_failed(&target);
         }
         self.check_caught_up();
-        self.replay.go_on(self.replica.applied_index(), &mut self.effects);
+        // Entries that the applier discards must not keep the snapshot behind them waiting.
+        let discards = self.state.added().applying.next() == Next::Discard;
+        let taken = if discards { Index(u64::MAX) } else { self.replica.applied_index() };
+        self.replay.go_on(taken, &mut self.effects);
         self.publish();
     }
 

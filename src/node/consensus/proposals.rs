@@ -267,7 +267,7 @@ impl Consensus {
     }
 
     /// Writes the time and the random seed into a command.
-    fn stamp(&mut self, payload: &mut [u8]) {
+    pub(super) fn stamp(&mut self, payload: &mut [u8]) {
         let time_us = self.clock.next_time_at(self.state.added().upgrade.level(), self.now.wall_us);
         codec::stamp(payload, time_us, self.clock.next_seed());
     }

@@ -5,6 +5,7 @@
 //! is withheld until that later entry is committed (then it fails) or replaced by another one (then
 //! it is applied). All nodes have the same log, so all of them do the same.
 
+use super::decisions::Decisions;
 use crate::command::codec;
 use crate::node::crash_note::Suspect;
 use raft::{Append, Entry, Index, LogId};
@@ -23,11 +24,18 @@ pub struct Skips {
     in_log: Vec<Skip>,
     /// The entry at which this process has ended. It is withheld until the other nodes were asked.
     suspect: Option<Suspect>,
+    /// The other kind of entry that is about an earlier one.
+    pub(crate) decisions: Decisions,
 }
 
 impl Skips {
     /// Looks at an entry of the log. Call it for all entries that are not applied, in order.
     pub fn scan(&mut self, entry: &Entry) {
+        self.decisions.scan(entry, 0);
+        self.scan_skip(entry);
+    }
+
+    fn scan_skip(&mut self, entry: &Entry) {
         self.in_log.extend(
             codec::skipped(&entry.payload).map(|skipped| Skip { at: entry.id, entry: skipped }),
         );
@@ -41,7 +49,8 @@ impl Skips {
         if let Some(after) = append.truncate_after {
             self.in_log.retain(|skip| skip.at.index <= after);
         }
-        append.entries.iter().for_each(|entry| self.scan(entry));
+        append.entries.iter().for_each(|entry| self.scan_skip(entry));
+        self.decisions.appended(append);
     }
 
     pub fn suspect(&mut self, suspect: Option<Suspect>) {

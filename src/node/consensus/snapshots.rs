@@ -157,7 +157,11 @@ impl Consensus {
     /// A complete copy has arrived. The applier takes it over if the replica agrees.
     pub(super) fn copy_arrived(&mut self, copy: ArrivedCopy) {
         match self.replica.offer_snapshot(&copy.meta) {
-            Ok(()) => self.send_applier(ApplierInput::Install(Box::new(copy))),
+            Ok(()) => {
+                // The log may never bring the decisions about the entries before it.
+                self.state.added().applying.give_up(copy.meta.last.index);
+                self.send_applier(ApplierInput::Install(Box::new(copy)));
+            }
             Err(error) => {
                 let why = format!("the copy up to {} is of no use here: {error:?}", copy.meta.last);
                 self.effects.answer(copy.done, Err(why));

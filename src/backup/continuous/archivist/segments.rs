@@ -38,6 +38,15 @@ struct Made {
 /// The log cannot go on. Tells why.
 struct Break(&'static str);
 
+fn unreadable(error: &LogReadError) -> Result<Result<Made, Break>, Failure> {
+    match error {
+        LogReadError::Dropped(_) => Ok(Err(Break(
+            "the place was not available for too long, and the log had to be dropped",
+        ))),
+        LogReadError::Stopped => Err(failure("the node stops")),
+    }
+}
+
 impl Archivist {
     /// Sends everything that is applied now.
     pub(super) fn send_log(&mut self, known: &mut Known) -> Result<(), Failure> {
@@ -84,12 +93,7 @@ impl Archivist {
         'segment: while next <= upto && builder.bytes < bytes_max as u64 {
             let piece = match node.read_log(LogRange { first: next, last: upto }) {
                 Ok(piece) => piece,
-                Err(LogReadError::Dropped(_)) => {
-                    return Ok(Err(Break(
-                        "the place was not available for too long, and the log had to be dropped",
-                    )));
-                }
-                Err(LogReadError::Stopped) => return Err(failure("the node stops")),
+                Err(error) => return unreadable(&error),
             };
             if next == first && piece.before != position.last {
                 return Ok(Err(Break("the log does not continue what is there")));
@@ -109,6 +113,10 @@ impl Archivist {
         }
         let (last, hash) = builder.last().expect("there is at least one entry");
         let (entry_bytes, time_us) = (builder.bytes, builder.time_us);
+        let cancelled = match node.cancellations(LogRange { first, last: last.index }) {
+            Ok(cancelled) => cancelled,
+            Err(error) => return unreadable(&error),
+        };
         let skipped = node.state().applier.skipped.lock().clone();
         let is_here = |id: &LogId| (first..=last.index).contains(&id.index);
         let name = SegmentName {
@@ -127,6 +135,7 @@ impl Archivist {
             before_hash: position.hash,
             rules: rules.clone(),
             skipped: skipped.into_iter().filter(is_here).collect(),
+            cancelled,
             writer: Some(history::writer(node, &self.dir)),
         };
         let object = builder.finish(&head).map_err(failure)?;

@@ -1,0 +1,33 @@
+//! Gets a decision for a statement that is long on this replica but was not on the leader
+//! (`db::applying`). Another release of SQLite may take more steps, for example.
+
+use super::Coordinator;
+use super::leader::Place;
+use crate::command::Level;
+use crate::net::call::Call;
+use crate::node::NodeHandle;
+use raft::Index;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Coordinator {
+    pub(super) fn send_reminders_of(&self, node: &NodeHandle) {
+        let coordinator = Arc::downgrade(&self.shared_self());
+        let _ = node.state().added().applying.remind_leader.set(Box::new(move |entry| {
+            let Some(coordinator) = coordinator.upgrade() else { return };
+            if let Ok(Place::Leader(leader)) = coordinator.place() {
+                leader.call(Call::Remind { entry }, CALL_TIMEOUT, Box::new(drop));
+            }
+        }));
+    }
+
+    /// An entry that is not applied here gets its decision in the usual way.
+    pub(super) fn hear_reminder(&self, entry: Index) {
+        let Some(node) = self.member() else { return };
+        if entry <= node.applied() && node.level() >= Level::FOURTH {
+            node.state().added().applying.remind(entry);
+        }
+    }
+}

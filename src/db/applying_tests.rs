@@ -1,0 +1,154 @@
+//! A cancelled statement leaves the same database and the same results, wherever it was stopped.
+
+use super::applying::{Applying, Cancellation};
+use super::tests::{Node, execute, request, request_of, show, transaction};
+use super::{Item, Supervised, hash};
+use crate::command::{
+    Action, Batch, Command, Decision, Ending, Level, Request, Settings, Statement, StatementId,
+    Step,
+};
+use raft::{Index, LogId, Term};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+const SCHEMA: [&str; 7] = [
+    "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, n)",
+    "CREATE TABLE log(what)",
+    "CREATE TABLE big(n)",
+    "CREATE VIRTUAL TABLE words USING fts5(text)",
+    "CREATE TRIGGER logged AFTER INSERT ON t BEGIN INSERT INTO log VALUES(new.n); END",
+    "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 9000) INSERT INTO big SELECT n FROM c",
+    "INSERT INTO t(n) VALUES(0)",
+];
+
+const LONG: [&str; 9] = [
+    "INSERT INTO t(n) SELECT n FROM big",
+    "INSERT OR FAIL INTO t SELECT nullif(n + 10, 9000) / iif(n = 8999, n, 1), n FROM big",
+    "UPDATE big SET n = n + random() % 2 RETURNING n",
+    "INSERT INTO words SELECT 'word' || n FROM big",
+    "CREATE INDEX by_n ON big(n)",
+    "CREATE TABLE twin AS SELECT * FROM big",
+    "REPLACE INTO t SELECT n % 5, n FROM big",
+    "DELETE FROM big WHERE n % 2",
+    "SELECT n + 1 FROM big WHERE n % 100 = 0",
+];
+const BEFORE: &str = "INSERT INTO t(n) VALUES('before')";
+const AFTER: &str =
+    "INSERT INTO t(n) VALUES(changes() || ' ' || total_changes() || ' ' || last_insert_rowid())";
+
+fn replica(level: Level) -> Node {
+    let mut node = Node::new();
+    node.one(Action::Configure(Settings::new(level, false)));
+    node.execute(&SCHEMA);
+    node
+}
+
+fn batch(sql: &[&str]) -> Action {
+    let step = |sql: &&str| Step::new(Statement { sql: (*sql).into(), parameters: Vec::new() });
+    Action::Batch(Batch { steps: sql.iter().map(step).collect(), ..Batch::default() })
+}
+
+/// Applies the action between two others, and cancels its statement of this number.
+fn cancel(node: &mut Node, action: &Action, number: u32, blind_polls: u64) -> Vec<Vec<String>> {
+    let statement = StatementId { entry: Index(node.writer.applied().id.index.0 + 2), number };
+    let applying = Applying::of_replay([Decision { statement, ending: Ending::Cancelled }]);
+    applying.blind_polls.store(blind_polls, Ordering::Release);
+    let _supervised = Supervised::by(&Arc::new(applying));
+    let actions = vec![execute(&[BEFORE]), action.clone(), execute(&["SELECT 1", AFTER])];
+    node.apply(actions).iter().map(show).collect()
+}
+
+#[test]
+fn replicas_are_equal_whenever_they_learn_of_a_cancellation() {
+    let mut nodes = [0, 2, u64::MAX].map(|blind_polls| (replica(Level::FOURTH), blind_polls));
+    for long in LONG {
+        let queued = Request { queued: true, ..request_of(&[BEFORE, long, AFTER, "", AFTER]) };
+        // With the number of the long statement, and of the rows that stay.
+        for (action, number, rows) in [
+            (request(&[BEFORE, long, AFTER]), 1, 1),
+            (execute(&[&format!("{BEFORE}; {long}; {AFTER}")]), 1, 1),
+            (transaction(&[BEFORE, long, AFTER]), 1, 0),
+            (execute(&[BEFORE, "BEGIN", BEFORE, long, AFTER, "COMMIT"]), 3, 1),
+            (Action::Execute(queued), 1, 2),
+            (batch(&[long, AFTER]), 0, 0),
+            (batch(&[BEFORE, "BEGIN", BEFORE, long, AFTER, "COMMIT"]), 2, 1),
+        ] {
+            let ends = nodes.each_mut().map(|(node, blind_polls)| {
+                let before = node.integer("SELECT count(*) FROM t");
+                let results = cancel(node, &action, number, *blind_polls);
+                assert!(results[1].concat().contains("was cancelled"), "{action:?}: {results:?}");
+                assert_eq!(node.integer("SELECT count(*) FROM t"), before + 2 + rows, "{action:?}");
+                (results, hash::of_connection(node.writer.connection()).unwrap())
+            });
+            assert!(ends.iter().all(|end| *end == ends[0]), "{action:?}: {ends:?}");
+        }
+    }
+    let node = &nodes[2].0;
+    assert_eq!(node.integer("SELECT sum(n) FROM big"), 9000 * 9001 / 2);
+    assert_eq!(node.integer("SELECT count(*) FROM words"), 0);
+    assert_eq!(
+        node.integer("SELECT count(*) FROM sqlite_schema WHERE name IN ('by_n', 'twin')"),
+        0
+    );
+}
+
+#[test]
+fn a_short_statement_and_one_of_an_older_level_need_no_decision() {
+    let results = cancel(&mut replica(Level::FOURTH), &execute(&[BEFORE]), 0, 0);
+    assert_eq!(results[1], ["3/1"]);
+    let results = cancel(&mut replica(Level::THIRD), &execute(&[LONG[0]]), 0, 0);
+    assert_eq!(results[1], ["9002/9000"]);
+}
+
+fn entries(node: &Node, actions: Vec<Action>) -> Vec<(LogId, Item)> {
+    let entry = |(action, index)| {
+        let command = Command { unix_time_us: 1, seed: index, action, request: None };
+        (LogId { term: Term(1), index: Index(index) }, Item::Command(command))
+    };
+    actions.into_iter().zip(node.writer.applied().id.index.0 + 1..).map(entry).collect()
+}
+
+#[test]
+fn an_undecided_statement_waits_and_leaves_nothing_when_it_is_given_up() {
+    let (mut node, applying) = (replica(Level::FOURTH), Arc::new(Applying::default()));
+    let entries =
+        entries(&node, vec![execute(&[BEFORE]), execute(&["BEGIN", "COMMIT", BEFORE, LONG[0]])]);
+    let id = StatementId { entry: entries[1].0.index, number: 3 };
+    let mut apply = |entries| {
+        let _supervised = Supervised::by(&applying);
+        node.writer.apply_batch_when(entries, &|| ()).unwrap().len()
+    };
+    assert_eq!(apply(&entries), 1, "the client of the first entry does not wait for the second");
+    std::thread::scope(|scope| {
+        let applier = scope.spawn(|| apply(&entries[1..]));
+        while !applying.open_case().is_some_and(|case| case.has_ended) {
+            assert!(!applier.is_finished());
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let running = applying.current().unwrap();
+        assert_eq!((running.statement, &*running.sql, running.is_cancellable), (3, LONG[0], true));
+        let moment = Duration::from_millis(10);
+        assert_eq!(applying.cancel(id, moment, moment), Cancellation::Undecided);
+        let earlier = StatementId { number: 2, ..id };
+        assert_eq!(applying.cancel(earlier, moment, moment), Cancellation::NotRunning);
+        applying.give_up(id.entry);
+        assert_eq!(applier.join().unwrap(), 0);
+    });
+    assert_eq!(node.integer("SELECT count(*) FROM t"), 3);
+    let mut node = node.restart();
+    node.writer.apply_batch(&entries[1..]).unwrap();
+    assert_eq!(node.integer("SELECT count(*) FROM t"), 9003);
+}
+
+#[test]
+fn work_without_steps_cannot_be_cancelled() {
+    let (mut node, applying) = (replica(Level::FOURTH), Arc::new(Applying::default()));
+    let _supervised = Supervised::by(&applying);
+    assert!(!node.execute(&["VACUUM"])[0].starts_with("error"));
+    let running = applying.current().unwrap();
+    assert_eq!((&*running.sql, running.is_cancellable), ("VACUUM", false));
+    let id = StatementId { entry: running.entry.index, number: running.statement };
+    let ended = applying.cancel(id, Duration::ZERO, Duration::from_secs(60));
+    assert_eq!(ended, Cancellation::TooFewSteps);
+}

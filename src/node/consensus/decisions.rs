@@ -1,0 +1,106 @@
+//! Decides whether a long statement commits (`db::applying`), and reads such decisions ahead.
+//!
+//! The leader logs "done" when the statement has ended in its own applier, and "cancelled" if that
+//! is wanted before. It logs nothing about a statement that its log has decided already, so each
+//! has one decision. A new leader meets the open cases when its applier reaches them.
+
+use super::Consensus;
+use crate::command::{Action, Command, Decision, Ending, StatementId, codec};
+use crate::db::applying::OpenCase;
+use crate::sys::mutant::mutant;
+use raft::{Append, Entry, Index};
+use std::time::Instant;
+
+#[derive(Clone, Copy, Debug)]
+struct Logged {
+    at: Index,
+    /// The sequence number of its append; 0: it was in the log at the start.
+    append: u64,
+    decision: Decision,
+}
+
+/// The decisions in the log that are not final yet.
+#[derive(Debug, Default)]
+pub(crate) struct Decisions {
+    in_log: Vec<Logged>,
+    /// When the open case times out.
+    pub(super) due_at: Option<Instant>,
+}
+
+impl Decisions {
+    pub(super) fn scan(&mut self, entry: &Entry, append: u64) {
+        let at = entry.id.index;
+        self.in_log.extend(codec::decision(entry).map(|decision| Logged { at, append, decision }));
+    }
+
+    pub(super) fn appended(&mut self, append: &Append) {
+        if append.reset_to.is_some() {
+            self.in_log.clear();
+        }
+        if let Some(after) = append.truncate_after {
+            self.in_log.retain(|logged| logged.at <= after);
+        }
+        append.entries.iter().for_each(|entry| self.scan(entry, append.seq));
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = Decision> {
+        self.in_log.iter().map(|logged| logged.decision)
+    }
+}
+
+impl Consensus {
+    /// Passes final decisions to the applier. They must be durable here too, because a replay of
+    /// this node's log needs them. A decision about an applied entry was committed before.
+    pub(super) fn settle_decisions(&mut self) {
+        let in_log = &mut self.skips.decisions.in_log;
+        if in_log.is_empty() {
+            return;
+        }
+        let (commit, applied) = (self.replica.commit(), self.state.applier.applied.get());
+        let is_final = |it: &mut Logged| {
+            let is_committed = it.at <= commit || mutant!("decision_before_its_commit");
+            (is_committed && it.append <= self.durable_last)
+                || it.decision.statement.entry <= applied
+        };
+        self.state.added().applying.decided(in_log.extract_if(.., is_final).map(|it| it.decision));
+    }
+
+    pub(super) fn decide(&mut self) {
+        let applying = &self.state.added().applying;
+        let (case, reminder) = (applying.open_case(), applying.take_reminder());
+        self.skips.decisions.due_at = None;
+        if !self.replica.is_leader() {
+            return;
+        }
+        // On a replica with another release of SQLite, a statement may be long that was short here.
+        if let Some(entry) = reminder {
+            self.log_decision(StatementId { entry, number: u32::MAX }, Ending::Done);
+        }
+        let Some(OpenCase { statement, has_ended, is_unwanted, deadline }) = case else { return };
+        if is_unwanted {
+            self.log_decision(statement, Ending::Cancelled);
+        } else if has_ended {
+            self.log_decision(statement, Ending::Done);
+        } else if deadline.is_some_and(|deadline| deadline <= self.now.at) {
+            self.log_decision(statement, Ending::TimedOut);
+        } else {
+            self.skips.decisions.due_at = deadline;
+        }
+    }
+
+    /// It passes the writes that wait, because they wait for it. During a transfer of the
+    /// leadership it is refused, and a later round tries again.
+    fn log_decision(&mut self, statement: StatementId, ending: Ending) {
+        if self.skips.decisions.all().any(|it| it.statement >= statement) {
+            return;
+        }
+        let action = Action::Decide(Decision { statement, ending });
+        let mut payload = Command::encode_unstamped(&action, None);
+        self.stamp(&mut payload);
+        if self.replica.propose_reserved(payload.into()).is_ok() && ending != Ending::Done {
+            let StatementId { entry, number } = statement;
+            let why = if ending == Ending::TimedOut { "-db-write-timeout" } else { "a request" };
+            log::warn!(target: "store", "{why} cancels statement {number} of log entry {entry}");
+        }
+    }
+}
