@@ -6,7 +6,7 @@ use super::faults::Fault;
 use super::history::{self, Outcome};
 use super::joining::PEERS_FILE;
 use super::rng::Rng;
-use super::workload::{ALL_ITEMS, PROBE, SCHEMA, Workload};
+use super::workload::{ALL_ITEMS, LONG_WRITES, PROBE, SCHEMA, Workload};
 use super::world::{Setup, World};
 use super::{ms, secs};
 use crate::config::SnapshotConfig;
@@ -50,6 +50,8 @@ struct Plan {
     setup: Setup,
     /// The leader removes members that are silent for a second.
     reaps: bool,
+    /// Some writes are long, and an operator cancels them at random moments.
+    cancels: bool,
     faults: Vec<Fault>,
     /// The longest time between two faults.
     interval: Duration,
@@ -87,7 +89,8 @@ impl Plan {
             Kind::Faulty => (some, ms(1000), secs(5)),
             Kind::Rebuilding => (some, ms(1500), secs(8)),
         };
-        Plan { kind, setup, reaps, faults, interval, duration }
+        let cancels = matches!(kind, Kind::Faulty | Kind::Rebuilding) && seed / 8 % 3 == 2;
+        Plan { kind, setup, reaps, cancels, faults, interval, duration }
     }
 }
 
@@ -98,6 +101,7 @@ pub struct Report {
     succeeded: usize,
     unknown: usize,
     transactions: usize,
+    cancelled: usize,
     snapshots: u64,
 }
 
@@ -116,7 +120,7 @@ fn simulate(seed: u64) -> Report {
     world.note(format!("{:?} {:?} {:?}", plan.kind, plan.faults, plan.setup));
     form(&mut world, &plan);
     let leader = world.await_leader();
-    for sql in SCHEMA {
+    for sql in SCHEMA.into_iter().chain(plan.cancels.then_some(LONG_WRITES)) {
         world.write(leader, sql);
     }
     world.await_replicas();
@@ -125,6 +129,9 @@ fn simulate(seed: u64) -> Report {
 
     let end = world.now + plan.duration;
     schedule_faults(&mut world, &plan.faults, plan.interval, plan.duration);
+    if plan.cancels {
+        schedule_cancellations(&mut world, plan.duration);
+    }
     let think = match plan.kind {
         Kind::Calm | Kind::Growing => ms(30),
         Kind::Faulty => ms(100),
@@ -157,6 +164,7 @@ fn simulate(seed: u64) -> Report {
         transactions: with(Outcome::Succeeded)
             .filter(|it| it.reads.len().min(it.writes.len()) > 0)
             .count(),
+        cancelled: workload.history.iter().filter(|it| it.is_cancelled).count(),
         snapshots: world.snapshots,
     }
 }
@@ -185,6 +193,20 @@ fn schedule_faults(world: &mut World, faults: &[Fault], interval: Duration, dura
         let fault = world.rng.pick(faults);
         world.after(time, move |world| world.inject(fault));
         time += world.rng.time(Duration::ZERO, interval);
+    }
+}
+
+/// Every node that believes to lead is asked, also one that has been replaced.
+fn schedule_cancellations(world: &mut World, duration: Duration) {
+    let mut time = Duration::ZERO;
+    while time < duration {
+        world.after(time, |world| {
+            let leaders = world.nodes().filter(|(_, node)| node.is_leader());
+            for at in leaders.map(|(at, _)| at).collect::<Vec<_>>() {
+                world.cancel_write(at);
+            }
+        });
+        time += world.rng.time(Duration::ZERO, ms(600));
     }
 }
 
@@ -274,11 +296,15 @@ fn run_seeds(parity: u64) {
         sum.succeeded += report.succeeded;
         sum.unknown += report.unknown;
         sum.transactions += report.transactions;
+        sum.cancelled += report.cancelled;
         sum.snapshots += report.snapshots;
     }
     println!("{sum:?}");
-    let reaches_enough =
-        sum.succeeded > 1000 && sum.transactions > 50 && sum.unknown > 0 && sum.snapshots > 0;
+    let reaches_enough = sum.succeeded > 1000
+        && sum.transactions > 50
+        && sum.unknown > 0
+        && sum.cancelled > 5
+        && sum.snapshots > 0;
     assert!(reaches_enough || seeds() != SEEDS, "the runs show too little: {sum:?}");
 }
 

@@ -5,6 +5,7 @@ use super::network::Link;
 use super::world::World;
 use super::{ms, secs};
 use raft::Change;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,17 @@ impl Fault {
 }
 
 impl World {
+    /// Asks the node to cancel the long statement that it runs. False: there is none.
+    pub fn cancel_write(&mut self, at: usize) -> bool {
+        let applying = self.node(at).map(|node| Arc::clone(&node.state().added().applying));
+        let Some((case, applying)) = applying.and_then(|it| Some((it.open_case()?, it))) else {
+            return false;
+        };
+        self.note(format!("n{at} is asked to cancel {:?}", case.statement));
+        self.on(at, Duration::ZERO, move |_| applying.ask_to_cancel(case.statement));
+        true
+    }
+
     pub fn inject(&mut self, fault: Fault) {
         let count = self.hosts.len();
         let at =

@@ -28,6 +28,7 @@ pub struct Operation {
     pub began: u64,
     pub ended: u64,
     pub outcome: Outcome,
+    pub is_cancelled: bool,
     /// Lists as it saw them, without its own values.
     pub reads: Vec<(i64, Vec<i64>)>,
     pub writes: Vec<Item>,

@@ -4,7 +4,7 @@ use super::files::Image;
 use super::joining::PEERS_FILE;
 use super::process::Process;
 use super::world::World;
-use super::{secs, us};
+use super::{ms, secs, us};
 use crate::db::sqlite::HAS_SYNCED;
 use crate::node::{NodeOptions, crash_note};
 use crate::sys::clock::simulated::{self, Time};
@@ -73,6 +73,8 @@ pub struct Host {
     /// The longest sync of the log, and the longest delay of the applier.
     pub sync_time: Duration,
     pub apply_time: Duration,
+    /// A long statement runs for a quarter of this at least.
+    pub statement_time: Duration,
     pub log: SimDisk,
     /// Each run has a new one, so that nothing that is left of a process can touch it.
     pub dir: PathBuf,
@@ -100,6 +102,7 @@ impl Host {
             has_power: true,
             sync_time: Host::SYNC_TIME,
             apply_time: Duration::ZERO,
+            statement_time: ms(300),
             log: SimDisk::new(),
             dir: PathBuf::new(),
             files: Image::default(),

@@ -10,6 +10,7 @@ use crate::config::WriteLockTimes;
 use crate::coordinator::inbound::Inbound;
 use crate::coordinator::timer::TimerHandle;
 use crate::coordinator::{Coordinator, CoordinatorSettings, Session};
+use crate::db::applying::{Applying, Next, REMINDER_INTERVAL};
 use crate::node::open::{Parts, assemble};
 use crate::node::raft_thread::RaftInput;
 use crate::node::wal_thread::Written;
@@ -192,7 +193,8 @@ impl Process {
             Thread::Wal => self.unsynced.is_some() || !parts.wal.inbox.is_empty(),
             // It would wait before its COMMIT, and nobody sees what it does until then.
             Thread::Applier if !self.node.state().added().gate.is_open() => return Wake::Never,
-            Thread::Applier => !parts.applier.inbox.is_empty(),
+            Thread::Applier if self.applying().next() == Next::Wait => false,
+            Thread::Applier => !parts.applier.inbox.is_empty() || parts.applier.has_rest(),
             Thread::Validator => !parts.groups.is_empty(),
             Thread::Timer => return self.timer.due_at().map_or(Wake::Never, Wake::At),
         };
@@ -201,6 +203,20 @@ impl Process {
         } else {
             self.deadlines[thread as usize].map_or(Wake::Never, Wake::At)
         }
+    }
+
+    fn applying(&self) -> &Applying {
+        &self.node.state().added().applying
+    }
+
+    /// The applier cannot block here. It puts a long statement down, which seems to run until this
+    /// is called, and then to wait for its decision.
+    fn advance_long_statement(&self) -> Instant {
+        match self.applying().open_case().expect("the applier waits for it") {
+            case if case.has_ended => self.applying().send_reminder(case.statement.entry),
+            _ => self.applying().end_statement(),
+        }
+        clock::now() + REMINDER_INTERVAL
     }
 
     /// Runs one step of a thread, and returns its next deadline.
@@ -309,7 +325,22 @@ impl World {
         }
         let process = self.process(at);
         process.queued[thread as usize] = Default::default();
+        let waits = |process: &Process| {
+            matches!(thread, Thread::Applier) && process.applying().next() == Next::Wait
+        };
+        if waits(process) {
+            process.deadlines[thread as usize] = Some(process.advance_long_statement());
+            return;
+        }
         process.deadlines[thread as usize] = process.run(thread);
+        if waits(process) {
+            let most = self.hosts[at].statement_time;
+            let (time, polls) = (self.rng.time(most / 4, most), self.rng.pick(&[0, 1, 3, 1000]));
+            let process = self.process(at);
+            process.deadlines[thread as usize] = Some(clock::now() + time);
+            // Each replica learns of a cancellation at another step.
+            process.applying().blind_polls.store(polls, Ordering::Release);
+        }
         let (now, clock) = (self.now, &mut self.hosts[at].clock);
         clock.skip(clock::now().saturating_duration_since(clock.instant(now)));
         if matches!(thread, Thread::Applier) {

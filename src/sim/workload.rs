@@ -5,7 +5,7 @@ use super::client::{Gone, Reply, Rows, Stream, integers, options};
 use super::history::{Item, Operation, Outcome};
 use super::world::World;
 use super::{ms, secs};
-use crate::command::{Code, StepResult};
+use crate::command::{Code, StatementResult, StepResult};
 use crate::coordinator::{Error, Level, ReadOptions, Written};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,6 +17,9 @@ pub const SCHEMA: [&str; 3] = [
     "CREATE VIRTUAL TABLE docs USING fts5(body)",
     "INSERT INTO docs VALUES('hello')",
 ];
+/// Makes every seventh write long, after it has changed a table.
+pub const LONG_WRITES: &str = "CREATE TRIGGER long AFTER INSERT ON items WHEN new.value % 7 = 0 BEGIN \
+     SELECT count(*) FROM json_each('[' || replace(hex(zeroblob(3000)), '0', '1,') || '1]'); END";
 pub const ALL_ITEMS: &str = "SELECT list, value FROM items ORDER BY seq";
 pub const PROBE: &str = "SELECT * FROM items ORDER BY seq DESC LIMIT 1";
 /// Its result counts the queries of the connection, so it differs between replicas.
@@ -40,6 +43,10 @@ fn append((list, value): Item) -> String {
 
 fn select(list: i64) -> String {
     format!("SELECT value FROM items WHERE list = {list} ORDER BY seq")
+}
+
+pub fn is_cancelled(result: &StatementResult) -> bool {
+    matches!(result, StatementResult::Error { text, .. } if text.contains("was cancelled"))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -258,6 +265,10 @@ impl Client {
         match &mut self.doing {
             Doing::Resting => return None,
             Doing::Write { reply, options, attempts } => match reply.take(world)? {
+                Ok(Ok(written)) if is_cancelled(&written.results[0]) => {
+                    operation.is_cancelled = true;
+                    return failed(format!("{:?}", written.results));
+                }
                 Ok(Ok(written)) => {
                     assert!(!written.results[0].is_error(), "{:?}", written.results);
                     self.written = Some((operation.writes[0], written.raft_index.0));
@@ -346,6 +357,7 @@ impl Transaction {
                     if error.code == Code::OUTCOME_UNKNOWN {
                         operation.outcome = Outcome::Unknown;
                     }
+                    operation.is_cancelled = error.code == Code::INTERRUPT;
                     let is_excused = error.code == Code::BUSY && !self.is_immediate;
                     return Some(End::Failed { why: error.message, is_excused });
                 }

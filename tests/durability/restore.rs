@@ -107,6 +107,44 @@ fn a_restored_moment_is_the_beginning_of_a_new_cluster() {
     assert_eq!(rows(&newest), [""; 0]);
 }
 
+/// The decision about a write is a later entry, which a restore to that write does not apply.
+#[test]
+fn a_write_that_timed_out_is_cancelled_in_every_restore() {
+    const ENDLESS: &str = r#"["INSERT INTO t(x) VALUES('kept')",
+        "INSERT INTO t(x) WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT n FROM c WHERE n < 9",
+        "INSERT INTO t(x) VALUES('never')"]"#;
+    let flags = ["-db-write-timeout=100ms", "-write-steps-max=0"];
+    let time_out = |node: &Node| {
+        let reply =
+            node.client().post("/db/execute?raft_index", ENDLESS).expect("an answer").json();
+        let error = |at: usize| reply["results"][at]["error"].as_str().unwrap_or("").to_owned();
+        assert!(error(0).is_empty() && error(1).contains("-db-write-timeout"), "{reply}");
+        assert!(error(2).contains("was cancelled"), "{reply}");
+        reply["raft_index"].to_string()
+    };
+    let scratch = TempDir::new("restore-cancelled");
+    let (mut node, _, place) = start_with_table(scratch.path());
+    wait_until_sent(&node);
+    node.terminate();
+    // The first one reaches the destination only after a restart.
+    let away = scratch.path().join("away");
+    std::fs::rename(&place, &away).expect("it can be moved");
+    std::fs::write(&place, "").expect("a file can take its name");
+    let mut node = start_with(scratch.path(), &flags).0;
+    let first = time_out(&node);
+    node.execute(r#"["DELETE FROM t WHERE 0"]"#);
+    node.kill9();
+    std::fs::remove_file(&place).and_then(|()| std::fs::rename(&away, &place)).expect("it returns");
+    let node = start_with(scratch.path(), &flags).0;
+    let second = time_out(&node);
+    wait_until_sent(&node);
+    for (index, kept) in [(first, 1), (second, 2)] {
+        let new = scratch.path().join(&index);
+        run_well(&["restore", "-to-index", &index, text(&place), text(&new)]);
+        assert_eq!(rows(&new), vec!["kept"; kept]);
+    }
+}
+
 #[test]
 fn damage_is_reported_and_nothing_is_left_behind() {
     let scratch = TempDir::new("restore-damage");

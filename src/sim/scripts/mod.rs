@@ -5,6 +5,7 @@ mod failover;
 mod histories;
 mod kit;
 mod leadership;
+mod long_writes;
 mod membership;
 mod readiness;
 mod reads;
