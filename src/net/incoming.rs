@@ -588,11 +588,13 @@ impl Connection {
                 Some(failure) => reply.send(CallAnswer::Failed(failure)),
                 None => {
                     count_call(&call.call);
-                    if matches!(call.call, Call::Join(_))
+                    // The connection may be from before its node knew its incarnation.
+                    if let Call::Join(join) = &call.call
+                        && *join.id == *hello.node_id.0
                         && frame.cluster.is_some()
                         && frame.cluster == shared.cluster()
                     {
-                        self.service.heard_of(hello.node_id.clone(), hello.incarnation, &address);
+                        self.service.heard_of(hello.node_id.clone(), join.incarnation, &address);
                     }
                     self.service.call(Some(hello.node_id.clone()), call, reply);
                 }

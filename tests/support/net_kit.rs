@@ -34,6 +34,7 @@ pub struct Seen {
     pub heartbeat_count: AtomicU64,
     pub entry_bytes: AtomicU64,
     pub calls: AtomicU64,
+    pub heard_of: Mutex<Vec<(NodeId, Incarnation)>>,
     /// Snapshots and fetches that were asked for.
     pub transfers: AtomicU64,
     /// The credentials of the last call.
@@ -56,6 +57,10 @@ pub struct Seen {
 
 impl Service for Seen {
     fn disconnected(&self, _from: NodeId) {}
+
+    fn heard_of(&self, node: NodeId, incarnation: Incarnation, _address: &Arc<str>) {
+        self.heard_of.lock().expect("no panic").push((node, incarnation));
+    }
 
     fn message(&self, envelope: Envelope, _address: &Arc<str>) {
         if let Message::Append { entries, .. } = &envelope.message {

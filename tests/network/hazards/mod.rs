@@ -218,6 +218,19 @@ fn unknown_nodes_are_refused_with_a_reason() {
     );
 }
 
+/// A node asks its neighbours for their histories before it opens its store. If all members have
+/// moved, their requests to join are all that tells the new addresses.
+#[test]
+fn a_member_is_recognised_on_a_connection_from_before_it_knew_its_cluster() {
+    let (a, b, incarnation) = (TestNode::start_unformed("a"), TestNode::start("b"), Incarnation(7));
+    assert!(a.handle.call_wait(&b.address, Call::Meta, SOON).is_ok());
+    a.handle.identify(NetIdentity { cluster: CLUSTER, incarnation });
+    let (id, address) = ("a".to_owned(), a.address.clone());
+    let request = JoinRequest { id, address, voter: true, incarnation, has_log: true };
+    assert!(a.handle.call_wait(&b.address, Call::Join(request), SOON).is_ok());
+    assert_eq!(*b.seen.heard_of.lock().expect("no panic"), [(node_id("a"), incarnation)]);
+}
+
 #[test]
 fn a_node_with_different_sql_results_is_refused_when_it_joins() {
     let b = TestNode::start("b");
