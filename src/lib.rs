@@ -15,6 +15,7 @@
 //! | [`backup`] | periodic and continuous backups, their destinations, restores, point-in-time recovery; `lineage` chooses a backup |
 //! | [`coordinator`] | the service layer: decides which node serves a request, and answers other nodes |
 //! | [`node`] | one replica: the state machines `consensus` and `applier`, and their threads. `node::handle` is the way in |
+//! | `activity` | the registry of running reads, writes and transactions |
 //! | [`json`] | results and changes as JSON |
 //! | [`db`] | SQLite: applies log entries, reads, makes backups. No other module names rusqlite |
 //! | [`otlp`] | sends metrics to an OpenTelemetry collector |
@@ -49,6 +50,7 @@
 //! - There is no second copy of the database on disk.
 //! - SQL text is never rewritten. A failed sync is never tried again.
 
+mod activity;
 pub mod auth;
 pub mod backup;
 pub mod changes;

@@ -9,7 +9,7 @@
 //! which entry they are about.
 
 use super::password::Password;
-use super::{CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, NAMES, Permission, Permissions};
+use super::{ACTIVITY, CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, NAMES, Permissions};
 use crate::text::file::read_text;
 use crate::text::slips::{is_comment, is_padded, is_variable, repeated_keys};
 use serde_json::{Map, Value};
@@ -192,11 +192,13 @@ impl EntryReader {
         let password = password.map_err(|problem| self.error(problem))?;
         let mut permissions = Permissions::default();
         for name in names {
-            match Permission::from_name(&name) {
-                Some(permission) => permissions.add(permission),
+            match Permissions::from_name(&name) {
+                Some(more) => permissions = permissions.with(more),
                 None => {
                     let known = NAMES.map(|(name, _)| name).join(", ");
-                    warn(&format!("there is no permission {name:?}; there are {known}"));
+                    warn(&format!(
+                        "there is no permission {name:?}; there are {known}, {ACTIVITY}"
+                    ));
                 }
             }
         }

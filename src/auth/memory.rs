@@ -99,8 +99,7 @@ mod tests {
         let now = Instant::now();
         let here = Some(Origin::new("10.0.0.1".parse().expect("valid")));
         let there = Some(Origin::new("10.0.0.2".parse().expect("valid")));
-        let mut permissions = Permissions::default();
-        permissions.add(Permission::Query);
+        let permissions = Permissions::of(&[Permission::Query]);
         let right = memory.fingerprint(&caller("bob", "secret"), here);
         memory.remember(right, Some(permissions), now);
         assert_eq!(memory.recall(&right, now), Some(Some(permissions)));

@@ -80,6 +80,10 @@ const NAMES: [(&str, Permission); 15] = [
     ("changes", Permission::Changes),
 ];
 
+/// The permission to list and cancel what all users run. It is no [`Permission`], because that enum
+/// is released and cannot grow.
+pub(crate) const ACTIVITY: &str = "activity";
+
 impl Permission {
     pub(crate) fn from_name(name: &str) -> Option<Permission> {
         NAMES.iter().find(|(known, _)| *known == name).map(|(_, permission)| *permission)
@@ -95,12 +99,23 @@ impl Permission {
 struct Permissions(u16);
 
 impl Permissions {
-    fn add(&mut self, permission: Permission) {
-        self.0 |= permission.bit();
+    const ACTIVITY: Permissions = Permissions(1 << 15);
+
+    fn of(list: &[Permission]) -> Permissions {
+        Permissions(list.iter().fold(0, |bits, permission| bits | permission.bit()))
     }
 
-    fn include(self, permission: Permission) -> bool {
-        self.0 & (permission.bit() | Permission::All.bit()) != 0
+    fn from_name(name: &str) -> Option<Permissions> {
+        let permission = Permission::from_name(name).map(|it| Permissions(it.bit()));
+        permission.or((name == ACTIVITY).then_some(Permissions::ACTIVITY))
+    }
+
+    fn with(self, more: Permissions) -> Permissions {
+        Permissions(self.0 | more.0)
+    }
+
+    fn include(self, needed: Permissions) -> bool {
+        self.0 & Permission::All.bit() != 0 || self.0 & needed.0 == needed.0
     }
 }
 
@@ -222,9 +237,29 @@ impl AccessControl {
         origin: Option<Origin>,
         needed: &[Permission],
     ) -> Verdict {
+        self.check_all(caller, origin, Permissions::of(needed))
+    }
+
+    /// The same for the permission [`ACTIVITY`].
+    pub(crate) fn check_activity(&self, caller: &Credentials, origin: Option<Origin>) -> Verdict {
+        self.check_all(caller, origin, Permissions::ACTIVITY)
+    }
+
+    /// Whether the caller for whom another node asks has the permission [`ACTIVITY`].
+    pub(crate) fn permits_activity(&self, callers: &Callers) -> bool {
+        let caller = callers.as_slice().first().cloned().unwrap_or_default();
+        self.check_activity(&caller, None) == Verdict::Permitted
+    }
+
+    fn check_all(
+        &self,
+        caller: &Credentials,
+        origin: Option<Origin>,
+        needed: Permissions,
+    ) -> Verdict {
         let Some(guard) = &self.guard else { return Verdict::Permitted };
         let everybody = guard.users.read().everybody;
-        if needed.iter().all(|permission| everybody.include(*permission)) {
+        if everybody.include(needed) {
             return Verdict::Permitted;
         }
         if caller.is_anonymous() {
@@ -232,13 +267,7 @@ impl AccessControl {
         }
         match guard.authenticate(caller, origin) {
             Err(wait) => Verdict::Later(wait),
-            Ok(Some(own))
-                if needed.iter().all(|permission| {
-                    everybody.include(*permission) || own.include(*permission)
-                }) =>
-            {
-                Verdict::Permitted
-            }
+            Ok(Some(own)) if everybody.with(own).include(needed) => Verdict::Permitted,
             Ok(_) => Verdict::Refused,
         }
     }

@@ -21,7 +21,8 @@
 //! - since feature level 4, commit: see `commit`; decide: see `decision`
 //!
 //! Until the leader stamps a command, the place of its time holds how long it may wait for the
-//! write lock, in microseconds; 0: as long as the leader allows.
+//! write lock, in microseconds; 0: as long as the leader allows. That of its seed may hold a
+//! label, which only the leader's own process gives and reads.
 //!
 //! Version 1 has no flags and no request ids. It is still read, but never written.
 
@@ -121,6 +122,18 @@ pub fn stamp(bytes: &mut [u8], unix_time_us: i64, seed: u64) {
 /// Says in a command that is not stamped yet how long it may wait for the write lock.
 pub(crate) fn limit_wait(bytes: &mut [u8], wait_max: Duration) {
     stamp(bytes, i64::try_from(wait_max.as_micros()).unwrap_or(i64::MAX).max(1), 0);
+}
+
+/// Labels a command that is not stamped yet, so that the list of activities learns its entry.
+pub(crate) fn set_label(bytes: &mut [u8], label: u64) {
+    if let Some(seed) = bytes.get_mut(SEED_RANGE) {
+        seed.copy_from_slice(&label.to_le_bytes());
+    }
+}
+
+/// What [`set_label`] has set; 0: nothing.
+pub(crate) fn label(bytes: &[u8]) -> u64 {
+    bytes.get(SEED_RANGE).and_then(|seed| seed.try_into().ok()).map_or(0, u64::from_le_bytes)
 }
 
 /// What [`limit_wait`] has said.

@@ -33,6 +33,9 @@ pub(super) fn operation(
         | Call::ShortOfSpace => None,
         // The session checks each statement.
         Call::Stream(_) => None,
+        // It depends on the question: `activity` checks it.
+        Call::Activity(_) => None,
+        Call::Read(_) => Some(Operation::Query),
         // A member that joins again keeps its vote. So a client that may only add read replicas
         // must not use the name of a voter.
         Call::Join(request) if request.voter || is_voter(&request.id) => Some(Operation::Join),

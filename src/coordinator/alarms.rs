@@ -1,13 +1,15 @@
 //! Collects the alarms of a node: from its boards, from the state of its store, and from its
 //! services.
 
-use super::Coordinator;
+use super::{Coordinator, activity};
 use crate::node::crash_note::Suspect;
 use crate::node::state::NodeState;
 use crate::node::{NodeHandle, diverged};
+use crate::sys::clock;
 use crate::telemetry::alarms::{Alarm, Raised};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 const TEXT_CHANGES_STUCK: &str = "changes wait for their receiver, and take more and more room: start all nodes with the same -cdc-config, \
      or with -cdc-config off if nobody shall receive them";
@@ -15,6 +17,7 @@ const TEXT_CHANGES_STUCK: &str = "changes wait for their receiver, and take more
 const TEXT_WAL: &str = "another process holds a read transaction on the database, so its -wal file grows without limit";
 
 const SILENCE_MS_MAX: u64 = 60_000;
+const LONG_WRITE: Duration = Duration::from_secs(5);
 
 impl Coordinator {
     /// The alarms that are on, in the order of their table.
@@ -57,10 +60,21 @@ fn of_store(node: &NodeHandle) -> Vec<Raised> {
         (Alarm::Deviation, state.added().deviation.alarm()),
         (Alarm::ReplicasDiffer, state.added().difference.alarm()),
         (Alarm::EntryWithheld, state.copy.suspect.lock().map(withheld)),
+        (Alarm::LongWrite, long_write(node)),
         (Alarm::OutsideReader, node.readers().is_wal_held_outside().then(|| TEXT_WAL.to_owned())),
     ];
     let states = states.into_iter().filter_map(|(alarm, detail)| Some(alarm.with(detail?)));
     states.chain(silent_voters(state)).chain(state.added().alarms.raised()).collect()
+}
+
+/// Without the SQL, which needs a permission of its own.
+fn long_write(node: &NodeHandle) -> Option<String> {
+    let running = node.state().added().applying.current()?;
+    let (id, time) = (activity::applying_id(node, &running), clock::since(running.entry_since));
+    (time >= LONG_WRITE).then(|| {
+        let seconds = time.as_secs();
+        format!("a write has run for {seconds} s and holds up all others: see {id} in /db/activity")
+    })
 }
 
 /// Also while nobody writes, when they lack no entries and so are not stalled.

@@ -7,6 +7,7 @@
 
 use super::machine::read::check_ready;
 use super::{Coordinator, Error, ReportStatus, access, readiness};
+use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Level, codec};
 use crate::db::extensions;
@@ -86,7 +87,11 @@ impl Service for Inbound {
             Call::Extensions => {
                 reply.send(CallAnswer::Extensions((*extensions::offered()).clone()))
             }
-            Call::Write(write) => self.coordinator.write_for_peer(write, reply),
+            Call::Write(write) => self.coordinator.write_for_peer(write, &call.callers, reply),
+            Call::Read(read) => self.coordinator.read_for_peer(read, call.callers, reply),
+            Call::Activity(question) => {
+                self.coordinator.activity_for_peer(&self.access, &call.callers, &question, reply)
+            }
             Call::ReadIndex { level, purpose: _ } => {
                 self.coordinator.read_index_for_peer(level, reply)
             }
@@ -206,7 +211,7 @@ impl Coordinator {
         CallAnswer::NotLeader { leader }
     }
 
-    fn write_for_peer(&self, write: WriteCall, reply: AnswerSender) {
+    fn write_for_peer(&self, mut write: WriteCall, callers: &Callers, reply: AnswerSender) {
         let node = match self.leading() {
             Ok(node) => node,
             Err(answer) => return reply.send(*answer),
@@ -214,12 +219,17 @@ impl Coordinator {
         if codec::is_load_commit(&write.payload) {
             vars::cluster::NUM_LOAD_REQ.add(1);
         }
+        // The other node forgets the write when its client's time is over, but it may run on.
+        let client = Client { callers, key: None };
+        let activity = node.state().added().activity.begin(Kind::Forwarded, client, []);
+        codec::set_label(&mut write.payload, activity.label());
         let coordinator = self.shared_self();
         // It must not wait for room here: other calls of the same node wait behind this one. The
         // node asks again.
         node.without_waiting().propose_encoded(
             write.payload,
             Box::new(move |applied| {
+                drop(activity);
                 reply.send(match applied {
                     Ok(applied) => {
                         CallAnswer::Written { id: applied.id, outcome: applied.outcome.encode() }

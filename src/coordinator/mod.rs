@@ -10,10 +10,12 @@
 //! work: the HTTP front passes it on to a worker.
 
 mod access;
+pub(crate) mod activity;
 pub mod admin;
 mod alarms;
 pub mod backup;
 mod clock;
+mod delegate;
 pub mod error;
 pub(crate) mod idempotency;
 pub mod inbound;
@@ -71,7 +73,7 @@ use crate::telemetry::alarms::{Alarm, Board};
 use parking_lot::Mutex;
 use raft::{ClusterId, LogId, Term};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 use timer::TimerHandle;
@@ -160,6 +162,9 @@ pub struct Coordinator {
     verifier: OnceLock<VerifierHandle>,
     membership: OnceLock<Arc<dyn Membership>>,
     relay: OnceLock<relay::RelayReceiver>,
+    workers: OnceLock<delegate::Workers>,
+    /// The number of threads that cancel an activity.
+    cancellations: AtomicUsize,
     /// What else this node does, for `/status`, and the alarm that each raises.
     services: Mutex<Vec<(Arc<dyn Service>, Alarm)>>,
     board: Board,
@@ -187,6 +192,8 @@ impl Coordinator {
             verifier: OnceLock::new(),
             membership: OnceLock::new(),
             relay: OnceLock::new(),
+            workers: OnceLock::new(),
+            cancellations: AtomicUsize::new(0),
             services: Mutex::default(),
             board: Board::default(),
             watches_leader: Once::new(),

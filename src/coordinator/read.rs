@@ -1,14 +1,15 @@
 //! Reads: first the permission to read, which depends on the level, then the read itself. A node
-//! always reads its own copy.
+//! reads its own replica, unless a long write keeps that behind the leader's (`delegate`).
 //!
-//! `machine::read` decides what a read waits for. Results never travel between nodes.
+//! `machine::read` decides what a read waits for.
 
 use super::leader::{Leader, Place};
 use super::machine::read::{Read, Step, check_fresh, leader_level};
 use super::timer::TimerKey;
 use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose};
+use crate::activity::Kind;
 use crate::auth::Callers;
-use crate::command::{Action, Request, ResultSink};
+use crate::command::{Action, Request, ResultSink, Statement, StepResult};
 use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
@@ -26,10 +27,11 @@ use std::time::{Duration, Instant};
 /// meanwhile, and the index may never come.
 const MIN_INDEX_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The permission to read the local copy now. The promise of the level already holds.
+/// The permission to call [`ServeReads::read`] now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadPermit {
-    /// The read's place in the log; only for reads that went through it.
+    /// The read's place in the log; only for reads that went through it. Or, for a `weak` read that
+    /// the leader is to run, the index that it must see and this node has not applied.
     pub raft_index: Option<Index>,
     /// The Raft address of the leader that was asked; `None`: nobody was asked.
     pub served_by: Option<String>,
@@ -95,6 +97,9 @@ impl ServeReads for Coordinator {
         match self.route(&mut read, now) {
             (Step::Finish(permit), _) => done(permit),
             (step, leader) => {
+                if self.may_delegate() {
+                    read.allow_delegation();
+                }
                 let (callers, purpose) = (options.callers.clone(), options.purpose);
                 let coordinator = self.shared_self();
                 Box::new(Reading { coordinator, read, callers, purpose, done })
@@ -105,13 +110,36 @@ impl ServeReads for Coordinator {
 
     fn read(
         &self,
-        _permit: &ReadPermit,
+        permit: &ReadPermit,
+        request: &Request,
+        options: &ReadOptions,
+        sink: &mut dyn ResultSink,
+    ) -> Result<(), Error> {
+        if let Some(index) = self.lacks(permit) {
+            if let Some(result) = self.delegate_read(index, request, options, sink) {
+                return result;
+            }
+            let (tx, applied) = crossbeam_channel::bounded(1);
+            let done = Box::new(move |applied| drop(tx.send(applied)));
+            self.when_applied(index, options.linearizable_timeout, done);
+            applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
+        }
+        self.read_here(request, options, sink)
+    }
+}
+
+impl Coordinator {
+    pub(super) fn read_here(
+        &self,
         request: &Request,
         options: &ReadOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
         let deadline = self.read_deadline(options);
         let node = self.node()?;
+        let sql = request.statements.iter().map(|statement| statement.sql.as_str());
+        let activity = node.state().added().activity.begin(Kind::Read, options.client(), sql);
+        let _watching = activity.watch();
         let read = node.readers().query(request, Some(deadline), sink);
         if let Err(ReadError::Broken(error)) = &read {
             let text = format!("the database cannot be read: {error}");
@@ -121,9 +149,16 @@ impl ServeReads for Coordinator {
         }
         read.map_err(Error::from)
     }
-}
 
-impl Coordinator {
+    /// Runs a step of a session that only reads.
+    pub(super) fn read_step_here(&self, step: &Statement, options: &ReadOptions) -> StepResult {
+        let node = self.readable_node()?;
+        let activity =
+            node.state().added().activity.begin(Kind::Read, options.client(), [&*step.sql]);
+        let _watching = activity.watch();
+        node.readers().step(step, self.read_deadline(options))?
+    }
+
     /// The end of a read that begins now.
     pub(super) fn read_deadline(&self, options: &ReadOptions) -> Instant {
         let limit = match options.db_timeout.is_zero() {
@@ -145,6 +180,7 @@ impl Coordinator {
         let question = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
         let question = question.in_name_of(options.callers.clone());
         Box::new(move |permit| match permit {
+            Ok(permit) if permit.raft_index >= Some(min_index) => done(Ok(permit)),
             Ok(permit) => {
                 coordinator.ask_commit_index(min_index, timeout, question);
                 coordinator.when_applied(
@@ -235,6 +271,11 @@ impl Coordinator {
         (step, if let Ok(Place::Leader(leader)) = place { Some(leader) } else { None })
     }
 
+    pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
+        let node = self.node()?;
+        if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }
+    }
+
     pub(super) fn reading_node(&self) -> &NodeHandle {
         self.node.get().expect("a read begins only when the store is open")
     }
@@ -286,7 +327,7 @@ impl Reading {
                 let (address, call) =
                     (leader.address.clone(), call.in_name_of(self.callers.clone()));
                 let answered = Box::new(|answer| {
-                    self.take(|read, _| read.answered(clock::now(), answer, address));
+                    self.take(|read, node| read.answered(clock::now(), answer, address, node));
                 });
                 leader.call_while_it_leads(call, timeout, answered);
             }
@@ -298,7 +339,9 @@ impl Reading {
                         coordinator.lag.note(node, index);
                     }
                 }
-                let applied = Box::new(|applied| self.take(|read, _| read.applied(applied)));
+                let applied = Box::new(|applied| {
+                    self.take(|read, node| read.applied(clock::now(), applied, node))
+                });
                 coordinator.when_applied(index, timeout, applied);
             }
             Step::Finish(permit) => (self.done)(permit),

@@ -2,7 +2,7 @@
 //! the leader names the index that it has applied, and this node must apply as much.
 //!
 //! So a long write concerns nobody while the leader applies it. A follower that needs longer for it
-//! stays ready for as long as a read would wait.
+//! stays ready while the leader runs its reads, or else for as long as a read would wait.
 
 use super::leader::Place;
 use super::machine::read::check_ready;
@@ -55,11 +55,16 @@ impl Coordinator {
         self.leader().is_some()
             && !node.is_quarantined()
             && check_ready(node.state()).is_ok()
-            && !self.lag.is_too_long(node)
+            && !self.is_too_far_behind(node)
             && !node.readers().is_unavailable(READ_PATIENCE)
             // Reads would be served, but the first writes had better wait for these.
             && !node.state().added().upgrade.is_founding()
             && !node.state().applier.extensions_pending.load(Ordering::Acquire)
+    }
+
+    fn is_too_far_behind(&self, node: &NodeHandle) -> bool {
+        self.lag.is_too_long(node)
+            && !(self.may_delegate() && node.state().added().applying.current().is_some())
     }
 
     /// Finds the index that a default read must wait for.
@@ -126,7 +131,7 @@ impl Coordinator {
                 && node.state().added().is_applying.load(Ordering::Relaxed)
                 && node.state().raft_status().last_log_index >= index.0
                 && timeout < READ_PATIENCE
-                && !me.lag.is_too_long(&node)
+                && !me.is_too_far_behind(&node)
         };
         let waited = Box::new(move |applied| match applied {
             Err(Error::FsmTimeout { .. }) if is_only_busy() => done(Ok(())),

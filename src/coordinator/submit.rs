@@ -4,7 +4,8 @@
 use super::leader::Place;
 use super::machine::write::{Step, Write};
 use super::write::WriteDone;
-use super::{Coordinator, Error};
+use super::{Coordinator, Error, activity};
+use crate::activity::{Activity, Client};
 use crate::auth::Callers;
 use crate::command::{Action, RequestId};
 use crate::net::call::{Call, WriteCall};
@@ -17,6 +18,7 @@ pub struct Submission {
     write: Write,
     /// The leader must permit the action to them.
     callers: Callers,
+    activity: Option<Activity>,
     done: WriteDone,
 }
 
@@ -30,8 +32,12 @@ impl Submission {
         done: WriteDone,
     ) -> Box<Submission> {
         let (election, applied) = (coordinator.election_wait(), coordinator.applied_index());
+        let key = request.is_from_client().then(|| &request.key()[1..]);
+        let register =
+            |node| activity::begin_write(node, Client { callers: &callers, key }, &action);
+        let activity = coordinator.node.get().map(register).inspect(|it| it.sent_as(&request));
         let write = Write::new(clock::now(), (action, request), timeout, election, applied);
-        Box::new(Submission { coordinator, write, callers, done })
+        Box::new(Submission { coordinator, write, callers, activity, done })
     }
 
     pub fn attempt(mut self: Box<Self>) {
@@ -70,9 +76,13 @@ impl Submission {
             Step::RetryAt(at) => drop(self.coordinator.timer().clone().at(at, || self.attempt())),
             Step::DrawId { after } => {
                 let step = self.write.renew_id(clock::now(), random_id(), after);
+                self.activity.iter().for_each(|activity| activity.sent_as(self.write.request()));
                 self.carry_out(step);
             }
-            Step::Finish(result) => (self.done)(result),
+            Step::Finish(result) => {
+                self.activity = None;
+                (self.done)(result);
+            }
         }
     }
 }

@@ -4,7 +4,8 @@
 use super::leader::Place;
 use super::machine::write::{lock_wait_max, written};
 use super::submit::{Submission, random_id};
-use super::{Coordinator, Done, Error, ReadOptions, Session, temporary};
+use super::{Coordinator, Done, Error, ReadOptions, Session, activity, temporary};
+use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
 use crate::command::{Action, Level, Request, RequestId, SessionState, StatementResult};
@@ -142,7 +143,9 @@ impl Coordinator {
             }
             // The common case: this node leads, and the client would not send the write again.
             if options.idempotency_key.is_none() && !once {
-                return node.propose_within(action, lock_wait_max(options.timeout), answer(done));
+                let activity = activity::begin_write(node, options.client(), &action);
+                let (wait_max, label) = (lock_wait_max(options.timeout), activity.label());
+                return node.propose_within(action, wait_max, label, answer(activity, done));
             }
         }
         let (callers, key) = (options.callers.clone(), options.idempotency_key.as_deref());
@@ -179,8 +182,9 @@ impl Coordinator {
 }
 
 /// Turns the node's answer into the coordinator's.
-fn answer(done: WriteDone) -> ApplyDone {
+fn answer(activity: Activity, done: WriteDone) -> ApplyDone {
     Box::new(move |applied| {
+        drop(activity);
         done(
             applied
                 .map_err(Error::from)

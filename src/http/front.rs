@@ -7,6 +7,7 @@
 use super::basic;
 use super::engine::config::SCRATCH_BYTES_MAX;
 use super::engine::{Body, Handler, HeadView, HttpRequest, Responder, Response};
+use super::handlers::activity;
 use super::headers::{self, CommonHeaders};
 use super::https::Https;
 use super::params::{self, Flag, Params};
@@ -148,6 +149,10 @@ impl Front {
         let origin = Origin::new(head.peer.ip());
         let verdict = match route.has_sessions() {
             true => streams::admission(access, &caller, origin),
+            false if route.is_activity() => match route.cancels_own(head.method) {
+                true => streams::admission(access, &caller, origin),
+                false => access.check_activity(&caller, Some(origin)),
+            },
             false => access.check(&caller, Some(origin), route.permissions),
         };
         match verdict {
@@ -179,7 +184,9 @@ impl Front {
         if let Some(hits) = route.hits {
             hits.add(1);
         }
-        if self.api.access.is_on() && (!route.permissions.is_empty() || route.has_sessions()) {
+        let is_guarded =
+            || !route.permissions.is_empty() || route.has_sessions() || route.is_activity();
+        if self.api.access.is_on() && is_guarded() {
             let counter = if is_permitted { &vars::http::AUTH_OK } else { &vars::http::AUTH_FAIL };
             counter.add(1);
         }
@@ -248,6 +255,9 @@ impl Handler for Front {
                 match &self.streams {
                     Some(streams) if Streams::takes(route, &call) => {
                         streams.handle(route, call, reply)
+                    }
+                    Some(streams) if route.is_activity() => {
+                        activity::handle(&streams.coordinator, call, reply)
                     }
                     _ => (route.handle)(call, reply),
                 }

@@ -2,8 +2,8 @@
 
 use super::front::ApiCall;
 use super::handlers::{
-    admin, backup, boot, changes, console, debug, execute, import, leader, licenses, load, metrics,
-    nodes, openapi, query, readyz, remove, request, sql, status, verify,
+    activity, admin, backup, boot, changes, console, debug, execute, import, leader, licenses,
+    load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
 };
 use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
@@ -66,6 +66,16 @@ impl Route {
         std::ptr::eq(&HRANA, self.endpoint)
     }
 
+    /// Whether it lists or cancels activities. That needs the permission `activity`.
+    pub(super) fn is_activity(&self) -> bool {
+        self.permissions.is_empty() && self.path.starts_with(ACTIVITY)
+    }
+
+    /// Whether a request can only cancel another one of the same client.
+    pub(super) fn cancels_own(&self, method: &str) -> bool {
+        self.path == ACTIVITY && method == "DELETE"
+    }
+
     fn matches(&self, path: &str) -> bool {
         match self.kind {
             Match::Exact => path == self.path,
@@ -89,11 +99,15 @@ pub(super) const IMPORT: &str = "/db/import";
 
 pub(super) const TRANSACTIONS: &str = "/db/transactions";
 
+const ACTIVITY: &str = "/db/activity";
+pub(super) const ACTIVITY_ID: &str = "/db/activity/";
+
 const GET: &[&str] = &["GET"];
 const POST: &[&str] = &["POST"];
 const GET_POST: &[&str] = &["GET", "POST"];
 const GET_HEAD: &[&str] = &["GET", "HEAD"];
 const DELETE: &[&str] = &["DELETE"];
+const GET_DELETE: &[&str] = &["GET", "DELETE"];
 const ANY: &[&str] = &[];
 
 /// A route without a content type and a counter.
@@ -151,6 +165,8 @@ static ROUTES: &[Route] = &[
     route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
     route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),
     route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),
+    route(ACTIVITY, Exact, GET_DELETE, &[], activity::unavailable).typed(JSON),
+    route(ACTIVITY_ID, Prefix, DELETE, &[], activity::unavailable).typed(JSON),
     route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/cursor", Exact, POST, &[], streams::unavailable).measured(&HRANA),
@@ -191,6 +207,10 @@ mod tests {
                 let method = method.to_uppercase();
                 assert!(route.allows(&method), "{method} {path} has no route");
                 let names = operation["x-permissions"].as_array().expect("x-permissions is a list");
+                let needs_activity = route.is_activity() && !route.cancels_own(&method);
+                let (activity, names): (Vec<_>, Vec<_>) =
+                    names.iter().partition(|name| **name == crate::auth::ACTIVITY);
+                assert_eq!(activity.len(), usize::from(needs_activity), "{method} {path}");
                 let named = names.iter().map(|name| Permission::from_name(name.as_str()?));
                 let named: Option<Vec<_>> = named.collect();
                 assert_eq!(named.as_deref(), Some(route.permissions), "{method} {path}");

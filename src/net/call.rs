@@ -78,6 +78,26 @@ pub enum Call {
     Turn { id: u64, step: TurnStep },
     /// Asks which history the node has. Both texts are JSON; see `cluster::neighbours`.
     History(String),
+    /// Asks what the node runs, or cancels some of it. The text is JSON, as are the bytes of the
+    /// answer, a `Stream`; see `coordinator::activity`.
+    Activity(String),
+    /// Runs a read for a follower. For the leader, from feature level 4 on. The answer is a
+    /// `Stream` with an encoded `db::Outcome`.
+    Read(ReadCall),
+}
+
+/// See [`Call::Read`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ReadCall {
+    /// The read must see this entry.
+    pub(crate) index: Index,
+    /// It is a step of a session.
+    pub(crate) is_step: bool,
+    pub(crate) timeout: Duration,
+    /// With it, the caller can cancel the read.
+    pub(crate) key: Vec<u8>,
+    /// An encoded `command::Command`.
+    pub(crate) request: Vec<u8>,
 }
 
 /// See [`Call::Turn`].

@@ -27,6 +27,8 @@
 //!             Extensions 16: nothing
 //!             Turn 17:      id u64, step u8 (1 take, 2 renew, 3 end)
 //!             History 18:   text
+//!             Activity 19:  text
+//!             Read 20:      index u64, is step u8, timeout in milliseconds u64, key bytes, request bytes
 //!             Stream 32:    bytes
 //! answer    = version u8 = 3, kind u8, body
 //! body      = Done 1:       nothing
@@ -50,7 +52,7 @@
 
 use super::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, Candidate, FailureKind, Fate, JoinRequest,
-    LeaderHint, NodeInfo, ReadLevel, ReadPurpose, Readmission, TurnStep, WriteCall,
+    LeaderHint, NodeInfo, ReadCall, ReadLevel, ReadPurpose, Readmission, TurnStep, WriteCall,
 };
 use crate::auth::{Callers, Credentials};
 use crate::command::Extensions;
@@ -90,7 +92,8 @@ fn body_bytes(call: &Call) -> usize {
         Call::Join(JoinRequest { id, address, .. })
         | Call::Notify(Candidate { id, address, .. }) => 64 + id.len() + address.len(),
         Call::Stream(request) => 16 + request.len(),
-        Call::Remove { id: text } | Call::History(text) => 16 + text.len(),
+        Call::Read(read) => 64 + read.key.len() + read.request.len(),
+        Call::Remove { id: text } | Call::History(text) | Call::Activity(text) => 16 + text.len(),
         Call::Readmit(readmission) => 64 + readmission.id.0.len(),
         _ => 64,
     }
@@ -203,6 +206,18 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
         Call::History(text) => {
             out.push(18);
             put_text(out, text)?;
+        }
+        Call::Activity(text) => {
+            out.push(19);
+            put_text(out, text)?;
+        }
+        Call::Read(ReadCall { index, is_step, timeout, key, request }) => {
+            out.push(20);
+            put_u64(out, index.0);
+            out.push(u8::from(*is_step));
+            put_millis(out, *timeout);
+            put_bytes(out, key);
+            put_bytes(out, request);
         }
         Call::Stream(request) => {
             out.push(32);
@@ -474,6 +489,14 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
             },
         },
         18 => Call::History(rest.string()?),
+        19 => Call::Activity(rest.string()?),
+        20 => Call::Read(ReadCall {
+            index: Index(rest.u64()?),
+            is_step: rest.flag()?,
+            timeout: Duration::from_millis(rest.u64()?),
+            key: rest.bytes()?.to_vec(),
+            request: rest.bytes()?.to_vec(),
+        }),
         32 => Call::Stream(rest.bytes()?.to_vec()),
         12 => Call::Verify { timeout: Duration::from_millis(rest.u64()?) },
         13 => Call::Fate { entry: Index(rest.u64()?) },

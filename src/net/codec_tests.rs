@@ -87,6 +87,14 @@ fn plain_calls() -> Vec<Call> {
         Call::Stream(b"a request".to_vec()),
         Call::Extensions,
         Call::History("{}".to_owned()),
+        Call::Activity("[]".to_owned()),
+        Call::Read(ReadCall {
+            index: Index(7),
+            is_step: true,
+            timeout: Duration::from_secs(3),
+            key: b"key".to_vec(),
+            request: b"request".to_vec(),
+        }),
         Call::Readmit(Readmission { id: NodeId("n1".into()), cluster, incarnation, removed: true }),
     ]
 }

@@ -643,6 +643,8 @@ pub(crate) fn refuse_non_member(
         | Call::StepDown { .. }
         | Call::Write(_)
         | Call::Stream(_)
+        | Call::Activity(_)
+        | Call::Read(_)
         | Call::ReadIndex { .. }
         | Call::Hash { .. }
         | Call::Fate { .. }

@@ -134,17 +134,25 @@ impl NodeHandle {
     /// the reason why that is not known. Blocks the caller only while the inbox is full, for
     /// `-raft-apply-timeout` at most.
     pub fn propose(&self, action: Action, done: ApplyDone) {
-        self.propose_within(action, Duration::MAX, done);
+        self.propose_within(action, Duration::MAX, 0, done);
     }
 
-    /// The same for a write that may wait for the write lock for `wait_max` at most.
-    pub(crate) fn propose_within(&self, action: Action, wait_max: Duration, done: ApplyDone) {
+    /// The same for a write that may wait for the write lock for `wait_max` at most. `label`
+    /// is that of its activity, or 0.
+    pub(crate) fn propose_within(
+        &self,
+        action: Action,
+        wait_max: Duration,
+        label: u64,
+        done: ApplyDone,
+    ) {
         if let Some(why) = self.state.space.refusal().filter(|_| db::may_grow(&action)) {
             return done(Err(NodeError::NoSpace(why)));
         }
         // The raft thread stamps it when its place in the log is known.
         let mut payload = Command::encode_unstamped(&action, None);
         codec::limit_wait(&mut payload, wait_max);
+        codec::set_label(&mut payload, label);
         self.propose_payload(payload, done);
     }
 

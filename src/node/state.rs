@@ -73,6 +73,10 @@ pub(crate) struct Added {
     pub applying: Arc<Applying>,
     /// The lowest index from which the log before the start was searched for cancellations.
     pub cancellations_from: Mutex<Option<Index>>,
+    /// Any thread registers what it does for a client.
+    pub activity: Arc<crate::activity::Registry>,
+    /// The transaction that has the write lock; 0: none. The raft thread writes it.
+    pub lock_holder: AtomicU64,
 }
 
 /// Known at the start, and the same until the end.

@@ -3,8 +3,9 @@
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use parking_lot::Mutex;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Nothing is ever sent. The channel closes when it is cancelled.
@@ -52,6 +53,29 @@ impl Cancel {
 thread_local! {
     /// See [`let_work_end`].
     static IS_UNWANTED: Cell<Option<fn() -> bool>> = const { Cell::new(None) };
+    /// See [`watch`].
+    static WATCHED: RefCell<Option<Arc<AtomicBool>>> = const { RefCell::new(None) };
+}
+
+/// See [`watch`].
+#[must_use]
+pub(crate) struct Watching(());
+
+/// Until the result is dropped, setting `is_cancelled` ends long work on this thread.
+pub(crate) fn watch(is_cancelled: Arc<AtomicBool>) -> Watching {
+    WATCHED.set(Some(is_cancelled));
+    Watching(())
+}
+
+impl Drop for Watching {
+    fn drop(&mut self) {
+        WATCHED.set(None);
+    }
+}
+
+/// Whether the flag that this thread watches is set.
+pub(crate) fn is_cancelled() -> bool {
+    WATCHED.with_borrow(|flag| flag.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed)))
 }
 
 /// From now on, long work on this thread asks this function whether it should end, because nobody
@@ -62,7 +86,7 @@ pub fn let_work_end(is_unwanted: fn() -> bool) {
 
 /// Whether nobody waits for the result of what this thread does. To be asked now and then.
 pub fn is_work_unwanted() -> bool {
-    IS_UNWANTED.get().is_some_and(|is_unwanted| is_unwanted())
+    is_cancelled() || IS_UNWANTED.get().is_some_and(|is_unwanted| is_unwanted())
 }
 
 #[cfg(test)]

@@ -80,6 +80,13 @@ fn slow_reads_on_all_workers_and_connections_fail_no_probe() {
     for path in [LIVENESS, READINESS, "/readyz", "/readyz?alarms"] {
         assert_passes(node, path);
     }
+    // An operator can still see the reads, and end one.
+    let id = poll("a read to be listed", LIMIT, || {
+        let list = node.client().get("/db/activity").expect("an answer").json();
+        list["activity"][0]["id"].as_str().map(str::to_owned)
+    });
+    let cancelled = node.client().call("DELETE", &format!("/db/activity/{id}"), &[], b"");
+    assert_eq!(cancelled.expect("an answer").status, 200);
 }
 
 #[test]

@@ -552,6 +552,19 @@ def the_cluster_lives(page, node):
 
 
 @story
+def a_running_statement_is_seen_and_stopped(page, node):
+    endless = "WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n FROM g) SELECT count(*) FROM g"
+    page.get_by_role("link", name="Cluster").click()
+    expect(page.get_by_text("Nothing is running.")).to_be_visible()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        answer = pool.submit(node.client().call, "GET", "/db/query?q=" + quote(endless))
+        page.locator("tr", has_text=endless).get_by_role("button", name="Stop").click()
+        page.get_by_role("button", name="Stop it").click()
+        assert b"the query was cancelled" in answer.result()[1]
+    expect(page.get_by_text("Nothing is running.")).to_be_visible()
+
+
+@story
 def a_backup_is_downloaded_and_restored(page, node):
     page.get_by_role("link", name="Backups").click()
     expect(page.get_by_text("Nothing makes backups")).to_be_visible()

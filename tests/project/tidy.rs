@@ -113,6 +113,7 @@ const LAYERS: &[&str] = &[
     "otlp",
     "db",
     "json",
+    "activity",
     "node",
     "coordinator",
     "backup",

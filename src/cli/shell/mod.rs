@@ -80,7 +80,12 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     let done = match is_interactive {
         true => converse(&mut session, &interrupt),
         false => {
+            // Without the thread, Ctrl-C just ends the process.
+            let _ = interrupt.listen(true);
             run_script(&mut session, &flags);
+            if session.is_interrupted() {
+                interrupt::end_process();
+            }
             Ok(())
         }
     };
@@ -138,7 +143,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
 
 /// Talks with a person until they leave.
 fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<(), String> {
-    interrupt.listen().map_err(|error| error.to_string())?;
+    interrupt.listen(false).map_err(|error| error.to_string())?;
     session.nodes.learn();
     let mut editor = Editor::new(session.manner, session.out.with_colours)?;
     while !session.has_ended {

@@ -35,6 +35,8 @@ pub struct Call<'a> {
     content_type: &'static str,
     /// With it, a node runs the statements once, however often they arrive.
     key: Option<String>,
+    /// The key is only there to cancel the request.
+    is_once: bool,
     timeout: Option<Duration>,
     /// Most time without a byte, if it is not that of the settings.
     silence_max: Option<Duration>,
@@ -50,7 +52,16 @@ impl<'a> Call<'a> {
     fn new(method: &'static str, path: impl Into<String>, body: Body<'a>) -> Call<'a> {
         let content_type = "application/json";
         let (key, timeout, silence_max) = (None, None, None);
-        Call { method, path: path.into(), body, content_type, key, timeout, silence_max }
+        Call {
+            method,
+            path: path.into(),
+            body,
+            content_type,
+            key,
+            is_once: false,
+            timeout,
+            silence_max,
+        }
     }
 
     pub fn get(path: impl Into<String>) -> Call<'a> {
@@ -83,7 +94,11 @@ impl<'a> Call<'a> {
 
     /// SQL that must not be sent twice.
     pub fn once(path: impl Into<String>, json: String) -> Call<'a> {
-        Call { timeout: Some(TRANSFER_MAX), ..Call::post(path, json) }
+        Call { is_once: true, ..Call::statements(path, json) }
+    }
+
+    fn may_repeat(&self) -> bool {
+        self.key.is_some() && !self.is_once
     }
 
     /// Nobody wants to wait for it.
@@ -112,6 +127,8 @@ pub struct Nodes {
     interrupt: Interrupt,
     /// The node's version, from its last answer.
     version: String,
+    /// The node that got the last request, and its key.
+    last_sent: Option<(usize, String)>,
 }
 
 impl Nodes {
@@ -150,6 +167,7 @@ impl Nodes {
             client,
             interrupt,
             version: "unknown".to_owned(),
+            last_sent: None,
         })
     }
 
@@ -158,7 +176,11 @@ impl Nodes {
     /// # Errors
     /// What is wrong with the certificates.
     pub fn twin(&self) -> Result<Nodes, String> {
-        let settings = ClientSettings { cancel: Cancel::default(), ..self.settings.clone() };
+        self.twin_until(Cancel::default())
+    }
+
+    fn twin_until(&self, cancel: Cancel) -> Result<Nodes, String> {
+        let settings = ClientSettings { cancel, ..self.settings.clone() };
         Ok(Nodes {
             urls: self.urls.clone(),
             prefix: self.prefix.clone(),
@@ -167,6 +189,7 @@ impl Nodes {
             settings,
             interrupt: Interrupt::default(),
             version: self.version.clone(),
+            last_sent: None,
             ..*self
         })
     }
@@ -240,7 +263,7 @@ impl Nodes {
         let until = Instant::now() + ELECTION_MAX;
         loop {
             let answer = self.ask_each(call)?;
-            let waits = answer.status() == 503 && call.key.is_some() && Instant::now() < until;
+            let waits = answer.status() == 503 && call.may_repeat() && Instant::now() < until;
             if !waits {
                 return Ok(answer);
             }
@@ -255,10 +278,14 @@ impl Nodes {
         for step in 0..self.urls.len() {
             let at = (self.at + step) % self.urls.len();
             // A write must not run twice.
-            if has_perhaps_run && !(call.key.is_some() && self.knows_keys(at)) {
+            if has_perhaps_run && !(call.may_repeat() && self.knows_keys(at)) {
                 continue;
             }
-            match self.follow(&self.urls[at], call) {
+            self.last_sent = call.key.clone().map(|key| (at, key));
+            self.interrupt.set_awaits_statement(call.key.is_some());
+            let answer = self.follow(&self.urls[at], call);
+            self.interrupt.set_awaits_statement(false);
+            match answer {
                 Ok(answer) => {
                     self.at = at;
                     self.version = version_of(&answer);
@@ -285,6 +312,25 @@ impl Nodes {
             self.leave();
         }
         Err(failure.unwrap_or_else(|| "there is no node to ask".to_owned()))
+    }
+
+    /// After Ctrl-C: has the statements of the last request cancelled. Their random key names them,
+    /// so no other client's can be hit.
+    ///
+    /// # Errors
+    /// Why they were not cancelled, for the user.
+    pub fn cancel_last(&mut self) -> Result<(), String> {
+        let Some((at, key)) = self.last_sent.take() else { return Ok(()) };
+        let call = Call { key: Some(key), ..Call::new("DELETE", "db/activity", Body::None) };
+        // A second Ctrl-C ends the wait.
+        let nodes = self.twin_until(self.interrupt.current())?;
+        let answer = nodes.follow(&self.urls[at], &call).map_err(|error| error.to_string())?;
+        let (status, text) = (answer.status(), answer.text().unwrap_or_default());
+        match (status, text.trim()) {
+            (200, _) => Ok(()),
+            (_, "") => Err(format!("the node cancels nothing (status {status})")),
+            (_, text) => Err(text.to_owned()),
+        }
     }
 
     /// Asks a node something that it can always answer at once.

@@ -198,7 +198,10 @@ impl Session {
         let is_commit = matches!(word.as_str(), "commit" | "end");
         if let Some(open) = self.open.take_if(|_| is_commit || is_rollback) {
             if is_commit {
-                return open.commit(&mut self.nodes).map_err(|text| format!("Error: {text}"));
+                return open.commit(&mut self.nodes).map_err(|text| match self.is_interrupted() {
+                    true => self.cancel(&[sql]),
+                    false => format!("Error: {text}"),
+                });
             }
             open.roll_back(&mut self.nodes);
             return Ok(());
@@ -325,7 +328,11 @@ impl Session {
         end: &str,
     ) -> Result<(), String> {
         let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
-        let answer = answer.map_err(|text| format!("ERR! {text}"))?;
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(_) if self.is_interrupted() => return Err(self.cancel(&texts)),
+            Err(text) => return Err(format!("ERR! {text}")),
+        };
         // A node of rqlite does not know `exact`. It gives a BLOB as a list.
         let is_exact = self.manner == Manner::Ferrolite && self.nodes.is_ferrolite();
         let look = self.look();
@@ -349,12 +356,23 @@ impl Session {
                 Err(self.explain(&text, statements.get(at).or(statements.last())) + end)
             }),
             Err(Failure::Request(text)) => Err(self.explain(&text, statements.first())),
-            Err(_) if self.is_interrupted() => Err("ERR! interrupted".to_owned()),
+            Err(_) if self.is_interrupted() => Err(self.cancel(&texts)),
             Err(Failure::Answer(text)) => Err(format!("ERR! the answer is not complete: {text}")),
             Err(Failure::Receiver(error)) => {
                 self.stop_writing(&error);
                 Ok(())
             }
+        }
+    }
+
+    /// After Ctrl-C: cancels these statements on the node, and says what has become of them.
+    fn cancel(&mut self, statements: &[&str]) -> String {
+        let only_reads = statements.iter().all(|sql| !may_write(sql));
+        match self.nodes.cancel_last() {
+            // A read also ends with its connection.
+            _ if only_reads => "ERR! interrupted".to_owned(),
+            Ok(()) => "ERR! interrupted: the statement was cancelled".to_owned(),
+            Err(why) => format!("ERR! interrupted, but the write may take effect: {why}"),
         }
     }
 
@@ -453,6 +471,10 @@ pub fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
 
 fn is_read(sql: &str) -> bool {
     ["select", "with", "values", "explain", "pragma"].contains(&&*first_word(sql))
+}
+
+fn may_write(sql: &str) -> bool {
+    !is_read(sql) || ["insert", "update", "delete", "into"].iter().any(|word| has_word(sql, word))
 }
 
 fn has_word(sql: &str, wanted: &str) -> bool {

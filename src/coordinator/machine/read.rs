@@ -1,7 +1,8 @@
 //! What a read must wait for, so that it keeps the promise of its level.
 //!
 //! A node that does not lead asks the leader for one number: the index that it must have applied.
-//! The leader may be asked any number of times.
+//! The leader may be asked any number of times. If this node's applier is too busy to get there
+//! soon, the permit of a `weak` read names that index, and the leader runs the read.
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::options::{Level, ReadOptions, ReadPurpose};
@@ -17,6 +18,9 @@ use std::time::{Duration, Instant};
 
 /// As good as no limit, and an `Instant` can hold it.
 const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
+
+/// How long a `weak` read waits for a busy applier, before the leader runs it.
+const BUSY_WAIT_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
@@ -60,6 +64,9 @@ pub struct Read {
     election: ElectionWait,
     /// What the end of the wait for an index gives. `None`: the read begins again.
     permit: Option<ReadPermit>,
+    may_delegate: bool,
+    /// If the leader may run the read: the index that it has named, and the end of the wait for it.
+    awaited: Option<(Index, Instant)>,
 }
 
 /// The level of a read that needs the leader; `None`: it needs nobody.
@@ -92,7 +99,14 @@ impl Read {
             attempts: 0,
             election,
             permit: None,
+            may_delegate: false,
+            awaited: None,
         }
+    }
+
+    /// The leader can run reads for this node.
+    pub fn allow_delegation(&mut self) {
+        self.may_delegate = self.is_weak();
     }
 
     pub fn is_weak(&self) -> bool {
@@ -171,11 +185,21 @@ impl Read {
         now: Instant,
         answer: Result<CallAnswer, CallError>,
         leader: String,
+        node: &NodeState,
     ) -> Step {
         match answer {
             Ok(CallAnswer::Readable { term, index, logged }) => {
                 let permit = ReadPermit { raft_index: logged, served_by: Some(leader) };
-                self.await_index(index, Some(term), permit)
+                if !self.may_delegate || node.applier.applied.get() >= index {
+                    return self.await_index(index, Some(term), permit);
+                }
+                (self.permit, self.awaited) =
+                    (Some(permit), Some((index, now + self.apply_timeout)));
+                // The wait counts from the start of the write, so later reads do not wait.
+                let since =
+                    node.added().applying.current().map_or(now, |running| running.entry_since);
+                let wait = (since + BUSY_WAIT_MAX).saturating_duration_since(now);
+                Step::Await { index, term: Some(term), timeout: wait.min(self.apply_timeout) }
             }
             Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
             Ok(CallAnswer::Failed(failure))
@@ -193,7 +217,17 @@ impl Read {
         Step::Await { index, term, timeout: self.apply_timeout }
     }
 
-    pub fn applied(&mut self, applied: Result<(), Error>) -> Step {
+    pub fn applied(&mut self, now: Instant, applied: Result<(), Error>, node: &NodeState) -> Step {
+        if let (Err(Error::FsmTimeout { .. }), Some((index, until))) = (&applied, self.awaited) {
+            if node.added().is_applying.load(Ordering::Relaxed) {
+                let permit = self.permit.take().unwrap_or_default();
+                return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
+            }
+            // The entries have not arrived. Results would come over the same slow link.
+            if now < until {
+                return Step::Await { index, term: None, timeout: BUSY_WAIT_MAX.min(until - now) };
+            }
+        }
         match (applied, self.permit.take()) {
             (Err(error), _) => Step::Finish(Err(error)),
             (Ok(()), Some(permit)) => Step::Finish(Ok(permit)),
@@ -279,10 +313,36 @@ mod tests {
             now,
             Ok(CallAnswer::Readable { term, index, logged: None }),
             "b:1".into(),
+            &node,
         );
         assert_eq!(step, Step::Await { index, term: Some(term), timeout: SECOND });
         let permit = ReadPermit { raft_index: None, served_by: Some("b:1".into()) };
-        assert_eq!(read.applied(Ok(())), Step::Finish(Ok(permit)));
+        assert_eq!(read.applied(now, Ok(()), &node), Step::Finish(Ok(permit)));
+    }
+
+    #[test]
+    fn only_a_weak_read_behind_a_busy_applier_is_left_to_the_leader() {
+        let (now, term, index) = (Instant::now(), Term(2), Index(9));
+        let late = Error::FsmTimeout { index: 9 };
+        let behind = |level| {
+            let (mut read, node) = read(now, level);
+            read.allow_delegation();
+            let answer = Ok(CallAnswer::Readable { term, index, logged: None });
+            let step = read.answered(now, answer, "b:1".into(), &node);
+            (read, node, step)
+        };
+        let (mut weak, node, step) = behind(ReadLevel::Weak);
+        assert_eq!(step, Step::Await { index, term: Some(term), timeout: BUSY_WAIT_MAX });
+        let again = Step::Await { index, term: None, timeout: BUSY_WAIT_MAX };
+        assert_eq!(weak.applied(now + BUSY_WAIT_MAX, Err(late.clone()), &node), again);
+        node.added().is_applying.store(true, Ordering::Relaxed);
+        let permit = ReadPermit { raft_index: Some(index), served_by: Some("b:1".into()) };
+        assert_eq!(weak.applied(now, Err(late.clone()), &node), Step::Finish(Ok(permit)));
+        let failed = Step::Finish(Err(late.clone()));
+        let (mut linearizable, ..) = behind(ReadLevel::Linearizable);
+        assert_eq!(linearizable.applied(now, Err(late.clone()), &node), failed);
+        let (mut weak, idle, _) = behind(ReadLevel::Weak);
+        assert_eq!(weak.applied(now + SECOND, Err(late), &idle), failed);
     }
 
     #[test]
@@ -291,7 +351,7 @@ mod tests {
         let (mut read, node) = read(now, ReadLevel::Weak);
         read.routed(now, Ok(Destination::Leader), &node);
         let lost = Err(CallError::Unknown("reset".into()));
-        assert!(matches!(read.answered(now, lost, String::new()), Step::RouteAt(_)));
+        assert!(matches!(read.answered(now, lost, String::new(), &node), Step::RouteAt(_)));
         let mut without_leader = |at| read.routed(at, Err(Error::LeaderNotFound), &node);
         assert!(matches!(without_leader(now + 4 * SECOND), Step::RouteAt(_)));
         assert_eq!(without_leader(now + 5 * SECOND), Step::Finish(Err(Error::LeaderNotFound)));

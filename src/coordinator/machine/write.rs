@@ -86,6 +86,10 @@ impl Write {
         }
     }
 
+    pub fn request(&self) -> &RequestId {
+        &self.request
+    }
+
     /// Makes one attempt, here or on the leader.
     pub fn attempt(&mut self, now: Instant, destination: Result<Destination, Error>) -> Step {
         self.attempts += 1;

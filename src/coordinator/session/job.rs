@@ -5,6 +5,7 @@ use super::progress::{Answer, Mailbox, Progress, Waiting};
 use super::transaction::{self, Transaction};
 use super::turn::Turn;
 use super::{Session, Stage};
+use crate::activity::Kind as ActivityKind;
 use crate::auth::Operation;
 use crate::command::outcome::VALUES_BYTES_MAX;
 use crate::command::request_id::TEXT_EXPIRED;
@@ -14,7 +15,7 @@ use crate::command::{
 };
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
-use crate::coordinator::{Coordinator, Error, Level, ReadOptions, ServeReads, Written, access};
+use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written, access};
 use crate::db::session::kind::{Control, Kind, Mode};
 use crate::db::session::statement::no_transaction;
 use crate::node::NodeHandle;
@@ -38,7 +39,7 @@ pub struct Job {
     to_describe: Option<String>,
     options: ReadOptions,
     /// The answer to `Need::Permit`, until the session writes.
-    permit: Option<Result<(), SqlError>>,
+    permit: Option<Result<ReadPermit, SqlError>>,
     /// No step before this one begins a log entry.
     unlogged_until: usize,
     need: Need,
@@ -51,7 +52,9 @@ pub struct Job {
 enum Need {
     /// The permission to read this node's copy, at the level of the call.
     Permit,
-    /// The same for the snapshot of a transaction.
+    /// That this node applies the index which the permit names.
+    Applied(Index),
+    /// The permission to read for the snapshot of a transaction.
     Snapshot,
     Turn,
     /// A log entry of the steps from the next one up to this one.
@@ -68,6 +71,7 @@ enum Need {
 pub enum Event {
     /// With the outcome, if it was a write.
     Answered(Result<Option<Written>, Error>),
+    Permitted(ReadPermit),
     /// It is time to ask again.
     Paused,
     /// No answer will come: the node stops.
@@ -84,13 +88,6 @@ impl From<Error> for SqlError {
             _ => Code::UNAVAILABLE,
         };
         SqlError::new(code, error.to_string())
-    }
-}
-
-impl Coordinator {
-    pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
-        let node = self.node()?;
-        if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }
     }
 }
 
@@ -155,12 +152,19 @@ impl Job {
                 event => {
                     match event {
                         Some(Event::Answered(answer)) => self.take(answer),
+                        Some(Event::Permitted(permit)) => {
+                            self.election.end();
+                            self.permit = Some(Ok(permit));
+                        }
                         Some(_) => self.take(Err(self.stopped())),
                         None => {}
                     }
                     match self.work() {
                         Ok(answer) => {
                             self.turn_of_request().inspect(|turn| turn.end_request());
+                            if let Stage::Open(transaction) = &self.session.stage {
+                                transaction.activity.idles();
+                            }
                             return Progress::Done(self.session, answer);
                         }
                         Err(need) => self.need = need,
@@ -186,7 +190,7 @@ impl Job {
 
     fn stopped(&self) -> Error {
         match self.need {
-            Need::Permit | Need::Snapshot | Need::Turn => Error::StoreNotOpen,
+            Need::Permit | Need::Applied(_) | Need::Snapshot | Need::Turn => Error::StoreNotOpen,
             _ => Error::OutcomeUnknown { why: "the node stops".to_owned(), key: None },
         }
     }
@@ -209,12 +213,25 @@ impl Job {
 
     fn ask(&mut self, mailbox: &Mailbox) {
         let sender = mailbox.sender();
+        if self.need == Need::Permit {
+            let failed = |error| Event::Answered(Err(error));
+            let done = move |permit: Result<_, _>| {
+                sender.send(permit.map_or_else(failed, Event::Permitted))
+            };
+            return self.session.coordinator.permit_read(&self.options, Box::new(done));
+        }
         let answered = move |answer| sender.send(Event::Answered(answer));
         let action = match self.need {
-            Need::Permit | Need::Snapshot => {
+            Need::Permit => unreachable!("see above"),
+            Need::Applied(index) => {
+                let done = Box::new(move |applied: Result<_, _>| answered(applied.map(|()| None)));
+                let timeout = self.options.linearizable_timeout;
+                return self.session.coordinator.when_applied(index, timeout, done);
+            }
+            Need::Snapshot => {
                 let done = Box::new(move |permit: Result<_, _>| answered(permit.map(|_| None)));
                 let coordinator = &self.session.coordinator;
-                if self.need == Need::Permit || self.options.level == Level::None {
+                if self.options.level == Level::None {
                     return coordinator.permit_read(&self.options, done);
                 }
                 let options = ReadOptions { level: Level::Linearizable, ..self.options.clone() };
@@ -277,7 +294,9 @@ impl Job {
             error => error,
         };
         match (self.need, answer) {
-            (Need::Permit, answer) => self.permit = Some(answer.map(drop).map_err(unavailable)),
+            (Need::Permit | Need::Applied(_), answer) => {
+                self.permit = Some(answer.map(|_| ReadPermit::default()).map_err(unavailable));
+            }
             (Need::Snapshot, Err(error)) => self.abort(unavailable(error)),
             (Need::Snapshot | Need::Turn, Ok(_)) => self.transaction().is_fresh = true,
             (Need::Turn, Err(_)) => self.transaction().turn.iter().for_each(Turn::give_back),
@@ -426,8 +445,18 @@ impl Job {
         self.check_level().or_else(|error| self.require_permit().and(Err(error.into())))
     }
 
+    /// The index that a read must see, if this node has not applied it.
+    fn lacks(&self) -> Result<Option<Index>, Stop> {
+        match &self.permit {
+            None => Err(Stop::Needs(Need::Permit)),
+            Some(Err(error)) => Err(error.clone().into()),
+            Some(Ok(permit)) => Ok(self.session.coordinator.lacks(permit)),
+        }
+    }
+
+    /// This node's replica may be read.
     fn require_permit(&self) -> Result<(), Stop> {
-        Ok(self.permit.clone().ok_or(Stop::Needs(Need::Permit))??)
+        self.lacks()?.map_or(Ok(()), |index| Err(Stop::Needs(Need::Applied(index))))
     }
 
     fn describe(&mut self, sql: &str) -> Result<Description, Stop> {
@@ -465,8 +494,8 @@ impl Job {
             kind if kind.writes() => self.check_permitted(Operation::Execute)?,
             _ => self.check_permitted(Operation::Query)?,
         }
-        if let Stage::Open(transaction) = &mut self.session.stage
-            && let Some(error) = transaction.layer().and_then(|layer| layer.ended())
+        if let Stage::Open(transaction) = &self.session.stage
+            && let Some(error) = transaction.ended()
         {
             self.abort(error);
         }
@@ -516,7 +545,14 @@ impl Job {
                 self.require_level()?;
                 let mode = if let Control::Begin(mode) = control { mode } else { Mode::Deferred };
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
-                self.session.stage = Stage::Open(Transaction::new(statement.clone(), mode, start));
+                let registry = &coordinator.node()?.state().added().activity;
+                let activity = registry.begin(
+                    ActivityKind::Transaction,
+                    self.options.client(),
+                    [&*statement.sql],
+                );
+                self.session.stage =
+                    Stage::Open(Transaction::new(statement.clone(), mode, start, activity));
                 Ok(done()?)
             }
             Kind::Control(Control::Commit)
@@ -528,14 +564,21 @@ impl Job {
             }
             Kind::Control(control) => Err(no_transaction(&control).into()),
             Kind::Read if !self.session.state.has_unusual_pragmas() => {
+                let delegate = |index| coordinator.delegate_step(index, statement, &self.options);
+                if let Some(result) = self.lacks()?.and_then(delegate) {
+                    return Ok(result?);
+                }
                 self.require_permit()?;
-                let deadline = coordinator.read_deadline(&self.options);
-                Ok(coordinator.readable_node()?.readers().step(statement, deadline)??)
+                Ok(coordinator.read_step_here(statement, &self.options)?)
             }
             Kind::Read | Kind::OfSession => {
                 self.require_permit()?;
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
                 let mut layer = coordinator.open_layer(&self.options.callers, start)?;
+                let registry = &coordinator.node()?.state().added().activity;
+                let activity =
+                    registry.begin(ActivityKind::Read, self.options.client(), [&*statement.sql]);
+                let _watching = activity.watch();
                 let result = layer.run(statement)?;
                 if layer.has_written {
                     let text = "this form of the statement is not supported";
@@ -557,6 +600,7 @@ impl Job {
             self.end(Ending::Committed);
             return Ok(done()?);
         }
+        transaction.activity.runs(self.options.client(), &self.steps[at].statement.sql);
         let wants_turn = match transaction.mode {
             Mode::Immediate => may_write,
             Mode::Deferred => kind.writes(),
@@ -575,6 +619,7 @@ impl Job {
                 Ok(ran) => ran,
                 Err(error) => {
                     // The step is taken again, by the rules for a transaction that is aborted.
+                    let error = transaction.ended().unwrap_or(error);
                     self.abort(error);
                     return self.step(at);
                 }
@@ -588,6 +633,9 @@ impl Job {
                 return Err(SqlError::from(Error::Unauthorized(Operation::Execute)).into());
             }
             (true, Ok(_)) if layer.has_written => {
+                if !transaction.activity.commits() {
+                    return self.step(at);
+                }
                 transaction.leave_layer();
                 return Err(Stop::Needs(Need::Commit));
             }

@@ -73,6 +73,9 @@ impl Session {
     /// Keeps an open transaction from being idle.
     pub(crate) fn keep_alive(&mut self) {
         if let Stage::Open(transaction) = &mut self.stage {
+            if transaction.activity.is_cancelled() {
+                transaction.leave_layer();
+            }
             transaction.layer().into_iter().for_each(|layer| layer.keep_alive());
         }
     }

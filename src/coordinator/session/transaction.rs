@@ -5,6 +5,7 @@
 //! So what it writes cannot conflict.
 
 use super::turn::Turn;
+use crate::activity::Activity;
 use crate::auth::Callers;
 use crate::command::{
     Action, Batch, Code, Commit, CommitStep, Level, SessionState, SqlError, Statement, Step,
@@ -50,6 +51,11 @@ pub struct Transaction {
     /// This node has applied everything that the transaction must see.
     pub is_fresh: bool,
     pub ending: Ending,
+    pub activity: Activity,
+}
+
+fn cancelled() -> SqlError {
+    SqlError::new(Code::INTERRUPT, "the transaction is rolled back: it was cancelled")
 }
 
 /// How a session's work on a layer begins.
@@ -61,7 +67,12 @@ pub fn start(state: SessionState, vm_steps_max: u64) -> Result<Start, SqlError> 
 
 impl Transaction {
     /// `opener` is BEGIN or SAVEPOINT.
-    pub fn new(opener: Statement, mode: Mode, start: Start) -> Box<Transaction> {
+    pub fn new(
+        opener: Statement,
+        mode: Mode,
+        start: Start,
+        activity: Activity,
+    ) -> Box<Transaction> {
         Box::new(Transaction {
             mode,
             start,
@@ -78,6 +89,7 @@ impl Transaction {
             turn: None,
             is_fresh: false,
             ending: Ending::RolledBack,
+            activity,
         })
     }
 
@@ -90,6 +102,14 @@ impl Transaction {
         self.layer.as_mut().ok()
     }
 
+    /// Why the node has rolled it back, if it has.
+    pub fn ended(&self) -> Option<SqlError> {
+        match self.activity.is_cancelled() {
+            true => Some(cancelled()),
+            false => self.layer.as_ref().ok()?.ended(),
+        }
+    }
+
     /// Gives the snapshot up, before the transaction waits.
     pub fn leave_layer(&mut self) {
         self.layer = Err(OpenTransaction::new());
@@ -98,7 +118,9 @@ impl Transaction {
 
     pub fn queue(&mut self, coordinator: &Arc<Coordinator>, callers: &Callers) {
         self.leave_layer();
-        self.turn = Some(Turn::new(Arc::clone(coordinator), self.start.seed, callers.clone()));
+        let turn = Turn::new(Arc::clone(coordinator), self.start.seed, callers.clone());
+        self.activity.locks(self.start.seed, turn.releaser());
+        self.turn = Some(turn);
     }
 
     /// Runs a step. After the outer error the transaction is rolled back.
@@ -109,6 +131,7 @@ impl Transaction {
         statement: Statement,
         kind: &Kind,
     ) -> Result<(StepResult, &OpenLayer), SqlError> {
+        let _watching = self.activity.watch();
         if self.layer.is_err() {
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
@@ -170,7 +193,7 @@ impl Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
-        let is_aborted = self.layer.as_ref().is_ok_and(|layer| layer.ended().is_some());
+        let is_aborted = self.ended().is_some();
         metrics::count_transaction(if is_aborted { Ending::Aborted } else { self.ending });
     }
 }

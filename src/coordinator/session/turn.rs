@@ -103,15 +103,18 @@ impl Turn {
 
     /// The transaction goes on without the lock.
     pub fn give_back(&self) {
-        if self.stop_renewing() {
-            self.0.end();
-        }
+        self.0.give_back();
+    }
+
+    /// Does the same later, on any thread.
+    pub fn releaser(&self) -> impl FnOnce() + Send + 'static {
+        let claim = Arc::downgrade(&self.0);
+        move || claim.upgrade().iter().for_each(|claim| claim.give_back())
     }
 
     /// Enough if the leader has ended the turn, because it got the COMMIT. False: it was over.
     pub fn stop_renewing(&self) -> bool {
-        let renewal = self.0.state.lock().renewal.take();
-        renewal.map(|renewal| self.0.coordinator.timer().cancel(renewal)).is_some()
+        self.0.stop_renewing()
     }
 }
 
@@ -122,6 +125,17 @@ impl Drop for Turn {
 }
 
 impl Claim {
+    fn give_back(&self) {
+        if self.stop_renewing() {
+            self.end();
+        }
+    }
+
+    fn stop_renewing(&self) -> bool {
+        let renewal = self.state.lock().renewal.take();
+        renewal.map(|renewal| self.coordinator.timer().cancel(renewal)).is_some()
+    }
+
     fn renew_later(self: &Arc<Self>, state: &mut State) {
         let (timer, claim) = (self.coordinator.timer(), Arc::downgrade(self));
         let renewal = timer.at(state.lease.due_at(clock::now()), move || {

@@ -38,6 +38,7 @@ pub const WRITE_REFUSED: &str = "attempt to change database via query operation"
 /// The error if the deadline passes while a statement runs.
 pub const TIMED_OUT: &str = "query timeout";
 
+const TEXT_CANCELLED: &str = "the query was cancelled";
 const TEXT_MEMORY: &str = "the read needs too much memory: select less, or from fewer nested views";
 const TEXT_BUSY: &str = "the node is busy with other large reads: try again, or select less";
 
@@ -541,7 +542,7 @@ impl Reader {
                 })?;
             }
         }
-        if is_deadline_passed() {
+        if is_deadline_passed() || cancel::is_cancelled() {
             return Err(Failure::TimedOut);
         }
         let answers = parts.iter().rposition(|part| !part.meta.columns.is_empty());
@@ -583,7 +584,7 @@ impl Reader {
             while !sink.make_room().map_err(|_| Failure::SinkFull)?
                 && !self.connection.is_interrupted()
             {
-                if is_deadline_passed() {
+                if is_deadline_passed() || cancel::is_cancelled() {
                     return Err(Failure::TimedOut);
                 }
             }
@@ -615,11 +616,15 @@ fn error_of(failure: Failure) -> SqlError {
     match failure {
         Failure::Client(text) => SqlError::new(Code::ERROR, text),
         Failure::Coded(error) => error,
+        Failure::TimedOut if cancel::is_cancelled() => {
+            SqlError::new(Code::INTERRUPT, TEXT_CANCELLED)
+        }
         Failure::TimedOut => SqlError::new(Code::INTERRUPT, TIMED_OUT),
         Failure::SinkFull => SqlError::new(Code::TOO_LARGE, "result too large"),
         Failure::SchemaInUse | Failure::ReadsCatalogue => unreachable!("such a read is run again"),
         Failure::Sqlite(error) => {
             let text = match error.primary() {
+                code::SQLITE_INTERRUPT if cancel::is_cancelled() => TEXT_CANCELLED,
                 code::SQLITE_INTERRUPT if is_deadline_passed() => TIMED_OUT,
                 code::SQLITE_READONLY => WRITE_REFUSED,
                 code::SQLITE_AUTH => rules::take_refusal().unwrap_or(&error.text),

@@ -281,7 +281,7 @@ impl Conn {
         }
         match scan.advance(worker.input.filled()) {
             Ok(Some((start, end))) => {
-                self.is_probe = worker.input.filled().starts_with(spare::PROBE);
+                self.is_probe = spare::is_probe(worker.input.filled());
                 turn.requests += 1;
                 if turn.requests > TURN_REQUESTS_MAX {
                     *scan = HeadScan::default();

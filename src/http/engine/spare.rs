@@ -13,8 +13,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How a probe begins. Its handler must not block for long.
-pub(super) const PROBE: &[u8] = b"GET /readyz";
+/// How probes begin, and the requests that show and end what keeps the workers busy. Their handlers
+/// must not block for long.
+const PROBES: [&[u8]; 3] = [b"GET /readyz", b"GET /db/activity", b"DELETE /db/activity"];
 /// Most bytes of one read. What is read of a deferred request stays in memory.
 pub(super) const READ_BYTES_MAX: usize = 1024;
 /// How often the spare worker checks whether it is needed.
@@ -77,7 +78,11 @@ impl Worker {
 
 /// Whether a request that begins with these bytes may be a probe.
 pub(super) fn may_be_probe(start: &[u8]) -> bool {
-    start.starts_with(PROBE) || PROBE.starts_with(start)
+    is_probe(start) || PROBES.iter().any(|probe| probe.starts_with(start))
+}
+
+pub(super) fn is_probe(head: &[u8]) -> bool {
+    PROBES.iter().any(|probe| head.starts_with(probe))
 }
 
 impl Conn {

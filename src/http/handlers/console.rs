@@ -51,6 +51,7 @@ const MODULES: &[(&str, &str)] = modules![
     "preview",
     "profile",
     "builds",
+    "activity",
     "cluster",
     "structure",
     "editor",

@@ -1,6 +1,7 @@
 //! The handlers of the endpoints, one file for each, and the functions that they share. Handlers
 //! run on workers. They do not wait there for the log, but pass a function that is called later.
 
+pub(super) mod activity;
 pub mod admin;
 pub mod backup;
 pub mod boot;

@@ -27,7 +27,9 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
 /// Waits until this node may read at the chosen level, and then reads on a worker. No thread is
 /// needed while it waits.
 pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: ReadPurpose) {
-    let options = read_options(&call, purpose);
+    let mut options = read_options(&call, purpose);
+    // With it, the client can cancel the read.
+    options.idempotency_key = super::idempotency_key(&call).unwrap_or_default();
     let backend = call.api.backend.clone();
     let later = options.clone();
     let done = Box::new(move |permit| {

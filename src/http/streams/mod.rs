@@ -40,7 +40,7 @@ const QUEUED_BYTES_MAX: u64 = 128 << 20;
 
 /// What all streams of a node share.
 pub(crate) struct Streams {
-    coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<Coordinator>,
     access: Arc<AccessControl>,
     own: NodeTag,
     result_bytes_max: usize,
@@ -90,7 +90,8 @@ impl Streams {
 
     /// From now on, the requests that other nodes forward run on `executor`.
     pub fn attach(self: &Arc<Self>, executor: Executor) {
-        let _ = self.executor.set(executor);
+        let _ = self.executor.set(executor.clone());
+        self.coordinator.attach_workers(Box::new(move |work| executor.run(work)));
         let streams = Arc::downgrade(self);
         self.coordinator.attach_relay(Box::new(move |caller, request, reply| {
             if let Some(streams) = streams.upgrade() {

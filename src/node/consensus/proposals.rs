@@ -236,6 +236,7 @@ impl Consensus {
     /// Returns the index of the entry. The entries of one round are one batch.
     pub(super) fn try_propose(&mut self, held: Held) -> Result<Index, Unproposed> {
         let (Held { mut payload, done, since }, now) = (held, self.now.at);
+        let label = codec::label(&payload);
         if self.replica.is_leader() {
             self.stamp(&mut payload);
         }
@@ -243,6 +244,9 @@ impl Consensus {
             Ok(id) => {
                 metrics::WRITE_WAIT.took(now.saturating_duration_since(since));
                 self.pending.push(id, done, now, &mut self.effects);
+                if label != 0 {
+                    self.state.added().activity.logged(label, id);
+                }
                 if codec::is_write(&payload) {
                     self.commits.note_write(id);
                 }
@@ -253,6 +257,7 @@ impl Consensus {
                 return Ok(id.index);
             }
             Err(ProposeError::Busy) => {
+                codec::set_label(&mut payload, label);
                 return Err(Unproposed::NoRoom(Held { payload, done, since }));
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring { .. }) => {

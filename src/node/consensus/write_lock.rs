@@ -16,6 +16,7 @@ use crate::node::handle::{NodeError, ReadDone};
 use crate::sys::mutant::mutant;
 use raft::Index;
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// A transaction whose node has not been heard for this time is taken to be gone.
@@ -153,6 +154,8 @@ impl Consensus {
         if std::mem::replace(&mut self.turns.shown_until, until) != until {
             *self.state.added().writes_wait_until.lock() = until;
         }
+        let holder = self.turns.current.as_ref().map_or(0, |turn| turn.id);
+        self.state.added().lock_holder.store(holder, Ordering::Relaxed);
         let Some(turn) = &mut self.turns.current else { return };
         if turn.after.is_none() && self.proposals.is_empty() && self.commits.is_empty() {
             turn.after = Some(self.replica.last().index);

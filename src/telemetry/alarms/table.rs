@@ -74,6 +74,9 @@ alarms! {
     EntrySkipped("entry_skipped", "store", DAY)
         "A write that crashed the nodes was made to fail."
         => "Find the client that sent it, and do not let it repeat the write.";
+    LongWrite("long_write", "store", None)
+        "This node has been applying one write for more than 5 s, and all other writes wait for it."
+        => "[Find the statement](activity.md). Cancel it, or let it finish.";
     QueueDropped("queue_dropped", "queue", DAY)
         "Queued writes were accepted and then dropped, or their outcome is unknown."
         => "Remove the cause that the alarm names, check the data, and send the writes again.";

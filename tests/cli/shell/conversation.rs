@@ -114,6 +114,41 @@ fn ctrl_c_ends_the_query_and_not_the_shell() {
 }
 
 #[test]
+fn ctrl_c_cancels_a_write_also_in_a_script_and_cancel_does_it_for_another() {
+    let place = Place::with_flags(&["-write-steps-max=0"]);
+    place.print(&["CREATE TABLE t(x)"], "");
+    let endless = "INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n;";
+    let long_write = || {
+        poll("a long write", Duration::from_secs(60), || {
+            let list = place.node.client().get("/db/activity").ok()?.json();
+            let row = Some(&list["activity"][0]).filter(|row| row["state"] == "applying")?;
+            row["id"].as_str().filter(|_| row["cancellable"] == true).map(str::to_owned)
+        })
+    };
+    let mut terminal = place.talk(120);
+    terminal.keys(&format!("{endless}\r"));
+    long_write();
+    terminal.keys(CTRL_C);
+    terminal.see("interrupted: the statement was cancelled");
+    terminal.see("leader> ");
+    terminal.keys(&format!("{endless}\r"));
+    let id = long_write();
+    assert!(place.print(&[".mode csv", ".activity"], "").contains(&id));
+    place.print(&[&format!(".cancel {id}")], "");
+    terminal.see("cancelled");
+
+    let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
+    let arguments = ["shell", &place.url(), endless, "INSERT INTO t VALUES(1)"];
+    let mut script = Terminal::start(command.args(arguments), 120);
+    long_write();
+    script.keys(CTRL_C);
+    script.see("the statement was cancelled");
+    assert_eq!(script.end(), None, "the signal ends it");
+    place.node.execute(r#"["INSERT INTO t VALUES(2)"]"#);
+    assert_eq!(place.node.number("SELECT sum(x) FROM t"), 2);
+}
+
+#[test]
 fn tables_follow_the_width_and_long_ones_are_cut() {
     let place = Place::new();
     place.print(

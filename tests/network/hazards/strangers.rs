@@ -162,7 +162,9 @@ fn calls() -> impl Iterator<Item = Call> {
             Call::Turn { .. } => Call::Stream(b"a request".to_vec()),
             Call::Stream(_) => Call::Extensions,
             Call::Extensions => Call::History("{}".to_owned()),
-            Call::History(_) => return None,
+            Call::History(_) => Call::Activity("[]".to_owned()),
+            Call::Activity(_) => Call::Read(Default::default()),
+            Call::Read(_) => return None,
         })
     };
     successors(Some(Call::Meta), next)

@@ -134,6 +134,32 @@ fn order(session: &mut Session, call: &Call) -> Result<String, String> {
     }
 }
 
+pub fn activity(session: &mut Session, _: &[String]) -> Done {
+    const COLUMNS: [&str; 6] = ["id", "node", "user", "state", "seconds", "sql"];
+    let document = session.nodes.json("db/activity")?;
+    let list = |key: &str| document[key].as_array().into_iter().flatten();
+    let cell = |value: &Value| match value.as_str() {
+        Some(text) => Cell::Text(text.to_owned()),
+        None => Cell::Number(value.to_string()),
+    };
+    let rows = list("activity").map(|row| COLUMNS.iter().map(|key| cell(&row[key])).collect());
+    session.print(&COLUMNS, rows.collect())?;
+    for missing in list("missing") {
+        let text = |key: &str| missing[key].as_str().unwrap_or_default();
+        session.say(format_args!("Node {} is not listed: {}", text("node"), text("error")));
+    }
+    if let Some(count) = document["omitted"].as_u64() {
+        session.say(format_args!("{count} more are not listed."));
+    }
+    Ok(())
+}
+
+pub fn cancel(session: &mut Session, arguments: &[String]) -> Done {
+    let id = arguments.first().ok_or("please specify an ID: .activity lists them")?;
+    order(session, &Call::delete(format!("db/activity/{}", super::encode(id)), String::new()))
+        .map(drop)
+}
+
 pub fn remove(session: &mut Session, arguments: &[String]) -> Done {
     let id = arguments.first().ok_or("please specify the ID of the node: .nodes lists them")?;
     order(session, &Call::delete("remove", json!({ "id": id }).to_string())).map(drop)

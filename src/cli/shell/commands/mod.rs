@@ -28,10 +28,12 @@ const fn command(
 
 /// In the order of the alphabet.
 const COMMANDS: &[Command] = &[
+    command(".activity", "", "List what runs in the cluster", cluster::activity),
     command(".backup", "FILE", "Write a backup of the database into FILE", files::backup),
     command(".bail", "[on|off]", "End a script at its first error", settings::bail),
     command(".blobarray", "[on|off]", "Show BLOBs as lists of bytes", settings::blob_array),
     command(".boot", "FILE", "Give a single node the database in FILE", files::boot),
+    command(".cancel", "ID", "Cancel a statement or transaction of .activity", cluster::cancel),
     command(
         ".changes",
         "[TABLE ...]|on|off",

@@ -1,6 +1,7 @@
 // The cluster as a picture that lives: its nodes, how they reach each other, and what this node has
 // done in the last minutes.
 
+import { watchActivity } from "./activity.js";
 import { json } from "./api.js";
 import { buildFacts } from "./builds.js";
 import { failure, h, svg } from "./dom.js";
@@ -18,6 +19,7 @@ const short = (value) =>
 
 export async function showCluster(place) {
   const picture = h("div", { class: "picture" });
+  const activity = h("div");
   const cards = MEASURES.map((measure) =>
     h("section", { class: "card" }, h("h2", {}, measure.label)),
   );
@@ -42,6 +44,8 @@ export async function showCluster(place) {
       "div",
       { class: "content" },
       picture,
+      h("h2", { class: "over" }, "Running now"),
+      activity,
       h("h2", { class: "over" }, "This node, in the last minutes"),
       h("div", { class: "cards" }, cards),
       facts,
@@ -74,6 +78,7 @@ export async function showCluster(place) {
   };
   return () => {
     drawNodes();
+    watchActivity(activity);
     whenWatched(drawMeasures);
   };
 }

@@ -1,0 +1,230 @@
+//! Cancels an activity, whichever node runs it. A read or a transaction ends on its node. For a
+//! write, that node names the log entry, and the leader cancels it.
+//!
+//! Each cancellation has a short-lived thread (`cancel`), because all HTTP workers may be busy.
+
+use super::{ANSWER_TIME, APPLYING, Question, applying_id, node_prefix, refs_of};
+use crate::activity::{Client, Found, Target, WriteRef};
+use crate::auth::Callers;
+use crate::coordinator::leader::Place;
+use crate::coordinator::{Coordinator, Error};
+use crate::node::NodeHandle;
+use crate::node::applying::CancelError;
+use crate::sys::clock;
+use crossbeam_channel::bounded;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const THREADS_MAX: usize = 32;
+/// How long a write may take to reach the applier, before it counts as one that waits.
+const START_WAIT_MAX: Duration = Duration::from_secs(3);
+/// A long statement is undone with its batch and run again alone, with a gap in between.
+const RESTART_WAIT_MAX: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the leader may take to commit a cancellation.
+const COMMIT_TIME: Duration = Duration::from_secs(30);
+
+/// A write that has run for so long, and is at a short statement, is taken to consist of such.
+const SHORT_STATEMENTS_TIME: Duration = Duration::from_secs(2);
+
+const TEXT_SHORT: &str = "the write cannot be cancelled: it is being applied, and consists of \
+                          statements that end too quickly";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    Id(String),
+    /// The request that the caller has sent with this `Idempotency-Key`.
+    OwnKey(Box<[u8]>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Cancelled,
+    NotRunning,
+    /// A write that is not being applied. With the name of its entry, or empty if it has none.
+    Waiting(String),
+    /// It runs, and cannot be cancelled for this reason.
+    Impossible(String),
+    /// The reason why a node could not be asked, or why the outcome is unknown.
+    Unavailable(String),
+}
+
+impl Verdict {
+    pub(super) fn encode(&self) -> Value {
+        match self {
+            Verdict::Cancelled => json!(["cancelled", ""]),
+            Verdict::NotRunning => json!(["not running", ""]),
+            Verdict::Waiting(name) => json!(["waiting", name]),
+            Verdict::Impossible(why) => json!(["impossible", why]),
+            Verdict::Unavailable(why) => json!(["unavailable", why]),
+        }
+    }
+
+    fn of_answer(node: &str, answer: Result<Value, String>) -> Verdict {
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(why) => return Verdict::Unavailable(format!("no answer from {node}: {why}")),
+        };
+        let text = answer[1].as_str().unwrap_or_default().to_owned();
+        match answer[0].as_str() {
+            Some("cancelled") => Verdict::Cancelled,
+            Some("not running") => Verdict::NotRunning,
+            Some("waiting") => Verdict::Waiting(text),
+            Some("impossible") => Verdict::Impossible(text),
+            _ => Verdict::Unavailable(text),
+        }
+    }
+}
+
+/// On the leader: cancels the statement that is being applied, if `name` is its id or names its
+/// entry. Blocks until that is committed.
+pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
+    let Some(running) = node.state().added().applying.current() else { return Verdict::NotRunning };
+    let id = applying_id(node, &running);
+    let names_entry = refs_of(&running).iter().any(|it| it.name() == name);
+    let entry_of = |id: &str| id.rsplit_once('-').map(|(entry, _)| entry.to_owned());
+    let has_short_statements = !running.is_cancellable
+        && clock::since(running.since) < POLL_INTERVAL
+        && clock::since(running.entry_since) >= SHORT_STATEMENTS_TIME;
+    if has_short_statements && (names_entry || entry_of(&id) == entry_of(name)) {
+        return Verdict::Impossible(TEXT_SHORT.to_owned());
+    }
+    if !names_entry && id != name {
+        return Verdict::NotRunning;
+    }
+    match node.cancel_write(running.entry, running.statement) {
+        Ok(()) => Verdict::Cancelled,
+        Err(CancelError::NotRunning) => Verdict::NotRunning,
+        Err(error @ (CancelError::NotCancellable | CancelError::LevelTooLow)) => {
+            Verdict::Impossible(error.to_string())
+        }
+        Err(error) => Verdict::Unavailable(error.to_string()),
+    }
+}
+
+impl Coordinator {
+    /// `done` runs on another thread, or at once.
+    pub(crate) fn cancel_activity(
+        &self,
+        wanted: Wanted,
+        callers: Callers,
+        done: impl FnOnce(Verdict) + Send + 'static,
+    ) {
+        self.on_cancel_thread(move |me, node| me.cancel_anywhere(node, &wanted, &callers), done);
+    }
+
+    pub(super) fn on_cancel_thread(
+        &self,
+        work: impl FnOnce(&Coordinator, &NodeHandle) -> Verdict + Send + 'static,
+        done: impl FnOnce(Verdict) + Send + 'static,
+    ) {
+        let (me, done) = (self.shared_self(), Arc::new(Mutex::new(Some(done))));
+        let finish = move |verdict| {
+            me.cancellations.fetch_sub(1, Ordering::Relaxed);
+            if let Some(done) = done.lock().take() {
+                done(verdict);
+            }
+        };
+        if self.cancellations.fetch_add(1, Ordering::Relaxed) >= THREADS_MAX {
+            return finish(Verdict::Unavailable("too many cancellations are in progress".into()));
+        }
+        let (me, at_end) = (self.shared_self(), finish.clone());
+        let run = move || {
+            let unavailable = |error: Error| Verdict::Unavailable(error.to_string());
+            at_end(me.node().map_or_else(unavailable, |node| work(&me, node)));
+        };
+        if let Err(error) = std::thread::Builder::new().name("cancel".into()).spawn(run) {
+            finish(Verdict::Unavailable(format!("no thread for the cancellation: {error}")));
+        }
+    }
+
+    fn cancel_anywhere(&self, node: &NodeHandle, wanted: &Wanted, callers: &Callers) -> Verdict {
+        let began = Instant::now();
+        loop {
+            let (verdict, wait_max) = match wanted {
+                Wanted::Id(id) if id.starts_with(APPLYING) => {
+                    (self.cancel_on_leader(id, callers), RESTART_WAIT_MAX)
+                }
+                _ => match self.cancel_on_its_node(node, wanted, callers) {
+                    Verdict::Waiting(name) => match self.cancel_on_leader(&name, callers) {
+                        Verdict::NotRunning => (Verdict::Waiting(name), START_WAIT_MAX),
+                        verdict => return verdict,
+                    },
+                    verdict => return verdict,
+                },
+            };
+            let may_start = matches!(verdict, Verdict::NotRunning | Verdict::Waiting(_));
+            if !may_start || began.elapsed() >= wait_max {
+                return verdict;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    pub(super) fn cancel_here(
+        &self,
+        node: &NodeHandle,
+        wanted: &Wanted,
+        callers: &Callers,
+    ) -> Verdict {
+        let target = match wanted {
+            Wanted::Id(id) => {
+                let serial = id.strip_prefix(&self.id_prefix(node));
+                serial.and_then(|serial| serial.parse().ok()).map(Target::Serial)
+            }
+            Wanted::OwnKey(key) => Some(Target::RequestOf(Client { callers, key: Some(key) })),
+        };
+        match target.map_or(Found::Nothing, |target| node.state().added().activity.cancel(target)) {
+            Found::Nothing => Verdict::NotRunning,
+            Found::Cancelled => Verdict::Cancelled,
+            Found::Write(write) => {
+                Verdict::Waiting(write.as_ref().map(WriteRef::name).unwrap_or_default())
+            }
+        }
+    }
+
+    /// Asks the nodes that may have it. The first one that has it decides.
+    fn cancel_on_its_node(&self, node: &NodeHandle, wanted: &Wanted, callers: &Callers) -> Verdict {
+        let mut verdict = self.cancel_here(node, wanted, callers);
+        if verdict != Verdict::NotRunning {
+            return verdict;
+        }
+        let mut others = node.members();
+        others.retain(|member| match wanted {
+            _ if *member.id.0 == *self.settings.node_id => false,
+            Wanted::Id(id) => id.starts_with(&node_prefix(&member.id.0)),
+            Wanted::OwnKey(_) => true,
+        });
+        let (question, (tx, answers)) = (Question::Cancel(wanted.clone()), bounded(others.len()));
+        for member in &others {
+            let (tx, name) = (tx.clone(), format!("node {}", member.id));
+            let done = move |answer| drop(tx.send(Verdict::of_answer(&name, answer)));
+            self.ask_about_activity(&member.address, (&question, callers), ANSWER_TIME, done);
+        }
+        drop(tx);
+        for answer in answers {
+            match answer {
+                Verdict::NotRunning => {}
+                Verdict::Unavailable(_) => verdict = answer,
+                _ => return answer,
+            }
+        }
+        verdict
+    }
+
+    fn cancel_on_leader(&self, name: &str, callers: &Callers) -> Verdict {
+        let address = match self.place() {
+            Ok(Place::Here(node)) => return cancel_applying(node, name),
+            Ok(Place::Leader(leader)) => leader.address,
+            Err(error) => return Verdict::Unavailable(error.to_string()),
+        };
+        let (question, (tx, answer)) = (Question::CancelWrite(name.to_owned()), bounded(1));
+        let done = move |answer| drop(tx.send(answer));
+        self.ask_about_activity(&address, (&question, callers), COMMIT_TIME, done);
+        let answer = answer.recv().unwrap_or_else(|_| Err("this node is stopping".to_owned()));
+        Verdict::of_answer("the leader", answer)
+    }
+}

@@ -1,0 +1,180 @@
+//! What runs in the cluster: `list` gathers it from all nodes, and `cancel` ends one of it. This
+//! file has the ids, and what nodes ask each other. Nothing here needs the database, the log or an
+//! HTTP worker, so it answers while those are busy.
+
+mod cancel;
+mod list;
+
+pub(crate) use cancel::{Verdict, Wanted};
+
+use super::{Coordinator, ReadOptions, relay};
+use crate::activity::{Activity, Client, Kind, WriteRef};
+use crate::auth::{AccessControl, Callers, Operation};
+use crate::command::{Action, Step};
+use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind};
+use crate::net::{AnswerSender, CallError};
+use crate::node::NodeHandle;
+use crate::node::applying::Running;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// How long another node may take to say what it runs.
+pub(crate) const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// Begins the id of a statement that is being applied. No other id begins with it.
+const APPLYING: char = 'w';
+
+/// A question to another node. It travels as JSON.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Question {
+    List,
+    Cancel(Wanted),
+    /// For the leader: cancel the statement that is being applied, if it has this name.
+    CancelWrite(String),
+}
+
+impl Question {
+    fn encode(&self) -> String {
+        let question = match self {
+            Question::List => json!(["list", ""]),
+            Question::Cancel(Wanted::Id(id)) => json!(["cancel", id]),
+            Question::Cancel(Wanted::OwnKey(key)) => json!(["cancel key", hex::encode(key)]),
+            Question::CancelWrite(name) => json!(["cancel write", name]),
+        };
+        question.to_string()
+    }
+
+    fn decode(text: &str) -> Option<Question> {
+        let question: Value = serde_json::from_str(text).ok()?;
+        let argument = question[1].as_str()?.to_owned();
+        Some(match question[0].as_str()? {
+            "list" => Question::List,
+            "cancel" => Question::Cancel(Wanted::Id(argument)),
+            "cancel key" => Question::Cancel(Wanted::OwnKey(hex::decode(argument).ok()?.into())),
+            "cancel write" => Question::CancelWrite(argument),
+            _ => return None,
+        })
+    }
+
+    fn is_permitted(&self, access: &AccessControl, callers: &Callers) -> bool {
+        match self {
+            Question::List | Question::Cancel(Wanted::Id(_)) => access.permits_activity(callers),
+            // It finds only what was sent with the same credentials.
+            Question::Cancel(Wanted::OwnKey(_)) => true,
+            // The asking node has found the write among those of the caller.
+            Question::CancelWrite(_) => {
+                access.permits_activity(callers) || access.permits_all(callers, Operation::Execute)
+            }
+        }
+    }
+}
+
+impl ReadOptions {
+    pub(super) fn client(&self) -> Client<'_> {
+        Client { callers: &self.callers, key: self.idempotency_key.as_deref() }
+    }
+}
+
+/// Registers a write of a client.
+pub(super) fn begin_write(node: &NodeHandle, client: Client<'_>, action: &Action) -> Activity {
+    let registry = &node.state().added().activity;
+    fn sql(step: &Step) -> &str {
+        &step.statement.sql
+    }
+    match (action, action.request()) {
+        (_, Some(request)) => {
+            registry.begin(Kind::Write, client, request.statements.iter().map(|it| it.sql.as_str()))
+        }
+        (Action::Batch(batch), _) => {
+            registry.begin(Kind::Write, client, batch.steps.iter().map(sql))
+        }
+        (Action::Commit(commit), _) => {
+            let steps = commit.steps.iter().filter(|step| !step.is_read);
+            registry.begin(Kind::Write, client, steps.map(|step| step.statement.sql.as_str()))
+        }
+        _ => registry.begin(Kind::Write, client, ["-- a part of a load"]),
+    }
+}
+
+/// The id of a statement that is being applied. It is the same on all nodes of one history.
+pub(super) fn applying_id(node: &NodeHandle, running: &Running) -> String {
+    let (cluster, entry) = (node.state().facts.cluster.0 as u32, running.entry);
+    format!("{APPLYING}{cluster:08x}-{}-{}-{}", entry.term.0, entry.index.0, running.statement)
+}
+
+fn refs_of(running: &Running) -> Vec<WriteRef> {
+    let request = running.request.clone().map(WriteRef::Request);
+    request.into_iter().chain([WriteRef::Entry(running.entry)]).collect()
+}
+
+/// How the ids of this node's activities begin, so that only few nodes are asked about one.
+fn node_prefix(node_id: &str) -> String {
+    hex::encode(&relay::node_tag(node_id)[..2])
+}
+
+impl Coordinator {
+    /// What stands before the serial number in the ids of this process.
+    fn id_prefix(&self, node: &NodeHandle) -> String {
+        let process = node.state().added().activity.process() >> 16;
+        format!("{}{process:012x}-", node_prefix(&self.settings.node_id))
+    }
+
+    /// Asks the node at `address`. `done` gets its answer, or the reason why there is none.
+    fn ask_about_activity(
+        &self,
+        address: &str,
+        (question, callers): (&Question, &Callers),
+        timeout: Duration,
+        done: impl FnOnce(Result<Value, String>) + Send + 'static,
+    ) {
+        let Some(calls) = self.calls.get() else {
+            return done(Err("the network is not open yet".to_owned()));
+        };
+        let answered = Box::new(|answer| {
+            done(match answer {
+                Ok(CallAnswer::Stream(json)) => {
+                    serde_json::from_slice(&json).map_err(|error| error.to_string())
+                }
+                Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })) => {
+                    Err(format!("it refuses the question, as releases before 0.3.0 do: {text}"))
+                }
+                Ok(CallAnswer::Failed(failure)) => Err(failure.text),
+                Ok(_) => Err("unexpected answer".to_owned()),
+                Err(error) => Err(CallError::into_text(error)),
+            });
+        });
+        let call = Call::Activity(question.encode()).in_name_of(callers.clone());
+        calls.call(address, call, timeout, answered);
+    }
+
+    pub(super) fn activity_for_peer(
+        &self,
+        access: &AccessControl,
+        callers: &Callers,
+        question: &str,
+        reply: AnswerSender,
+    ) {
+        let failed = |kind, text| CallAnswer::Failed(CallFailure { kind, text });
+        let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
+        let Some(question) = Question::decode(question) else {
+            return reply.send(failed(FailureKind::Refused, "unknown question".to_owned()));
+        };
+        if !question.is_permitted(access, callers) {
+            return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
+        }
+        let node = match self.node() {
+            Ok(node) => node,
+            Err(error) => return reply.send(failed(FailureKind::NotReady, error.to_string())),
+        };
+        match question {
+            Question::List => reply.send(answer(self.own_activity(node))),
+            Question::Cancel(wanted) => {
+                reply.send(answer(self.cancel_here(node, &wanted, callers).encode()));
+            }
+            Question::CancelWrite(name) => self.on_cancel_thread(
+                move |_, node| cancel::cancel_applying(node, &name),
+                move |verdict| reply.send(answer(verdict.encode())),
+            ),
+        }
+    }
+}

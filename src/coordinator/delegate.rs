@@ -1,0 +1,205 @@
+//! A `weak` read that the leader runs for a follower which is still applying a long write.
+//! `machine::read` decides when.
+//!
+//! The call names the index that the read must see, so its result is right whoever leads by then.
+//! If the leader cannot serve it, the read waits for the follower's own replica after all.
+
+use super::activity::Wanted;
+use super::leader::Place;
+use super::{Coordinator, Error, ReadOptions, ReadPermit};
+use crate::auth::Callers;
+use crate::command::{
+    Action, BatchResult, Column, Command, Level, Outcome, Repeat, Request, ResultSink,
+    SessionState, SinkFull, Statement, StatementResult, StepResult, VALUE_BYTES, ValueRef,
+};
+use crate::net::AnswerSender;
+use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, ReadCall};
+use crate::node::NodeHandle;
+use crate::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Turn};
+use crate::sys::{cancel, clock, random};
+use crossbeam_channel::{RecvTimeoutError, bounded};
+use raft::Index;
+use std::time::Duration;
+
+/// Larger results do not travel: the leader holds them in memory.
+const RESULT_BYTES_MAX: usize = 8 << 20;
+/// How often a waiting read checks whether its client is still there.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs work on a thread that may run SQL. It never blocks.
+pub(crate) type Workers = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
+
+impl Coordinator {
+    /// From now on this node runs reads for others, and has the leader run its own.
+    pub(crate) fn attach_workers(&self, workers: Workers) {
+        assert!(self.workers.set(workers).is_ok(), "workers are attached once");
+    }
+
+    pub(super) fn may_delegate(&self) -> bool {
+        let has_level = |node: &NodeHandle| node.level() >= Level::FOURTH;
+        self.workers.get().is_some() && self.node.get().is_some_and(has_level)
+    }
+
+    /// The index that a read with this permit must see, if this node has not applied it.
+    pub(super) fn lacks(&self, permit: &ReadPermit) -> Option<Index> {
+        permit.raft_index.filter(|index| self.applied_index() < *index)
+    }
+
+    /// Has the leader run a request. `None`: it has not. Blocks.
+    pub(super) fn delegate_read(
+        &self,
+        index: Index,
+        request: &Request,
+        options: &ReadOptions,
+        sink: &mut dyn ResultSink,
+    ) -> Option<Result<(), Error>> {
+        let outcome = self.delegate(index, request.clone(), false, options)?;
+        for result in &outcome.results {
+            if result.emit(sink).is_err() {
+                sink.error("result too large", true);
+            }
+        }
+        Some(outcome.request_error.map_or(Ok(()), |text| Err(Error::Request(text))))
+    }
+
+    /// The same for a step of a session.
+    pub(super) fn delegate_step(
+        &self,
+        index: Index,
+        statement: &Statement,
+        options: &ReadOptions,
+    ) -> Option<StepResult> {
+        let request = Request { statements: vec![statement.clone()], ..Request::default() };
+        match self.delegate(index, request, true, options)?.results.pop()? {
+            StatementResult::Batch(mut result) => result.steps.pop()?,
+            _ => None,
+        }
+    }
+
+    fn delegate(
+        &self,
+        index: Index,
+        request: Request,
+        is_step: bool,
+        options: &ReadOptions,
+    ) -> Option<Outcome> {
+        let Ok(Place::Leader(leader)) = self.place() else { return None };
+        let key: Box<[u8]> = match &options.idempotency_key {
+            Some(key) => key.clone(),
+            None => hex::encode(random::bytes::<16>().ok()?).into_bytes().into(),
+        };
+        let timeout = self.read_deadline(options).saturating_duration_since(clock::now());
+        let request = Command::encode_unstamped(&Action::Request(request), None);
+        let call = Call::Read(ReadCall { index, is_step, timeout, key: key.to_vec(), request });
+        let (tx, rx) = bounded(1);
+        leader.call_while_it_leads(
+            call.in_name_of(options.callers.clone()),
+            timeout.saturating_add(options.timeout),
+            Box::new(move |answer| drop(tx.send(answer))),
+        );
+        loop {
+            match rx.recv_timeout(POLL_INTERVAL) {
+                Ok(Ok(CallAnswer::Stream(outcome))) => return Outcome::decode(&outcome).ok(),
+                Err(RecvTimeoutError::Timeout) if cancel::is_work_unwanted() => {
+                    self.cancel_activity(Wanted::OwnKey(key), options.callers.clone(), drop);
+                    return Some(Outcome::error("interrupted", Repeat::First));
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                _ => return None,
+            }
+        }
+    }
+
+    pub(super) fn read_for_peer(&self, call: ReadCall, callers: Callers, reply: AnswerSender) {
+        let declined = || {
+            let text = "this node does not serve the read".to_owned();
+            CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text })
+        };
+        let Some(workers) = self.workers.get() else { return reply.send(declined()) };
+        let me = self.shared_self();
+        workers(Box::new(move || {
+            let mut collected = Collected::default();
+            let outcome = me.serve_delegated(call, callers, &mut collected);
+            reply.send(outcome.map_or_else(declined, |it| CallAnswer::Stream(it.encode())));
+        }));
+    }
+
+    fn serve_delegated(
+        &self,
+        call: ReadCall,
+        callers: Callers,
+        collected: &mut Collected,
+    ) -> Option<Outcome> {
+        self.readable_node().ok().filter(|node| node.applied() >= call.index)?;
+        let Action::Request(request) = Command::decode(&call.request).ok()?.action else {
+            return None;
+        };
+        let (db_timeout, idempotency_key) = (call.timeout, Some(call.key.into()));
+        let options = ReadOptions { db_timeout, callers, idempotency_key, ..Default::default() };
+        if call.is_step {
+            let result = self.read_step_here(request.statements.first()?, &options);
+            collected.count(result.as_ref().map_or(0, |rows| rows.bytes())).ok()?;
+            let result = BatchResult { steps: vec![Some(result)], state: SessionState::default() };
+            collected.results.push(StatementResult::Batch(Box::new(result)));
+        } else if let Err(error) = self.read_here(&request, &options, collected) {
+            return Some(Outcome::error(error.to_string(), Repeat::First));
+        }
+        let results = std::mem::take(&mut collected.results);
+        (!collected.is_full).then(|| Outcome { results, ..Outcome::default() })
+    }
+}
+
+/// Results in memory, within the limits for large ones.
+#[derive(Default)]
+struct Collected {
+    results: Vec<StatementResult>,
+    bytes: usize,
+    large: Option<Turn>,
+    is_full: bool,
+}
+
+impl Collected {
+    fn count(&mut self, bytes: usize) -> Result<(), SinkFull> {
+        self.bytes += bytes;
+        self.is_full |= self.bytes > RESULT_BYTES_MAX;
+        if !self.is_full && self.bytes >= LARGE_RESULT_BYTES && self.large.is_none() {
+            self.large = LARGE_RESULTS.enter();
+            self.is_full = self.large.is_none();
+        }
+        if self.is_full { Err(SinkFull) } else { Ok(()) }
+    }
+}
+
+impl ResultSink for Collected {
+    fn begin_rows(&mut self, columns: &[Column]) {
+        let bytes = columns.iter().map(|it| size_of_val(it) + it.name.len() + it.decl_type.len());
+        if self.count(bytes.sum()).is_ok() {
+            self.results.begin_rows(columns);
+        }
+    }
+
+    fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
+        let bytes = |value: &ValueRef<'_>| match value {
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
+            _ => VALUE_BYTES,
+        };
+        self.count(values.iter().map(bytes).sum())?;
+        self.results.row(values)
+    }
+
+    fn end_rows(&mut self, time: f64) {
+        if !self.is_full {
+            self.results.end_rows(time);
+        }
+    }
+
+    fn write(&mut self, last_insert_id: i64, rows_affected: i64, time: f64) {
+        ResultSink::write(&mut self.results, last_insert_id, rows_affected, time);
+    }
+
+    fn error(&mut self, text: &str, is_read: bool) {
+        if self.count(text.len()).is_ok() {
+            self.results.error(text, is_read);
+        }
+    }
+}

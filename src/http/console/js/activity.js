@@ -1,0 +1,56 @@
+// What runs in the cluster, with a button that cancels it.
+
+import { call } from "./api.js";
+import { confirm, failure, h, say } from "./dom.js";
+import { duration } from "./values.js";
+import { PERIOD_MS, look } from "./watch.js";
+
+const HEADINGS = ["Node", "User", "State", "Time", "SQL", "Action"];
+
+/** Keeps `box` up to date for as long as it is on the page. */
+export async function watchActivity(box) {
+  if (!box.isConnected) return;
+  try {
+    const focused = box.contains(document.activeElement) && document.activeElement.dataset.id;
+    box.replaceChildren(...activityOf(await look("db/activity", { quiet: true })));
+    [...box.querySelectorAll("button")].find((button) => button.dataset.id === focused)?.focus();
+  } catch (error) {
+    if (error.status === 401)
+      return box.replaceChildren(h("p", { class: "note" }, "This needs the permission activity."));
+    box.replaceChildren(failure(error));
+  }
+  setTimeout(watchActivity, PERIOD_MS, box);
+}
+
+function activityOf({ activity, missing = [], omitted }) {
+  const notes = [
+    ...(activity.length === 0 ? ["Nothing is running."] : []),
+    ...(omitted ? [`${omitted} more are not listed.`] : []),
+    ...missing.map(({ node, error }) => `Node ${node} is not listed: ${error}`),
+  ].map((text) => h("p", { class: "note" }, text));
+  if (activity.length === 0) return notes;
+  const head = h(
+    "tr",
+    {},
+    HEADINGS.map((text) => h("th", { scope: "col" }, text)),
+  );
+  const table = h("table", {}, h("thead", {}, head), h("tbody", {}, activity.map(rowOf)));
+  return [h("div", { class: "grid" }, table), ...notes];
+}
+
+function rowOf({ id, node, user, state, seconds, sql }) {
+  const cancel = () =>
+    call(`db/activity/${id}`, { method: "DELETE" }).then(
+      () => say("It was cancelled."),
+      (error) => say(error.message),
+    );
+  const ask = () => confirm(`Stop this? ${sql.slice(0, 200)}`, "Stop it", cancel);
+  return h(
+    "tr",
+    {},
+    [node, user, state].map((text) => h("td", {}, text)),
+    h("td", { class: "number" }, duration(seconds)),
+    h("td", { title: sql }, sql),
+    h("td", {}, h("button", { "data-id": id, onclick: ask }, "Stop")),
+  );
+}
