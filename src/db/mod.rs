@@ -7,6 +7,7 @@
 //! | `applying` | the statement that is being applied, and whether a long one may commit |
 //! | `read` | the pool of read-only connections for clients' reads |
 //! | `session` | the private layers on which open transactions run |
+//! | `spill` | the memory budget of those transactions, and the file to which they spill |
 //! | [`changes`] | reads the list of what has changed |
 //! | `rules` | what clients' SQL may do, and what keeps its results equal on all nodes |
 //! | [`extensions`] | shared libraries that extend SQLite |
@@ -44,6 +45,7 @@ mod rules;
 pub(crate) mod session;
 pub mod slow;
 mod snapshot;
+pub(crate) mod spill;
 pub mod split;
 pub mod sqlite;
 mod status;

@@ -37,6 +37,11 @@ impl AnswerQueue {
         self.unanswered.fetch_add(1, Ordering::Relaxed) < CALLS_UNANSWERED_MAX
     }
 
+    /// Whether a call waits for its answer.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.unanswered.load(Ordering::Relaxed) > 0
+    }
+
     /// Answers a call that was registered.
     pub fn push(&self, tag: u64, answer: CallAnswer) {
         self.unanswered.fetch_sub(1, Ordering::Relaxed);

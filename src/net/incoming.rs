@@ -548,6 +548,8 @@ impl Connection {
             let deadline = Instant::now() + IDLE_IN_MAX;
             let frame = match receive(&mut self.reader, stream, deadline, max, is_member) {
                 Ok(frame) => frame,
+                // The commit of a migration may take that long.
+                Err(FrameError::Idle) if answers.is_awaited() => continue,
                 Err(error) => return log_text_of(error),
             };
             let payload: Cow<'_, [u8]> = match frame.kind {

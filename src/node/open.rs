@@ -271,6 +271,10 @@ pub(crate) fn assemble(
             ..ReaderOptions::default()
         },
     ));
+    let memory_bytes = crate::sys::budget::get().transaction_bytes;
+    let spill =
+        crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
+    readers.layers().use_spill(spill);
     writer.attach_readers(Arc::clone(&readers));
     let note = CrashNote::open(&options.data_dir, writer.applied().id.index, found.last.index)?;
     let bounds = LogBounds {

@@ -80,7 +80,9 @@ fn dropped_connections_wrong_batons_and_endless_growth_leave_nothing_behind() {
     });
     let mut greedy = Stream::of(node);
     greedy.run("BEGIN IMMEDIATE");
-    let grow = json!([execute("INSERT INTO u VALUES(zeroblob(4000000))")]);
+    // Its pages spill, so the limit of its statements ends it.
+    let padding = " ".repeat(600_000);
+    let grow = json!([execute(&format!("INSERT INTO u VALUES({padding}zeroblob(4000000))"))]);
     let error = (0..1000).find_map(|_| greedy.send(grow.clone())[0].get("error").cloned());
     println!("{}", error.expect("a limit ends the transaction"));
     greedy.error("COMMIT");

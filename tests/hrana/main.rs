@@ -9,6 +9,7 @@ mod differential;
 mod kit;
 mod leaks;
 mod locks;
+mod migrations;
 mod pipelines;
 mod sessions;
 mod sockets;

@@ -145,9 +145,7 @@ impl Job {
             match event {
                 Some(Event::Paused) => self.ask(&mailbox),
                 Some(Event::Answered(Err(error))) if self.waits_for_leader(&error) => {
-                    let sender = mailbox.sender();
-                    let wake = move || sender.send(Event::Paused);
-                    self.session.coordinator.timer().after(RETRY_INTERVAL, wake);
+                    self.pause(&mailbox);
                 }
                 event => {
                     match event {
@@ -177,6 +175,11 @@ impl Job {
                 return Progress::Waits(Waiting { job: self, mailbox });
             }
         }
+    }
+
+    fn pause(&self, mailbox: &Mailbox) {
+        let sender = mailbox.sender();
+        self.session.coordinator.timer().after(RETRY_INTERVAL, move || sender.send(Event::Paused));
     }
 
     /// Drivers do not retry, so an election is waited out here. After these errors nothing was
@@ -212,6 +215,10 @@ impl Job {
     // ---- what the cluster is asked, and what it answers
 
     fn ask(&mut self, mailbox: &Mailbox) {
+        if self.need == Need::Commit && !self.transaction().may_send_commit() {
+            return self.pause(mailbox);
+        }
+        let mut extended = None;
         let sender = mailbox.sender();
         if self.need == Need::Permit {
             let failed = |error| Event::Answered(Err(error));
@@ -251,12 +258,21 @@ impl Job {
             }
             Need::Commit => {
                 let level = self.session.coordinator.node().map(NodeHandle::level);
-                self.transaction().commit(level.unwrap_or_default())
+                let level = level.unwrap_or_default();
+                let timeout = self.options.timeout.saturating_add(self.transaction().commit_time());
+                // A timeout of zero has a meaning of its own.
+                extended = (!self.options.timeout.is_zero())
+                    .then(|| ReadOptions { timeout, ..self.options.clone() });
+                match self.transaction().commit(level) {
+                    Ok(action) => action,
+                    Err(error) => return answered(Err(Error::Request(error.message))),
+                }
             }
             Need::Question => Action::Batch(Batch::question()),
         };
         let done = Box::new(move |written: Result<_, _>| answered(written.map(Some)));
-        let (coordinator, options) = (&self.session.coordinator, &self.options);
+        let (coordinator, options) =
+            (&self.session.coordinator, extended.as_ref().unwrap_or(&self.options));
         let once = options.once || self.need == Need::Commit;
         match &options.idempotency_key {
             Some(key) if self.need == Need::Question => {

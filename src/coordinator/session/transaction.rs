@@ -15,6 +15,7 @@ use crate::coordinator::Coordinator;
 use crate::db::session::kind::{Kind, Mode};
 use crate::db::session::layers::{Base, OpenLayer, Start};
 use crate::db::session::statement::conflict;
+use crate::db::session::steps::KeptSteps;
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
 use crate::sys::mutant::mutant;
@@ -25,6 +26,9 @@ use std::time::Duration;
 
 /// How often the limits of open transactions are checked.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The leader may run a transaction three times: to validate it, in a batch of entries, and alone.
+/// It may also be slower than this node.
+const COMMIT_TIME_PER_WORK: u32 = 10;
 
 /// Lets `jepsen/` show that its checker finds anomalies.
 static VALIDATES: LazyLock<bool> = LazyLock::new(|| {
@@ -40,7 +44,9 @@ static VALIDATES: LazyLock<bool> = LazyLock::new(|| {
 pub struct Transaction {
     pub mode: Mode,
     start: Start,
-    steps: Vec<CommitStep>,
+    steps: KeptSteps,
+    /// How long they have taken here.
+    work: Duration,
     /// The snapshot against which their results hold.
     base: Base,
     /// The key of the next step's random numbers.
@@ -76,13 +82,14 @@ impl Transaction {
         Box::new(Transaction {
             mode,
             start,
-            steps: vec![CommitStep {
+            steps: KeptSteps::new(CommitStep {
                 statement: opener,
                 number: 0,
                 digest: Told::digest(&Ok(StepRows::default())),
                 is_read: false,
                 has_failed: false,
-            }],
+            }),
+            work: Duration::ZERO,
             base: Base::default(),
             number: 0,
             layer: Err(OpenTransaction::new()),
@@ -95,7 +102,7 @@ impl Transaction {
 
     /// Nothing has run since it began.
     pub fn is_empty(&self) -> bool {
-        self.steps.len() == 1
+        self.steps.has_only_opener()
     }
 
     pub fn layer(&mut self) -> Option<&mut OpenLayer> {
@@ -136,6 +143,7 @@ impl Transaction {
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
+        let began = clock::now();
         let (result, mut step) = match self.turn.as_ref().filter(|_| kind.writes()) {
             Some(turn) => turn.timing(|| layer.record(statement))?,
             None => layer.record(statement)?,
@@ -144,7 +152,8 @@ impl Transaction {
             step.digest = Told::ANY;
         }
         self.number = layer.number;
-        self.steps.push(step);
+        self.work += clock::since(began);
+        self.steps.push(step, layer.spill())?;
         Ok((result, layer))
     }
 
@@ -160,34 +169,45 @@ impl Transaction {
         let mut layer = coordinator.open_layer(callers, self.start)?;
         (self.start.time_us, self.start.is_new) = (layer.time_us, false);
         let reads_hold = layer.base.reads_like(&self.base);
-        for step in self.steps.iter().filter(|step| !(step.is_read && reads_hold)) {
-            if !layer.repeat(step)? || layer.is_autocommit {
-                return Err(conflict());
-            }
-        }
+        self.steps.try_for_each(|step| {
+            let holds = step.is_read && reads_hold || layer.repeat(step)? && !layer.is_autocommit;
+            if holds { Ok(()) } else { Err(conflict()) }
+        })?;
         (self.base, layer.number) = (layer.base, self.number);
         Ok(layer)
     }
 
+    /// False: the commit must wait for memory that other commits have. Those may be waiting for
+    /// the write lock, so a transaction that has asked for it goes on.
+    pub fn may_send_commit(&mut self) -> bool {
+        self.steps.reserve_for_commit() || self.turn.is_some()
+    }
+
+    /// How much longer than another write its commit may take.
+    pub fn commit_time(&self) -> Duration {
+        self.work * COMMIT_TIME_PER_WORK
+    }
+
     /// What is sent to the leader, after the COMMIT has run on the layer.
-    pub fn commit(&self, level: Level) -> Action {
+    pub fn commit(&self, level: Level) -> Result<Action, SqlError> {
+        let steps = self.steps.load()?;
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
         if level < Level::FOURTH || mutant!("replica_decides_a_commit") {
-            let digests = self.steps.iter().map(|step| step.digest).collect();
-            let steps = self.steps.iter().map(|step| Step::new(step.statement.clone())).collect();
+            let digests = steps.iter().map(|step| step.digest).collect();
+            let steps = steps.into_iter().map(|step| Step::new(step.statement)).collect();
             let told = Some(Told { time_us, seed, digests });
-            return Action::Batch(Batch { steps, state, vm_steps_max, told });
+            return Ok(Action::Batch(Batch { steps, state, vm_steps_max, told }));
         }
-        Action::Commit(Commit {
+        Ok(Action::Commit(Commit {
             seed,
             time_us,
             base: self.base.index,
             has_asked_for_lock: self.turn.is_some(),
             state,
             vm_steps_max,
-            steps: self.steps.clone(),
+            steps,
             ..Commit::default()
-        })
+        }))
     }
 }
 

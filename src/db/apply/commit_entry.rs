@@ -41,6 +41,8 @@ impl Applier {
         self.notice_changes_function(commit.steps.iter().map(|step| &step.statement));
         let mut session =
             SessionRun::new(commit.state, 0, commit.seed, commit.vm_steps_max, is_alone);
+        // The disk has limited its overlay. A limit here could only undo the verdict.
+        session.used.bytes = session.used.bytes.with_extra(u64::MAX);
         self.enter_session(&session)?;
         let agreement = self.run_commit(&mut session, commit)?;
         self.leave_session(&session)?;

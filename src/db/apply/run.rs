@@ -194,8 +194,7 @@ impl<'a> Run<'a> {
     pub fn is_out_of_steps(&self) -> bool {
         let steps_max = self.entry.request.vm_steps_max;
         steps_max > 0
-            && (self.used.steps >= steps_max
-                || self.used.bytes.written() > steps::bytes_max(steps_max))
+            && (self.used.steps >= steps_max || self.used.bytes.exceed(steps::bytes_max(steps_max)))
     }
 
     /// The client has begun a transaction, with BEGIN or a savepoint.

@@ -19,6 +19,7 @@ use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::statement::{
     TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE, TEXT_WRITE_TIMEOUT,
 };
+use crate::db::apply::steps::STEPS_PER_PORTION;
 use crate::db::apply::supervision;
 use crate::db::apply::temporary::Ending;
 use crate::db::fatal::{Blame, Fatal, blame};
@@ -87,6 +88,11 @@ impl SessionRun {
 
     pub fn is_autocommit(&self) -> bool {
         self.savepoints.is_empty()
+    }
+
+    /// Steps are counted in portions, so a statement may end with a few of them left.
+    pub(crate) fn is_out_of_steps(&self) -> bool {
+        (1..=self.used.steps.saturating_add(STEPS_PER_PORTION)).contains(&self.request.vm_steps_max)
     }
 
     fn run(&self) -> Run<'_> {

@@ -110,11 +110,23 @@ pub struct Bytes {
     before: u64,
     /// The bytes that this thread had written when the entry began.
     began_at: u64,
+    /// What it may use in addition to its limit.
+    extra: u64,
 }
 
 impl Bytes {
     pub fn begin(before: u64) -> Bytes {
-        Bytes { before, began_at: bytes_written() }
+        Bytes { before, began_at: bytes_written(), extra: 0 }
+    }
+
+    /// The same with a limit that is higher by `extra`.
+    pub fn with_extra(self, extra: u64) -> Bytes {
+        Bytes { extra, ..self }
+    }
+
+    /// Whether no further statement may begin.
+    pub fn exceed(self, bytes_max: u64) -> bool {
+        self.written() > bytes_max.saturating_add(self.extra)
     }
 
     pub fn written(self) -> u64 {
@@ -156,7 +168,8 @@ impl Limit {
     /// `bytes`: of the entry so far.
     pub fn begin(self, connection: &Connection, statement: &mut PreparedStatement, bytes: Bytes) {
         context::with(|c| {
-            c.bytes_written_max.set((self.bytes + bytes.began_at).saturating_sub(bytes.before));
+            let most = (self.bytes + bytes.began_at).saturating_add(bytes.extra);
+            c.bytes_written_max.set(most.saturating_sub(bytes.before));
             c.steps_left.set(self.steps);
             c.inner_steps_left.set(self.inner_steps);
             c.steps_exceeded.set(false);

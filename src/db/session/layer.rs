@@ -1,7 +1,7 @@
 //! A private, writable view of a snapshot of the database.
 //!
-//! It is an applier of its own, on an overlay in memory (`sqlite::overlay`). So statements run by
-//! the same code and the same rules as when their transaction is applied. One thread at a time.
+//! It is an applier of its own, on an overlay (`sqlite::overlay`). So statements run by the same
+//! code and the same rules as when their transaction is applied. One thread at a time.
 
 use super::kind;
 use super::pin::{Pin, Pinned, failed};
@@ -13,13 +13,19 @@ use crate::db::fatal::{self, Fatal};
 use crate::db::own_table::record::Record;
 use crate::db::read::unlisted::read_page;
 use crate::db::rules::{context, shadow};
+use crate::db::spill::{Charge, Spill};
 use crate::db::sqlite::Interrupter;
-use crate::db::sqlite::overlay::{CHANGED_BYTES_MAX, Overlay};
+use crate::db::sqlite::overlay::Overlay;
 use crate::db::{limits, own_table};
 use std::path::Path;
+use std::sync::Arc;
 
-/// The page cache, in KiB. What is changed beyond it goes into the overlay.
-const CACHE_KIB: u32 = 1024;
+/// The page cache while a statement runs. What is changed beyond it goes into the overlay.
+const CACHE_BYTES: usize = 1024 * 1024;
+/// The page cache if the budget is used up. SQLite allocates so much for any connection.
+const CACHE_BYTES_MIN: usize = 88 * 1024;
+/// `-disk-min-free` leaves the space for a smaller commit.
+const LARGE_COMMIT_BYTES: u64 = 8 * 1024 * 1024;
 
 /// How a transaction begins.
 #[derive(Clone, Copy, Debug)]
@@ -40,13 +46,23 @@ pub struct Layer {
     overlay: Overlay,
     snapshot: Pin,
     schema_version: i64,
+    spill: Arc<Spill>,
+    /// The size to which the page cache is set.
+    cache_bytes_max: usize,
+    /// What the page cache holds between two statements.
+    cached: Charge,
     pub session: SessionRun,
     pub time_us: i64,
 }
 
 impl Layer {
     /// Begins a transaction on a new layer. `foreign_keys` is the setting of this node.
-    pub fn open(path: &Path, foreign_keys: bool, start: Start) -> Result<Layer, Fatal> {
+    pub fn open(
+        path: &Path,
+        spill: &Arc<Spill>,
+        foreign_keys: bool,
+        start: Start,
+    ) -> Result<Layer, Fatal> {
         fatal::forget_failures();
         let mut snapshot = Pin::open(path)?;
         let Pinned { record, schema_version, pages } = snapshot.hold()?;
@@ -55,18 +71,28 @@ impl Layer {
             "SELECT data FROM sqlite_dbpage WHERE pgno = ?1",
         )?;
         let read = Box::new(move |page, out: &mut [u8]| read_page(&mut source, page, out));
-        let overlay =
-            Overlay::new(own_table::number(&snapshot.connection, "PRAGMA page_size")?, pages, read);
+        let page_bytes = own_table::number(&snapshot.connection, "PRAGMA page_size")?;
+        let overlay = Overlay::spilling(spill, page_bytes, pages, read);
         // From now on the overlay counts its own changes.
         overlay.reset(pages).map_err(failed)?;
         let connection = overlay.connect().map_err(failed)?;
         limits::set_all(&connection, 1);
-        let settings = format!("PRAGMA journal_mode = MEMORY; PRAGMA cache_size = -{CACHE_KIB}");
+        // Not a journal in memory, which would keep those of savepoints there too.
+        let settings = format!("PRAGMA synchronous = OFF; {}", cache_size(CACHE_BYTES));
         connection.execute(&settings).map_err(failed)?;
         let mut applier = Applier::open_private(connection, record.clone(), foreign_keys)?;
         applier.observers.counters.uses_changes = true;
-        let session = session_of(start);
-        let mut layer = Layer { applier, overlay, snapshot, schema_version, session, time_us: 0 };
+        let mut layer = Layer {
+            applier,
+            overlay,
+            snapshot,
+            schema_version,
+            spill: Arc::clone(spill),
+            cache_bytes_max: CACHE_BYTES,
+            cached: spill.held.charge(),
+            session: session_of(start),
+            time_us: 0,
+        };
         layer.begin(record, start)?;
         Ok(layer)
     }
@@ -102,7 +128,7 @@ impl Layer {
     pub fn end(mut self) -> Option<Layer> {
         let is_plain = !self.applier.observers.schema.is_changed()
             && !self.applier.connection.is_autocommit()
-            && self.changed_bytes() == 0;
+            && !self.overlay.is_changed();
         if !is_plain {
             return None;
         }
@@ -112,6 +138,10 @@ impl Layer {
             applier.roll_back()
         });
         self.snapshot.release();
+        if self.cached_bytes() > 0 {
+            self.applier.connection.release_memory();
+        }
+        self.cached.set(0);
         // A virtual table that still reads would keep the pages of this snapshot in the cache.
         (ended.is_ok() && !self.applier.connection.has_snapshot()).then_some(self)
     }
@@ -119,19 +149,21 @@ impl Layer {
     /// Runs a step. The outer error means that the transaction cannot go on.
     pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
         fatal::forget_failures();
+        let running = self.spill.running.try_charge(CACHE_BYTES);
+        self.resize_cache(if running.is_some() { CACHE_BYTES } else { CACHE_BYTES_MIN })?;
         let (session, time_us) = (&mut self.session, self.time_us);
         // Each result has a limit of its own, and written bytes are counted for each thread.
         session.used = Used { steps: session.used.steps, ..Used::nothing() };
-        let stepped = self.applier.in_context(|applier| {
+        let run = |applier: &mut Applier| {
             context::with(|c| c.now_us.set(Some(time_us)));
             if kind::checks_integrity(&step.sql) {
                 shadow::refresh_full_text(&applier.connection)?;
             }
             applier.run_step(session, step)
-        });
-        if self.overlay.is_full() {
-            let text = format!("it has changed more than {} MiB", CHANGED_BYTES_MAX >> 20);
-            return Err(SqlError::new(Code::FULL, text));
+        };
+        let stepped = self.overlay.with_temporary_files(|| self.applier.in_context(run));
+        if let Some(error) = self.overlay.spill_failure() {
+            return Err(error.into());
         }
         let result = match stepped.map_err(|fatal| self.unavailable(fatal))? {
             Stepped::Done(result) => result,
@@ -140,9 +172,59 @@ impl Layer {
         };
         match result {
             // The applier would not reach these limits at the same place.
+            Err(error) if error.code == Code::INTERRUPT && self.session.is_out_of_steps() => {
+                let limit = "-write-steps-max, or the db_timeout of its first request";
+                let text =
+                    format!("{}: its statements took too many steps ({limit})", error.message);
+                Err(SqlError::new(error.code, text))
+            }
             Err(error) if [Code::INTERRUPT, Code::NOMEM].contains(&error.code) => Err(error),
-            result => Ok(result),
+            result => self.keep_budget().map(|()| result),
         }
+    }
+
+    fn resize_cache(&mut self, bytes: usize) -> Result<(), SqlError> {
+        if std::mem::replace(&mut self.cache_bytes_max, bytes) != bytes {
+            self.applier.connection.execute(&cache_size(bytes))?;
+        }
+        Ok(())
+    }
+
+    /// What the page cache could give up.
+    fn cached_bytes(&self) -> usize {
+        self.applier.connection.cache_bytes().saturating_sub(CACHE_BYTES_MIN)
+    }
+
+    /// Spills everything if the budget does not allow to hold it until the next statement.
+    fn keep_budget(&mut self) -> Result<(), SqlError> {
+        let cached = self.cached_bytes();
+        self.cached.set(cached);
+        if !self.spill.held.is_full() {
+            return Ok(());
+        }
+        if cached > 0 {
+            let connection = &self.applier.connection;
+            let flushed = self.overlay.with_temporary_files(|| connection.flush_cache());
+            flushed.map_err(|error| {
+                self.overlay.spill_failure().map_or(error.into(), SqlError::from)
+            })?;
+            connection.release_memory();
+            self.cached.set(self.cached_bytes());
+        }
+        if self.spill.held.is_full() {
+            self.overlay.spill()?;
+        }
+        Ok(())
+    }
+
+    /// Fails if this node's disk cannot take the commit. The applier needs what the overlay has,
+    /// for its WAL and its journals, and the new pages once more in the database file.
+    pub fn check_space_for_commit(&self) -> Result<(), SqlError> {
+        let more = self.overlay.memory_bytes() as u64 + self.overlay.growth_bytes();
+        if more >= LARGE_COMMIT_BYTES {
+            self.spill.check_free(more)?;
+        }
+        Ok(())
     }
 
     pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
@@ -175,7 +257,7 @@ impl Layer {
             applier.leave_session(&last)?;
             applier.enter_session(next)
         };
-        self.applier.in_context(switch).is_ok()
+        self.overlay.with_temporary_files(|| self.applier.in_context(switch)).is_ok()
     }
 
     /// What the snapshot holds.
@@ -183,13 +265,19 @@ impl Layer {
         &self.applier.record
     }
 
-    pub fn changed_bytes(&self) -> usize {
-        self.overlay.changed_bytes()
-    }
-
     pub fn interrupter(&self) -> Interrupter {
         self.applier.connection.interrupter()
     }
+}
+
+impl Drop for Layer {
+    fn drop(&mut self) {
+        self.overlay.discard();
+    }
+}
+
+fn cache_size(bytes: usize) -> String {
+    format!("PRAGMA cache_size = -{}", bytes / 1024)
 }
 
 /// The index of the entry is not known yet, so the random numbers do not depend on it.

@@ -3,24 +3,26 @@
 //! A client may never come back, so its layer can be taken away at any time: when a limit is
 //! reached, or before the database is replaced.
 
-use super::kind::Kind;
+use super::kind::{Control, Kind};
 use super::layer::Layer;
 pub use super::layer::Start;
 use super::statement::{digest, digest_of_data, has_digest};
+use super::steps::entry_bytes;
 use crate::command::{
     Code, CommitStep, Description, Level, SessionState, SqlError, Statement, StepResult,
 };
 use crate::db::fatal::Fatal;
 use crate::db::read::pool::{LongRead, Readers};
+use crate::db::spill::Spill;
 use crate::db::sqlite::Interrupter;
 use crate::db::tokens::Tokens;
-use crate::sys::clock;
 use crate::sys::machine::memory;
+use crate::sys::{budget, clock};
 use crate::telemetry::metrics::OpenTransaction;
 use parking_lot::Mutex;
 use raft::Index;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::path::Path;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 /// Open transactions of a node, and those of one user among them.
@@ -29,11 +31,10 @@ const OPEN_FOR_USER_MAX: usize = 192;
 /// Statements of one transaction, and their bytes. They must fit into one log entry.
 const STATEMENTS_MAX: usize = 100_000;
 const STATEMENT_BYTES_MAX: usize = 12 * 1024 * 1024;
-/// Changed pages and statements of all transactions of a node.
-const NODE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A transaction is rolled back after this time without a statement, and after this time in all.
+/// A transaction is rolled back after this time without a statement, and after this much of such
+/// time in all. Its statements may take longer: their steps are limited.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-const LIFE_MAX: Duration = Duration::from_secs(300);
+const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
 /// A layer that nobody has used for this time is closed.
 pub const SPARE_TIME: Duration = Duration::from_secs(5);
 /// An interrupt ends only one statement, so it is repeated.
@@ -43,7 +44,7 @@ const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub struct Layers {
     pool: Mutex<Pool>,
-    bytes: AtomicUsize,
+    spill: OnceLock<Arc<Spill>>,
 }
 
 #[derive(Default)]
@@ -63,37 +64,42 @@ struct Slot {
     since: Instant,
     generation: u64,
     interrupter: OnceLock<Interrupter>,
+    long_read: OnceLock<Weak<LongRead>>,
     /// Why the transaction was rolled back.
     ended: OnceLock<SqlError>,
 }
 
 struct Held {
     layer: Layer,
-    long_read: LongRead,
+    _long_read: Arc<LongRead>,
     used_at: Instant,
+    /// How long its statements have run. `None` for a validation, which waits for no client.
+    work: Option<Duration>,
     statements: usize,
     statement_bytes: usize,
-    /// Its part of `Layers::bytes`.
-    bytes: usize,
     _open: Option<OpenTransaction>,
 }
 
-fn rolled_back(code: Code, why: &str) -> SqlError {
+pub(super) fn rolled_back(code: Code, why: &str) -> SqlError {
     SqlError::new(code, format!("the transaction is rolled back: {why}"))
 }
 
 impl Layers {
-    fn take_out(&self, held: &mut Option<Held>) -> Option<Layer> {
-        let held = held.take()?;
-        self.bytes.fetch_sub(held.bytes, Ordering::Relaxed);
-        Some(held.layer)
+    /// Sets the budget of the transactions and where they spill. Call it before the first one.
+    pub fn use_spill(&self, spill: Arc<Spill>) {
+        assert!(self.spill.set(spill).is_ok(), "no transaction has begun yet");
+    }
+
+    fn spill(&self, database: &Path) -> &Arc<Spill> {
+        let dir = || database.parent().unwrap_or(database);
+        self.spill.get_or_init(|| Spill::new(budget::get().transaction_bytes, dir(), 0))
     }
 
     /// Rolls a transaction back. False: its statement still runs after `wait`.
     fn end(&self, slot: &Slot, why: SqlError, wait: Duration) -> bool {
         let _ = slot.ended.set(why);
         slot.interrupter.get().inspect(|interrupter| interrupter.interrupt());
-        slot.held.try_lock_for(wait).map(|mut held| self.take_out(&mut held)).is_some()
+        slot.held.try_lock_for(wait).map(|mut held| held.take()).is_some()
     }
 
     /// New transactions get new layers: the extensions, settings or statistics have changed.
@@ -123,16 +129,23 @@ impl Layers {
     pub fn enforce_limits(&self, now: Instant) -> bool {
         let lent = self.pool.lock().lent.clone();
         for slot in lent {
-            let seen = slot.held.try_lock().and_then(|held| {
-                held.as_ref().map(|held| (now - held.used_at, held.long_read.is_ended()))
-            });
+            let seen = slot
+                .held
+                .try_lock()
+                .and_then(|held| held.as_ref().map(|held| (now - held.used_at, held.work)));
+            let long_read = slot.long_read.get().and_then(Weak::upgrade);
             let why = match seen {
                 Some((idle, _)) if idle > IDLE_MAX => {
                     format!("it was idle for more than {} seconds", IDLE_MAX.as_secs())
                 }
-                Some((_, true)) => "its snapshot kept the -wal file from being reused".to_owned(),
-                _ if now - slot.since > LIFE_MAX => {
-                    format!("it was open for more than {} seconds", LIFE_MAX.as_secs())
+                Some((_, Some(work))) if now - slot.since > work + IDLE_TOTAL_MAX => {
+                    let seconds = IDLE_TOTAL_MAX.as_secs();
+                    format!("it was open for more than {seconds} seconds, besides its statements")
+                }
+                _ if long_read.is_some_and(|read| read.is_ended()) => {
+                    "its snapshot kept the -wal file from being reused, and other writes have \
+                     filled that to its limit of 1 GB"
+                        .to_owned()
                 }
                 _ => continue,
             };
@@ -161,12 +174,14 @@ impl Layers {
         let mut pool = self.pool.lock();
         let (is_limited, user) = (user.is_some(), user.unwrap_or_default());
         if is_limited && pool.lent.len() >= OPEN_MAX {
-            let why = format!("this node has {OPEN_MAX} open transactions");
+            let why = format!("this node has its limit of {OPEN_MAX} open transactions");
             return Err(rolled_back(Code::LIMIT, &why));
         }
         let of_user = pool.lent.iter().filter(|slot| !user.is_empty() && slot.user == user);
         if of_user.count() >= OPEN_FOR_USER_MAX {
-            let why = format!("its user has {OPEN_FOR_USER_MAX} open transactions on this node");
+            let why = format!(
+                "its user has the limit of {OPEN_FOR_USER_MAX} open transactions on this node"
+            );
             return Err(rolled_back(Code::LIMIT, &why));
         }
         let slot = Arc::new(Slot {
@@ -175,6 +190,7 @@ impl Layers {
             since: clock::now(),
             generation: pool.generation,
             interrupter: OnceLock::new(),
+            long_read: OnceLock::new(),
             ended: OnceLock::new(),
         });
         pool.lent.push(Arc::clone(&slot));
@@ -254,7 +270,8 @@ impl OpenLayer {
             };
             let begin = || -> Result<Layer, Fatal> {
                 let reused = spare.map(|layer| layer.reuse(start)).transpose()?.flatten();
-                reused.map_or_else(|| Layer::open(readers.path(), foreign_keys, start), Ok)
+                let new = || Layer::open(readers.path(), open.spill(), foreign_keys, start);
+                reused.map_or_else(new, Ok)
             };
             let layer = begin().map_err(|fatal| unavailable(&fatal.text))?;
             open.time_us = layer.time_us;
@@ -263,18 +280,25 @@ impl OpenLayer {
             let version = (record.progress.statements == 0).then_some(version);
             open.base = Base { index: record.applied.index, level: record.level, version };
             let _ = open.slot.interrupter.set(layer.interrupter());
+            let long_read = Arc::new(readers.register_long_read());
+            let _ = open.slot.long_read.set(Arc::downgrade(&long_read));
             *open.slot.held.lock() = Some(Held {
                 layer,
-                long_read: readers.register_long_read(),
+                _long_read: long_read,
                 used_at: clock::now(),
+                work: user.map(|_| Duration::ZERO),
                 statements: 0,
                 statement_bytes: 0,
-                bytes: 0,
                 _open: user.map(|_| OpenTransaction::new()),
             });
             Ok(open)
         });
         opened.map_err(|error| unavailable(&error.to_string()))?
+    }
+
+    /// The budget of the node's transactions.
+    pub fn spill(&self) -> &Arc<Spill> {
+        self.readers.layers().spill(self.readers.path())
     }
 
     /// See [`Layer::begin_next`].
@@ -306,28 +330,23 @@ impl OpenLayer {
 
     /// Runs a step. After the outer error the transaction is rolled back.
     pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
-        let node_bytes = &self.readers.layers().bytes;
         let (result, after) = self.with(|held| {
             held.statements += 1;
             held.statement_bytes += entry_bytes(step);
             if held.statements > STATEMENTS_MAX || held.statement_bytes > STATEMENT_BYTES_MAX {
                 let mib = STATEMENT_BYTES_MAX >> 20;
-                let why =
-                    format!("it has more than {STATEMENTS_MAX} statements, or {mib} MiB of them");
+                let why = format!(
+                    "it is over the limit of {STATEMENTS_MAX} statements, or {mib} MiB of them"
+                );
                 return Err(SqlError::new(Code::FULL, why));
             }
             let session = &mut held.layer.session;
             (session.statements, session.has_written) = (self.number.into(), false);
             let result = held.layer.run(step)?;
-            let more =
-                (held.statement_bytes + held.layer.changed_bytes()).saturating_sub(held.bytes);
-            held.bytes += more;
-            if node_bytes.fetch_add(more, Ordering::Relaxed) + more > NODE_BYTES_MAX {
-                let mib = NODE_BYTES_MAX >> 20;
-                let why = format!("the open transactions of this node hold more than {mib} MiB");
-                return Err(SqlError::new(Code::LIMIT, why));
-            }
             let session = &held.layer.session;
+            if self.has_written && result.is_ok() && session.is_autocommit() && commits(&step.sql) {
+                held.layer.check_space_for_commit()?;
+            }
             let number = u32::try_from(session.statements).expect("their number is limited");
             Ok((result, (session.state, session.is_autocommit(), session.has_written, number)))
         })?;
@@ -354,15 +373,17 @@ impl OpenLayer {
     fn with<T>(&self, work: impl FnOnce(&mut Held) -> Result<T, SqlError>) -> Result<T, SqlError> {
         let mut guard = self.slot.held.lock();
         if let Some(held) = guard.as_mut().filter(|_| self.slot.ended.get().is_none()) {
+            let before = held.work.map(|work| (work, clock::now()));
             let result = work(held);
             held.used_at = clock::now();
+            held.work = before.map(|(work, began)| work + (held.used_at - began));
             match result {
                 Ok(result) if self.slot.ended.get().is_none() => return Ok(result),
                 Ok(_) => {}
                 Err(error) => drop(self.slot.ended.set(rolled_back(error.code, &error.message))),
             }
         }
-        self.readers.layers().take_out(&mut guard);
+        *guard = None;
         Err(self.ended().expect("a layer is only taken away for a reason"))
     }
 }
@@ -373,7 +394,7 @@ impl Drop for OpenLayer {
         // The slot stays locked and listed until the layer is spare or closed: see `Layers::close`.
         let mut held = self.slot.held.lock();
         let is_sound = self.slot.ended.get().is_none() && !std::thread::panicking();
-        let layer = layers.take_out(&mut held).filter(|_| is_sound).and_then(Layer::end);
+        let layer = held.take().map(|held| held.layer).filter(|_| is_sound).and_then(Layer::end);
         let mut pool = layers.pool.lock();
         if let Some(layer) = layer.filter(|_| pool.generation == self.slot.generation) {
             pool.spare.push((layer, clock::now()));
@@ -391,9 +412,15 @@ fn only_reads(sql: &str) -> bool {
     }
 }
 
-/// About the bytes of a step in a log entry.
-fn entry_bytes(step: &Statement) -> usize {
-    let name = |name: &Option<String>| name.as_ref().map_or(0, String::len);
-    let parameters = step.parameters.iter().map(|p| 9 + name(&p.name) + p.value.bytes());
-    25 + step.sql.len() + parameters.sum::<usize>()
+fn commits(sql: &str) -> bool {
+    matches!(Kind::of(sql), Kind::Control(Control::Commit | Control::Release(_)))
+}
+
+#[cfg(test)]
+impl OpenLayer {
+    /// Runs `work` as if a statement were running meanwhile.
+    pub(super) fn while_running(&self, work: impl FnOnce()) {
+        let _held = self.slot.held.lock();
+        work();
+    }
 }

@@ -7,6 +7,7 @@
 //! | `layer` | a private, writable view of a snapshot, on which an open transaction runs |
 //! | `pin` | the connection that holds that snapshot |
 //! | `layers` | the layers of a node, and their limits |
+//! | `steps` | the steps that a transaction keeps for its commit |
 //! | `validation` | runs transactions again on the leader, to decide whether they commit |
 //!
 //! `apply::session` runs the steps, on a layer and in the applier alike.
@@ -16,6 +17,7 @@ mod layer;
 pub mod layers;
 mod pin;
 pub mod statement;
+pub mod steps;
 #[cfg(test)]
 mod tests;
 pub mod validation;

@@ -2,6 +2,7 @@
 //! only if its results still hold.
 
 mod results;
+mod spilling;
 
 use super::layers::{OpenLayer, Start};
 use super::statement::{bind, digest};
@@ -508,8 +509,6 @@ fn a_transaction_that_exceeds_a_limit_is_rolled_back() {
         assert_eq!(open.layer.run(&statement("COMMIT")), Err(error.clone()));
         format!("{error}")
     };
-    let pages = statement("INSERT INTO log VALUES (printf('%.*c', 4000000, 'x'))");
-    assert!(end_of(&mut db.begin(), &pages).ends_with("it has changed more than 64 MiB"));
     let parameters = vec![Parameter { name: None, value: Value::Blob(vec![0; 1 << 20]) }];
     let long = Statement { parameters, ..statement("SELECT length(?)") };
     assert!(end_of(&mut db.begin(), &long).ends_with("or 12 MiB of them"));

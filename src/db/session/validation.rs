@@ -29,9 +29,7 @@ impl<'a> Validation<'a> {
     /// Whether the transaction commits after the winners so far. `None`: it must wait for another
     /// group, which the first one never has to. It stops when [`cancel::is_work_unwanted`].
     pub fn judge(&mut self, commit: &Commit) -> Option<Result<(), SqlError>> {
-        let Commit { state, seed, time_us, .. } = *commit;
-        // Only a statement that has a limit can be stopped.
-        let vm_steps_max = if commit.vm_steps_max == 0 { u64::MAX } else { commit.vm_steps_max };
+        let Commit { state, seed, time_us, vm_steps_max, .. } = *commit;
         let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
         let (mut layer, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {
             Stage::New => match OpenLayer::begin_validation(self.readers, start) {
@@ -45,7 +43,7 @@ impl<'a> Validation<'a> {
             // If it turns out to be in the log already, it has no effects at this index.
             Ok(true) => (Ok(()), !commit.is_resent),
             Ok(false) => (Err(conflict()), undo(&mut layer)),
-            // The winners share the room of the layer.
+            // The winners share the disk space of the layer.
             Err(error) if !is_first && error.code != Code::INTERRUPT => return None,
             Err(error) => (Err(error), false),
         };

@@ -435,6 +435,24 @@ impl Connection {
         unsafe { ffi::sqlite3_db_release_memory(self.db) };
     }
 
+    /// The memory of its page caches.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        let (mut used, mut high) = (0, 0);
+        let what = ffi::SQLITE_DBSTATUS_CACHE_USED;
+        // SAFETY: `db` is open, and both pointers are valid for writing.
+        unsafe { ffi::sqlite3_db_status(self.db, what, &mut used, &mut high, 0) };
+        usize::try_from(used).unwrap_or(0)
+    }
+
+    /// Writes the changed pages of the open transaction, so that the cache can give them up.
+    pub(crate) fn flush_cache(&self) -> Result<(), SqliteError> {
+        // SAFETY: `db` is open.
+        match unsafe { ffi::sqlite3_db_cacheflush(self.db) } {
+            ffi::SQLITE_OK => Ok(()),
+            rc => Err(SqliteError::from_code(rc)),
+        }
+    }
+
     /// True if the open transaction violates a deferred foreign key constraint at this moment.
     pub fn has_deferred_violations(&self) -> bool {
         let (mut current, mut high) = (0, 0);

@@ -1,0 +1,97 @@
+//! Large and long transactions: they commit, their client learns it, and memory does not grow.
+
+use crate::kit::{Server, Stream, create_table, execute, integer, three_with_extension};
+use crate::support::fault::SmallDisk;
+use crate::support::{Node, TempDir};
+use serde_json::json;
+
+const MIB: u64 = 1 << 20;
+
+/// Rows of 4 KB, one for each page.
+fn fill(table: &str, rows: u64) -> String {
+    format!(
+        "INSERT INTO {table}(v) WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c \
+         WHERE n < {rows}) SELECT printf('%.*c', 4000, 'x') FROM c"
+    )
+}
+
+fn with_table(node: &Node, rows: u64) {
+    let mut stream = Stream::of(node);
+    stream.run("CREATE TABLE big(id INTEGER PRIMARY KEY, n DEFAULT 0, v)");
+    stream.run(&fill("big", rows));
+}
+
+/// Keeps the streams from expiring, however long their statements take together.
+fn run_on_each(streams: &mut [Stream], sql: &str) {
+    std::thread::scope(|scope| {
+        for stream in streams {
+            scope.spawn(|| stream.run(sql));
+        }
+    });
+}
+
+#[test]
+fn large_transactions_and_many_savepoints_stay_within_the_budget() {
+    let server = Server::start(&[]);
+    let node = &server.node;
+    with_table(node, 1280);
+    let before = node.usage();
+    let assert_is_small = |what: &str| {
+        let now = node.usage();
+        let growth = now.peak_rss_bytes - before.peak_rss_bytes;
+        println!("{what}: {} MiB more, at the most {} MiB", growth / MIB, now.peak_rss_bytes / MIB);
+        assert!(growth < 64 * MIB, "{what}: {growth} bytes more");
+    };
+
+    let mut streams: Vec<_> = (0..4).map(|_| Stream::of(node)).collect();
+    run_on_each(&mut streams, "BEGIN CONCURRENT");
+    run_on_each(&mut streams, &fill("big", 49 * 256));
+    assert_is_small("four transactions of 49 MiB");
+    streams.iter_mut().for_each(|stream| drop(stream.attempt(json!([{"type": "close"}]))));
+
+    let mut stream = Stream::of(node);
+    stream.run("BEGIN");
+    for number in 1..=100 {
+        stream.run(&format!("SAVEPOINT s{number}"));
+        stream.run("UPDATE big SET n = n + 1");
+    }
+    stream.run("ROLLBACK TO s4");
+    assert_eq!(integer(&stream.run("SELECT sum(n) FROM big")), 3 * 1280);
+    stream.run("COMMIT");
+    assert_is_small("100 savepoints on 5 MB");
+    assert_eq!(node.number("SELECT sum(n) FROM big"), 3 * 1280);
+}
+
+#[test]
+fn a_transaction_that_fills_the_disk_fails_and_the_node_goes_on() {
+    let Some(disk) = SmallDisk::mount("migration-disk", 160 * MIB) else {
+        return println!("left out: this user may not mount a small disk");
+    };
+    let node = Node::start(&disk.path().join("data"), &[]);
+    create_table(&node);
+    with_table(&node, 1);
+    let mut stream = Stream::of(&node);
+    stream.run("BEGIN");
+    let error = stream.error(&fill("big", 100_000));
+    assert_eq!(error["code"], "SQLITE_FULL");
+    assert!(error["message"].as_str().unwrap().contains("-disk-min-free"), "{error}");
+    stream.run("ROLLBACK");
+    stream.run(&fill("big", 1));
+    assert_eq!(node.number("SELECT count(*) FROM big"), 2);
+}
+
+#[test]
+fn a_statement_and_a_commit_outlast_the_timeout_of_the_nodes_that_forward_them() {
+    let dir = TempDir::new("migration-slow");
+    let group = three_with_extension(&dir, &[]);
+    let (leader, holder) = (group.leader(), group.follower());
+    let (holder, other) = (group.node(holder), group.node(3 - leader - holder));
+    let mut stream = Stream::over(&[holder.port(), other.port()]);
+    stream.run("BEGIN IMMEDIATE");
+    let requests = ["INSERT INTO t VALUES(pause(9000))", "COMMIT"].map(execute);
+    let body = json!({"baton": stream.baton, "requests": requests});
+    let reply = stream.post("/v3/pipeline?timeout=8s", &body);
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    assert_eq!(reply.json()["results"][1]["type"], "ok", "{}", reply.text());
+    assert_eq!(other.number("SELECT count(*) FROM t"), 1);
+}
