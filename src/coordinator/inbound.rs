@@ -96,6 +96,13 @@ impl Service for Inbound {
                 self.coordinator.read_index_for_peer(level, reply)
             }
             Call::Turn { id, step } => self.coordinator.turn_for_peer(id, step, reply),
+            Call::HoldTurn { id } => match self.coordinator.leading() {
+                Ok(node) => {
+                    node.hold_turn(id);
+                    reply.send(CallAnswer::Done);
+                }
+                Err(answer) => reply.send(*answer),
+            },
             Call::Stream(request) => {
                 self.coordinator.stream_for_peer(call.callers.as_slice(), request, reply)
             }

@@ -76,6 +76,9 @@ pub enum Call {
     /// About the turn of an interactive transaction. For the leader, from feature level 3 on.
     /// With the id 0, `End` ends the turn of any transaction if writes wait for it.
     Turn { id: u64, step: TurnStep },
+    /// Renews the turn of a migration, which gives way to no write until its next renewal. From
+    /// feature level 4 on.
+    HoldTurn { id: u64 },
     /// Asks which history the node has. Both texts are JSON; see `cluster::neighbours`.
     History(String),
     /// Asks what the node runs, or cancels some of it. The text is JSON, as are the bytes of the

@@ -654,6 +654,7 @@ pub(crate) fn refuse_non_member(
         | Call::SendCopy { .. }
         | Call::ShortOfSpace
         | Call::Turn { .. }
+        | Call::HoldTurn { .. }
         | Call::Verify { .. } => match (theirs, ours) {
             (Some(theirs), Some(ours)) if theirs == ours => None,
             (_, None) => {

@@ -240,6 +240,11 @@ impl NodeHandle {
         let _ = self.raft_tx.try_send(input);
     }
 
+    /// Renews the turn of a migration, which gives way to no write. Never blocks.
+    pub(crate) fn hold_turn(&self, id: u64) {
+        let _ = self.raft_tx.try_send(RaftInput::HoldTurn(id));
+    }
+
     /// How much longer the writes that wait for the write lock can wait. `None`: there are none.
     pub(crate) fn writes_can_wait(&self) -> Option<Duration> {
         let until = *self.state.added().writes_wait_until.lock();

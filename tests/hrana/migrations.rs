@@ -81,17 +81,28 @@ fn a_transaction_that_fills_the_disk_fails_and_the_node_goes_on() {
 }
 
 #[test]
-fn a_statement_and_a_commit_outlast_the_timeout_of_the_nodes_that_forward_them() {
+fn a_slow_rebuild_keeps_the_write_lock_and_outlasts_the_timeout_of_the_nodes_that_forward_it() {
     let dir = TempDir::new("migration-slow");
-    let group = three_with_extension(&dir, &[]);
+    let group = three_with_extension(&dir, &["-write-lock-wait=6s", "-write-lock-idle=10s"]);
     let (leader, holder) = (group.leader(), group.follower());
-    let (holder, other) = (group.node(holder), group.node(3 - leader - holder));
+    let [leader, holder, other] = [leader, holder, 3 - leader - holder].map(|at| group.node(at));
     let mut stream = Stream::over(&[holder.port(), other.port()]);
-    stream.run("BEGIN IMMEDIATE");
-    let requests = ["INSERT INTO t VALUES(pause(9000))", "COMMIT"].map(execute);
-    let body = json!({"baton": stream.baton, "requests": requests});
-    let reply = stream.post("/v3/pipeline?timeout=8s", &body);
-    assert_eq!(reply.status, 200, "{}", reply.text());
-    assert_eq!(reply.json()["results"][1]["type"], "ok", "{}", reply.text());
-    assert_eq!(other.number("SELECT count(*) FROM t"), 1);
+    stream.send(json!(["BEGIN IMMEDIATE", "INSERT INTO t VALUES('first')"].map(execute)));
+    let rebuild = [
+        "CREATE TABLE new(a)",
+        "INSERT INTO new SELECT a FROM t",
+        "DROP TABLE t",
+        "ALTER TABLE new RENAME TO t",
+        "INSERT INTO t VALUES(pause(8500))",
+        "COMMIT",
+    ];
+    let body = json!({"baton": stream.baton, "requests": rebuild.map(execute)});
+    std::thread::scope(|scope| {
+        // If it came first, the rebuild would copy one more row, and conflict.
+        scope.spawn(|| Stream::of(leader).run("INSERT INTO t VALUES('second')"));
+        let reply = stream.post("/v3/pipeline?timeout=8s", &body);
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        assert_eq!(reply.json()["results"][5]["type"], "ok", "{}", reply.text());
+    });
+    assert_eq!(leader.number("SELECT rowid FROM t WHERE a = 'second'"), 3);
 }

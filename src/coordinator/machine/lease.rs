@@ -18,6 +18,10 @@ pub struct Lease {
     /// How long the transaction's finished writes have taken.
     work: Duration,
     writes_since: Option<Instant>,
+    /// When its first write began.
+    first_write: Option<Instant>,
+    /// It has written after a change of the schema.
+    follows_schema_change: bool,
 }
 
 impl Lease {
@@ -36,8 +40,10 @@ impl Lease {
         (self.ends, self.overloads) = (Some(until), Some(overloads));
     }
 
-    pub fn begin_write(&mut self, now: Instant) {
+    pub fn begin_write(&mut self, now: Instant, follows_schema_change: bool) {
         self.writes_since = Some(now);
+        self.first_write.get_or_insert(now);
+        self.follows_schema_change |= follows_schema_change;
     }
 
     pub fn end_write(&mut self, now: Instant) {
@@ -46,6 +52,13 @@ impl Lease {
 
     fn work(&self, now: Instant) -> Duration {
         self.work + self.writes_since.map_or(Duration::ZERO, |since| now - since)
+    }
+
+    /// A migration keeps the lock however long other writes wait. A transaction counts as one only
+    /// while it spends most of its time writing, so that a slow client cannot stop the cluster.
+    pub fn is_migration(&self, now: Instant) -> bool {
+        let is_busy = |since| now - since < 2 * self.work(now);
+        self.follows_schema_change && self.first_write.is_some_and(is_busy)
     }
 
     /// When [`Lease::renew`] is due next.
@@ -86,12 +99,23 @@ mod tests {
     }
 
     #[test]
+    fn a_migration_writes_after_a_change_of_the_schema_and_is_busy() {
+        let (mut lease, now) = (Lease::default(), Instant::now());
+        lease.begin_write(now, false);
+        assert!(!lease.is_migration(now + SECOND));
+        lease.end_write(now + SECOND);
+        lease.begin_write(now + SECOND, true);
+        lease.end_write(now + 3 * SECOND);
+        assert!(lease.is_migration(now + 5 * SECOND) && !lease.is_migration(now + 7 * SECOND));
+    }
+
+    #[test]
     fn other_writes_must_be_able_to_wait_until_the_applier_has_repeated_the_work() {
         let (mut lease, now) = (Lease::default(), Instant::now());
-        lease.begin_write(now);
+        lease.begin_write(now, false);
         lease.end_write(now + SECOND);
         assert_eq!(lease.renew(now + 2 * SECOND, 0), Some(2 * SECOND));
-        lease.begin_write(now + 2 * SECOND);
+        lease.begin_write(now + 2 * SECOND, false);
         assert_eq!(lease.renew(now + 6 * SECOND, 0), Some(5 * SECOND + APPLY_MARGIN_MAX));
     }
 }

@@ -145,7 +145,7 @@ impl Transaction {
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
         let began = clock::now();
         let (result, mut step) = match self.turn.as_ref().filter(|_| kind.writes()) {
-            Some(turn) => turn.timing(|| layer.record(statement))?,
+            Some(turn) => turn.timing(layer.has_changed_schema, || layer.record(statement))?,
             None => layer.record(statement)?,
         };
         if !*VALIDATES {

@@ -3,6 +3,7 @@
 //! The timer renews the lease, so that no wait for this node counts as silence of the client.
 
 use crate::auth::{Callers, Operation};
+use crate::command::Level;
 use crate::coordinator::access::error_of;
 use crate::coordinator::leader::Place;
 use crate::coordinator::machine::lease::Lease;
@@ -87,8 +88,8 @@ impl Turn {
     }
 
     /// Runs a write of the transaction. The applier will need about as long for it.
-    pub fn timing<T>(&self, write: impl FnOnce() -> T) -> T {
-        self.0.state.lock().lease.begin_write(clock::now());
+    pub fn timing<T>(&self, follows_schema_change: bool, write: impl FnOnce() -> T) -> T {
+        self.0.state.lock().lease.begin_write(clock::now(), follows_schema_change);
         let result = write();
         self.0.state.lock().lease.end_write(clock::now());
         result
@@ -154,13 +155,28 @@ impl Claim {
             return self.end();
         };
         self.renew_later(&mut state);
+        let is_migration = state.lease.is_migration(clock::now());
         drop(state);
+        if is_migration && self.coordinator.node().is_ok_and(|node| node.level() >= Level::FOURTH) {
+            return self.hold();
+        }
         let claim = Arc::clone(self);
         self.coordinator.tell_leader(self.id, TurnStep::Renew, &self.callers, move |left| {
             if left < needed {
                 claim.end();
             }
         });
+    }
+
+    fn hold(&self) {
+        match self.coordinator.place() {
+            Ok(Place::Here(node)) => node.hold_turn(self.id),
+            Ok(Place::Leader(leader)) => {
+                let call = Call::HoldTurn { id: self.id }.in_name_of(self.callers.clone());
+                leader.call(call, CALL_TIMEOUT, Box::new(drop));
+            }
+            Err(_) => {}
+        }
     }
 
     fn end(&self) {

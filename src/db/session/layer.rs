@@ -265,6 +265,10 @@ impl Layer {
         &self.applier.record
     }
 
+    pub fn has_changed_schema(&self) -> bool {
+        self.applier.observers.schema.is_changed()
+    }
+
     pub fn interrupter(&self) -> Interrupter {
         self.applier.connection.interrupter()
     }

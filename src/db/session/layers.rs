@@ -236,6 +236,7 @@ pub struct OpenLayer {
     pub state: SessionState,
     pub is_autocommit: bool,
     pub has_written: bool,
+    pub has_changed_schema: bool,
 }
 
 impl OpenLayer {
@@ -267,6 +268,7 @@ impl OpenLayer {
                 state: start.state,
                 is_autocommit: true,
                 has_written: false,
+                has_changed_schema: false,
             };
             let begin = || -> Result<Layer, Fatal> {
                 let reused = spare.map(|layer| layer.reuse(start)).transpose()?.flatten();
@@ -330,7 +332,7 @@ impl OpenLayer {
 
     /// Runs a step. After the outer error the transaction is rolled back.
     pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
-        let (result, after) = self.with(|held| {
+        let (result, after, has_changed_schema) = self.with(|held| {
             held.statements += 1;
             held.statement_bytes += entry_bytes(step);
             if held.statements > STATEMENTS_MAX || held.statement_bytes > STATEMENT_BYTES_MAX {
@@ -348,10 +350,12 @@ impl OpenLayer {
                 held.layer.check_space_for_commit()?;
             }
             let number = u32::try_from(session.statements).expect("their number is limited");
-            Ok((result, (session.state, session.is_autocommit(), session.has_written, number)))
+            let after = (session.state, session.is_autocommit(), session.has_written, number);
+            Ok((result, after, held.layer.has_changed_schema()))
         })?;
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
         self.has_written |= self.has_just_written;
+        self.has_changed_schema = has_changed_schema;
         Ok(result)
     }
 

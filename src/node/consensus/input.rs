@@ -37,6 +37,7 @@ pub enum RaftInput {
     /// A transaction asks for a turn, keeps it, or gives it back.
     TakeTurn(u64, ReadDone),
     RenewTurn(u64),
+    HoldTurn(u64),
     EndTurn(u64),
     /// From the thread `validate`: whether each of the first transactions of its group commits.
     Validated(Vec<Result<(), SqlError>>),

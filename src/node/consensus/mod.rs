@@ -209,7 +209,7 @@ impl Consensus {
             propose_at,
             self.tail_until,
             self.turns.due_at(),
-            self.proposals.needs_lock_at(),
+            self.holder_gives_way_at(),
             self.skips.decisions.due_at,
         ];
         Wait {
@@ -239,7 +239,8 @@ impl Consensus {
             RaftInput::Propose { payload, done } => self.hold(payload, done),
             RaftInput::ReadIndex(done) => self.read_index(done),
             RaftInput::TakeTurn(id, done) => self.ask_for_turn(id, done),
-            RaftInput::RenewTurn(id) => self.turns.renew(id, self.now.at),
+            RaftInput::RenewTurn(id) => self.turns.renew(id, false, self.now.at),
+            RaftInput::HoldTurn(id) => self.turns.renew(id, true, self.now.at),
             RaftInput::EndTurn(id) => self.end_turn(id),
             RaftInput::Validated(verdicts) => self.commits.take_verdicts(verdicts),
             RaftInput::ChangeMembership { change, done } => self.change_membership(change, done),

@@ -189,6 +189,21 @@ fn the_lease_runs_from_the_grant_and_from_each_renewal() {
 }
 
 #[test]
+fn a_migration_gives_way_to_no_write_until_it_renews_as_any_other_holder() {
+    let mut bench = Bench::new();
+    let _granted = bench.ask_for_lock(7);
+    bench.propose(&write());
+    for _ in 0..20 {
+        bench.round([RaftInput::HoldTurn(7)]);
+        bench.wait(2000);
+    }
+    bench.round([RaftInput::EndTurn(crate::net::call::ANY_TURN)]);
+    assert!(bench.logged.is_empty() && bench.wakes_at > bench.now);
+    bench.round([RaftInput::RenewTurn(7)]);
+    assert_eq!(bench.logged.len(), 1);
+}
+
+#[test]
 fn waiting_writes_go_before_the_next_holder_and_a_waiter_whose_node_is_silent_is_passed_over() {
     let mut bench = Bench::new();
     let [_, silent, next] = [1, 2, 3].map(|id| bench.ask_for_lock(id));

@@ -6,7 +6,8 @@
 //!
 //! Only the node of a transaction knows whether its client is silent or waits for us. That node
 //! renews a lease, and gives the lock back. The leader takes it away for two reasons: the lease has
-//! run out, or a write cannot wait any longer.
+//! run out, or a write cannot wait any longer. The second does not hold for a migration: writes
+//! would wait just as long for its validation, and it could never commit beside them.
 
 use super::Consensus;
 use crate::command::Level;
@@ -48,6 +49,8 @@ struct Turn {
     after: Option<Index>,
     /// `None` until the lock is granted.
     lease_ends: Option<Instant>,
+    /// As its last renewal has said.
+    is_migration: bool,
 }
 
 impl Turns {
@@ -59,9 +62,12 @@ impl Turns {
         self.current.as_ref().is_some_and(|turn| turn.id == id)
     }
 
-    pub(super) fn renew(&mut self, id: u64, now: Instant) {
+    pub(super) fn renew(&mut self, id: u64, is_migration: bool, now: Instant) {
         let lease = match &mut self.current {
-            Some(turn) if turn.id == id => turn.lease_ends.as_mut(),
+            Some(turn) if turn.id == id => {
+                turn.is_migration = is_migration;
+                turn.lease_ends.as_mut()
+            }
             _ => self.queue.iter_mut().find(|it| it.id == id).map(|it| &mut it.lease_ends),
         };
         if let Some(ends) = lease {
@@ -79,6 +85,12 @@ impl Turns {
 impl Consensus {
     pub(super) fn lock_times(&self) -> WriteLockTimes {
         *self.state.added().write_lock_times.lock()
+    }
+
+    /// When the holder loses the lock to the writes that wait for it.
+    pub(super) fn holder_gives_way_at(&self) -> Option<Instant> {
+        let is_migration = self.turns.current.as_ref().is_some_and(|turn| turn.is_migration);
+        self.proposals.needs_lock_at().filter(|_| !is_migration)
     }
 
     /// `done` gets the index that the transaction's snapshot must have.
@@ -108,7 +120,7 @@ impl Consensus {
             let asked = self.turns.queue.remove(at).expect("just found");
             self.let_go_on(asked.done);
         }
-        if self.turns.is_of(id) || (id == ANY_TURN && self.proposals.needs_lock_at().is_some()) {
+        if self.turns.is_of(id) || (id == ANY_TURN && self.holder_gives_way_at().is_some()) {
             self.next_turn();
         }
     }
@@ -125,7 +137,8 @@ impl Consensus {
                 self.let_go_on(done);
                 continue;
             }
-            self.turns.current = Some(Turn { id, done: Some(done), after: None, lease_ends: None });
+            let (done, after, lease_ends) = (Some(done), None, None);
+            self.turns.current = Some(Turn { id, done, after, lease_ends, is_migration: false });
             return;
         }
     }
@@ -142,7 +155,7 @@ impl Consensus {
         while let Some(asked) = self.turns.queue.pop_front_if(|asked| now >= asked.waits_until) {
             self.let_go_on(asked.done);
         }
-        if [lease_ends, self.proposals.needs_lock_at()].into_iter().flatten().any(|at| now >= at) {
+        if [lease_ends, self.holder_gives_way_at()].into_iter().flatten().any(|at| now >= at) {
             self.next_turn();
         }
     }
@@ -150,7 +163,7 @@ impl Consensus {
     /// Tells the transaction whose turn it is when it can begin, and shows how long writes can wait
     /// for it. Call it after proposing.
     pub(super) fn grant_turn(&mut self) {
-        let until = self.proposals.needs_lock_at();
+        let until = self.holder_gives_way_at();
         if std::mem::replace(&mut self.turns.shown_until, until) != until {
             *self.state.added().writes_wait_until.lock() = until;
         }
