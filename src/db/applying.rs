@@ -209,8 +209,7 @@ impl Applying {
     /// Waits for the decision about a long statement that has ended. `None`: none will come.
     pub(super) fn await_ending(&self, id: StatementId) -> Option<Ending> {
         // The simulator has one thread. There the statement seems to run until `end_statement`.
-        #[cfg(test)]
-        if clock::simulated::get().is_some() {
+        if self.is_replay || clock::is_simulated() {
             return self.state.lock().ending(id);
         }
         self.end_statement();

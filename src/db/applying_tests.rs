@@ -94,9 +94,9 @@ fn replicas_are_equal_whenever_they_learn_of_a_cancellation() {
 }
 
 #[test]
-fn a_short_statement_and_one_of_an_older_level_need_no_decision() {
+fn a_restore_cancels_a_statement_that_has_become_short_but_none_of_an_older_level() {
     let results = cancel(&mut replica(Level::FOURTH), &execute(&[BEFORE]), 0, 0);
-    assert_eq!(results[1], ["3/1"]);
+    assert!(results[1][0].contains("was cancelled"), "{results:?}");
     let results = cancel(&mut replica(Level::THIRD), &execute(&[LONG[0]]), 0, 0);
     assert_eq!(results[1], ["9002/9000"]);
 }

@@ -16,6 +16,14 @@ pub(crate) fn since(earlier: Instant) -> Duration {
     now().saturating_duration_since(earlier)
 }
 
+/// The simulator runs this thread, and allows no other.
+pub(crate) fn is_simulated() -> bool {
+    #[cfg(test)]
+    return simulated::get().is_some();
+    #[cfg(not(test))]
+    false
+}
+
 /// The wall clock, in microseconds since the Unix epoch.
 pub(crate) fn wall_us() -> i64 {
     #[cfg(test)]

@@ -213,7 +213,7 @@ impl Applier {
             command,
             outcome,
             request,
-            is_incomplete: matches!(how, How::Applied(Lost::Errors | Lost::Results))
+            is_incomplete: matches!(how, How::Applied(lost) | How::Cancelled(lost) if lost != Lost::Nothing)
                 || command.is_some_and(has_local_results),
             is_skipped: how == How::Skipped,
         };
@@ -325,6 +325,7 @@ impl Applier {
             self.observers.schema.reload(&self.connection)?;
         }
         self.begin_entry(id, command, progress, true)?;
+        let mut is_cancelled = false;
         let mut outcome = match &command.action {
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 let mut run = Run::new(id, command, request, true);
@@ -340,6 +341,7 @@ impl Applier {
                     self.run_alone(&mut run)?
                 };
                 self.end_run(&run)?;
+                is_cancelled = run.used.is_cancelled();
                 outcome
             }
             Action::Batch(batch) => {
@@ -381,7 +383,8 @@ impl Applier {
                 )));
             }
         };
-        let how = How::Applied(self.observers.trail.lost());
+        let lost = self.observers.trail.lost();
+        let how = if is_cancelled { How::Cancelled(lost) } else { How::Applied(lost) };
         let changed = self.record.changed;
         if let Some(text) = self.commit_alone(id, command, &outcome, how)? {
             // Virtual tables write some of their data only now, and that has failed.
@@ -515,6 +518,8 @@ fn has_local_results(command: &Command) -> bool {
 enum How {
     /// Perhaps without some results.
     Applied(Lost),
+    /// It keeps its key although it may only have failed: a resent attempt may wait behind it.
+    Cancelled(Lost),
     /// It was not applied: the nodes have agreed on that, or the operator wants it.
     Skipped,
 }

@@ -107,8 +107,13 @@ pub fn count(is_own: bool) -> bool {
 /// # Errors
 /// No decision will come, so the entry must be put down ([`Fatal::is_undecided`]).
 pub fn statement_ended(runs_again: bool) -> Result<Ending, Fatal> {
-    let watch = WATCH.take().filter(|watch| watch.own_steps >= LONG_STEPS);
-    let Some(Watch { id, is_abandoned, .. }) = watch else { return Ok(Ending::Done) };
+    let Some(Watch { id, own_steps, is_abandoned, .. }) = WATCH.take() else {
+        return Ok(Ending::Done);
+    };
+    // A restore may have a later release of SQLite, which needs fewer steps.
+    if own_steps < LONG_STEPS && has_clients() {
+        return Ok(Ending::Done);
+    }
     let ending = match (is_abandoned, runs_again) {
         (true, _) => None,
         (false, true) => Some(Ending::Done),

@@ -3,7 +3,7 @@
 use super::kit::{cluster, within};
 use crate::command::{Code, StatementId, StatementResult};
 use crate::config::SnapshotConfig;
-use crate::coordinator::{Error, Level, Written};
+use crate::coordinator::{Error, Level, ReadOptions, Written};
 use crate::sim::client::{Reply, options};
 use crate::sim::workload::is_cancelled;
 use crate::sim::world::{Setup, World};
@@ -96,6 +96,23 @@ fn a_new_leader_decides_what_the_old_one_has_left_open() {
         world.start(leader);
         world.assert_rows(if cancels { 0 } else { 2000 });
     }
+}
+
+#[test]
+fn a_cancelled_write_does_not_run_again_under_its_key() {
+    let (mut world, leader, next) = cluster(Setup::voters(3));
+    world.set_statement_time(secs(40));
+    let keyed =
+        ReadOptions { idempotency_key: Some(b"key".to_vec().into()), ..options(Level::Weak) };
+    let first = world.execute(next, &[LONG], keyed.clone());
+    world.await_long_statement();
+    let again = world.execute(leader, &[LONG], keyed);
+    world.run_for(secs(1));
+    assert!(world.cancel_write(leader));
+    for write in [first, again] {
+        assert!(is_cancelled(&world.wait(write).unwrap().results[0]));
+    }
+    world.assert_rows(0);
 }
 
 fn cancel_without_a_quorum() {
