@@ -25,6 +25,22 @@ pub enum StatementResult {
     Batch(Box<BatchResult>),
 }
 
+impl StatementResult {
+    /// About the memory of its rows.
+    pub(crate) fn row_bytes(&self) -> usize {
+        let of_rows = |rows: &[Vec<Value>]| -> usize {
+            rows.iter().flatten().map(|value| size_of::<Value>() + value.bytes()).sum()
+        };
+        match self {
+            StatementResult::Rows { rows, .. } => of_rows(rows),
+            StatementResult::Batch(batch) => {
+                batch.steps.iter().flatten().flatten().map(|step| of_rows(&step.rows)).sum()
+            }
+            StatementResult::Write { .. } | StatementResult::Error { .. } => 0,
+        }
+    }
+}
+
 /// The answer has reached its size limit, and the sink accepts no more rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SinkFull;

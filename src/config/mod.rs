@@ -68,6 +68,10 @@ pub(crate) struct AddedConfig {
     pub write_lock_times: WriteLockTimes,
     /// `-db-write-timeout`.
     pub write_timeout: Option<Duration>,
+    /// `-memory-budget`. `None`: it follows the machine.
+    pub memory_budget: Option<u64>,
+    /// `-http-max-body-size` is given.
+    pub has_body_limit: bool,
 }
 
 /// How long a transaction may keep the write lock from others.
@@ -103,6 +107,8 @@ impl AddedConfig {
             write_lock_times: WriteLockTimes::from_flags(raw),
             write_timeout: Some(duration(raw.duration_ns("db-write-timeout")))
                 .filter(|it| !it.is_zero()),
+            memory_budget: size::parse(raw.text("memory-budget")),
+            has_body_limit: raw.is_given("http-max-body-size"),
         }
     }
 }

@@ -9,6 +9,7 @@ use super::address::{is_port, is_unspecified, split_host_port};
 use super::flags::{FLAGS, Status};
 use super::parse::RawFlags;
 use super::{CDC_OFF, resolve};
+use crate::sys::budget;
 use crate::text::{duration, size};
 
 /// Why the process cannot start with these flags.
@@ -376,6 +377,11 @@ fn number_ranges(raw: &RawFlags) -> Check {
         let is_valid = (100_000_000..=max_seconds * 1_000_000_000).contains(&raw.duration_ns(name));
         refuse_if(!is_valid, format!("-{name} must be between 100ms and {max_seconds}s"))?;
     }
+    let memory = raw.text("memory-budget");
+    refuse_if(
+        !memory.is_empty() && size::parse(memory).is_none_or(|bytes| bytes < budget::BYTES_MIN),
+        "-memory-budget must be a size of at least 64MB, for example 512MB or 4GiB",
+    )?;
     let free = raw.uint("disk-min-free");
     refuse_if(
         free != 0 && !(DISK_FREE_LEAST..=1 << 50).contains(&free),

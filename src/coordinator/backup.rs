@@ -210,6 +210,7 @@ fn fetch(
 
 fn turn() -> Result<Turn, Error> {
     // Scripts look for the beginning of this text.
-    let text = "failed to acquire backup CAS lock: other backups are being taken, try again later";
+    let text = "failed to acquire backup CAS lock: other backups are being taken, try again \
+                later. The fixed limit is 2 at a time";
     BACKUPS.enter_within(TURN_WAIT_MAX).ok_or_else(|| Error::Request(text.to_owned()))
 }

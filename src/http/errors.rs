@@ -52,7 +52,7 @@ fn form(error: &Error) -> Form<'_> {
 
 /// The answer of `/db/execute`, `/db/query` and `/db/request` to an error of the whole request.
 pub fn data_endpoint(call: &ApiCall, error: &Error) -> Response {
-    match form(error) {
+    let mut response = match form(error) {
         Form::Text(status) => text(call, status, error),
         Form::Redirect(leader_url) => {
             let answer = redirect(call, leader_url);
@@ -64,7 +64,24 @@ pub fn data_endpoint(call: &ApiCall, error: &Error) -> Response {
                 ResponseTail { error: Some(&text), time: call.time(), ..ResponseTail::default() };
             reply::json(empty_response(&tail, call.params.has(Flag::Pretty)))
         }
-    }
+    };
+    response.headers.extend(limit_behind(error).map(|limit| (headers::REASON, limit.to_owned())));
+    response
+}
+
+/// The limit behind an error whose text clients may compare.
+fn limit_behind(error: &Error) -> Option<&'static str> {
+    Some(match error {
+        Error::EnqueueTimeout => "the write has waited for -raft-apply-timeout",
+        Error::QueueWaitTimeout => {
+            "timeout has passed; -write-queue-capacity and -memory-budget limit the queue"
+        }
+        Error::DeadlineExceeded => {
+            "timeout, db_timeout or -db-read-timeout has passed; -db-max-ro-conns and ulimit -n \
+             limit concurrent reads"
+        }
+        _ => return None,
+    })
 }
 
 /// The answer of the other endpoints to an error: a line of text that begins with `what`.

@@ -7,10 +7,30 @@ use super::exact;
 use super::front::ApiCall;
 use super::headers;
 use super::params::Flag;
-use super::reply;
-use crate::command::Request;
-use crate::coordinator::{Error, ReadOptions, ReadPermit, Written};
+use super::reply::{self, ApiReply};
+use crate::command::{Request, StatementResult};
+use crate::coordinator::{Error, ReadOptions, ReadPermit, WriteDone, Written};
 use crate::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use crate::sys::admission::{LARGE_RESULT_BYTES, WRITTEN_ROWS};
+use std::time::Duration;
+
+/// How long a write with large rows holds up later writes, until earlier responses are made.
+const ROWS_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Answers a request when it has gone through the log.
+pub(super) fn when_written(call: ApiCall, reply: ApiReply) -> WriteDone {
+    Box::new(move |outcome| {
+        let results = outcome.iter().flat_map(|written| &written.results);
+        let bytes: usize = results.map(StatementResult::row_bytes).sum();
+        // Otherwise rows would pile up if writes return them faster than workers encode them.
+        let reserved =
+            (bytes > LARGE_RESULT_BYTES).then(|| WRITTEN_ROWS.enter_within(ROWS_WAIT_MAX));
+        reply.send_with(move || {
+            let _reserved = reserved;
+            written(&call, outcome)
+        });
+    })
+}
 
 /// The answer to a request that was written into the log.
 pub fn written(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
@@ -50,7 +70,7 @@ pub fn read(
 
 fn encoder(call: &ApiCall) -> ResultEncoder {
     let params = &call.params;
-    ResultEncoder::new(EncodeOptions {
+    ResultEncoder::for_client(EncodeOptions {
         associative: params.has(Flag::Associative),
         timings: params.has(Flag::Timings),
         blob_array: params.has(Flag::BlobArray),
@@ -63,12 +83,15 @@ fn encoder(call: &ApiCall) -> ResultEncoder {
 /// `served_by` is the leader, if it was asked.
 fn success(
     call: &ApiCall,
-    encoder: ResultEncoder,
+    mut encoder: ResultEncoder,
     raft_index: u64,
     served_by: Option<&str>,
 ) -> Response {
     let raft_index = if call.params.has(Flag::RaftIndex) { raft_index } else { 0 };
     let tail = ResponseTail { time: call.time(), raft_index, ..ResponseTail::default() };
     let served_by = served_by.unwrap_or(&call.api.config.http.adv_addr);
-    reply::with(reply::json(encoder.finish(&tail)), headers::SERVED_BY, served_by)
+    let limit = encoder.take_limit();
+    let mut response = reply::json(encoder.finish(&tail));
+    response.headers.extend(limit.map(|limit| (headers::REASON, limit)));
+    reply::with(response, headers::SERVED_BY, served_by)
 }

@@ -13,6 +13,7 @@
 //! - In a column of dates, a text that is not a date is sent unchanged.
 //! - In a column of dates, an integer whose year has more than four digits is sent as an integer.
 
+mod advice;
 mod blob;
 mod change;
 mod columns;
@@ -24,6 +25,7 @@ mod text;
 mod time;
 mod value;
 
+pub(crate) use advice::with_limit;
 pub use change::{Values, write_change, write_event};
 pub use indent::indent;
 pub use literal::write_literal;

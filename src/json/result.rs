@@ -9,13 +9,16 @@ use super::columns::{ColumnKind, Columns};
 use super::indent::Indenter;
 use super::literal::write_literal;
 use super::value::{write_array, write_items};
-use super::{blob, number, text, time};
+use super::{advice, blob, number, text, time};
 use crate::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
-use crate::sys::admission::{self, Turn};
+use crate::sys::admission::{self, RESULT_STEP_BYTES, TURN_WAIT_MAX, Turn};
 
 /// Most bytes of an answer by default. The statement that exceeds the limit gets an error instead
 /// of its rows, so that one large SELECT cannot use up the memory of a small machine.
 pub const DEFAULT_RESULT_BYTES_MAX: usize = 16 << 20;
+
+/// A large value is measured in pieces of this size.
+const PIECE_BYTES: usize = 64 * 1024;
 
 /// How results are written.
 #[derive(Clone, Copy, Debug)]
@@ -64,8 +67,11 @@ pub struct ResponseTail<'a> {
 /// the answer.
 pub struct ResultEncoder {
     options: EncodeOptions,
-    /// Only a few large answers are made at the same time. This is the permission for one of them.
-    turn: Option<Turn>,
+    /// The memory that a large answer has reserved, one for each `RESULT_STEP_BYTES`.
+    turns: Vec<Turn>,
+    /// The first limit that a statement has met, if its error does not name it.
+    limit: Option<String>,
+    names_limits: bool,
     /// The answer became large, and there was no permission in time.
     is_turned_away: bool,
     /// JSON without spaces: the whole answer, or with `pretty` the part that is not indented yet.
@@ -104,7 +110,9 @@ impl ResultEncoder {
     pub fn new(options: EncodeOptions) -> Self {
         let mut encoder = ResultEncoder {
             options,
-            turn: None,
+            turns: Vec::new(),
+            limit: None,
+            names_limits: false,
             is_turned_away: false,
             out: Vec::with_capacity(256),
             indented: Vec::new(),
@@ -118,11 +126,21 @@ impl ResultEncoder {
         encoder
     }
 
+    /// An encoder for a client's response: errors at a limit name it.
+    pub(crate) fn for_client(options: EncodeOptions) -> Self {
+        ResultEncoder { names_limits: true, ..ResultEncoder::new(options) }
+    }
+
     /// Writes a collected result. If it does not fit, an error is written instead.
     pub fn push(&mut self, result: &StatementResult) {
         if result.emit(self).is_err() {
             self.error("", true);
         }
+    }
+
+    /// The first limit that a statement has met, if its error does not name it.
+    pub(crate) fn take_limit(&mut self) -> Option<String> {
+        self.limit.take()
     }
 
     /// Writes the end of the answer and returns the answer.
@@ -178,11 +196,20 @@ impl ResultEncoder {
     /// the permission to make one.
     fn is_over_limit(&mut self) -> bool {
         let bytes = self.len();
-        if bytes > admission::LARGE_RESULT_BYTES && self.turn.is_none() && !self.is_turned_away {
-            self.turn = admission::LARGE_RESULTS.enter();
-            self.is_turned_away = self.turn.is_none();
+        if bytes > admission::LARGE_RESULT_BYTES {
+            self.reserve(bytes.min(self.options.bytes_max));
         }
         bytes > self.options.bytes_max || self.is_turned_away
+    }
+
+    fn reserve(&mut self, bytes: usize) {
+        if bytes > self.turns.len() * RESULT_STEP_BYTES && !self.is_turned_away {
+            let is_first = self.turns.is_empty();
+            let gate = if is_first { &admission::LARGE_RESULTS } else { &admission::RESULT_GROWTH };
+            let turn = gate.reserve(RESULT_STEP_BYTES, TURN_WAIT_MAX);
+            self.is_turned_away = turn.is_none();
+            self.turns.extend(turn);
+        }
     }
 
     /// With `pretty`: indents everything written since the last call.
@@ -256,6 +283,50 @@ impl ResultEncoder {
 
     #[inline]
     fn write_value(&mut self, at: usize, value: ValueRef<'_>) -> Result<(), SinkFull> {
+        if let ValueRef::Text(bytes) | ValueRef::Blob(bytes) = value
+            && bytes.len() > admission::LARGE_RESULT_BYTES
+        {
+            self.prepare_for_large(at, value, bytes)?;
+        }
+        self.encode_value(at, value);
+        if self.is_over_limit() { Err(SinkFull) } else { Ok(()) }
+    }
+
+    /// Escapes can make a value six times as long. So its length is found piece by piece, before
+    /// it takes the memory.
+    #[cold]
+    fn prepare_for_large(
+        &mut self,
+        at: usize,
+        value: ValueRef<'_>,
+        bytes: &[u8],
+    ) -> Result<(), SinkFull> {
+        // Quotes, and a character that is cut in two, make a piece longer than its part.
+        const SLACK_BYTES: usize = 64;
+        let (start, mut total) = (self.out.len(), self.len());
+        // A piece of a text may need another form of literal than the whole.
+        if self.options.exact {
+            self.reserve(total + bytes.len());
+            return Ok(());
+        }
+        for piece in bytes.chunks(PIECE_BYTES) {
+            let is_text = matches!(value, ValueRef::Text(_));
+            self.encode_value(
+                at,
+                if is_text { ValueRef::Text(piece) } else { ValueRef::Blob(piece) },
+            );
+            total += (self.out.len() - start).saturating_sub(SLACK_BYTES);
+            self.out.truncate(start);
+        }
+        if total > self.options.bytes_max {
+            return Err(SinkFull);
+        }
+        self.reserve(total);
+        if self.is_turned_away { Err(SinkFull) } else { Ok(()) }
+    }
+
+    #[inline]
+    fn encode_value(&mut self, at: usize, value: ValueRef<'_>) {
         let (out, kind) = (&mut self.out, self.columns.kind(at));
         match value {
             value if self.options.exact => write_literal(out, value),
@@ -279,7 +350,6 @@ impl ResultEncoder {
             ValueRef::Blob(b) if self.options.blob_array => blob::write_array(out, b),
             ValueRef::Blob(b) => blob::write_base64(out, b),
         }
-        if self.is_over_limit() { Err(SinkFull) } else { Ok(()) }
     }
 }
 
@@ -372,16 +442,18 @@ impl ResultSink for ResultEncoder {
         }
         self.member(b"\"error\":");
         if is_full && self.is_turned_away {
-            let error = "the node is busy with other large results: try again, or select less";
-            text::write_string(&mut self.out, error.as_bytes());
+            text::write_string(&mut self.out, admission::TEXT_RESULTS_BUSY.as_bytes());
         } else if is_full {
             let limit = self.options.bytes_max;
             let error = format!(
                 "result larger than {limit} bytes (-db-max-result-size): select fewer rows or columns, or page with LIMIT"
             );
             text::write_string(&mut self.out, error.as_bytes());
-        } else {
+        } else if !self.names_limits {
             text::write_string(&mut self.out, error.as_bytes());
+        } else {
+            self.limit = self.limit.take().or_else(|| advice::limit_behind(error));
+            text::write_string(&mut self.out, advice::with_limit(error).as_bytes());
         }
         self.end_statement();
     }

@@ -42,10 +42,10 @@ use crate::otlp::{Otlp, OtlpSettings};
 use crate::server::opening::{Opening, READ_TIMEOUT_NONE};
 use crate::server::optional::Optional;
 use crate::sys::admission::LARGE_RESULTS_MAX;
-use crate::sys::busy_poll;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::systemd;
 use crate::sys::reload::Reloader;
+use crate::sys::{budget, busy_poll};
 use crate::telemetry::alarms::Alarm;
 use crate::tls::{NodeCertificates, NodeTls};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
@@ -105,6 +105,7 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
     let signals = Signals::new([SIGHUP, SIGINT, SIGTERM])
         .map_err(context("failed to install signal handlers"))?;
     busy_poll::allow(added.busy_poll);
+    budget::set(added.memory_budget, !added.has_body_limit);
     let reloader =
         Reloader::start().map_err(context("failed to start the thread for changed files"))?;
     let events =

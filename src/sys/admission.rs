@@ -1,11 +1,14 @@
-//! Bounds the memory of a node, whatever clients send: only a few large requests and large results
-//! are in work at the same time, and the others wait for their turn.
+//! Admission of large work. A large request, read or response first reserves the most memory that
+//! it can need, from the large share of the memory budget. If that is not free, it waits.
 //!
 //! Any thread. Limits that must be the same on all nodes are in `db/limits.rs`, those of sockets in
-//! `http/engine/config.rs`. This module knows nothing of what it admits: it counts turns and bytes.
+//! `http/engine/config.rs`. This module knows nothing of what it admits: it only counts.
 
+use super::budget;
+use super::reservations::{Claim, Ledger, Owner};
 use crate::sys::machine::memory;
 use parking_lot::{Condvar, Mutex};
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -15,20 +18,31 @@ use std::time::{Duration, Instant};
 pub const LARGE_BODY_BYTES: u64 = 1024 * 1024;
 /// An answer of this size or more is large.
 pub const LARGE_RESULT_BYTES: usize = 1024 * 1024;
-/// Large results that are made at the same time.
+/// Large results that are made at the same time, with a small memory budget.
 pub const LARGE_RESULTS_MAX: usize = 2;
+/// A large result reserves its memory in steps of this size.
+pub(crate) const RESULT_STEP_BYTES: usize = 16 * 1024 * 1024;
+/// For each multiple of this in the large share, as much large work again runs at the same time.
+const SCALE_BYTES: usize = 80 * 1024 * 1024;
+const SCALE_MAX: usize = 8;
 
 /// How long a large request or result waits for its turn.
 pub const TURN_WAIT_MAX: Duration = Duration::from_secs(15);
-/// Workers that may wait for a turn at the same time. The other workers serve small requests.
-const TURN_WAITERS_MAX: usize = 32;
+
+/// The error of a statement whose result has found no memory.
+pub(crate) const TEXT_RESULTS_BUSY: &str =
+    "the node is busy with other large results (-memory-budget): try again, or select less";
 
 /// Held by a large request until it is answered.
-pub static LARGE_BODIES: Turnstile = Turnstile::new(2);
+pub static LARGE_BODIES: Turnstile = Turnstile { at_once: 2, kind: Kind::Data };
 /// Held while a large result is made. What is made and not yet sent goes to a scratch file.
-pub static LARGE_RESULTS: Turnstile = Turnstile::new(LARGE_RESULTS_MAX);
+pub static LARGE_RESULTS: Turnstile = Turnstile { at_once: LARGE_RESULTS_MAX, kind: Kind::Data };
+/// Held for each further step of a large result.
+pub(crate) static RESULT_GROWTH: Turnstile = Turnstile { at_once: usize::MAX, kind: Kind::Data };
+/// Held by the large rows that a write has returned, until they are encoded.
+pub(crate) static WRITTEN_ROWS: Turnstile = Turnstile { at_once: 2, kind: Kind::Data };
 /// Held by a read for which SQLite needs much memory.
-pub static LARGE_READS: Turnstile = Turnstile::new(1);
+pub static LARGE_READS: Turnstile = Turnstile { at_once: 1, kind: Kind::Read };
 /// Held by a backup until it is sent. A backup holds a snapshot, and SQLite cannot reset its WAL
 /// before the snapshot ends.
 pub static BACKUPS: Turnstile = Turnstile::new(2);
@@ -38,6 +52,38 @@ pub static LOADS: Turnstile = Turnstile::new(1);
 pub(crate) static IMPORTS: Turnstile = Turnstile::new(2);
 
 static OVERLOADS: AtomicU64 = AtomicU64::new(0);
+static LEDGER: Mutex<Ledger> = Mutex::new(Ledger::new());
+static LEDGER_CHANGED: Condvar = Condvar::new();
+
+thread_local! {
+    /// The client for which this thread works.
+    static CLIENT: Cell<Option<u64>> = const { Cell::new(None) };
+    /// See [`hold_large_rows`].
+    static HELD: RefCell<Option<Turn>> = const { RefCell::new(None) };
+}
+
+/// This thread starts or stops working for a client.
+pub(crate) fn work_for(client: Option<u64>) {
+    CLIENT.set(client);
+    drop(HELD.take());
+}
+
+/// Reserves memory for large rows and their encoding, while this thread works for its client.
+/// False: it was not free in time.
+pub(crate) fn hold_large_rows() -> bool {
+    CLIENT.get().is_none()
+        || HELD.with_borrow_mut(|held| {
+            if held.is_none() {
+                *held = LARGE_RESULTS.reserve(2 * RESULT_STEP_BYTES, TURN_WAIT_MAX);
+            }
+            held.is_some()
+        })
+}
+
+/// The part of the large share that is reserved now.
+pub(crate) fn reserved_bytes() -> usize {
+    LEDGER.lock().reserved_bytes()
+}
 
 /// All HTTP workers are blocked, and no further one may be started.
 pub(crate) fn note_overload() {
@@ -54,27 +100,30 @@ pub(crate) fn overloads() -> u64 {
     OVERLOADS.load(Ordering::Relaxed)
 }
 
-/// Lets in a fixed number at a time.
+/// Lets in a limited number at a time.
 pub struct Turnstile {
-    state: Mutex<State>,
-    freed: Condvar,
+    at_once: usize,
+    kind: Kind,
 }
 
-struct State {
-    free: usize,
-    waiting: usize,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// The number does not depend on the memory budget.
+    Fixed,
+    Data,
+    Read,
 }
 
 /// The right to be inside. Dropping it lets the next one in.
 #[must_use]
 pub struct Turn {
-    turnstile: &'static Turnstile,
+    id: u64,
 }
 
 impl Turnstile {
     /// A turnstile that lets in `at_once` at a time.
     pub const fn new(at_once: usize) -> Turnstile {
-        Turnstile { state: Mutex::new(State { free: at_once, waiting: 0 }), freed: Condvar::new() }
+        Turnstile { at_once, kind: Kind::Fixed }
     }
 
     /// Waits for a turn, for [`TURN_WAIT_MAX`] at most. `None`: too many wait already, or the time
@@ -85,27 +134,50 @@ impl Turnstile {
 
     /// As [`Turnstile::enter`], but waits for `wait_max` at most.
     pub fn enter_within(&'static self, wait_max: Duration) -> Option<Turn> {
+        self.reserve(0, wait_max)
+    }
+
+    /// As [`Turnstile::enter_within`], and also waits until `bytes` of memory are free.
+    pub(crate) fn reserve(&'static self, bytes: usize, wait_max: Duration) -> Option<Turn> {
         let deadline = Instant::now() + wait_max;
-        let mut state = self.state.lock();
-        if state.free == 0 && state.waiting >= TURN_WAITERS_MAX {
-            return None;
+        let share = budget::get().large_bytes;
+        let scale = match self.kind {
+            Kind::Fixed => 1,
+            Kind::Data | Kind::Read => (share / SCALE_BYTES).clamp(1, SCALE_MAX),
+        };
+        let thread = || Owner::Thread(std::thread::current().id());
+        let claim = Claim {
+            gate: std::ptr::from_ref(self).addr(),
+            at_once: self.at_once.saturating_mul(scale),
+            is_strict: self.kind != Kind::Data,
+            owner: CLIENT.get().map_or_else(thread, Owner::Client),
+            bytes,
+        };
+        let mut ledger = LEDGER.lock();
+        let id = ledger.enqueue(claim);
+        let mut is_admitted = ledger.admit(id, share);
+        if !is_admitted && !ledger.is_crowded(id) {
+            // That this owner waits may let another one go on.
+            LEDGER_CHANGED.notify_all();
+            let mut is_late = false;
+            while !is_admitted && !is_late {
+                is_late = LEDGER_CHANGED.wait_until(&mut ledger, deadline).timed_out();
+                is_admitted = ledger.admit(id, share);
+            }
         }
-        state.waiting += 1;
-        while state.free == 0 && !self.freed.wait_until(&mut state, deadline).timed_out() {}
-        state.waiting -= 1;
-        if state.free == 0 {
-            return None;
+        if !is_admitted {
+            ledger.remove(id);
         }
-        state.free -= 1;
-        Some(Turn { turnstile: self })
+        LEDGER_CHANGED.notify_all();
+        is_admitted.then(|| Turn { id })
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
         memory::release();
-        self.turnstile.state.lock().free += 1;
-        self.turnstile.freed.notify_one();
+        LEDGER.lock().remove(self.id);
+        LEDGER_CHANGED.notify_all();
     }
 }
 

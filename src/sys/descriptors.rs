@@ -4,17 +4,15 @@
 //! here before it is opened: connections, read connections, transactions and spill files. The rest
 //! of the process's limit is a reserve for the log, the database, snapshots, backups and the links
 //! between nodes, which are not counted.
-#![allow(dead_code)]
 
 use rustix::process::{Resource, getrlimit};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fmt, io};
 
-static SHARE: LazyLock<usize> = LazyLock::new(|| {
+static LIMIT: LazyLock<usize> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    limit.saturating_sub((limit / 8).clamp(48, 1024))
+    usize::try_from(limit).unwrap_or(usize::MAX)
 });
 static USED: AtomicUsize = AtomicUsize::new(0);
 
@@ -27,9 +25,34 @@ pub(crate) struct Descriptors(usize);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Exhausted;
 
+/// The limit of the process.
+pub(crate) fn limit() -> usize {
+    *LIMIT
+}
+
+/// The part of the limit that clients may use.
+pub(crate) fn share() -> usize {
+    let reserve = (limit() / 8).clamp(128, 1024);
+    limit().saturating_sub(reserve).max(limit() / 4)
+}
+
+/// How many descriptors clients use now.
+pub(crate) fn used() -> usize {
+    USED.load(Ordering::Relaxed)
+}
+
 /// Takes `count` descriptors from the clients' share, without waiting.
 pub(crate) fn take(count: usize) -> Result<Descriptors, Exhausted> {
-    let fits = |used: usize| Some(used + count).filter(|used| *used <= *SHARE);
+    take_up_to(count, share())
+}
+
+/// Takes a descriptor from the reserve, for a connection that only gets a short answer.
+pub(crate) fn borrow() -> Result<Descriptors, Exhausted> {
+    take_up_to(1, share() + (limit() - share()) / 4)
+}
+
+fn take_up_to(count: usize, used_max: usize) -> Result<Descriptors, Exhausted> {
+    let fits = |used: usize| Some(used + count).filter(|used| *used <= used_max);
     let taken = USED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
     taken.map(|_| Descriptors(count)).map_err(|_| Exhausted)
 }
@@ -42,8 +65,8 @@ impl Drop for Descriptors {
 
 impl fmt::Display for Exhausted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let share = *SHARE;
-        write!(f, "clients use all of their {share} file descriptors (raise ulimit -n)")
+        let (share, limit) = (share(), limit());
+        write!(f, "clients use all of their {share} file descriptors (ulimit -n is {limit})")
     }
 }
 

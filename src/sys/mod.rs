@@ -2,7 +2,7 @@
 //!
 //! - [`machine`]: memory, disk and thread priority
 //! - `access`: owners and permissions of files
-//! - [`admission`]: bounds the memory for large requests and results
+//! - [`admission`]: bounds the memory for large work, by the rules of `reservations`
 //! - `budget`: the memory budget, and its shares
 //! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash
@@ -23,3 +23,4 @@ pub mod machine;
 pub(crate) mod mutant;
 pub mod random;
 pub mod reload;
+mod reservations;

@@ -5,6 +5,7 @@
 mod support;
 
 mod cluster;
+mod descriptors;
 mod differential;
 mod kit;
 mod leaks;

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-/// The memory limit for the process, whatever clients send.
+/// The memory limit for the process. Its budget leaves something for the code of a debug build.
 const RSS_BYTES_MAX: u64 = 100 << 20;
+const BUDGET: &str = "-memory-budget=96MiB";
 /// The maximum number of threads that handle requests (`-http-workers`).
 const WORKERS: u64 = 64;
 /// The longest wait for any answer.
@@ -39,7 +40,7 @@ struct Siege {
 impl Siege {
     fn lay(name: &str, flags: &[&str]) -> Siege {
         let dir = TempDir::new(name);
-        let node = Node::start(&dir.path().join("data"), flags);
+        let node = Node::start(&dir.path().join("data"), &[&[BUDGET], flags].concat());
         node.execute(
             r#"["CREATE TABLE t (id INTEGER PRIMARY KEY, x)", "CREATE TABLE honest (n INT)"]"#,
         );
@@ -366,6 +367,59 @@ fn concurrent_reads_of_nested_views_use_bounded_memory() {
     for thread in threads {
         thread.join().expect("no panic");
     }
+    siege.lift();
+}
+
+/// Together they have 130 MB. None is refused.
+#[test]
+fn many_large_writes_at_once_wait_for_memory() {
+    let siege = Siege::lay("many-writes", &["-raft-apply-timeout=2m"]);
+    std::thread::scope(|scope| {
+        for n in 0..128 {
+            let mut client = siege.client();
+            scope.spawn(move || {
+                let text = "x".repeat(if n % 32 == 0 { 5_000_000 } else { 900_000 });
+                let body = format!(r#"[["INSERT INTO t(x) VALUES(length(?))", "{text}"]]"#);
+                // Only the largest give up after a while.
+                let reply = poll("the end of other large requests", LIMIT, || {
+                    let reply = client.post("/db/execute?timeout=2m", &body).expect("an answer");
+                    (n % 32 != 0 || reply.status != 503).then_some(reply)
+                });
+                assert!(reply.text().contains("rows_affected"), "{}", reply.text());
+            });
+        }
+    });
+    assert_eq!(siege.node.number("SELECT count(*) FROM t"), 130);
+    siege.lift();
+}
+
+/// Together they return 120 MB, and each value would take 30 MB with its escapes.
+#[test]
+fn rows_that_many_writes_return_do_not_pile_up() {
+    let siege = Siege::lay("many-rows", &[]);
+    std::thread::scope(|scope| {
+        for _ in 0..24 {
+            let mut client = siege.client();
+            scope.spawn(move || {
+                let body = r#"["INSERT INTO t(x) VALUES(1) RETURNING zeroblob(5000000) || ''"]"#;
+                let reply = client.post("/db/execute?timeout=2m", body).expect("an answer");
+                assert!(reply.text().contains("-db-max-result-size"), "{}", reply.text());
+            });
+        }
+    });
+    assert_eq!(siege.node.number("SELECT count(*) FROM t"), 26);
+    siege.lift();
+}
+
+/// Each of them fills the cache of its connection.
+#[test]
+fn many_reads_at_once_share_the_budget() {
+    let siege = Siege::lay("many-reads", &[NO_READ_TIMEOUT]);
+    siege.node.execute(
+        r#"["INSERT INTO t(x) WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 3000) SELECT randomblob(1000) FROM c"]"#,
+    );
+    let scan = ENDLESS.replace("sum(n)", "sum((SELECT sum(length(x || n)) FROM t))");
+    siege.assert_served_beside(56, &scan);
     siege.lift();
 }
 

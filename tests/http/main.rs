@@ -8,3 +8,4 @@ mod hazards;
 mod hostile;
 mod https;
 mod import;
+mod limits;

@@ -139,6 +139,7 @@ const PARTS: &[(&str, &[&str])] = &[
             "access",
             "durable",
             "machine",
+            "budget",
             "admission",
         ],
     ),

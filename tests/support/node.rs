@@ -104,7 +104,8 @@ impl Launch {
         let mut command = Command::new(words.next().expect("the server is among them"));
         command
             .args(words)
-            .args(["serve", "-node-id", "n1"])
+            // The budget of a machine with 256 MiB, whatever the host has. A test may override it.
+            .args(["serve", "-node-id", "n1", "-memory-budget=192MiB"])
             .arg(format!("-http-addr=127.0.0.1:{}", self.http_port))
             .arg(format!("-raft-addr=127.0.0.1:{}", self.raft_port))
             .args(&self.flags)

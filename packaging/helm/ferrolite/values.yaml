@@ -86,6 +86,8 @@ nodeSelector: {}
 tolerations: []
 # Empty: pods prefer different machines.
 affinity: {}
+# A node takes its memory budget from limits.memory. Without a limit it plans with half of the
+# machine: set one, or pass -memory-budget.
 resources:
   requests:
     cpu: 100m

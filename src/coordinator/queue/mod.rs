@@ -18,6 +18,7 @@ use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::CROWDED_WAIT_MAX;
 use crate::node::spawn::spawn_critical;
 use crate::sys::admission::{Room, RoomTaken};
+use crate::sys::budget;
 use crate::telemetry::vars;
 use crossbeam_channel::{Sender, bounded};
 use entrance::{Arrival, Entrance, Urgency};
@@ -68,11 +69,6 @@ pub struct QueueOptions {
     /// One transaction around each batch.
     pub transaction: bool,
 }
-
-/// Bytes of statements and credentials in all queued requests together, also in those that are
-/// being written. A larger request is taken only when the queue is empty. So each batch fits into a
-/// log entry, unless a single request does not.
-const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A request in the queue.
 struct Queued {
@@ -131,7 +127,9 @@ impl QueueWrites for QueueHandle {
         let deadline = Instant::now() + timeout;
         let bytes = caller.heap_bytes() + bytes_of(&statements);
         let lock_wait_max = lock_wait_max(timeout);
-        let take = |deadline| self.room.take(bytes, QUEUED_BYTES_MAX, deadline);
+        // Requests count until they are written. One above the share is taken when the queue is
+        // empty, so each batch fits into a log entry, unless a single request does not.
+        let take = |deadline| self.room.take(bytes, budget::get().queue_bytes, deadline);
         let room = take(Instant::now()).or_else(|| {
             let _urgency = self.entrance.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
             take(deadline)

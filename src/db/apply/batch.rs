@@ -1,6 +1,6 @@
 //! Applies a batch of entries in as few transactions as possible.
 
-use crate::command::{Outcome, Repeat};
+use crate::command::{Outcome, Repeat, StatementResult};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
 use crate::db::apply::supervision;
@@ -14,6 +14,13 @@ use std::time::Duration;
 /// huge checkpoint, during which nothing else could use the disk.
 const TRANSACTION_TIME_MAX: Duration = Duration::from_millis(200);
 
+/// A batch ends when its outcomes hold this many bytes of rows. Each entry may return 16 MiB.
+const ROW_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+fn row_bytes(outcomes: &[Outcome]) -> usize {
+    outcomes.iter().flat_map(|outcome| &outcome.results).map(StatementResult::row_bytes).sum()
+}
+
 /// What the entry after a group of entries needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
@@ -24,7 +31,8 @@ enum Next {
 }
 
 impl Applier {
-    /// See [`Writer::apply_batch_when`](crate::db::Writer::apply_batch_when). Appends to `outcomes`.
+    /// See [`Writer::apply_batch_when`](crate::db::Writer::apply_batch_when).
+    /// Appends to `outcomes`.
     pub fn apply_batch(
         &mut self,
         entries: &[(LogId, Item)],
@@ -47,6 +55,12 @@ impl Applier {
         await_durable: &dyn Fn(),
     ) -> Result<(), Fatal> {
         while let Some((first, _)) = rest.first() {
+            if !outcomes.is_empty()
+                && supervision::has_clients()
+                && row_bytes(outcomes) > ROW_BYTES_MAX
+            {
+                return Ok(());
+            }
             let is_begun = self.record.progress.statements > 0;
             let (together, next) = if is_begun || self.needs_alone == Some(*first) {
                 (0, Next::Alone)
@@ -88,7 +102,7 @@ impl Applier {
         // have the same outcomes then.
         for round in 0..2 {
             self.begin()?;
-            let mut done = 0;
+            let (mut done, mut rows) = (0, 0);
             for (id, item) in &entries[..upto] {
                 let outcome =
                     self.apply_in_batch(*id, item).map_err(|fatal| fatal.at_entry(id.index))?;
@@ -96,9 +110,12 @@ impl Applier {
                 if self.connection.is_autocommit() {
                     return Err(Fatal::new(format!("entry {id} ended the transaction unnoticed")));
                 }
+                rows += row_bytes(std::slice::from_ref(&outcome));
                 outcomes.push(outcome);
                 done += 1;
-                if done < upto && clock::since(began) >= TRANSACTION_TIME_MAX {
+                if done < upto
+                    && (rows > ROW_BYTES_MAX || clock::since(began) >= TRANSACTION_TIME_MAX)
+                {
                     (upto, next) = (done, Next::More);
                     break;
                 }

@@ -18,7 +18,8 @@ use crate::db::rules::pragma::is_disallowed_pragma;
 use crate::db::session::layers::Layers;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError};
 use crate::db::tables::{TableClock, TableSet};
-use crate::sys::clock;
+use crate::sys::descriptors::{self, Descriptors};
+use crate::sys::{budget, clock};
 use crate::telemetry::vars::db as vars;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -36,13 +37,21 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 /// statement.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The -wal file, and the temporary files of a sort. All connections share the database's.
+const DESCRIPTORS_EACH: usize = 3;
+/// This many connections use the reserve of descriptors, so that reads always go on.
+const RESERVED_CONNECTIONS: usize = 4;
+/// The page cache of a connection that finds the share of read caches used up.
+const SPARE_CACHE_KIB: u32 = 64;
+
 /// How the pool is set up.
 #[derive(Clone, Debug)]
 pub struct ReaderOptions {
     /// Most connections at once; 0 = no limit (`-db-max-ro-conns`).
     pub connections_max: usize,
     pub foreign_keys: bool,
-    /// Page cache of each connection, KiB. Behind it is the cache of the operating system.
+    /// Page cache of each connection, KiB, as far as the memory budget goes. Behind it is the cache
+    /// of the operating system.
     pub cache_kib: u32,
     /// Time limit of reads without a deadline, including the time that they wait. A snapshot that
     /// is held forever would stop checkpoints.
@@ -54,7 +63,8 @@ impl Default for ReaderOptions {
         ReaderOptions {
             connections_max: 256,
             foreign_keys: false,
-            cache_kib: 1024,
+            // Each write empties these caches, so larger ones gain little.
+            cache_kib: (budget::get().read_cache_bytes / 16 / 1024).clamp(1024, 8192) as u32,
             read_time_max: Duration::from_secs(120),
         }
     }
@@ -113,7 +123,6 @@ pub struct PoolStatus {
 pub struct Readers {
     path: PathBuf,
     options: ReaderOptions,
-    connection_options: ConnectionOptions,
     /// What new connections are extended with.
     extensions: Mutex<Arc<Extensions>>,
     foreign_keys: AtomicBool,
@@ -136,6 +145,10 @@ struct Pool {
     interrupters: Vec<(u64, Interrupter)>,
     /// Connections that are open or being opened.
     open: usize,
+    /// One for each of them beyond `RESERVED_CONNECTIONS`.
+    descriptors: Vec<Descriptors>,
+    /// Those that have a page cache of the full size.
+    with_cache: Vec<u64>,
     in_use: usize,
     /// For each connection in use, the time when it was lent.
     lent: Vec<(u64, Instant)>,
@@ -164,17 +177,11 @@ impl Readers {
     /// A pool over the database file at `path`. Opens nothing yet: the file need not exist before
     /// the first read.
     pub fn open(path: &Path, options: ReaderOptions) -> Readers {
-        let connection_options = ConnectionOptions {
-            foreign_keys: options.foreign_keys,
-            cache_kib: options.cache_kib,
-            extensions: Arc::default(),
-        };
         let pool = Mutex::new(Pool::default());
         Readers {
             path: path.to_owned(),
             foreign_keys: AtomicBool::new(options.foreign_keys),
             options,
-            connection_options,
             extensions: Mutex::default(),
             pool,
             freed: Condvar::new(),
@@ -478,7 +485,7 @@ impl Readers {
     /// Takes an idle connection, or opens one, or waits.
     fn take(&self, deadline: Instant) -> Result<Lease<'_>, ReadError> {
         let mut pool = self.pool.lock();
-        let mut waiting_since = None;
+        let (mut waiting_since, mut is_late) = (None, false);
         loop {
             if pool.is_closed {
                 return Err(ReadError::Closed);
@@ -501,32 +508,48 @@ impl Readers {
                     is_kept: true,
                 });
             }
-            if self.has_room(&pool) {
+            if self.may_open(&mut pool) {
                 pool.open += 1;
                 pool.last_id += 1;
                 let id = pool.last_id;
                 pool.lend(id);
                 pool.count_wait(waiting_since);
+                let cache_kib = self.grant_cache(&mut pool, id);
                 drop(pool);
-                return self.open_connection(id);
+                return self.open_connection(id, cache_kib);
+            }
+            if is_late {
+                pool.count_wait(waiting_since);
+                return Err(ReadError::DeadlineExceeded);
             }
             waiting_since.get_or_insert_with(Instant::now);
             // A thread may be woken at the very moment of its timeout. It must then take the
             // connection, because no other thread is woken for it.
-            let is_late = self.freed.wait_until(&mut pool, deadline).timed_out();
-            if is_late && (pool.must_wait() || pool.idle.is_empty() && !self.has_room(&pool)) {
-                pool.count_wait(waiting_since);
-                return Err(ReadError::DeadlineExceeded);
-            }
+            is_late = self.freed.wait_until(&mut pool, deadline).timed_out();
         }
     }
 
-    fn has_room(&self, pool: &Pool) -> bool {
-        self.options.connections_max == 0 || pool.open < self.options.connections_max
+    /// Whether the limits allow one more connection. If so, its descriptors are taken.
+    fn may_open(&self, pool: &mut Pool) -> bool {
+        if self.options.connections_max != 0 && pool.open >= self.options.connections_max {
+            return false;
+        }
+        pool.open < RESERVED_CONNECTIONS
+            || descriptors::take(DESCRIPTORS_EACH).map(|it| pool.descriptors.push(it)).is_ok()
+    }
+
+    /// The size of a new connection's page cache.
+    fn grant_cache(&self, pool: &mut Pool, id: u64) -> u32 {
+        let full_kib = self.options.cache_kib;
+        if pool.with_cache.len() * full_kib as usize >= budget::get().read_cache_bytes / 1024 {
+            return SPARE_CACHE_KIB.min(full_kib);
+        }
+        pool.with_cache.push(id);
+        full_kib
     }
 
     /// Opens a connection that is already counted.
-    fn open_connection(&self, id: u64) -> Result<Lease<'_>, ReadError> {
+    fn open_connection(&self, id: u64, cache_kib: u32) -> Result<Lease<'_>, ReadError> {
         // The lease corrects the count, whatever happens from here on.
         let mut lease = Lease { readers: self, id, reader: None, is_kept: true };
         // Read before the database is opened, so that a change in between is noticed later.
@@ -534,7 +557,7 @@ impl Readers {
         let options = ConnectionOptions {
             extensions: self.extensions(),
             foreign_keys: self.foreign_keys.load(Ordering::Acquire),
-            ..self.connection_options.clone()
+            cache_kib,
         };
         let mut reader = Reader::open(&self.path, &options).map_err(ReadError::Open)?;
         reader.statistics = statistics;
@@ -616,8 +639,7 @@ impl Pool {
     /// Removes all idle connections; the caller drops them without the lock.
     fn take_idle(&mut self) -> VecDeque<Idle> {
         let idle = std::mem::take(&mut self.idle);
-        self.open -= idle.len();
-        self.interrupters.retain(|(id, _)| idle.iter().all(|gone| gone.id != *id));
+        idle.iter().for_each(|gone| self.forget(gone.id));
         idle
     }
 
@@ -636,6 +658,8 @@ impl Pool {
     /// Call it when a connection is closed, or could not be opened.
     fn forget(&mut self, id: u64) {
         self.open -= 1;
+        self.descriptors.truncate(self.open.saturating_sub(RESERVED_CONNECTIONS));
+        self.with_cache.retain(|other| *other != id);
         self.interrupters.retain(|(other, _)| *other != id);
     }
 }
@@ -669,7 +693,13 @@ impl Drop for Lease<'_> {
         let mut pool = self.readers.pool.lock();
         let surplus = if is_kept && !pool.is_shut() && self.id > pool.outdated {
             let reader = reader.take().expect("a kept lease has a connection");
-            pool.idle.push_back(Idle { id: self.id, reader, since: now });
+            // Those with a full cache are lent first, and the others are closed first.
+            let spare = |idle: &Idle| !pool.with_cache.contains(&idle.id);
+            let at = match pool.with_cache.contains(&self.id) {
+                true => pool.idle.len(),
+                false => pool.idle.iter().take_while(|idle| spare(idle)).count(),
+            };
+            pool.idle.insert(at, Idle { id: self.id, reader, since: now });
             pool.take_surplus(now)
         } else {
             // It is closed before it is uncounted. So there are never more connections than

@@ -21,11 +21,11 @@ use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
 use crate::db::sqlite::{
     Access, Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError,
-    StatementCache, Step, code,
+    StatementCache, Step, code, sharing_descriptors,
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
-use crate::sys::admission::{LARGE_READS, TURN_WAIT_MAX};
+use crate::sys::admission::{LARGE_READS, TURN_WAIT_MAX, Turn};
 use crate::sys::cancel;
 use crate::telemetry::vars::db as vars;
 use std::cell::Cell;
@@ -40,7 +40,8 @@ pub const TIMED_OUT: &str = "query timeout";
 
 const TEXT_CANCELLED: &str = "the query was cancelled";
 const TEXT_MEMORY: &str = "the read needs too much memory: select less, or from fewer nested views";
-const TEXT_BUSY: &str = "the node is busy with other large reads: try again, or select less";
+const TEXT_BUSY: &str =
+    "the node is busy with other large reads (-memory-budget): try again, or select less";
 
 /// VM steps between two checks of the clock. They take about ten microseconds.
 const STEPS_PER_CHECK: i32 = 1000;
@@ -186,7 +187,8 @@ impl Reader {
     /// # Errors
     /// The file is missing, is no database, or cannot be opened now.
     pub fn open(path: &Path, options: &ConnectionOptions) -> Result<Reader, SqliteError> {
-        Reader::on(Connection::open(path, Access::ReadOnly, None)?, options)
+        let connection = sharing_descriptors(|| Connection::open(path, Access::ReadOnly, None));
+        Reader::on(connection?, options)
     }
 
     /// Uses a connection that has not served clients yet.
@@ -318,7 +320,22 @@ impl Reader {
     /// Prepares a statement of a session without running it.
     pub(super) fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
         of_session::check_single(sql)?;
+        let small = self.small_budget();
+        let described = self.try_describe(sql);
+        drop(small);
+        if described.is_ok() || !memory::is_budget_exceeded() {
+            return described;
+        }
+        let _turn = reserve_large_read(sql, TURN_WAIT_MAX).map_err(error_of)?;
         let _budget = Budget::begin_large_read(sql.len());
+        self.try_describe(sql)
+    }
+
+    fn small_budget(&self) -> Budget {
+        Budget::begin_small_read_with_cache(self.options.cache_kib)
+    }
+
+    fn try_describe(&mut self, sql: &str) -> Result<Description, SqlError> {
         let mut parts = std::mem::take(&mut self.parts);
         let prepared = self
             .begin()
@@ -343,7 +360,7 @@ impl Reader {
         let only_reads = self.begin().is_ok()
             && request.statements.iter().all(|statement| {
                 let mut parts = std::mem::take(&mut self.parts);
-                let _budget = Budget::begin_small_read();
+                let _budget = self.small_budget();
                 let is_known = match self.prepare(&statement.sql, &mut parts, true) {
                     Ok(()) => true,
                     Err(_) => {
@@ -365,7 +382,7 @@ impl Reader {
 
     /// The tables on which the answers of a request depend. If that is not clear: all tables.
     pub fn tables_read(&mut self, request: &Request) -> TableSet {
-        let _budget = Budget::begin_small_read();
+        let _budget = self.small_budget();
         let tables = self.begin().and_then(|()| {
             request.statements.iter().try_fold(TableSet::NONE, |mut all, statement| {
                 all.add(sources::tables_read(&self.connection, &statement.sql)?);
@@ -405,7 +422,7 @@ impl Reader {
         let mut turn = None;
         loop {
             let budget = match turn {
-                None => Budget::begin_small_read(),
+                None => self.small_budget(),
                 Some(_) => Budget::begin_large_read(sql.sql.len()),
             };
             let outcome = self.attempt(sql, form, is_schema_fresh, sink);
@@ -424,9 +441,9 @@ impl Reader {
                     if turn.is_some() {
                         return send_error(Failure::Client(TEXT_MEMORY.to_owned()), sink);
                     }
-                    turn = LARGE_READS.enter_within(time_left().min(TURN_WAIT_MAX));
-                    if turn.is_none() {
-                        return send_error(Failure::Client(TEXT_BUSY.to_owned()), sink);
+                    match reserve_large_read(&sql.sql, time_left().min(TURN_WAIT_MAX)) {
+                        Ok(reserved) => turn = Some(reserved),
+                        Err(busy) => return send_error(busy, sink),
                     }
                 }
                 Err(failure) => return send_error(failure, sink),
@@ -597,6 +614,11 @@ impl Reader {
         sink.end_rows(started.elapsed().as_secs_f64());
         Ok(())
     }
+}
+
+fn reserve_large_read(sql: &str, wait_max: Duration) -> Result<Turn, Failure> {
+    let reserved = LARGE_READS.reserve(memory::large_read_bytes(sql.len()), wait_max);
+    reserved.ok_or_else(|| Failure::Client(TEXT_BUSY.to_owned()))
 }
 
 /// Gives the error of one statement to the sink. `Err`: the database itself is damaged.

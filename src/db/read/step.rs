@@ -4,16 +4,19 @@ use crate::command::{
     Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, VALUE_BYTES, ValueRef,
 };
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::sys::admission::{self, LARGE_RESULT_BYTES};
 
 /// See the module.
 pub struct StepSink {
     pub result: StepResult,
     bytes: usize,
+    /// The rows became large, and there was no memory for them in time.
+    is_busy: bool,
 }
 
 impl StepSink {
     pub fn new() -> StepSink {
-        StepSink { result: Ok(StepRows::default()), bytes: 0 }
+        StepSink { result: Ok(StepRows::default()), bytes: 0, is_busy: false }
     }
 }
 
@@ -29,8 +32,9 @@ impl ResultSink for StepSink {
             _ => VALUE_BYTES,
         };
         self.bytes += values.iter().map(bytes).sum::<usize>();
+        self.is_busy = self.bytes > LARGE_RESULT_BYTES && !admission::hold_large_rows();
         match &mut self.result {
-            Ok(result) if self.bytes <= ENTRY_RESULT_BYTES_MAX => {
+            Ok(result) if self.bytes <= ENTRY_RESULT_BYTES_MAX && !self.is_busy => {
                 result.rows.push(values.iter().map(|value| ValueRef::to_owned(*value)).collect());
                 Ok(())
             }
@@ -47,6 +51,9 @@ impl ResultSink for StepSink {
     }
 
     fn failed_read(&mut self, code: Code, text: &str) {
-        self.result = Err(SqlError::new(code, text));
+        self.result = Err(match self.is_busy {
+            true => SqlError::new(Code::UNAVAILABLE, admission::TEXT_RESULTS_BUSY),
+            false => SqlError::new(code, text),
+        });
     }
 }

@@ -5,12 +5,12 @@
 //! column of the previous one twice. Without a budget, such a statement would end the process, and
 //! end it again at each start.
 
+use crate::sys::budget;
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicUsize;
 
 /// The memory budget of a statement in the log, in bytes, while it is compiled and run. Ordinary
 /// statements need far less. It is equal on all nodes, because the machine must not decide whether
@@ -20,27 +20,18 @@ pub const STATEMENT_BYTES_MAX: i64 =
     if cfg!(test) { 128 * 1024 * 1024 } else { 1024 * 1024 * 1024 };
 
 const MIB: i64 = 1024 * 1024;
-/// The budget of a large read. Only one large read runs at a time. Long SQL gets more memory: a
-/// list of numbers is compiled into about thirty times its length.
-const LARGE_READ_BYTES: i64 = 64 * MIB;
-const LARGE_READ_BYTES_PER_SQL_BYTE: i64 = 32;
-/// The budget of every other read. (The page cache of its connection uses half of it.) If a read
-/// needs more, it takes portions from a second budget that all of these reads share.
-const SMALL_READ_BYTES: i64 = 2 * MIB;
-const SHARED_BYTES: i64 = 16 * MIB;
-const SHARED_PORTION_BYTES: i64 = MIB;
-/// From this size on, a large read claims the shared budget. Both at their limits would be more
-/// than a node may use.
-const CLAIM_FROM_BYTES: i64 = LARGE_READ_BYTES - SHARED_BYTES;
-/// A small read may run for long, and the large one does not wait for that.
-const CLAIM_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Long SQL gets more memory: a list of numbers is compiled into about thirty times its length.
+const LARGE_READ_BYTES_PER_SQL_BYTE: usize = 32;
+/// A small read has this much beside its page cache. If it needs more, it takes portions of this
+/// size from the common share of the node's memory budget.
+const PORTION_BYTES: i64 = MIB / 4;
 
 /// What an allocation uses in addition to its size. This is counted only for reads, because most of
 /// their allocations are tiny. For statements of the log, the way of counting must not change.
 const OVERHEAD_BYTES: i64 = 24;
 
-/// The unused part of `SHARED_BYTES`. Below zero while small reads hold what a large one claims.
-static SHARED_LEFT: AtomicI64 = AtomicI64::new(SHARED_BYTES);
+/// What all small reads have taken from the common share.
+static SMALL_READS_USED: AtomicUsize = AtomicUsize::new(0);
 
 /// After a statement that has used this much, free memory remains in pieces between other
 /// allocations. The C library would keep it: about 25 MB for each of its arenas after one statement
@@ -76,32 +67,42 @@ thread_local! {
 struct Account {
     left: i64,
     most: i64,
-    /// The part of `most` that was taken from `SHARED_LEFT`. `None`: that is not allowed.
-    shared: Option<i64>,
-    /// Bytes that are counted in addition for each allocation.
-    overhead: i64,
-    /// It is a large read that has not claimed the shared budget yet.
-    may_claim: bool,
-    has_claimed: bool,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Write,
+    /// With the part of `most` that is taken from the common share.
+    SmallRead(usize),
+    LargeRead,
 }
 
 impl Account {
-    /// Takes this number of bytes from the budget that small reads share.
+    /// Makes at least `bytes` available, if the read may take them from the common share.
     fn extend(&mut self, bytes: i64) -> bool {
-        let Some(shared) = &mut self.shared else { return false };
-        let missing = (bytes - self.left + SHARED_PORTION_BYTES - 1) / SHARED_PORTION_BYTES
-            * SHARED_PORTION_BYTES;
-        let taken = SHARED_LEFT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
-            (left >= missing).then(|| left - missing)
-        });
-        if taken.is_err() {
+        let Kind::SmallRead(taken) = &mut self.kind else { return false };
+        let missing = (bytes - self.left + PORTION_BYTES - 1) / PORTION_BYTES * PORTION_BYTES;
+        let bytes_max = budget::get().common_bytes / 2;
+        // Any read must fail at the limit of a large one, however large the share is.
+        if *taken + missing as usize > bytes_max.min(budget::get().read_bytes_max / 2)
+            || !budget::take_common(&SMALL_READS_USED, missing as usize, bytes_max)
+        {
             return false;
         }
-        *shared += missing;
+        *taken += missing as usize;
         self.left += missing;
         self.most += missing;
         true
     }
+}
+
+/// The budget of a large read with SQL of this length.
+pub(crate) fn large_read_bytes(sql_bytes: usize) -> usize {
+    let shares = budget::get();
+    let for_sql = sql_bytes.saturating_mul(LARGE_READ_BYTES_PER_SQL_BYTE);
+    let bytes = shares.read_bytes_max.saturating_add(for_sql);
+    bytes.min(shares.work_bytes()).min(STATEMENT_BYTES_MAX as usize)
 }
 
 /// Installs the allocator, if that has not been done. False: SQLite was in use before, so there are
@@ -173,31 +174,29 @@ pub struct Budget(());
 impl Budget {
     /// Begins the budget of a statement of the log.
     pub fn begin() -> Budget {
-        Budget::of(STATEMENT_BYTES_MAX, None, 0)
+        Budget::of(STATEMENT_BYTES_MAX, Kind::Write)
     }
 
     /// Begins the budget of a small read. If it is exceeded, either the read needs more than small
-    /// reads get, or other reads are using the shared part.
+    /// reads get, or other work is using the common share.
     pub fn begin_small_read() -> Budget {
-        Budget::of(SMALL_READ_BYTES, Some(0), OVERHEAD_BYTES)
+        Budget::begin_small_read_with_cache(1024)
     }
 
-    /// Begins the budget of a large read. Only one may run at a time.
+    /// The same on a connection whose page cache may grow to this size.
+    pub(crate) fn begin_small_read_with_cache(cache_kib: u32) -> Budget {
+        Budget::of(i64::from(cache_kib) * 1024 + PORTION_BYTES, Kind::SmallRead(0))
+    }
+
+    /// Begins the budget of a large read. The caller has reserved its memory.
     pub fn begin_large_read(sql_bytes: usize) -> Budget {
-        let for_sql = i64::try_from(sql_bytes)
-            .unwrap_or(i64::MAX)
-            .saturating_mul(LARGE_READ_BYTES_PER_SQL_BYTE);
-        let bytes = LARGE_READ_BYTES.saturating_add(for_sql).min(STATEMENT_BYTES_MAX);
-        let budget = Budget::of(bytes, None, OVERHEAD_BYTES);
-        ACCOUNT.set(ACCOUNT.get().map(|account| Account { may_claim: true, ..account }));
-        budget
+        Budget::of(large_read_bytes(sql_bytes) as i64, Kind::LargeRead)
     }
 
-    fn of(bytes: i64, shared: Option<i64>, overhead: i64) -> Budget {
+    fn of(bytes: i64, kind: Kind) -> Budget {
         IS_EXCEEDED.set(false);
         IS_LARGE.set(false);
-        let (left, most, may_claim, has_claimed) = (bytes, bytes, false, false);
-        ACCOUNT.set(Some(Account { left, most, shared, overhead, may_claim, has_claimed }));
+        ACCOUNT.set(Some(Account { left: bytes, most: bytes, kind }));
         Budget(())
     }
 }
@@ -209,9 +208,8 @@ impl Drop for Budget {
         if IS_LARGE.get() {
             crate::sys::machine::memory::release();
         }
-        let held = account.and_then(|it| it.shared.or(it.has_claimed.then_some(SHARED_BYTES)));
-        if let Some(bytes) = held {
-            SHARED_LEFT.fetch_add(bytes, Ordering::Relaxed);
+        if let Some(Account { kind: Kind::SmallRead(taken @ 1..), .. }) = account {
+            budget::return_common(&SMALL_READS_USED, taken);
         }
     }
 }
@@ -221,7 +219,10 @@ fn inner() -> &'static ffi::sqlite3_mem_methods {
 }
 
 fn overhead() -> i64 {
-    ACCOUNT.get().map_or(0, |account| account.overhead)
+    match ACCOUNT.get() {
+        None | Some(Account { kind: Kind::Write, .. }) => 0,
+        Some(_) => OVERHEAD_BYTES,
+    }
 }
 
 /// Takes `bytes` from the budget. False: not enough is left. Without a budget, it always succeeds.
@@ -235,23 +236,8 @@ fn take(bytes: i64) -> bool {
     ACCOUNT.set(Some(account));
     if account.most - account.left > LARGE_STATEMENT_BYTES {
         IS_LARGE.set(true);
-        if account.may_claim && account.most - account.left > CLAIM_FROM_BYTES {
-            claim_shared();
-            ACCOUNT.set(Some(Account { may_claim: false, has_claimed: true, ..account }));
-        }
     }
     true
-}
-
-/// The memory is free only when the small reads that hold it have ended, and the C library has
-/// given it back.
-fn claim_shared() {
-    SHARED_LEFT.fetch_sub(SHARED_BYTES, Ordering::Relaxed);
-    let began = Instant::now();
-    while SHARED_LEFT.load(Ordering::Relaxed) < 0 && began.elapsed() < CLAIM_WAIT_MAX {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    crate::sys::machine::memory::release();
 }
 
 fn give_back(bytes: i64) {
@@ -302,23 +288,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_reads_do_not_grow_beside_a_large_read_that_is_near_its_limit() {
-        let _large = Budget::begin_large_read(0);
-        // A small read still holds a part of the shared budget.
-        SHARED_LEFT.fetch_sub(SHARED_PORTION_BYTES, Ordering::Relaxed);
-        let (began, pause) = (Instant::now(), Duration::from_millis(20));
-        let holder = std::thread::spawn(move || {
-            std::thread::sleep(pause);
-            SHARED_LEFT.fetch_add(SHARED_PORTION_BYTES, Ordering::Relaxed);
-        });
-        assert!(take(CLAIM_FROM_BYTES + 1));
-        assert!(began.elapsed() >= pause, "the large read waits for it");
-        holder.join().unwrap();
-        let small = std::thread::spawn(|| {
-            let _small = Budget::begin_small_read();
-            (take(SMALL_READ_BYTES), take(1))
-        });
-        assert_eq!(small.join().unwrap(), (true, false));
-        assert!(take(SHARED_BYTES - 1), "the large read keeps its whole budget");
+    fn a_small_read_ends_at_its_share_and_a_large_one_at_its_limit() {
+        let shares = budget::get();
+        let small = Budget::begin_small_read_with_cache(100);
+        assert!(take(100 * 1024 + PORTION_BYTES));
+        assert!(!take(shares.common_bytes as i64 / 2 + 1) && is_budget_exceeded());
+        drop(small);
+        let _large = Budget::begin_large_read(10);
+        assert!(take(shares.read_bytes_max as i64 + 320) && !take(1));
     }
 }

@@ -4,14 +4,15 @@
 
 use super::budget::Charge;
 use super::config::{WORKER_STACK_BYTES, count};
-use super::conn::{Conn, ConnStage};
+use super::conn::{Conn, ConnStage, SURPLUS_WAIT_MS};
 use super::handshake::Handshake;
 use super::poller::Poller;
 use super::pool::{Advice, LOOK_FAST_MS, PoolWatch};
 use super::shared::{EngineShared, WorkerJob};
-use super::slots::{LATE, NEVER, Phase, RESUME};
+use super::slots::{LATE, NEVER, Phase};
 use super::socket::Socket;
 use super::worker::Worker;
+use crate::sys::descriptors;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with};
@@ -113,7 +114,8 @@ impl Acceptor {
         for _ in 0..ACCEPTS_IN_A_ROW_MAX {
             let Some(listener) = self.listeners.get(number) else { return };
             // Busy workers have yet to close idle connections. The client can wait for that.
-            let is_full = self.shared.slots.in_use() >= self.shared.config.connections_max;
+            let is_full = self.shared.slots.in_use() >= self.shared.config.connections_max
+                || descriptors::used() >= descriptors::share();
             if is_full && self.shared.evicting() >= EVICTIONS_MAX {
                 return std::thread::sleep(EVICTION_PAUSE);
             }
@@ -144,17 +146,20 @@ impl Acceptor {
         if stream.set_nodelay(true).is_err() {
             return;
         }
-        let is_surplus = shared.slots.in_use() >= shared.config.connections_max
-            && shared.evict(Phase::Idle, 1) == 0;
-        let Some(token) = shared.slots.take() else {
+        let descriptor = descriptors::take(1);
+        let is_full = descriptor.is_err() || shared.slots.in_use() >= shared.config.connections_max;
+        let is_surplus = is_full && shared.evict(Phase::Idle, 1) == 0;
+        let descriptor = descriptor.or_else(|_| descriptors::borrow()).ok();
+        let Some(token) = descriptor.as_ref().and_then(|_| shared.slots.take()) else {
             count(&shared.counters.refused);
             return;
         };
         let mut conn =
             Box::new(Conn::new(Socket::Plain(stream), peer, token, Charge::none(&shared.memory)));
-        conn.is_surplus = is_surplus;
+        (conn.is_surplus, conn.descriptor) = (is_surplus, descriptor);
         let deadlines = &shared.config.deadlines;
-        conn.deadline_ms = shared.now_ms() + deadlines.idle_ms;
+        conn.deadline_ms =
+            shared.now_ms() + if is_surplus { SURPLUS_WAIT_MS } else { deadlines.idle_ms };
         if shared.config.encryption.is_some() {
             conn.stage = ConnStage::Handshake(Handshake::default());
             conn.deadline_ms = shared.now_ms() + deadlines.handshake_ms;
@@ -172,10 +177,6 @@ impl Acceptor {
         drop(guard);
         if is_surplus {
             count(&shared.counters.refused);
-            // An encrypted connection can be told only after its handshake.
-            if shared.config.encryption.is_none() {
-                shared.post(WorkerJob::Signal(token, RESUME));
-            }
         }
     }
 

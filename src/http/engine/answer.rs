@@ -34,6 +34,7 @@ impl Conn {
 
     /// Starts to send an answer.
     pub(super) fn answer(&mut self, worker: &mut Worker, response: Response) -> NextStep {
+        self.body_holds = (None, None);
         if worker.shared.is_cutting() {
             count(&worker.shared.counters.cut);
             return NextStep::Close;

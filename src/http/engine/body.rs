@@ -5,6 +5,8 @@ use super::Body;
 use super::budget::{ByteBudget, Charge, ScratchFiles};
 use super::config::{BODY_MEMORY_BYTES_MAX, DISK_LOOK_BYTES};
 use super::head::Refusal;
+use super::intake;
+use crate::sys::descriptors::Descriptors;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::sync::Arc;
@@ -13,8 +15,11 @@ pub struct BodySink {
     memory: Vec<u8>,
     memory_charge: Charge,
     file: Option<File>,
+    /// For `file`. Whoever keeps the body after `finish` takes it.
+    pub(super) descriptor: Option<Descriptors>,
     file_charge: Charge,
     bytes: u64,
+    commas: u64,
 }
 
 /// There is no room for the body.
@@ -26,8 +31,10 @@ impl BodySink {
             memory: Vec::new(),
             memory_charge: Charge::none(memory),
             file: None,
+            descriptor: None,
             file_charge: Charge::none(&scratch.space),
             bytes: 0,
+            commas: 0,
         }
     }
 
@@ -38,13 +45,17 @@ impl BodySink {
     pub fn push(&mut self, data: &[u8], scratch: &ScratchFiles) -> Result<bool, Refusal> {
         let looked = self.bytes / DISK_LOOK_BYTES;
         self.bytes += data.len() as u64;
+        if intake::COUNTED_BYTES.contains(&self.bytes) {
+            self.commas += memchr::memchr_iter(b',', data).count() as u64;
+        }
         let mut moved = false;
         if self.file.is_none() {
             if self.fits(data.len()) {
                 self.memory.extend_from_slice(data);
                 return Ok(false);
             }
-            self.file = Some(scratch.file().map_err(|error| no_room(&error))?);
+            let (file, descriptor) = scratch.file().map_err(|error| no_room(&error))?;
+            (self.file, self.descriptor) = (Some(file), Some(descriptor));
             moved = true;
         }
         if !self.file_charge.set(self.bytes)
@@ -61,6 +72,15 @@ impl BodySink {
         }
         file.write_all(data).map_err(|error| no_room(&error))?;
         Ok(moved)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// About the number of statements and parameters, in a body that `intake` counts.
+    pub fn commas(&self) -> u64 {
+        self.commas
     }
 
     /// Whether the body will be too large for memory with `more` bytes.

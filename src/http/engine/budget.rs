@@ -1,28 +1,71 @@
 //! Limits the memory and the scratch files of all connections together, and creates scratch files.
 
 use super::config::DISK_FREE_BYTES_MIN;
+use crate::sys::budget::{return_common, take_common};
+use crate::sys::descriptors::{self, Descriptors};
 use crate::sys::machine::disk;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// A limit of bytes, and the number of bytes that are in use.
 #[derive(Debug)]
-pub struct ByteBudget {
-    used: AtomicU64,
-    max: u64,
+pub enum ByteBudget {
+    Fixed {
+        used: AtomicU64,
+        max: u64,
+    },
+    /// Memory that also counts in the common share of the node's memory budget.
+    Common {
+        used: AtomicUsize,
+        max: usize,
+    },
 }
 
 impl ByteBudget {
     pub fn new(max: u64) -> Arc<ByteBudget> {
-        Arc::new(ByteBudget { used: AtomicU64::new(0), max })
+        Arc::new(ByteBudget::Fixed { used: AtomicU64::new(0), max })
+    }
+
+    pub fn common(max: usize) -> Arc<ByteBudget> {
+        Arc::new(ByteBudget::Common { used: AtomicUsize::new(0), max })
     }
 
     /// Bytes in use now.
     pub fn used(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        match self {
+            ByteBudget::Fixed { used, .. } => used.load(Ordering::Relaxed),
+            ByteBudget::Common { used, .. } => used.load(Ordering::Relaxed) as u64,
+        }
+    }
+
+    pub fn max(&self) -> u64 {
+        match self {
+            ByteBudget::Fixed { max, .. } => *max,
+            ByteBudget::Common { max, .. } => *max as u64,
+        }
+    }
+
+    fn take(&self, bytes: u64) -> bool {
+        match self {
+            ByteBudget::Fixed { used, max } => {
+                let fits = |used: u64| used.checked_add(bytes).filter(|used| used <= max);
+                used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
+            }
+            ByteBudget::Common { used, max } => {
+                usize::try_from(bytes).is_ok_and(|bytes| take_common(used, bytes, *max))
+            }
+        }
+    }
+
+    fn give_back(&self, bytes: u64) {
+        match self {
+            _ if bytes == 0 => {}
+            ByteBudget::Fixed { used, .. } => drop(used.fetch_sub(bytes, Ordering::Relaxed)),
+            ByteBudget::Common { used, .. } => return_common(used, bytes as usize),
+        }
     }
 }
 
@@ -41,15 +84,10 @@ impl Charge {
     /// Changes the number of bytes. `false` if the budget does not allow it; nothing changes then.
     #[must_use]
     pub fn set(&mut self, bytes: u64) -> bool {
-        if bytes > self.bytes {
-            let more = bytes - self.bytes;
-            let before = self.budget.used.fetch_add(more, Ordering::Relaxed);
-            if before.saturating_add(more) > self.budget.max {
-                self.budget.used.fetch_sub(more, Ordering::Relaxed);
-                return false;
-            }
-        } else {
-            self.budget.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+        if bytes <= self.bytes {
+            self.budget.give_back(self.bytes - bytes);
+        } else if !self.budget.take(bytes - self.bytes) {
+            return false;
         }
         self.bytes = bytes;
         true
@@ -58,7 +96,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.give_back(self.bytes);
     }
 }
 
@@ -83,9 +121,10 @@ impl ScratchFiles {
     /// See [`disk::unnamed_file`].
     ///
     /// # Errors
-    /// It cannot be made.
-    pub fn file(&self) -> io::Result<File> {
-        disk::unnamed_file(&self.dir)
+    /// It cannot be made, or clients have used up their descriptors.
+    pub fn file(&self) -> io::Result<(File, Descriptors)> {
+        let descriptor = descriptors::take(1)?;
+        Ok((disk::unnamed_file(&self.dir)?, descriptor))
     }
 }
 

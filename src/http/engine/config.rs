@@ -22,6 +22,7 @@ pub const BODY_MEMORY_BYTES_MAX: usize = 256 * 1024;
 /// Most bytes of memory that all connections together use for heads and bodies that are still
 /// arriving, and for answers that are still being sent. When this memory is used up, bodies and
 /// answers go to scratch files, and a connection that needs room for its head gets status 503.
+/// This is the value for a memory budget of 192 MiB, and it scales with the budget.
 pub const BUFFERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Most bytes of all scratch files together. When they are used up, a body gets status 503 and an
 /// answer is cut off. A body counts only until it has arrived completely.
@@ -46,8 +47,8 @@ pub const TURN_READS_MAX: u32 = 32;
 /// Most TLS handshakes that have begun and wait for their clients. For a further one, the oldest is
 /// ended. Each needs some ten kilobytes.
 pub const HANDSHAKES_MAX: usize = 512;
-/// Connections above `connections_max` that get status 503. Further ones are closed without an
-/// answer.
+/// Connections above `connections_max` that get a probe's answer or status 503.
+/// Further ones are closed without an answer.
 pub const REFUSALS_MAX: usize = 32;
 /// An answer of up to this many bytes is copied behind its head, so that one call writes both.
 pub const ANSWER_COPY_BYTES_MAX: usize = 16 * 1024;
@@ -55,7 +56,7 @@ pub const ANSWER_COPY_BYTES_MAX: usize = 16 * 1024;
 /// need as much as on the applier, where addresses suffice. Pages are touched only when used.
 pub const WORKER_STACK_BYTES: usize =
     if cfg!(target_pointer_width = "64") { 64 } else { 8 } * 1024 * 1024;
-/// File descriptors that clients' connections must leave free for the rest of the process.
+/// File descriptors that clients' connections leave free at least, for the rest of the process.
 pub const DESCRIPTORS_RESERVED: usize = 48;
 
 const _: () = assert!(BODY_MEMORY_BYTES_MAX <= BUFFERS_BYTES_MAX);

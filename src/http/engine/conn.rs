@@ -5,12 +5,14 @@
 //! that sends more requests without waiting fills the kernel's buffers and then has to wait.
 //! `receive` reads bodies, `answer` writes answers.
 
-use super::config::{TURN_READS_MAX, TURN_REQUESTS_MAX, count};
+use super::config::{Deadlines, TURN_READS_MAX, TURN_REQUESTS_MAX, count};
 use super::feed::Feeding;
 use super::handshake::Handshake;
 use super::head::{self, HeadScan, Refusal};
+use super::intake::Admitted;
 use super::output::Output;
 use super::receive::Reading;
+use super::reply;
 use super::slots::{
     ANSWERED, BROKEN, CUT, ConnToken, EVICT, HANGUP, LATE, NEVER, Phase, READABLE, RESUME, STOP,
     Slot, WRITABLE,
@@ -20,8 +22,12 @@ use super::spare;
 use super::websocket::Talking;
 use super::worker::Worker;
 use super::{StreamFn, budget::Charge};
+use crate::sys::descriptors::{self, Descriptors, Exhausted};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
+
+/// How long a connection beyond the limit may take to show that it is a health probe.
+pub(super) const SURPLUS_WAIT_MS: u64 = 500;
 
 pub struct Conn {
     pub(super) socket: Socket,
@@ -40,12 +46,16 @@ pub struct Conn {
     pub(super) refused: bool,
     /// The connection should close if no request has arrived.
     pub(super) closes_if_idle: bool,
-    /// There were too many connections. This one only gets status 503.
+    /// There were too many connections. This one only gets the answer to a probe, or status 503.
     pub(super) is_surplus: bool,
     /// The last request is a health probe.
     pub(super) is_probe: bool,
     /// Signals that the spare worker has left to the others.
     pub(super) deferred: u32,
+    /// For the socket.
+    pub(super) descriptor: Option<Descriptors>,
+    /// The memory and the scratch file of the body, until the answer is made.
+    pub(super) body_holds: (Option<Admitted>, Option<Descriptors>),
 }
 
 /// What is known about the socket.
@@ -136,6 +146,8 @@ impl Conn {
             is_surplus: false,
             is_probe: false,
             deferred: 0,
+            descriptor: None,
+            body_holds: (None, None),
         }
     }
 
@@ -148,6 +160,8 @@ impl Conn {
         match &self.stage {
             ConnStage::Handshake(handshake) if handshake.has_begun() => Phase::Handshake,
             ConnStage::Handshake(handshake) if handshake.is_queued => Phase::Head,
+            // To close it would make no room for another.
+            ConnStage::Handshake(_) | ConnStage::Head(..) if self.is_surplus => Phase::Head,
             ConnStage::Handshake(_) => Phase::Idle,
             ConnStage::Head(..) if self.parked.is_empty() => Phase::Idle,
             ConnStage::Head(..) => Phase::Head,
@@ -271,8 +285,8 @@ impl Conn {
         let ConnStage::Head(scan, since) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
-        if std::mem::take(&mut self.is_surplus) {
-            return self.refuse(worker, Refusal(503));
+        if self.is_surplus && !spare::may_be_probe(worker.input.filled()) {
+            return self.refuse_surplus(worker);
         }
         if worker.is_spare && !spare::may_be_probe(worker.input.filled()) {
             // The delay is not the client's fault.
@@ -308,7 +322,9 @@ impl Conn {
         if worker.shared.is_stopping() {
             return self.end();
         }
-        if worker.input.filled().is_empty() {
+        if self.is_surplus {
+            self.deadline_ms = since.get_or_insert(HeadSince(now)).0 + SURPLUS_WAIT_MS;
+        } else if worker.input.filled().is_empty() {
             if self.closes_if_idle {
                 count(&worker.shared.counters.evicted);
                 return self.end();
@@ -376,6 +392,7 @@ impl Conn {
                 count(&worker.shared.counters.deadlines_missed);
                 NextStep::Close
             }
+            ConnStage::Head(..) if self.is_surplus => self.refuse_surplus(worker),
             ConnStage::Head(_, None) => self.end(),
             ConnStage::Head(_, Some(_)) => self.refuse_late(worker),
             ConnStage::Body(reading) => {
@@ -425,7 +442,25 @@ impl Conn {
 
     fn refuse_late(&mut self, worker: &mut Worker) -> NextStep {
         count(&worker.shared.counters.deadlines_missed);
-        self.refuse(worker, Refusal(408))
+        count(&worker.shared.counters.bad_requests);
+        let Deadlines { head_ms, window_bytes, window_ms, .. } = worker.shared.config.deadlines;
+        let (head_s, window_s) = (head_ms / 1000, window_ms / 1000);
+        let limit = format!(
+            "the fixed limits are {head_s} s for the headers, and {window_bytes} bytes of the body \
+             in every {window_s} s"
+        );
+        self.mode.head_only = false;
+        self.answer_and_close(worker, reply::at_limit(408, &limit))
+    }
+
+    fn refuse_surplus(&mut self, worker: &mut Worker) -> NextStep {
+        let limit = if descriptors::used() >= descriptors::share() {
+            Exhausted.to_string()
+        } else {
+            let (most, files) = (worker.shared.config.connections_max, descriptors::limit());
+            format!("all {most} connections are in use (-http-max-conns; ulimit -n is {files})")
+        };
+        self.answer_and_close(worker, reply::at_limit(503, &limit))
     }
 }
 

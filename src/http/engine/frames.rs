@@ -123,7 +123,10 @@ impl MessageReader {
                 let parsed = FrameHeader::parse(&mut Cursor::new(*input)).map_err(closing)?;
                 let Some((header, bytes)) = parsed else { return Ok(Incoming::More) };
                 if self.received.saturating_add(bytes) > bytes_max {
-                    let reason = format!("a message may have {bytes_max} bytes");
+                    let reason = format!(
+                        "a message may have {bytes_max} bytes (24 MiB at most; \
+                         -http-max-body-size, -memory-budget)"
+                    );
                     return Err(Closing::new(Closing::TOO_LARGE, reason));
                 }
                 self.frame_left = header.len(bytes) as u64 + bytes;

@@ -40,6 +40,7 @@ mod frames;
 pub mod fuzz;
 mod handshake;
 mod head;
+mod intake;
 mod output;
 mod poller;
 mod pool;

@@ -4,6 +4,7 @@
 use super::budget::{Charge, ScratchFiles};
 use super::shared::EngineShared;
 use super::socket::Socket;
+use crate::sys::descriptors::Descriptors;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
@@ -21,7 +22,7 @@ const FILE_ROOM_BYTES: usize = 64 * 1024;
 
 enum Store {
     Memory(Vec<u8>),
-    File(File),
+    File { file: File, _descriptor: Descriptors },
 }
 
 /// How far the answer is sent.
@@ -79,8 +80,7 @@ impl Output {
         }
         let file = write_file(head_rest, &body[body_at..], &shared.scratch);
         shared.leave_gate(&shared.disk);
-        let file = file?;
-        Ok((Output { store: Store::File(file), at: 0, bytes: bytes as u64, _charge: charge }, true))
+        Ok((Output { store: file?, at: 0, bytes: bytes as u64, _charge: charge }, true))
     }
 
     /// Bytes sent so far. They may include bytes that were sent before `keep`.
@@ -95,12 +95,12 @@ impl Output {
     pub fn write(&mut self, socket: &mut Socket) -> io::Result<Progress> {
         let mut room = match self.store {
             Store::Memory(_) => Vec::new(),
-            Store::File(_) => vec![0; FILE_ROOM_BYTES],
+            Store::File { .. } => vec![0; FILE_ROOM_BYTES],
         };
         while self.at < self.bytes {
             let wrote = match &self.store {
                 Store::Memory(all) => socket.write(&all[self.at as usize..], &[]),
-                Store::File(file) => {
+                Store::File { file, .. } => {
                     let got = file.read_at(&mut room, self.at)?;
                     if got == 0 {
                         return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
@@ -120,9 +120,9 @@ impl Output {
     }
 }
 
-fn write_file(head_rest: &[u8], body: &[u8], scratch: &ScratchFiles) -> io::Result<File> {
-    let mut file = scratch.file()?;
+fn write_file(head_rest: &[u8], body: &[u8], scratch: &ScratchFiles) -> io::Result<Store> {
+    let (mut file, _descriptor) = scratch.file()?;
     file.write_all(head_rest)?;
     file.write_all(body)?;
-    Ok(file)
+    Ok(Store::File { file, _descriptor })
 }

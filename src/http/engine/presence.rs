@@ -7,7 +7,7 @@
 
 use super::shared::EngineShared;
 use super::slots::{BROKEN, CUT, ConnToken, HANGUP};
-use crate::sys::cancel;
+use crate::sys::{admission, cancel};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,9 +42,11 @@ pub(super) fn working_for<T>(token: ConnToken, work: impl FnOnce() -> T) -> T {
     impl Drop for Ends {
         fn drop(&mut self) {
             CLIENT.set(None);
+            admission::work_for(None);
         }
     }
     CLIENT.set(Some(Client { token, since: None, sends_nothing_more: false }));
+    admission::work_for(Some(token.0));
     let _ends = Ends;
     work()
 }

@@ -6,6 +6,7 @@ use super::chunked::{Chunked, Piece};
 use super::config::count;
 use super::conn::{Conn, ConnStage, NextStep, TransferWindow, TurnUsage};
 use super::head::{Framing, Head, Refusal};
+use super::intake;
 use super::presence::working_for;
 use super::responder::{Answer, run_handler};
 use super::slots::{ConnToken, NEVER, Phase, Slot};
@@ -22,8 +23,9 @@ pub(super) struct Reading {
     /// Bytes received, including the sizes of chunks.
     pub moved: u64,
     pub window: TransferWindow,
-    /// Waits until it may write to a scratch file, and not for input.
+    /// Waits until it may write to a scratch file or be handled, and not for input.
     pub is_queued: bool,
+    is_whole: bool,
 }
 
 /// How far a body has arrived.
@@ -47,7 +49,7 @@ impl Conn {
     pub(super) fn begin(&mut self, worker: &mut Worker, slot: &Slot, head: Head) -> NextStep {
         self.mode.is_http_1_0 = head.is_http_1_0;
         self.mode.head_only = head.method == "HEAD";
-        self.mode.keep_alive = head.keep_alive;
+        self.mode.keep_alive = head.keep_alive && !self.is_surplus;
         let handler = Arc::clone(&worker.shared.handler);
         let bytes_max = handler.body_bytes_max(&head.path, worker.shared.config.body_bytes_max);
         let decoder = match head.framing {
@@ -102,6 +104,7 @@ impl Conn {
             moved: 0,
             window,
             is_queued: false,
+            is_whole: false,
         }));
         NextStep::Again
     }
@@ -115,13 +118,23 @@ impl Conn {
         let ConnStage::Body(reading) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
-        match reading.feed(worker, self.token) {
+        let has_waited = reading.is_whole;
+        match if has_waited { Ok(BodyProgress::Whole) } else { reading.feed(worker, self.token) } {
             Ok(BodyProgress::Whole) => {}
             Ok(BodyProgress::Queued) => return NextStep::Park,
             Ok(BodyProgress::More) if self.flow.readable => return self.read_more(worker, turn),
             Ok(BodyProgress::More) => return NextStep::Park,
             Err(refusal) => return self.refuse(worker, refusal),
         }
+        if intake::COUNTED_BYTES.contains(&reading.sink.bytes()) {
+            self.body_holds.0 =
+                intake::admit(&worker.shared, self.token, &reading.sink, has_waited);
+            if self.body_holds.0.is_none() {
+                (reading.is_whole, reading.is_queued) = (true, true);
+                return NextStep::Park;
+            }
+        }
+        self.body_holds.1 = reading.sink.descriptor.take();
         let ConnStage::Body(reading) = std::mem::replace(&mut self.stage, ConnStage::Waiting)
         else {
             unreachable!("matched above")

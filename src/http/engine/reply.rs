@@ -2,6 +2,7 @@
 
 use super::config::{HEAD_BYTES_MAX, HEADERS_MAX, SCRATCH_BYTES_MAX, TRAILER_BYTES_MAX};
 use super::{Response, ResponseBody};
+use crate::sys::descriptors::{self, Exhausted};
 use crate::text::time::imf_fixdate;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -128,8 +129,14 @@ pub(super) fn refusal(status: u16, body_bytes_max: u64) -> Response {
             "the fixed limits are {HEAD_BYTES_MAX} bytes for the URL with all headers, \
              {HEADERS_MAX} headers, and {TRAILER_BYTES_MAX} bytes of trailers. Send long SQL with POST"
         ),
+        503 if descriptors::used() >= descriptors::share() => Exhausted.to_string(),
+        503 => "no space for the request in memory (-memory-budget) or on the disk".to_owned(),
         _ => return plain(status),
     };
+    at_limit(status, &limit)
+}
+
+pub(super) fn at_limit(status: u16, limit: &str) -> Response {
     let text = format!("{status} {}: {limit}\n", reason(status));
     // With a charset, libSQL's drivers would not show the text.
     let headers = vec![("Content-Type", "text/plain".to_owned())];

@@ -2,12 +2,12 @@
 
 use super::Handler;
 use super::acceptor::Acceptor;
-use super::config::{CounterValues, DESCRIPTORS_RESERVED, EngineConfig};
+use super::config::{CounterValues, EngineConfig};
 use super::executor::Executor;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{CUT, Phase, STOP};
+use crate::sys::descriptors;
 use rustix::net::sockopt;
-use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -163,8 +163,8 @@ impl Drop for Engine {
     }
 }
 
-/// How many connections are possible with the process's limit of file descriptors.
+/// Connections leave an eighth of the clients' descriptors for the files that their requests need.
 fn connections_possible() -> usize {
-    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(DESCRIPTORS_RESERVED).max(8)
+    let share = descriptors::share();
+    (share - share / 8).max(8)
 }

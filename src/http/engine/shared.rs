@@ -8,16 +8,17 @@
 use super::Handler;
 use super::budget::{ByteBudget, ScratchFiles};
 use super::config::{
-    BUFFERS_BYTES_MAX, Counters, DISK_WRITERS_MAX, EngineConfig, REFUSALS_MAX, SCRATCH_BYTES_MAX,
-    count,
+    Counters, DISK_WRITERS_MAX, EngineConfig, REFUSALS_MAX, SCRATCH_BYTES_MAX, count,
 };
 use super::executor::Work;
 use super::handshake::Turns;
+use super::intake::Intake;
 use super::poller::{Poller, Waker};
 use super::pool::WorkerPool;
 use super::responder::Answer;
 use super::slots::{ConnToken, EVICT, NEVER, Phase, RESUME, Slots};
 use super::spare::Spare;
+use crate::sys::budget;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
@@ -44,6 +45,7 @@ pub struct EngineShared {
     pub poller: Poller,
     pub slots: Slots,
     pub memory: Arc<ByteBudget>,
+    pub(super) intake: Intake,
     pub scratch: ScratchFiles,
     pub pool: WorkerPool,
     pub(super) spare: Spare,
@@ -80,7 +82,8 @@ impl EngineShared {
             handler,
             poller,
             slots: Slots::new(config.connections_max + REFUSALS_MAX),
-            memory: ByteBudget::new(BUFFERS_BYTES_MAX as u64),
+            memory: ByteBudget::common(budget::get().common_bytes / 3 * 2),
+            intake: Intake::new(),
             scratch: ScratchFiles::new(config.scratch_dir.clone(), SCRATCH_BYTES_MAX),
             pool: WorkerPool::new(&config)?,
             spare: Spare::default(),

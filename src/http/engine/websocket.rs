@@ -125,7 +125,9 @@ impl Talking {
                 }
                 (DialogState::Full, _) | (DialogState::Busy, true) => return Ok(false),
                 (DialogState::Greeting, _) => STRANGER_BYTES_MAX,
-                _ => MESSAGE_BYTES_MAX.min(worker.shared.config.body_bytes_max),
+                _ => MESSAGE_BYTES_MAX
+                    .min(worker.shared.config.body_bytes_max)
+                    .min(worker.shared.memory.max()),
             };
             let mut input = worker.input.filled();
             let before = input.len();
@@ -134,7 +136,8 @@ impl Talking {
             worker.input.consume(used);
             self.moved += used as u64;
             if !self.charge.set(self.reader.held_bytes()) {
-                return Err(Closing::new(Closing::LATER, "busy with other large messages"));
+                let reason = "busy with other large messages (-memory-budget)";
+                return Err(Closing::new(Closing::LATER, reason));
             }
             match next? {
                 Incoming::Text(text) => self.dialog.receive(text.as_str(), &self.line)?,
@@ -206,6 +209,7 @@ impl Conn {
         response: &Response,
         dialog: Box<dyn Dialog>,
     ) -> NextStep {
+        self.body_holds = (None, None);
         let mode = ReplyMode { is_http_1_0: false, head_only: false, keep_alive: true };
         let mut head = Vec::new();
         reply::encode_head(response, mode, &mut worker.date, &mut head);

@@ -27,7 +27,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Err(answer) => return reply.send(answer),
     };
     let backend = call.api.backend.clone();
-    let done = Box::new(move |outcome| reply.send_with(move || results::written(&call, outcome)));
+    let done = results::when_written(call, reply);
     backend.execute(request, &options, done);
 }
 

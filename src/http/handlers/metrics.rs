@@ -10,6 +10,7 @@ use crate::http::front::{Api, ApiCall};
 use crate::http::reply::{self, ApiReply};
 use crate::http::router::{ENDPOINTS, SESSION_ENDPOINTS};
 use crate::sys::machine::process;
+use crate::sys::{admission, budget, descriptors};
 use crate::telemetry::alarms;
 use crate::telemetry::metrics::text::{CONTENT_TYPE, Text};
 use crate::telemetry::metrics::{self, Histogram};
@@ -24,6 +25,7 @@ const DAY_SECONDS: i64 = 24 * 3600;
 pub fn handle(call: ApiCall, reply: ApiReply) {
     let mut text = Text::default();
     process(&mut text, &call.api);
+    budgets(&mut text);
     requests(&mut text);
     writes(&mut text);
     transactions(&mut text);
@@ -60,6 +62,29 @@ fn process(text: &mut Text, api: &Api) {
     text.gauge("process_virtual_memory_bytes", "Size of the address space.", usage.virtual_bytes);
     text.gauge("process_open_fds", "Open files and sockets.", usage.open_files);
     text.gauge("process_threads", "Threads.", usage.threads);
+}
+
+fn budgets(text: &mut Text) {
+    let budget = budget::get();
+    text.gauge("ferrolite_memory_budget_bytes", "The memory budget.", budget.total_bytes);
+    let shares = budget.list(admission::reserved_bytes());
+    let name = "ferrolite_memory_share_bytes";
+    text.family(name, "gauge", "The shares of the memory budget.");
+    for (share, bytes, _) in shares {
+        text.sample(name, &[("share", share)], bytes);
+    }
+    let name = "ferrolite_memory_used_bytes";
+    text.family(name, "gauge", "What work in progress has reserved of a share.");
+    for (share, _, used) in shares {
+        if let Some(used) = used {
+            text.sample(name, &[("share", share)], used);
+        }
+    }
+    let help = "File descriptors that clients may use.";
+    text.gauge("ferrolite_client_descriptors_max", help, descriptors::share());
+    let help =
+        "File descriptors that are counted for connections, reads, transactions and uploads.";
+    text.gauge("ferrolite_client_descriptors", help, descriptors::used());
 }
 
 fn requests(text: &mut Text) {

@@ -35,7 +35,7 @@ use crate::command::{Request, Statement};
 use crate::coordinator::{
     AdminOptions, LoadSource, PACKED_START_BYTES, ReadOptions, ReadPurpose, unpacked_start,
 };
-use crate::sys::admission;
+use crate::sys::{admission, budget};
 use crate::text::script;
 use std::io;
 
@@ -62,15 +62,27 @@ fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Respon
     statements::plain_statement(body).map(|statement| vec![statement]).map_err(bad_body)
 }
 
-/// Takes the body. If it is large, this waits for the permission to handle a large body.
+/// Takes the body. If it is large, this waits until the memory for it is free.
 pub(super) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
-    if call.request.body.len() > admission::LARGE_BODY_BYTES {
-        call.turn = admission::LARGE_BODIES.enter();
+    let bytes = call.request.body.len();
+    if bytes > admission::LARGE_BODY_BYTES {
+        let bytes_max = budget::get().body_bytes_max;
+        if bytes > bytes_max {
+            let text = format_args!(
+                "a body may have {bytes_max} bytes, a third of -memory-budget: send several \
+                 requests, or raise that flag or -http-max-body-size"
+            );
+            return Err(reply::text_error(413, text));
+        }
+        let memory = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let memory = memory
+            .saturating_mul(budget::BODY_COPIES)
+            .saturating_add(statements::ITEMS_MAX * budget::ITEM_BYTES);
+        call.turn = admission::LARGE_BODIES.reserve(memory, admission::TURN_WAIT_MAX);
         if call.turn.is_none() {
-            return Err(reply::text_error(
-                503,
-                "busy with other large requests: try again, or send smaller ones",
-            ));
+            let text =
+                "busy with other large requests (-memory-budget): try again, or send smaller ones";
+            return Err(reply::text_error(503, text));
         }
     }
     call.take_body().map_err(|error| cannot_read_body(&error))

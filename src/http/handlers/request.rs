@@ -27,6 +27,6 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Ok(options) => options,
         Err(answer) => return reply.send(answer),
     };
-    let done = Box::new(move |outcome| reply.send_with(move || results::written(&call, outcome)));
+    let done = results::when_written(call, reply);
     backend.request(request, &options, done);
 }

@@ -11,6 +11,8 @@ use crate::http::front::{Api, ApiCall};
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use crate::json::to_json;
+use crate::sys::machine::process;
+use crate::sys::{admission, budget, descriptors};
 use crate::telemetry::vars;
 use crate::text::duration;
 use crate::text::time::{Digits, rfc3339_local};
@@ -57,7 +59,13 @@ fn select<'a>(document: &'a Value, key: &str) -> &'a Value {
 fn document(api: &Api) -> Value {
     let mut document = json!({
         "build": build(),
+        "descriptors": {
+            "limit": descriptors::limit(),
+            "client_share": descriptors::share(),
+            "client_use": descriptors::used(),
+        },
         "http": http(api),
+        "memory": memory(),
         "node": node(api),
         "os": os(),
         "reload": reload(api),
@@ -119,6 +127,20 @@ fn http(api: &Api) -> Value {
         http["allow_origin"] = json!(origin);
     }
     http
+}
+
+fn memory() -> Value {
+    let budget = budget::get();
+    let shares = budget.list(admission::reserved_bytes()).map(|(name, bytes, used)| match used {
+        Some(used) => (name.to_owned(), json!({"bytes": bytes, "used_bytes": used})),
+        None => (name.to_owned(), json!({"bytes": bytes})),
+    });
+    json!({
+        "budget_bytes": budget.total_bytes,
+        "resident_bytes": process::usage().resident_bytes,
+        "shares": Map::from_iter(shares),
+        "source": budget.source,
+    })
 }
 
 fn node(api: &Api) -> Value {

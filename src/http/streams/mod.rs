@@ -28,15 +28,9 @@ use crate::coordinator::relay::{NodeTag, node_tag};
 use crate::coordinator::{Answer, Coordinator, Progress, ReadOptions, ServeWrites, Session};
 use crate::net::AnswerSender;
 use crate::sys::admission::Turn;
+use crate::sys::budget;
 use registry::Registry;
 use std::sync::{Arc, OnceLock};
-
-/// The memory of all SQL texts that clients have stored.
-const TEXTS_BYTES_MAX: u64 = 32 << 20;
-/// The memory of all results that wait in cursors of WebSockets.
-const CURSORS_BYTES_MAX: u64 = 64 << 20;
-/// The bytes of all requests on WebSockets that wait for their answers.
-const QUEUED_BYTES_MAX: u64 = 128 << 20;
 
 /// What all streams of a node share.
 pub(crate) struct Streams {
@@ -45,8 +39,11 @@ pub(crate) struct Streams {
     own: NodeTag,
     result_bytes_max: usize,
     registry: Arc<Registry>,
+    /// The memory of all SQL texts that clients have stored.
     texts: Arc<ByteBudget>,
+    /// The memory of all results that wait in cursors of WebSockets.
     cursors: Arc<ByteBudget>,
+    /// The bytes of all requests on WebSockets that wait for their answers.
     queued: Arc<ByteBudget>,
     executor: OnceLock<Executor>,
 }
@@ -75,15 +72,16 @@ impl Streams {
         access: Arc<AccessControl>,
         config: &Config,
     ) -> Arc<Streams> {
+        let common_bytes = budget::get().common_bytes;
         Arc::new(Streams {
             own: node_tag(&coordinator.meta().id),
             registry: Registry::new(coordinator.timer().clone()),
             coordinator,
             access,
             result_bytes_max: usize::try_from(config.db.result_bytes_max).unwrap_or(usize::MAX),
-            texts: ByteBudget::new(TEXTS_BYTES_MAX),
-            cursors: ByteBudget::new(CURSORS_BYTES_MAX),
-            queued: ByteBudget::new(QUEUED_BYTES_MAX),
+            texts: ByteBudget::common(common_bytes / 3),
+            cursors: ByteBudget::common(common_bytes / 3 * 2),
+            queued: ByteBudget::common(common_bytes),
             executor: OnceLock::new(),
         })
     }

@@ -197,7 +197,7 @@ impl Exchange {
     ) -> Response {
         let params = &self.asked.params;
         let time = params.has(Flag::Timings).then(|| self.started.elapsed().as_secs_f64());
-        let mut encoder = ResultEncoder::new(EncodeOptions {
+        let mut encoder = ResultEncoder::for_client(EncodeOptions {
             associative: params.has(Flag::Associative),
             // Only the request as a whole is timed.
             timings: time.is_some() && results.len() == 1,

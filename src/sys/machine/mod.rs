@@ -2,6 +2,7 @@
 //!
 //! This module names no other module of this crate, so that every module can use it.
 
+pub(crate) mod capacity;
 pub mod disk;
 pub mod memory;
 pub(crate) mod occupied;

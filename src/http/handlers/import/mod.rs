@@ -97,7 +97,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
 
 fn answer(call: &ApiCall, import: Import) -> Response {
     let Some(turn) = IMPORTS.enter() else {
-        return reply::text_error(503, "busy with other imports: try again");
+        return reply::text_error(503, "busy with other imports (2 at a time): try again");
     };
     if import.wish.shows_progress {
         let mut answer =

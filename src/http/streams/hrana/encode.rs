@@ -6,7 +6,7 @@ use crate::command::{Code, Column, Description, SqlError, StepResult, StepRows, 
 use crate::coordinator::Answer;
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::{headers, reply};
-use crate::json::{write_array, write_i64, write_string, write_u64};
+use crate::json::{with_limit, write_array, write_i64, write_string, write_u64};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
@@ -91,6 +91,7 @@ impl Fault {
 
 impl From<SqlError> for Fault {
     fn from(SqlError { code, message }: SqlError) -> Fault {
+        let message = with_limit(&message).into_owned();
         let message = if code.0 > 0 { format!("SQLite error: {message}") } else { message };
         Fault { code: code.name(), extended_code: code.extended_name(), message }
     }

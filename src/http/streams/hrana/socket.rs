@@ -14,6 +14,7 @@ use crate::http::reply::{self, ApiReply};
 use crate::http::streams::{Streams, admission};
 use crate::http::{basic, sites};
 use crate::json::write_i64;
+use crate::sys::budget::is_common_scarce;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -25,6 +26,8 @@ const STREAMS_MAX: usize = 1024;
 /// While so many requests, or so many bytes of them, wait for their answers, no more are read.
 const PENDING_MAX: usize = 4096;
 const PENDING_BYTES_MAX: usize = 4 << 20;
+/// The same while the node is short of memory.
+const SCARCE_BYTES_MAX: usize = 64 << 10;
 /// A request of this size is taken even if the node has no room for waiting requests.
 const SMALL_BYTES: usize = 1024;
 /// While so many bytes of answers wait for the client, no further request is begun.
@@ -157,7 +160,8 @@ impl Dialog for Connection {
                 let mut charge = Charge::none(&self.shared.streams.queued);
                 // To leave out one request of a stream could commit half a transaction.
                 if !charge.set(bytes as u64) && bytes > SMALL_BYTES {
-                    return Err(Closing::new(Closing::LATER, "busy with other large requests"));
+                    let reason = "busy with other large requests (-memory-budget)";
+                    return Err(Closing::new(Closing::LATER, reason));
                 }
                 self.queue(lane, Receipt { id, bytes, _charge: charge }, job, line);
                 return Ok(());
@@ -186,6 +190,7 @@ impl Dialog for Connection {
             _ if outbox.pending_bytes >= PENDING_BYTES_MAX => DialogState::Full,
             PENDING_MAX.. => DialogState::Full,
             0 => DialogState::Idle,
+            _ if outbox.pending_bytes > SCARCE_BYTES_MAX && is_common_scarce() => DialogState::Full,
             _ => DialogState::Busy,
         }
     }
@@ -483,8 +488,8 @@ impl Cursor {
             .result(Shape::Cursor, answer)?;
         let mut charge = Charge::none(&streams.cursors);
         if !charge.set(lines.len() as u64) {
-            let text =
-                "the batch has run, but this node has no room for the rows of another cursor";
+            let text = "the batch has run, but this node has no room for the rows of another cursor \
+                 (-memory-budget)";
             return Err(Fault::new(crate::command::Code::TOO_LARGE.name(), text));
         }
         Ok(Cursor { lines, fetched: 0, _charge: charge })

@@ -1,0 +1,155 @@
+//! Decides which large work may begin: the rules of `admission`, without threads and time.
+//!
+//! A request may reserve again while it holds memory: a large body can be a large read with a large
+//! result. If all that hold memory wait for more, one of them exceeds the share.
+
+use std::thread::ThreadId;
+
+/// Workers that may wait at one gate, and at all. The other workers serve small requests.
+const WAITERS_AT_GATE_MAX: usize = 32;
+const WAITERS_MAX: usize = 48;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    Client(u64),
+    Thread(ThreadId),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Claim {
+    /// At most `at_once` claims of one gate are admitted.
+    pub gate: usize,
+    pub at_once: usize,
+    /// That holds even if all owners wait.
+    pub is_strict: bool,
+    pub owner: Owner,
+    pub bytes: usize,
+}
+
+pub(super) struct Ledger {
+    admitted: Vec<(u64, Claim)>,
+    /// The oldest is first.
+    waiting: Vec<(u64, Claim)>,
+    last_id: u64,
+}
+
+impl Ledger {
+    pub const fn new() -> Ledger {
+        Ledger { admitted: Vec::new(), waiting: Vec::new(), last_id: 0 }
+    }
+
+    pub fn reserved_bytes(&self) -> usize {
+        self.admitted.iter().fold(0, |sum, (_, claim)| sum.saturating_add(claim.bytes))
+    }
+
+    pub fn enqueue(&mut self, claim: Claim) -> u64 {
+        self.last_id += 1;
+        self.waiting.push((self.last_id, claim));
+        self.last_id
+    }
+
+    pub fn remove(&mut self, id: u64) {
+        self.admitted.retain(|entry| entry.0 != id);
+        self.waiting.retain(|entry| entry.0 != id);
+    }
+
+    /// Whether too many wait for this claim to wait too.
+    pub fn is_crowded(&self, id: u64) -> bool {
+        let gate = self.waiting[self.position(id)].1.gate;
+        let at_gate = self.waiting.iter().filter(|(_, claim)| claim.gate == gate).count();
+        at_gate > WAITERS_AT_GATE_MAX || self.waiting.len() > WAITERS_MAX
+    }
+
+    /// Admits a waiting claim, if it may begin now.
+    pub fn admit(&mut self, id: u64, share: usize) -> bool {
+        let at = self.position(id);
+        let may_begin = self.may_begin(at, share);
+        if may_begin {
+            self.admitted.push(self.waiting.remove(at));
+        }
+        may_begin
+    }
+
+    fn position(&self, id: u64) -> usize {
+        self.waiting.iter().position(|entry| entry.0 == id).expect("the claim waits")
+    }
+
+    fn may_begin(&self, at: usize, share: usize) -> bool {
+        let claim = &self.waiting[at].1;
+        let holders = || self.admitted.iter().filter(|it| it.1.bytes > 0).map(|it| it.1.owner);
+        let waits = |owner| self.waiting.iter().any(|(_, other)| other.owner == owner);
+        let is_holder = holders().any(|owner| owner == claim.owner);
+        if is_holder && holders().all(waits) {
+            return !(claim.is_strict && self.is_gate_full(claim));
+        }
+        if self.is_gate_full(claim) {
+            return false;
+        }
+        // In order, or a stream of small claims would keep a large one out.
+        let is_due = |(_, older): &(u64, Claim)| older.bytes > 0 && !self.is_gate_full(older);
+        let is_next = is_holder || !self.waiting[..at].iter().any(is_due);
+        let reserved = self.reserved_bytes();
+        claim.bytes == 0
+            || is_next && (reserved == 0 || reserved.saturating_add(claim.bytes) <= share)
+    }
+
+    fn is_gate_full(&self, claim: &Claim) -> bool {
+        self.admitted.iter().filter(|(_, other)| other.gate == claim.gate).count() >= claim.at_once
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHARE: usize = 100;
+
+    fn data(client: u64, bytes: usize) -> Claim {
+        Claim { gate: 1, at_once: 9, is_strict: false, owner: Owner::Client(client), bytes }
+    }
+
+    fn read(client: u64, bytes: usize) -> Claim {
+        Claim { gate: 2, at_once: 1, is_strict: true, ..data(client, bytes) }
+    }
+
+    impl Ledger {
+        fn ask(&mut self, claim: Claim, is_admitted: bool) -> u64 {
+            let id = self.enqueue(claim);
+            assert_eq!(self.admit(id, SHARE), is_admitted);
+            id
+        }
+    }
+
+    #[test]
+    fn a_claim_above_the_share_runs_alone_and_is_not_overtaken() {
+        let mut ledger = Ledger::new();
+        let first = ledger.ask(data(1, 10), true);
+        let huge = ledger.ask(data(2, 500), false);
+        let late = ledger.ask(data(3, 10), false);
+        ledger.remove(first);
+        assert!(!ledger.admit(late, SHARE) && ledger.admit(huge, SHARE));
+        assert!(!ledger.admit(late, SHARE));
+        ledger.remove(huge);
+        assert!(ledger.admit(late, SHARE));
+    }
+
+    #[test]
+    fn reads_that_wait_for_a_read_do_not_hold_up_other_work() {
+        let mut ledger = Ledger::new();
+        ledger.ask(read(1, 80), true);
+        ledger.ask(read(2, 80), false);
+        ledger.ask(data(3, 20), true);
+        ledger.ask(data(4, 1), false);
+    }
+
+    #[test]
+    fn owners_that_wait_for_each_other_go_on_one_at_a_time() {
+        let mut ledger = Ledger::new();
+        ledger.ask(read(1, 80), true);
+        ledger.ask(data(2, 20), true);
+        let result = ledger.ask(data(1, 20), false);
+        let second_read = ledger.ask(read(2, 80), false);
+        assert!(ledger.admit(result, SHARE) && !ledger.admit(second_read, SHARE));
+        assert_eq!(ledger.reserved_bytes(), 120);
+    }
+}
