@@ -38,7 +38,7 @@ fn large_transactions_and_many_savepoints_stay_within_the_budget() {
     let before = node.usage();
     let assert_is_small = |what: &str| {
         let now = node.usage();
-        let growth = now.peak_rss_bytes - before.peak_rss_bytes;
+        let growth = now.peak_rss_bytes.saturating_sub(before.peak_rss_bytes);
         println!("{what}: {} MiB more, at the most {} MiB", growth / MIB, now.peak_rss_bytes / MIB);
         assert!(growth < 64 * MIB, "{what}: {growth} bytes more");
     };
