@@ -1,9 +1,9 @@
 //! The budget of file descriptors. Any thread.
 //!
 //! A node ends if it cannot open its next log segment. So whatever clients can multiply is counted
-//! here before it is opened: connections, read connections, transactions and spill files. The rest
-//! of the process's limit is a reserve for the log, the database, snapshots, backups and the links
-//! between nodes, which are not counted.
+//! here before it is opened: connections, read connections and uploads. The rest of the process's
+//! limit is a reserve for the log, the database, snapshots, backups, the links between nodes, and
+//! the three descriptors that all transactions share. Those are not counted.
 
 use rustix::process::{Resource, getrlimit};
 use std::sync::LazyLock;

@@ -1,6 +1,6 @@
 //! Large and long transactions: they commit, their client learns it, and memory does not grow.
 
-use crate::kit::{Server, Stream, create_table, execute, integer, three_with_extension};
+use crate::kit::{Server, Socket, Stream, create_table, execute, integer, three_with_extension};
 use crate::support::fault::SmallDisk;
 use crate::support::{Node, TempDir};
 use serde_json::json;
@@ -60,6 +60,20 @@ fn large_transactions_and_many_savepoints_stay_within_the_budget() {
     stream.run("COMMIT");
     assert_is_small("100 savepoints on 5 MB");
     assert_eq!(node.number("SELECT sum(n) FROM big"), 3 * 1280);
+}
+
+#[test]
+fn open_transactions_take_no_descriptors() {
+    let server = Server::start(&[]);
+    let mut socket = Socket::open(server.node.port());
+    let before = server.node.usage().fds;
+    for stream in 1..=100 {
+        socket.ask(stream, json!({"type": "open_stream"}));
+        socket.ask(stream, execute("BEGIN"));
+        assert_eq!(integer(&socket.ask(stream, execute("SELECT count(*) FROM t"))), 0);
+    }
+    let now = server.node.usage().fds;
+    assert!(now < before + 30, "{before} before, {now} now");
 }
 
 #[test]

@@ -39,10 +39,13 @@ fn number<T: TryFrom<i64>>(pragma: &mut PreparedStatement) -> Result<T, Fatal> {
 
 impl Pin {
     pub fn open(path: &Path) -> Result<Pin, Fatal> {
-        let connection = sharing_descriptors(|| Connection::open(path, Access::ReadOnly, None))
-            .map_err(failed)?;
-        connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
-        connection.execute(&format!("PRAGMA cache_size = -{CACHE_KIB}")).map_err(failed)?;
+        let open = || {
+            let connection = Connection::open(path, Access::ReadOnly, None)?;
+            connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
+            // It reads the schema, and so opens the WAL.
+            connection.execute(&format!("PRAGMA cache_size = -{CACHE_KIB}")).map(|()| connection)
+        };
+        let connection = sharing_descriptors(open).map_err(failed)?;
         Ok(Pin {
             record: record::prepare_read(&connection)?,
             schema_version: own_table::prepare(&connection, "PRAGMA schema_version")?,

@@ -30,7 +30,8 @@ thread_local! {
     static IS_SHARING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The read-only connections that `open` makes share their descriptor with all others made so.
+/// The read-only connections that `open` makes share their descriptor with all others made so. If
+/// they begin to read in `open`, they share that of the WAL too.
 pub fn sharing_descriptors<T>(open: impl FnOnce() -> T) -> T {
     IS_SHARING.set(true);
     let opened = open();
@@ -58,11 +59,15 @@ pub(super) fn install() {
 unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: c_int) -> c_int {
     // SAFETY: these are SQLite's arguments for this very call.
     let really_open = || unsafe { libc::open(path, flags, mode) };
-    if !IS_SHARING.get() || flags & libc::O_ACCMODE != libc::O_RDONLY {
+    // SAFETY: SQLite passes a C string.
+    let name = unsafe { CStr::from_ptr(path) };
+    // A read-only connection opens the WAL for writing, but only reads it.
+    let only_reads =
+        flags & libc::O_ACCMODE == libc::O_RDONLY || name.to_bytes().ends_with(b"-wal");
+    if !IS_SHARING.get() || !only_reads {
         return really_open();
     }
-    // SAFETY: SQLite passes a C string.
-    let Ok(found) = rustix::fs::stat(unsafe { CStr::from_ptr(path) }) else { return really_open() };
+    let Ok(found) = rustix::fs::stat(name) else { return really_open() };
     let mut all = SHARED.lock();
     if let Some(shared) = all.iter_mut().find(|it| it.file == (found.st_dev, found.st_ino)) {
         shared.users += 1;
