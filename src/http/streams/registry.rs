@@ -37,6 +37,12 @@ pub(super) enum Refusal {
 /// There are [`STREAMS_MAX`] streams.
 pub(super) struct Full;
 
+impl Full {
+    pub fn text(&self) -> String {
+        format!("this node has too many open streams: the limit is {STREAMS_MAX}")
+    }
+}
+
 pub(super) struct Registry {
     state: Mutex<State>,
     timer: TimerHandle,

@@ -182,8 +182,8 @@ impl Exchange {
         if is_open {
             let stream = Stream { session, texts: Texts::new(&self.streams.texts) };
             let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
-            if held.is_err() {
-                return failure(503, Code::LIMIT.name(), "this node has too many open streams");
+            if let Err(full) = held {
+                return failure(503, Code::LIMIT.name(), &full.text());
             }
         }
         self.answer(results, raft_index.map_or(0, |index| index.0), is_open)

@@ -314,7 +314,7 @@ impl Pipeline {
         if !is_free {
             let stream = Stream { session, texts: self.texts };
             let held = self.streams.registry.hold(&ticket, &self.caller, stream, lease);
-            held.map_err(|_| failed("this node has too many open streams"))?;
+            held.map_err(|full| failed(&full.text()))?;
         }
         Ok(ticket.encode(&self.caller))
     }
