@@ -1,27 +1,37 @@
 // What runs in the cluster, with a button that cancels it.
 
-import { call } from "./api.js";
+import { ApiError, call } from "./api.js";
 import { confirm, failure, h, say } from "./dom.js";
 import { duration } from "./values.js";
 import { PERIOD_MS, look } from "./watch.js";
 
+/**
+ * @typedef {{ id: string, node: string, user: string, state: string, seconds: number, sql: string }} Row
+ * @typedef {{ activity: Row[], missing?: { node: string, error: string }[], omitted?: number }} List
+ */
+
 const HEADINGS = ["Node", "User", "State", "Time", "SQL", "Action"];
 
-/** Keeps `box` up to date for as long as it is on the page. */
+/**
+ * Keeps `box` up to date for as long as it is on the page.
+ * @param {HTMLElement} box
+ */
 export async function watchActivity(box) {
   if (!box.isConnected) return;
   try {
-    const focused = box.contains(document.activeElement) && document.activeElement.dataset.id;
-    box.replaceChildren(...activityOf(await look("db/activity", { quiet: true })));
+    const list = await look("db/activity", { quiet: true });
+    const focused = box.querySelector("button:focus")?.getAttribute("data-id");
+    box.replaceChildren(...activityOf(list));
     [...box.querySelectorAll("button")].find((button) => button.dataset.id === focused)?.focus();
   } catch (error) {
-    if (error.status === 401)
+    if (error instanceof ApiError && error.status === 401)
       return box.replaceChildren(h("p", { class: "note" }, "This needs the permission activity."));
     box.replaceChildren(failure(error));
   }
   setTimeout(watchActivity, PERIOD_MS, box);
 }
 
+/** @param {List} list */
 function activityOf({ activity, missing = [], omitted }) {
   const notes = [
     ...(activity.length === 0 ? ["Nothing is running."] : []),
@@ -38,6 +48,7 @@ function activityOf({ activity, missing = [], omitted }) {
   return [h("div", { class: "grid" }, table), ...notes];
 }
 
+/** @param {Row} row */
 function rowOf({ id, node, user, state, seconds, sql }) {
   const cancel = () =>
     call(`db/activity/${id}`, { method: "DELETE" }).then(
