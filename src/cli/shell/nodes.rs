@@ -179,6 +179,11 @@ impl Nodes {
         self.twin_until(Cancel::default())
     }
 
+    /// The same nodes for cleaning up after Ctrl-C. A second one ends that too.
+    pub fn after_interrupt(&self) -> Result<Nodes, String> {
+        self.twin_until(self.interrupt.current())
+    }
+
     fn twin_until(&self, cancel: Cancel) -> Result<Nodes, String> {
         let settings = ClientSettings { cancel, ..self.settings.clone() };
         Ok(Nodes {
@@ -319,11 +324,10 @@ impl Nodes {
     ///
     /// # Errors
     /// Why they were not cancelled, for the user.
-    pub fn cancel_last(&mut self) -> Result<(), String> {
+    pub fn cancel_last(&mut self, is_brief: bool) -> Result<(), String> {
         let Some((at, key)) = self.last_sent.take() else { return Ok(()) };
         let call = Call { key: Some(key), ..Call::new("DELETE", "db/activity", Body::None) };
-        // A second Ctrl-C ends the wait.
-        let nodes = self.twin_until(self.interrupt.current())?;
+        let (call, nodes) = (if is_brief { call.brief() } else { call }, self.after_interrupt()?);
         let answer = nodes.follow(&self.urls[at], &call).map_err(|error| error.to_string())?;
         let (status, text) = (answer.status(), answer.text().unwrap_or_default());
         match (status, text.trim()) {

@@ -356,6 +356,10 @@ impl Session {
                 Err(self.explain(&text, statements.get(at).or(statements.last())) + end)
             }),
             Err(Failure::Request(text)) => Err(self.explain(&text, statements.first())),
+            // In a transaction, rows arrive only when the statement has ended.
+            Err(_) if self.is_interrupted() && self.open.is_some() => {
+                Err("ERR! interrupted".to_owned())
+            }
             Err(_) if self.is_interrupted() => Err(self.cancel(&texts)),
             Err(Failure::Answer(text)) => Err(format!("ERR! the answer is not complete: {text}")),
             Err(Failure::Receiver(error)) => {
@@ -367,8 +371,14 @@ impl Session {
 
     /// After Ctrl-C: cancels these statements on the node, and says what has become of them.
     fn cancel(&mut self, statements: &[&str]) -> String {
+        if let Some(open) = &self.open {
+            let state = if open.abort(&mut self.nodes) { "is" } else { "may not be" };
+            return format!(
+                "ERR! interrupted: the transaction {state} rolled back. Leave it with ROLLBACK"
+            );
+        }
         let only_reads = statements.iter().all(|sql| !may_write(sql));
-        match self.nodes.cancel_last() {
+        match self.nodes.cancel_last(only_reads) {
             // A read also ends with its connection.
             _ if only_reads => "ERR! interrupted".to_owned(),
             Ok(()) => "ERR! interrupted: the statement was cancelled".to_owned(),

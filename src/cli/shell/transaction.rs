@@ -67,6 +67,16 @@ impl Transaction {
         accepted(nodes.ask(&call)?).map(drop)
     }
 
+    /// After Ctrl-C: rolls back, whether or not the last statement has ended. False: the node has
+    /// not confirmed that.
+    pub fn abort(&self, nodes: &mut Nodes) -> bool {
+        let _in_use = self.in_use.lock();
+        let call = Call::post(format!("{}/rollback", self.path), String::new()).brief();
+        nodes.cancel_last(false).is_ok()
+            || (nodes.after_interrupt().and_then(|mut nodes| nodes.ask(&call)))
+                .is_ok_and(|answer| matches!(answer.status(), 200 | 404))
+    }
+
     /// If the node cannot be told, it rolls back by itself.
     pub fn roll_back(self, nodes: &mut Nodes) {
         let _in_use = self.in_use.lock();

@@ -136,6 +136,16 @@ fn ctrl_c_cancels_a_write_also_in_a_script_and_cancel_does_it_for_another() {
     assert!(place.print(&[".mode csv", ".activity"], "").contains(&id));
     place.print(&[&format!(".cancel {id}")], "");
     terminal.see("cancelled");
+    terminal.see("leader> ");
+    terminal.keys(&format!("BEGIN; INSERT INTO t VALUES(4); {endless}\r"));
+    poll("the statement of the transaction", Duration::from_secs(60), || {
+        place.node.client().get("/db/activity").ok()?.text().contains("RECURSIVE").then_some(())
+    });
+    terminal.keys(CTRL_C);
+    terminal.see("the transaction is rolled back");
+    terminal.see("leader*> ");
+    terminal.keys("COMMIT;\r");
+    terminal.see("Error");
 
     let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
     let arguments = ["shell", &place.url(), endless, "INSERT INTO t VALUES(1)"];
