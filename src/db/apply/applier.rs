@@ -3,9 +3,11 @@
 //! Only the functions here begin and end transactions and savepoints. So all observers learn of
 //! each of them (see `observer`).
 
+use crate::command::Level;
 use crate::db::apply::changes::Changes as ChangeList;
 use crate::db::apply::checkpoints::{Checkpoints, WAL_BYTES_KEPT};
 use crate::db::apply::counters::{Counters, Saved};
+use crate::db::apply::disk_limit;
 use crate::db::apply::load_parts::LoadParts;
 use crate::db::apply::observer::Observer;
 use crate::db::apply::observers::Observers;
@@ -25,10 +27,13 @@ use crate::db::own_table::{self, catalogue};
 use crate::db::rules::context::{self, Changes};
 use crate::db::rules::settings::PragmaSettings;
 use crate::db::rules::{authorizer, functions};
+use crate::db::sqlite::page_cache::PageCache;
 use crate::db::sqlite::{Connection, PreparedStatement};
+use crate::sys::budget;
 use raft::{ClusterId, Index, LogId};
 
-/// The page cache, in KiB. It fills only as far as it is used.
+/// The page cache up to feature level 3, in KiB, and at all levels the memory of a sort. The cache
+/// fills only as far as it is used.
 const CACHE_KIB: u32 = 4096;
 
 const CHECKS: &str =
@@ -53,6 +58,8 @@ pub struct Applier {
     has_begun: bool,
     /// Savepoints that are open.
     savepoints: usize,
+    /// From feature level 4 on, where the size of the cache decides nothing.
+    page_cache: Option<PageCache>,
     /// The last field: all statements must be closed before it.
     pub connection: Connection,
 }
@@ -167,7 +174,18 @@ impl Applier {
                 record
             }
         };
-        Applier::on(connection, record, extensions, foreign_keys, true)
+        let mut applier = Applier::on(connection, record, extensions, foreign_keys, true)?;
+        applier.resize_cache(budget::get().writer_cache_bytes)?;
+        Ok(applier)
+    }
+
+    /// Below feature level 4 it does nothing, because the size could decide a write there.
+    pub fn resize_cache(&mut self, bytes: usize) -> Result<(), Fatal> {
+        if self.record.level >= Level::FOURTH {
+            let cache = PageCache::resize(&self.connection, CACHE_KIB, bytes);
+            self.page_cache = Some(cache.map_err(|error| Fatal::sqlite("opening", &error))?);
+        }
+        Ok(())
     }
 
     /// Prepares the connection of a layer. It runs statements, but applies no entries and never
@@ -237,6 +255,7 @@ impl Applier {
                 .is_some(),
             has_begun: false,
             savepoints: 0,
+            page_cache: None,
             connection,
         })
     }
@@ -244,6 +263,7 @@ impl Applier {
     /// Runs `apply` with everything in place that SQLite's callbacks look up in the context of the
     /// thread. Between batches it is kept here, because a writer may move to another thread.
     pub fn in_context<T>(&mut self, apply: impl FnOnce(&mut Applier) -> T) -> T {
+        let _cache = self.page_cache.map(PageCache::enter);
         self.observers.full_tables.enter_context();
         self.observers.schema.enter_context();
         let result = apply(self);
@@ -299,6 +319,7 @@ impl Applier {
         }
         run(&mut self.statements.begin, "beginning a transaction")?;
         self.has_begun = true;
+        disk_limit::reset_transaction();
         Ok(())
     }
 
@@ -350,6 +371,7 @@ impl Applier {
 
     fn note_rollback(&mut self) -> Result<(), Fatal> {
         (self.has_begun, self.savepoints) = (false, 0);
+        disk_limit::reset_transaction();
         self.with_foreign_keys_off(|applier| applier.observers.rolled_back(&applier.connection))
     }
 

@@ -2,6 +2,7 @@
 
 use crate::command::{Outcome, Repeat, StatementResult};
 use crate::db::apply::applier::Applier;
+use crate::db::apply::disk_limit;
 use crate::db::apply::item::Item;
 use crate::db::apply::supervision;
 use crate::db::fatal::{self, Fatal};
@@ -106,6 +107,11 @@ impl Applier {
             for (id, item) in &entries[..upto] {
                 let outcome =
                     self.apply_in_batch(*id, item).map_err(|fatal| fatal.at_entry(id.index))?;
+                if disk_limit::was_passed() {
+                    // The count includes the entries before it, so it is tried as the first.
+                    next = if done > 0 { Next::More } else { Next::Alone };
+                    break;
+                }
                 let Some(outcome) = outcome else { break };
                 if self.connection.is_autocommit() {
                     return Err(Fatal::new(format!("entry {id} ended the transaction unnoticed")));

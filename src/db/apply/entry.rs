@@ -4,13 +4,13 @@ use crate::command::{
     Action, Batch, Command, Commit, KeepChanges, Outcome, Repeat, StatementResult, time,
 };
 use crate::db::apply::applier::Applier;
+use crate::db::apply::disk_limit::{self, Bytes};
 use crate::db::apply::item::Item;
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
 use crate::db::apply::result::End;
 use crate::db::apply::run::Run;
 use crate::db::apply::schema::may_fail_partly;
 use crate::db::apply::statement::TEXT_FOREIGN_KEY;
-use crate::db::apply::steps::Bytes;
 use crate::db::apply::supervision;
 use crate::db::apply::trail::{self, Lost, Within};
 use crate::db::fatal::Fatal;
@@ -491,6 +491,9 @@ impl Applier {
         let time_us = self.record.time_us;
         let entry = EntryStart { index: id.index, time_us, command, progress: &progress, is_alone };
         self.observers.entry_began(&self.connection, &entry)?;
+        if is_alone {
+            disk_limit::entry_begins(&self.connection)?;
+        }
         if self.observers.counters.uses_changes && !self.connection.is_autocommit() {
             self.reset_changes()?;
         }

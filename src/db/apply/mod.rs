@@ -49,6 +49,7 @@ pub mod checkpoints;
 pub(super) mod client_keys;
 mod commit_entry;
 mod counters;
+mod disk_limit;
 mod entry;
 mod entry_changes;
 pub mod item;

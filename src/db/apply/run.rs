@@ -1,9 +1,9 @@
 //! The state of one entry while its statements run.
 
 use crate::command::{Action, Command, Ending, Outcome, Request, StatementResult};
+use crate::db::apply::disk_limit::{Bytes, bytes_max};
 use crate::db::apply::result::{PendingRows, Rows};
 use crate::db::apply::statement::TEXT_WRITE_TIMEOUT;
-use crate::db::apply::steps::{self, Bytes};
 use crate::db::apply::trail::{Position, Resumed, Trail, Within};
 use crate::db::own_table::record::STEPS_MAX;
 use raft::LogId;
@@ -56,7 +56,7 @@ pub struct RunEntry<'a> {
 pub struct Used {
     /// VM steps, of the budget of the request.
     pub steps: u64,
-    /// Bytes written to files.
+    /// Bytes in files.
     pub bytes: Bytes,
     /// Memory of the rows collected so far.
     pub result_bytes: usize,
@@ -194,7 +194,7 @@ impl<'a> Run<'a> {
     pub fn is_out_of_steps(&self) -> bool {
         let steps_max = self.entry.request.vm_steps_max;
         steps_max > 0
-            && (self.used.steps >= steps_max || self.used.bytes.exceed(steps::bytes_max(steps_max)))
+            && (self.used.steps >= steps_max || self.used.bytes.exceed(bytes_max(steps_max)))
     }
 
     /// The client has begun a transaction, with BEGIN or a savepoint.

@@ -10,7 +10,7 @@ use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::Run;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::steps::{Limit, STEPS_PER_PORTION, UNLIMITED};
-use crate::db::apply::{added_column, new_trigger, rowids, supervision};
+use crate::db::apply::{added_column, disk_limit, new_trigger, rowids, supervision};
 use crate::db::extensions;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
@@ -206,6 +206,7 @@ impl Applier {
         let (position, result_bytes) = (run.string.position, run.used.result_bytes);
         self.observers.trail.statement_ended(run.statements, ran, position, result_bytes);
         let base = context::with(|c| c.total_changes_base.get());
+        disk_limit::count_growth(&self.connection)?;
         self.record.progress = EntryProgress {
             statements: run.statements,
             last_insert_rowid: self.connection.last_insert_rowid(),
@@ -215,6 +216,7 @@ impl Applier {
             written: EntryProgress::written(run.used.bytes.written()),
         };
         let refused = self.try_commit("committing a statement")?;
+        disk_limit::reset_transaction();
         #[cfg(test)]
         if refused.is_none() {
             crate::db::tests::crash_after_statement(run.statements)?;

@@ -12,19 +12,13 @@
 //! nodes may end such a statement some steps apart. Both then undo all of it and answer the same.
 //! Only a statement that ends by itself between these two steps could have different results.
 //!
-//! Steps also do not show how much a statement writes: a few rows may be large, and triggers may
-//! multiply them until the disk is full. So there is also a limit for what a request writes to the
-//! WAL and to temporary files, in proportion to its steps. This limit is not exact either. The page
-//! cache still holds pages of earlier entries, and how many depends on the node: two nodes may
-//! count up to about 4 MB differently (`CACHE_KIB`). A node that has crashed within the entry
-//! counts up to 16 MB too few (`WRITTEN_UNIT_BYTES`). Here too, only a statement that ends by
-//! itself in between could have different results. SQLite gives no count of bytes that is the same
-//! on all nodes.
+//! Steps do not show how much a statement writes: `disk_limit` has the limit for that.
 
+use crate::db::apply::disk_limit::{self, Bytes, bytes_max};
 use crate::db::apply::supervision;
 use crate::db::fatal::Fatal;
 use crate::db::rules::context;
-use crate::db::sqlite::{Connection, PreparedStatement, Step, bytes_written};
+use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::sys::cancel;
 use std::cell::Cell;
 use std::sync::OnceLock;
@@ -49,11 +43,6 @@ const BATCHED_STEPS_MAX: u64 = 100_000_000;
 /// The same limit for all statements of an entry together. It is higher because, when the entry is
 /// alone, each statement costs a commit.
 const BATCHED_ENTRY_STEPS_MAX: u64 = 1_000_000_000;
-
-/// A request may write one byte for this number of steps of its budget.
-const STEPS_PER_BYTE: u64 = 5;
-/// A request may write 2 GB in any case.
-const BYTES_MAX_LEAST: u64 = if cfg!(test) { 100_000_000 } else { 2_000_000_000 };
 
 /// The stack depth below [`PreparedStatement::step_watched`] at which SQLite calls the progress
 /// handler for the statement itself.
@@ -103,42 +92,6 @@ fn note_depth(depth: usize) -> bool {
     false
 }
 
-/// The number of bytes that an entry has written.
-#[derive(Clone, Copy)]
-pub struct Bytes {
-    /// Before a crash, or before the entry was applied alone.
-    before: u64,
-    /// The bytes that this thread had written when the entry began.
-    began_at: u64,
-    /// What it may use in addition to its limit.
-    extra: u64,
-}
-
-impl Bytes {
-    pub fn begin(before: u64) -> Bytes {
-        Bytes { before, began_at: bytes_written(), extra: 0 }
-    }
-
-    /// The same with a limit that is higher by `extra`.
-    pub fn with_extra(self, extra: u64) -> Bytes {
-        Bytes { extra, ..self }
-    }
-
-    /// Whether no further statement may begin.
-    pub fn exceed(self, bytes_max: u64) -> bool {
-        self.written() > bytes_max.saturating_add(self.extra)
-    }
-
-    pub fn written(self) -> u64 {
-        self.before + bytes_written() - self.began_at
-    }
-}
-
-/// The number of bytes that a request with this step budget may write.
-pub fn bytes_max(vm_steps_max: u64) -> u64 {
-    (vm_steps_max / STEPS_PER_BYTE).max(BYTES_MAX_LEAST)
-}
-
 /// The limits of a statement that is about to run.
 #[derive(Clone, Copy)]
 pub struct Limit {
@@ -167,9 +120,8 @@ impl Limit {
 
     /// `bytes`: of the entry so far.
     pub fn begin(self, connection: &Connection, statement: &mut PreparedStatement, bytes: Bytes) {
+        bytes.watch(self.bytes);
         context::with(|c| {
-            let most = (self.bytes + bytes.began_at).saturating_add(bytes.extra);
-            c.bytes_written_max.set(most.saturating_sub(bytes.before));
             c.steps_left.set(self.steps);
             c.inner_steps_left.set(self.inner_steps);
             c.steps_exceeded.set(false);
@@ -200,7 +152,7 @@ fn count(depth: usize) -> bool {
             && c.is_session.get()
             && cancel::is_work_unwanted();
         let exceeded = left < STEPS_PER_PORTION
-            || bytes_written() > c.bytes_written_max.get()
+            || disk_limit::is_passed(c)
             || is_unwanted
             || supervision::count(depth == own);
         c.steps_exceeded.set(exceeded);

@@ -140,8 +140,7 @@ pub struct Context {
     /// VM steps that statements inside the running statement may still take.
     pub inner_steps_left: Cell<u64>,
     pub steps_exceeded: Cell<bool>,
-    /// The running statement is also ended when this thread has written more than this number of
-    /// bytes.
+    /// The running statement is also ended at this count of bytes: see `apply::disk_limit`.
     pub bytes_written_max: Cell<u64>,
     /// See `rowids`: the ordinary tables that hold the largest rowid, or may hold it. Then a digest
     /// of the rowids of other rows that the running statement wrote into them; 0: none.

@@ -128,7 +128,9 @@ pub fn install() -> bool {
     });
     static INSTALLED: OnceLock<bool> = OnceLock::new();
     *INSTALLED.get_or_init(|| {
-        let Some(inner) = inner else { return false };
+        let Some(inner) = inner.as_ref().filter(|_| super::page_cache::install()) else {
+            return false;
+        };
         let mut ours = inner.0;
         ours.xMalloc = Some(malloc);
         ours.xRealloc = Some(realloc);
@@ -166,6 +168,14 @@ fn record_refusal(allocated: *mut c_void) -> *mut c_void {
 /// Whether the last statement with a [`Budget`] on this thread needed more than its budget.
 pub fn is_budget_exceeded() -> bool {
     IS_EXCEEDED.get()
+}
+
+/// What SQLite allocates and frees during `work` does not count for the running statement.
+pub(super) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let account = ACCOUNT.take();
+    let result = work();
+    ACCOUNT.set(account);
+    result
 }
 
 /// Limits the memory that SQLite may allocate on this thread, until this value is dropped.

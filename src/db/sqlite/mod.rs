@@ -15,6 +15,7 @@ mod hooks;
 mod math;
 pub mod memory;
 pub mod overlay;
+pub(crate) mod page_cache;
 mod statement;
 mod temporary;
 mod vfs;
@@ -37,6 +38,7 @@ pub use vfs::{
     bytes_written, disk_failed, forget_disk_failure, localtime_is_utc, register_clock_vfs,
     temporary_files_fill_disk,
 };
+pub(crate) use vfs::{forget_occupied, occupied};
 pub use writeback::pace;
 
 /// The name under which [`register_clock_vfs`] registers.

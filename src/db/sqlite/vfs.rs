@@ -1,5 +1,5 @@
-//! The default VFS with another clock. It also records failures of the disk. And the `localtime` of
-//! the whole process.
+//! The default VFS with another clock. It also records failures of the disk, and counts what is
+//! written. And the `localtime` of the whole process.
 //!
 //! Registered once for the process. SQLite calls it on each thread that runs SQL.
 
@@ -77,6 +77,52 @@ thread_local! {
     #[cfg(test)]
     pub(crate) static HAS_SYNCED: Cell<bool> = const { Cell::new(false) };
     static BYTES_WRITTEN: Cell<u64> = const { Cell::new(0) };
+    static OCCUPIED: Cell<Occupied> = const { Cell::new(Occupied::NOTHING) };
+}
+
+/// The disk space that this thread has taken since [`forget_occupied`].
+#[derive(Clone, Copy)]
+pub(crate) struct Occupied {
+    /// The range of the WAL that was written. A transaction overwrites its own pages in place.
+    wal_first: u64,
+    wal_end: u64,
+    /// The size of the temporary files that are still open.
+    pub(crate) temporary_bytes: u64,
+}
+
+impl Occupied {
+    const NOTHING: Occupied = Occupied { wal_first: u64::MAX, wal_end: 0, temporary_bytes: 0 };
+
+    pub(crate) fn wal_bytes(self) -> u64 {
+        self.wal_end.saturating_sub(self.wal_first)
+    }
+}
+
+/// See [`Occupied`].
+pub(crate) fn occupied() -> Occupied {
+    OCCUPIED.get()
+}
+
+/// Resets [`occupied`].
+pub(crate) fn forget_occupied() {
+    OCCUPIED.set(Occupied::NOTHING);
+}
+
+/// Counts a write to a file that is not the database.
+fn count_write(file: &mut Written, offset: u64, bytes: u64) {
+    BYTES_WRITTEN.set(BYTES_WRITTEN.get() + bytes);
+    if file.is_temporary {
+        return resize_temporary(file, file.temporary_bytes.max(offset + bytes));
+    }
+    let before = OCCUPIED.get();
+    let (wal_first, wal_end) = (before.wal_first.min(offset), before.wal_end.max(offset + bytes));
+    OCCUPIED.set(Occupied { wal_first, wal_end, ..before });
+}
+
+fn resize_temporary(file: &mut Written, bytes: u64) {
+    let (before, file_before) = (OCCUPIED.get(), mem::replace(&mut file.temporary_bytes, bytes));
+    let temporary_bytes = (before.temporary_bytes + bytes).saturating_sub(file_before);
+    OCCUPIED.set(Occupied { temporary_bytes, ..before });
 }
 
 /// The number of bytes that this thread has written to WALs and temporary files since it began.
@@ -140,6 +186,7 @@ fn watched(original: &'static ffi::sqlite3_io_methods) -> &'static Watched {
         return known;
     }
     let mut methods = *original;
+    methods.xClose = original.xClose.map(|_| close as _);
     methods.xRead = original.xRead.map(|_| read as _);
     methods.xWrite = original.xWrite.map(|_| write as _);
     methods.xTruncate = original.xTruncate.map(|_| truncate as _);
@@ -205,6 +252,14 @@ unsafe extern "C" fn open(
     }
 }
 
+unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
+    // SAFETY: as in `write`.
+    unsafe {
+        resize_temporary(written(file), 0);
+        original(file).xClose.expect("it was replaced")(file)
+    }
+}
+
 unsafe extern "C" fn read(
     file: *mut ffi::sqlite3_file,
     data: *mut c_void,
@@ -228,7 +283,7 @@ unsafe extern "C" fn write(
     unsafe {
         let rc = original(file).xWrite.expect("it was replaced")(file, data, bytes, offset);
         if !written(file).is_database {
-            BYTES_WRITTEN.set(BYTES_WRITTEN.get() + bytes as u64);
+            count_write(written(file), offset as u64, bytes as u64);
         }
         if rc == ffi::SQLITE_FULL && written(file).is_temporary {
             TEMPORARY_FULL.set(true);
@@ -242,7 +297,11 @@ unsafe extern "C" fn write(
 
 unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, bytes: i64) -> c_int {
     // SAFETY: as in `write`.
-    record_failure(unsafe { original(file).xTruncate.expect("it was replaced")(file, bytes) })
+    unsafe {
+        let written = written(file);
+        resize_temporary(written, written.temporary_bytes.min(bytes as u64));
+        record_failure(original(file).xTruncate.expect("it was replaced")(file, bytes))
+    }
 }
 
 unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {

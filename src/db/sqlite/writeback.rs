@@ -39,6 +39,8 @@ pub(super) struct Written {
     pub is_database: bool,
     /// A temporary file, such as that of a large sort.
     pub is_temporary: bool,
+    /// The size of a temporary file.
+    pub temporary_bytes: u64,
     first: i64,
     end: i64,
     /// Below 0 while hints are delayed.
@@ -51,6 +53,7 @@ impl Written {
         descriptor: None,
         is_database: false,
         is_temporary: false,
+        temporary_bytes: 0,
         first: i64::MAX,
         end: 0,
         bytes: 0,
