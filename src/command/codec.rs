@@ -18,7 +18,8 @@
 //!   changes sent: index u64; use extensions: see [`Extensions`]
 //! - since feature level 2, configure: level u8, foreign keys u8
 //! - since feature level 3, batch: see `batch_codec`
-//! - since feature level 4, commit: see `commit`; decide: see `decision`
+//! - since feature level 4, commit: see `commit`; decide: see `decision`; load script: as load
+//!   commit, then vm_steps_max u64
 //!
 //! Until the leader stamps a command, the place of its time holds how long it may wait for the
 //! write lock, in microseconds; 0: as long as the leader allows. That of its seed may hold a
@@ -31,7 +32,7 @@ use super::bytes::{
 };
 use super::{
     Action, Batch, Command, Commit, Decision, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk,
-    LoadCommit, Parameter, Request, RequestId, Settings, Statement, Value,
+    LoadCommit, LoadScript, Parameter, Request, RequestId, Settings, Statement, Value,
 };
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use std::fmt;
@@ -57,6 +58,7 @@ const ACTION_USE_EXTENSIONS: u8 = 14;
 const ACTION_CONFIGURE: u8 = 15;
 const ACTION_BATCH: u8 = 16;
 const ACTION_COMMIT: u8 = 17;
+const ACTION_LOAD_SCRIPT: u8 = 19;
 const ACTION_DECIDE: u8 = 20;
 
 /// A request id follows.
@@ -153,6 +155,7 @@ pub fn unix_time_us(bytes: &[u8]) -> Option<i64> {
 /// Whether the bytes are a command with SQL. Only the tag is checked.
 pub fn has_sql(bytes: &[u8]) -> bool {
     is_commit(bytes)
+        || matches!(bytes, [_, ACTION_LOAD_SCRIPT, ..])
         || matches!(bytes, [_, ACTION_EXECUTE | ACTION_REQUEST | ACTION_SCRIPT | ACTION_BATCH, ..])
 }
 
@@ -320,6 +323,7 @@ fn tag(action: &Action) -> u8 {
         Action::Script(_) => ACTION_SCRIPT,
         Action::LoadChunk(_) => ACTION_LOAD_CHUNK,
         Action::LoadCommit(_) => ACTION_LOAD_COMMIT,
+        Action::LoadScript(_) => ACTION_LOAD_SCRIPT,
         Action::Skip { .. } => ACTION_SKIP,
         Action::KeepChanges(_) => ACTION_KEEP_CHANGES,
         Action::ChangesSent(_) => ACTION_CHANGES_SENT,
@@ -361,13 +365,24 @@ fn encode_action(out: &mut Vec<u8>, action: &Action) {
             out.extend_from_slice(&number.to_le_bytes());
             out.extend_from_slice(bytes);
         }
-        Action::LoadCommit(LoadCommit { load, chunks, bytes, hash }) => {
-            out.extend_from_slice(&load.to_le_bytes());
-            out.extend_from_slice(&chunks.to_le_bytes());
-            out.extend_from_slice(&bytes.to_le_bytes());
-            out.extend_from_slice(hash);
+        Action::LoadCommit(commit) => encode_load_commit(out, commit),
+        Action::LoadScript(LoadScript { parts, vm_steps_max }) => {
+            encode_load_commit(out, parts);
+            out.extend_from_slice(&vm_steps_max.to_le_bytes());
         }
     }
+}
+
+fn encode_load_commit(out: &mut Vec<u8>, LoadCommit { load, chunks, bytes, hash }: &LoadCommit) {
+    out.extend_from_slice(&load.to_le_bytes());
+    out.extend_from_slice(&chunks.to_le_bytes());
+    out.extend_from_slice(&bytes.to_le_bytes());
+    out.extend_from_slice(hash);
+}
+
+fn decode_load_commit(input: &mut Input<'_>) -> Result<LoadCommit, DecodeError> {
+    let load = u128::from_le_bytes(input.array()?);
+    Ok(LoadCommit { load, chunks: input.u32()?, bytes: input.u64()?, hash: input.array()? })
 }
 
 fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> {
@@ -393,11 +408,10 @@ fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> 
         }
         ACTION_SCRIPT => Action::Script(decode_request(input)?),
         ACTION_LOAD_CHUNK => Action::LoadChunk(decode_load_chunk(input)?),
-        ACTION_LOAD_COMMIT => Action::LoadCommit(LoadCommit {
-            load: u128::from_le_bytes(input.array()?),
-            chunks: input.u32()?,
-            bytes: input.u64()?,
-            hash: input.array()?,
+        ACTION_LOAD_COMMIT => Action::LoadCommit(decode_load_commit(input)?),
+        ACTION_LOAD_SCRIPT => Action::LoadScript(LoadScript {
+            parts: decode_load_commit(input)?,
+            vm_steps_max: input.u64()?,
         }),
         tag => return Err(DecodeError::Tag(tag)),
     })
@@ -528,6 +542,10 @@ mod tests {
                 chunks: 3,
                 bytes: 1 << 40,
                 hash: [9; 32],
+            }),
+            Action::LoadScript(LoadScript {
+                parts: LoadCommit { load: 5, chunks: 3, bytes: 1 << 40, hash: [9; 32] },
+                vm_steps_max: 7,
             }),
             Action::Skip { entry: LogId { term: Term(3), index: Index(1 << 40) } },
             Action::KeepChanges(KeepChanges { bytes_max: 1 << 40, age_max: 7 }),

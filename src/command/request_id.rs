@@ -1,7 +1,7 @@
 //! The id of a request. A request that is sent several times with the same id is applied only once.
 
 use super::bytes::Input;
-use super::{Action, Batch, DecodeError, LoadCommit, SessionState, codec};
+use super::{Action, Batch, DecodeError, LoadCommit, LoadScript, SessionState, codec};
 use raft::Index;
 use std::fmt;
 
@@ -146,6 +146,10 @@ fn fingerprint(action: &Action) -> u64 {
         }
         Action::LoadCommit(commit) => {
             codec::action_bytes(&Action::LoadCommit(LoadCommit { load: 0, ..commit.clone() }))
+        }
+        Action::LoadScript(script) => {
+            let parts = LoadCommit { load: 0, ..script.parts.clone() };
+            codec::action_bytes(&Action::LoadScript(LoadScript { parts, vm_steps_max: 0 }))
         }
         Action::Batch(batch) if batch.is_question() => return RequestId::ASKS,
         Action::Batch(batch) => {

@@ -1,6 +1,6 @@
 //! SQL statements with their parameters, and the actions that log entries contain.
 
-use super::{Batch, Commit, Extensions, RequestId, Settings, Value};
+use super::{Batch, Commit, Extensions, LoadScript, RequestId, Settings, Value};
 use raft::{Index, LogId};
 
 /// A value for a placeholder in SQL. With a name, it is for `:name`, `@name` and `$name`. Without a
@@ -80,8 +80,8 @@ pub enum Action {
     /// `/db/load` with SQL. It is executed like `Execute`, but BEGIN, COMMIT and ROLLBACK work, and
     /// `PRAGMA foreign_keys` is valid until the end. Returns the numbers of a write, never rows.
     Script(Request),
-    /// Stores a part of a database file that is being loaded (`db::load`). The database itself does
-    /// not change.
+    /// Stores a part of a database file or of SQL that is being loaded (`db::load`). The database
+    /// itself does not change.
     LoadChunk(LoadChunk),
     /// Replaces the database with the file whose parts were stored.
     LoadCommit(LoadCommit),
@@ -103,6 +103,8 @@ pub enum Action {
     /// Says whether a long statement of an earlier entry commits (`db::applying`). Changes nothing
     /// itself.
     Decide(super::Decision),
+    /// Like `Script`, for SQL whose parts were stored.
+    LoadScript(LoadScript),
 }
 
 impl Action {
@@ -126,7 +128,7 @@ pub struct KeepChanges {
     pub age_max: u32,
 }
 
-/// One part of a database file. All parts except the last have [`LOAD_CHUNK_BYTES`] bytes.
+/// One part of a load. All parts of a database file but the last have [`LOAD_CHUNK_BYTES`] bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadChunk {
     /// A random number for each load, so that the parts of two loads are never mixed.

@@ -73,7 +73,10 @@ pub(super) fn of_action(action: &Action) -> Option<Operation> {
             let reads = commit.steps.iter().any(|step| step.is_read);
             Some(if reads { Operation::Request } else { Operation::Execute })
         }
-        Action::Script(_) | Action::LoadChunk(_) | Action::LoadCommit(_) => Some(Operation::Load),
+        Action::Script(_)
+        | Action::LoadChunk(_)
+        | Action::LoadCommit(_)
+        | Action::LoadScript(_) => Some(Operation::Load),
         Action::Barrier
         | Action::Vacuum
         | Action::Optimize { .. }

@@ -1,16 +1,16 @@
-//! `POST /db/load` with a database file, and `POST /boot`. The node that receives the file checks
-//! it and sends it through the log in parts. Each part is submitted like any other write, so it is
-//! applied once, even when the leader changes meanwhile.
+//! `POST /db/load` with a database file or large SQL, and `POST /boot`. The node that receives the
+//! file checks it and sends it through the log in parts. Each part is submitted like any other
+//! write, so it is applied once, even when the leader changes meanwhile.
 
 use super::leader::Place;
 use super::machine::read::check_ready;
-use super::{Coordinator, Done, Error, Written};
+use super::{Coordinator, Done, Error, ReadOptions, Written};
 use crate::auth::Callers;
-use crate::command::{Action, Extensions, LoadChunk, LoadCommit};
-use crate::db::extensions;
-use crate::db::load::{Source, Upload};
+use crate::command::{Action, Extensions, Level};
+use crate::db::load::{ADVICE_JOINED, Sections, Source, Staging, Upload, is_joined_text};
+use crate::db::{self, extensions};
 use crate::node::NodeHandle;
-use crate::sys::admission::LOADS;
+use crate::sys::admission::{LOADS, Turn};
 use crate::sys::random;
 use crate::telemetry::vars;
 use crossbeam_channel::bounded;
@@ -22,6 +22,8 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The last entry of a load makes a file of all parts. A node makes at least this much of it in a
 /// second.
 const FILE_BYTES_PER_S_MIN: u64 = 4 * 1024 * 1024;
+/// The same for the SQL that the last entry runs.
+const SQL_BYTES_PER_S_MIN: u64 = 32 * 1024;
 /// The time for each part of a booted file: clients of `/boot` set none.
 const BOOT_STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -56,17 +58,22 @@ pub trait ServeLoads {
     /// `/boot`: works only on a node that is alone and leads. The file goes through the log like a
     /// load; afterwards the log before it is dropped.
     fn boot(&self, source: Source, callers: Callers) -> BootStart;
+
+    /// Whether [`ServeLoads::load_script`] works. Otherwise SQL must fit into one log entry.
+    fn stages_scripts(&self) -> bool {
+        false
+    }
+
+    /// `/db/load` with SQL of any size, which is not compressed.
+    fn load_script(&self, _source: Source, _options: ReadOptions, done: LoadDone) {
+        done(Err(Error::Request("SQL cannot be loaded in parts".to_owned())));
+    }
 }
 
 impl ServeLoads for Coordinator {
     fn load_file(&self, request: LoadRequest, done: LoadDone) {
         let redirect = request.redirect.then_some(request.timeout);
-        let Some((place, done)) = self.place_for_client(redirect, done) else { return };
-        if let Place::Here(node) = place
-            && let Err(error) = may_lead_a_load(node)
-        {
-            return done(Err(error));
-        }
+        let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();
         done(Ok(Box::new(move || {
             let LoadRequest { source, callers, timeout, idempotency_key, is_first, .. } = request;
@@ -98,9 +105,48 @@ impl ServeLoads for Coordinator {
             Ok(())
         })
     }
+
+    fn stages_scripts(&self) -> bool {
+        self.node().is_ok_and(|node| node.level() >= Level::FOURTH)
+    }
+
+    fn load_script(&self, source: Source, options: ReadOptions, done: LoadDone) {
+        let redirect = options.redirect.then_some(options.timeout);
+        let Some(done) = self.admit_load(redirect, done) else { return };
+        let coordinator = self.shared_self();
+        done(Ok(Box::new(move || coordinator.stage_script(&source, &options))));
+    }
 }
 
 impl Coordinator {
+    /// `None`: the load does not begin here, and `done` has got the reason.
+    fn admit_load(&self, redirect: Option<Duration>, done: LoadDone) -> Option<LoadDone> {
+        let (place, done) = self.place_for_client(redirect, done)?;
+        if let Place::Here(node) = place
+            && let Err(error) = may_lead_a_load(node)
+        {
+            done(Err(error));
+            return None;
+        }
+        Some(done)
+    }
+
+    fn stage_script(&self, source: &Source, options: &ReadOptions) -> Result<Written, Error> {
+        check_script(source)?;
+        let ReadOptions { callers, timeout, idempotency_key, .. } = options;
+        let (_turn, mut staging) = begin_load(TURN_WAIT_MAX.max(*timeout))?;
+        source.check_room_for_sql(&self.settings.data_dir).map_err(Error::NoSpace)?;
+        let mut sections = Sections::new(source);
+        while let Some(section) = sections.next_section().map_err(no_sql)? {
+            for part in section.parts() {
+                self.submit_and_wait(staging.chunk(part), callers, None, *timeout)?;
+            }
+        }
+        let script = staging.script(self.vm_steps_max(options));
+        let timeout = *timeout + Duration::from_secs(source.bytes() / SQL_BYTES_PER_S_MIN);
+        self.submit_and_wait(script, callers, idempotency_key.as_deref(), timeout)
+    }
+
     /// What a database may need so that all nodes can use it. This node may have more.
     fn extensions(&self) -> Result<Arc<Extensions>, Error> {
         Ok(Arc::new(self.node()?.state().applier.extensions.lock().extensions.clone()))
@@ -115,37 +161,26 @@ impl Coordinator {
         key: Option<&[u8]>,
     ) -> Result<Written, Error> {
         let is_remote = !self.node()?.is_leader();
-        let Some(_turn) = LOADS.enter_within(TURN_WAIT_MAX) else {
-            return Err(Error::Request("load in progress".to_owned()));
-        };
+        let (_turn, mut staging) = begin_load(TURN_WAIT_MAX)?;
         let unfit = |text: String| Error::UnfitDatabase(text);
         let source = source.unpacked(&self.settings.data_dir).map_err(unfit)?;
+        let source = source.into_database(&self.settings.data_dir, &extensions).map_err(unfit)?;
         let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
         let keys_bytes = self.node()?.state().added().key_retention.lock().bytes;
         upload.check_room_with(&self.settings.data_dir, keys_bytes).map_err(unfit)?;
-        let load = random::u128()
-            .map_err(|error| Error::Request(format!("no random numbers: {error}")))?;
         let with_place = |error| match error {
             Error::Request(text) if is_remote => {
                 Error::Request(format!("remote node failed to load: {text}"))
             }
             error => error,
         };
-        let mut hasher = blake3::Hasher::new();
-        let mut chunks = 0;
         while let Some(bytes) = upload.next_chunk().map_err(unfit)? {
-            hasher.update(&bytes);
-            let chunk = LoadChunk { load, number: chunks, bytes };
-            self.submit_and_wait(Action::LoadChunk(chunk), callers, None, timeout)
+            self.submit_and_wait(staging.chunk(bytes), callers, None, timeout)
                 .map_err(with_place)?;
-            chunks += 1;
         }
-        let bytes = upload.bytes();
-        let commit = LoadCommit { load, chunks, bytes, hash: *hasher.finalize().as_bytes() };
-        let timeout = timeout + Duration::from_secs(bytes / FILE_BYTES_PER_S_MIN);
-        let written = self
-            .submit_and_wait(Action::LoadCommit(commit), callers, key, timeout)
-            .map_err(with_place)?;
+        let timeout = timeout + Duration::from_secs(upload.bytes() / FILE_BYTES_PER_S_MIN);
+        let written =
+            self.submit_and_wait(staging.file(), callers, key, timeout).map_err(with_place)?;
         if written.served_by.is_some() {
             vars::proxy::REMOTE_LOADS.add(1);
         }
@@ -171,6 +206,35 @@ impl Coordinator {
         );
         done_rx.recv().unwrap_or_else(|_| Err(Error::Request("the node is stopping".to_owned())))
     }
+}
+
+/// Waits until no other load runs on this node.
+fn begin_load(wait_max: Duration) -> Result<(Turn, Staging), Error> {
+    let turn = LOADS.enter_within(wait_max);
+    let turn = turn.ok_or_else(|| Error::Request("load in progress".to_owned()))?;
+    let load =
+        random::u128().map_err(|error| Error::Request(format!("no random numbers: {error}")))?;
+    Ok((turn, Staging::new(load)))
+}
+
+/// Reads all of the SQL, so that nothing of it reaches the log if it is refused as a whole.
+fn check_script(source: &Source) -> Result<(), Error> {
+    let mut sections = Sections::new(source);
+    while let Some(section) = sections.next_section().map_err(no_sql)? {
+        if db::is_disallowed_pragma(&section.sql) {
+            return Err(Error::DisallowedPragma);
+        }
+        if section.lines_before == 0 && is_joined_text(&section.sql) {
+            return Err(Error::Request(format!(
+                "the SQL has lost the ends of its lines, and was not run: {ADVICE_JOINED}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn no_sql(why: std::io::Error) -> Error {
+    Error::Request(format!("the body is neither a SQLite database nor SQL in UTF-8: {why}"))
 }
 
 fn may_lead_a_load(node: &NodeHandle) -> Result<(), Error> {

@@ -26,9 +26,11 @@ pub fn may_grow(action: &Action) -> bool {
             .steps
             .iter()
             .any(|step| statements_may_grow(std::slice::from_ref(&step.statement))),
-        Action::Vacuum | Action::Optimize { .. } | Action::LoadChunk(_) | Action::LoadCommit(_) => {
-            true
-        }
+        Action::Vacuum
+        | Action::Optimize { .. }
+        | Action::LoadChunk(_)
+        | Action::LoadCommit(_)
+        | Action::LoadScript(_) => true,
         Action::Barrier
         | Action::Hash
         | Action::Verdict { .. }

@@ -20,7 +20,7 @@ use crate::changes::Hub;
 use crate::cluster::disco::Source;
 use crate::config::{Config, Launch, build_info};
 use crate::coordinator::queue::QueueWrites;
-use crate::coordinator::{Backend, UNPACKED_BYTES_MAX};
+use crate::coordinator::{Backend, file_bytes_max};
 use crate::sys::admission::Turn;
 use crate::sys::reload::Reloader;
 use crate::telemetry::vars;
@@ -32,9 +32,6 @@ use std::time::{Duration, Instant};
 /// A body of up to this many bytes is read even if the request is refused, so that the connection
 /// stays open.
 const BODY_READ_ANYWAY_BYTES: u64 = 64 * 1024;
-/// Most bytes of a database that a client can send. Scratch files cannot be larger.
-const DATABASE_BYTES_MAX: u64 = SCRATCH_BYTES_MAX;
-const _: () = assert!(DATABASE_BYTES_MAX == UNPACKED_BYTES_MAX, "compressed or not");
 
 /// What all handlers share.
 pub struct Api {
@@ -223,10 +220,14 @@ impl Refused {
 
 impl Handler for Front {
     fn body_bytes_max(&self, path: &str, others_max: u64) -> u64 {
-        let takes_database = params::decode_path(path)
-            .is_some_and(|path| router::takes_database(&path) || path == router::IMPORT);
-        // A database stays in its scratch file, and only a part of it is in memory at a time.
-        if takes_database { others_max.max(DATABASE_BYTES_MAX) } else { others_max }
+        // A file stays in its scratch file, and only a part of it is in memory at a time.
+        others_max.max(match params::decode_path(path) {
+            Some(path) if router::takes_database(&path) => {
+                file_bytes_max(&self.api.config.data_dir)
+            }
+            Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
+            _ => 0,
+        })
     }
 
     fn handle(&self, request: HttpRequest, responder: Responder) {

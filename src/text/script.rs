@@ -24,9 +24,13 @@ pub fn has_cr_lines(sql: &[u8]) -> bool {
 
 /// Makes LF of each such CR, except in strings and names. Other SQL, such as a dump, stays exact.
 pub fn mend_line_ends(sql: &mut [u8]) {
-    if !has_cr_lines(sql) {
-        return;
+    if has_cr_lines(sql) {
+        mend_cr_lines(sql);
     }
+}
+
+/// The same, if the file is known to have such lines. `sql` must begin with a statement.
+pub(crate) fn mend_cr_lines(sql: &mut [u8]) {
     // What ends the current string, name or comment.
     let mut end: &[u8] = b"";
     let mut at = 0;

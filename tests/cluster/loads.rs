@@ -167,7 +167,7 @@ fn nodes_that_were_down_or_join_later_have_the_loaded_database() {
     verify_equal_among(&group, 4);
 }
 
-fn verify_equal_among(group: &Group, nodes: usize) {
+pub fn verify_equal_among(group: &Group, nodes: usize) {
     poll("a complete check", LIMIT, || {
         let reply = group.node(0).client().with_timeout(LIMIT).post("/verify", "").ok()?;
         let report: Value = serde_json::from_slice(&reply.body).ok()?;

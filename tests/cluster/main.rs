@@ -20,6 +20,7 @@ mod gaps;
 mod histories;
 mod idempotency;
 mod leaving;
+mod life;
 mod loads;
 mod monitoring;
 mod old_objects;

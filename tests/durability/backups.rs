@@ -301,6 +301,21 @@ fn a_node_without_its_data_does_not_look_healthy() {
 }
 
 #[test]
+fn a_new_cluster_begins_with_a_backup_in_sql() {
+    let place = Place::new("restore-sql");
+    std::fs::create_dir(place.path("nas")).expect("a directory");
+    let launch = place.launch("n1", &[&place.configure("auto-restore", &json!({}))]);
+    let write = |end: &str| {
+        let sql = format!("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n{CONTENT};\n{end}");
+        std::fs::write(place.path("nas/db.sqlite.gz"), sql).expect("a file");
+    };
+    write("");
+    fails_to_start(&launch, "COMMIT is missing");
+    write("COMMIT;\n");
+    assert_eq!(launch.start().number("SELECT count(*) FROM t"), 3);
+}
+
+#[test]
 fn one_node_of_a_new_cluster_restores_and_one_backs_up() {
     let place = Place::new("restore-cluster");
     std::fs::create_dir(place.path("nas")).expect("a directory");

@@ -5,9 +5,9 @@
 
 use super::place::Trouble;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
-use crate::command::{Action, Command, LoadChunk, LoadCommit};
-use crate::db::load::{Source, Upload};
-use crate::db::{Fatal, Item, Writer, WriterOptions};
+use crate::command::Command;
+use crate::db::load::{Source, Staging, Upload};
+use crate::db::{Fatal, Item, Writer, WriterOptions, extensions};
 use crate::node::applier_thread::now_us;
 use crate::node::database::Database;
 use crate::node::open::{DATABASE_FILE, WAL_DIR, create_durably};
@@ -149,32 +149,29 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Stri
     create().map_err(|error: raft::wal::WalError| text(&error))
 }
 
-/// Makes a database of a plain SQLite file, with the checks that hold for files of clients. The
-/// file goes through the same entries as `/db/load` writes.
+/// Makes a database of a SQLite file or a dump, with the checks that hold for files of clients.
+/// The file goes through the same entries as `/db/load` writes.
 ///
 /// # Errors
 /// The file is no sound database, or the machine failed.
 pub fn of_file(file: File, dir: &Path) -> Result<Database, Trouble> {
     let bytes = file.metadata().map_err(failed("the file cannot be read"))?.len();
-    let mut upload = Upload::check(Source::File { file, bytes }).map_err(Trouble::Failed)?;
+    let source = Source::File { file, bytes }.into_database(dir, &extensions::offered());
+    let mut upload = source.and_then(Upload::check).map_err(Trouble::Failed)?;
     upload.check_room(dir).map_err(Trouble::Failed)?;
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(of_database)?;
     let mut database = Database::new(writer, options);
-    let (mut hasher, mut number, mut bytes) = (blake3::Hasher::new(), 0, 0);
+    let mut staging = Staging::new(1);
     let mut apply = |action| {
         let id = LogId { term: Term(1), index: database.applied().id.index.next() };
         let command = Command { unix_time_us: now_us(), seed: 0, action, request: None };
         database.apply(id, Item::Command(command)).map_err(of_database)
     };
     while let Some(chunk) = upload.next_chunk().map_err(Trouble::Failed)? {
-        hasher.update(&chunk);
-        bytes += chunk.len() as u64;
-        apply(Action::LoadChunk(LoadChunk { load: 1, number, bytes: chunk }))?;
-        number += 1;
+        apply(staging.chunk(chunk))?;
     }
-    let hash = *hasher.finalize().as_bytes();
-    apply(Action::LoadCommit(LoadCommit { load: 1, chunks: number, bytes, hash }))?;
+    apply(staging.file())?;
     assert!(database.applied().id.index > Index(1), "a database has at least one part");
     Ok(database)
 }

@@ -12,7 +12,7 @@ use crate::auth::Callers;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::backup::storage::{Location, Storage};
 use crate::coordinator::{
-    Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic,
+    Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic, is_dump,
 };
 use crate::node::NodeHandle;
 use crate::node::epoch::Cause;
@@ -165,7 +165,9 @@ impl Restore {
         let took = duration::format(began.elapsed());
         log::info!(target: "rqlited", "auto-restore file downloaded in {took}");
         let mut start = [0; START_BYTES];
-        if fetched.file.read_exact_at(&mut start, 0).is_err() || !has_magic(&start) {
+        if fetched.file.read_exact_at(&mut start, 0).is_err()
+            || !(has_magic(&start) || is_dump(&start))
+        {
             return Err(format!(
                 "failed to preload auto-restore data: file {location} is not a valid SQLite file"
             ));

@@ -1,11 +1,12 @@
 //! Applies one entry: inside the transaction of its batch, or alone in transactions of its own.
 
 use crate::command::{
-    Action, Batch, Command, Commit, KeepChanges, Outcome, Repeat, StatementResult, time,
+    Action, Batch, Command, Commit, KeepChanges, LoadScript, Outcome, Repeat, StatementResult, time,
 };
 use crate::db::apply::applier::Applier;
 use crate::db::apply::disk_limit::{self, Bytes};
 use crate::db::apply::item::Item;
+use crate::db::apply::load_parts::TEXT_GIVEN_UP;
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
 use crate::db::apply::result::End;
 use crate::db::apply::run::Run;
@@ -44,7 +45,9 @@ impl Applier {
                 let outcome = match self.answer_repeat(command)? {
                     Some(repeat) => {
                         self.note_time(command.unix_time_us);
-                        if let Action::LoadCommit(commit) = &command.action {
+                        if let Action::LoadCommit(commit)
+                        | Action::LoadScript(LoadScript { parts: commit, .. }) = &command.action
+                        {
                             self.with_foreign_keys_off(|applier| {
                                 applier.observers.load_parts.forget_load(commit.load)
                             })?;
@@ -92,6 +95,8 @@ impl Applier {
                     .with_foreign_keys_off(|applier| applier.observers.load_parts.refuse(commit))?;
                 Ok(Some(Outcome::error(text, Repeat::First)))
             }
+            Action::LoadScript(script) if self.observers.load_parts.has(&script.parts) => Ok(None),
+            Action::LoadScript(_) => Ok(Some(Outcome::error(TEXT_GIVEN_UP, Repeat::First))),
             Action::ChangesSent(upto) => {
                 self.observers.changes.note_sent(*upto);
                 Ok(Some(Outcome::default()))
@@ -174,6 +179,9 @@ impl Applier {
     ) -> Result<bool, Fatal> {
         if matches!(command.action, Action::LoadCommit(_)) {
             // It was refused: a load that is not exchanges the database, and never gets here.
+            return Ok(true);
+        }
+        if matches!(command.action, Action::LoadScript(_)) && outcome.request_error.is_some() {
             return Ok(true);
         }
         let has_failed = !outcome.results.is_empty() || lost == Lost::Errors;
@@ -278,6 +286,9 @@ impl Applier {
             run.correct_results(&mut outcome, &mut self.observers.trail);
         }
         let is_unfinished = self.end_request(run, &mut outcome)?;
+        if run.entry.is_script {
+            self.explain_script(run, &mut outcome)?;
+        }
         Ok(Some((outcome, is_unfinished)))
     }
 
@@ -352,6 +363,7 @@ impl Applier {
                 self.begin_steps_alone(commit.steps.iter().map(|step| &step.statement))?;
                 self.apply_commit(id.index, commit, true)?.expect(TEXT_IS_ALONE)
             }
+            Action::LoadScript(script) => self.run_staged(id, command, script)?,
             Action::Vacuum => {
                 supervision::show("VACUUM", 0);
                 let request_error = self.vacuum()?;
@@ -501,7 +513,7 @@ impl Applier {
     }
 
     /// Undoes what the statements of an entry may leave in the connection.
-    fn end_run(&mut self, run: &Run<'_>) -> Result<(), Fatal> {
+    pub fn end_run(&mut self, run: &Run<'_>) -> Result<(), Fatal> {
         if run.client.defers_foreign_keys {
             self.defer_foreign_keys(false)?;
         }

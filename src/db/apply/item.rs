@@ -64,6 +64,7 @@ impl Item {
                     Action::Execute(_)
                         | Action::Request(_)
                         | Action::Script(_)
+                        | Action::LoadScript(_)
                         | Action::Batch(_)
                         | Action::Commit(_)
                 )

@@ -1,4 +1,4 @@
-//! The parts of a loaded database file that have arrived so far, as rows of the reserved table.
+//! The parts of a loaded file that have arrived so far, as rows of the reserved table.
 //!
 //! Applier thread only. There is one load at a time. The first part of another load replaces all
 //! parts before it. If a load has not continued for long, the next entry removes its parts. Both
@@ -183,6 +183,20 @@ pub fn for_each(
         take(rows.column_bytes(0))?;
     }
     Ok(())
+}
+
+/// The part with this number.
+pub fn part(connection: &Connection, number: u32) -> Result<Option<Vec<u8>>, Fatal> {
+    let row = ROW_PART_FIRST + i64::from(number);
+    let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {row}");
+    own_table::read_bytes(connection, &sql, "reading a part of a load")
+}
+
+/// Removes the parts before this one inside the open transaction.
+pub fn remove_before(connection: &Connection, number: u32) -> Result<(), Fatal> {
+    let end = ROW_PART_FIRST + i64::from(number);
+    let sql = format!("DELETE FROM {RESERVED_TABLE} WHERE id >= {ROW_PART_FIRST} AND id < {end}");
+    connection.execute(&sql).map_err(|error| Fatal::sqlite("removing parts of a load", &error))
 }
 
 fn read(connection: &Connection) -> Result<Option<UnderWay>, Fatal> {

@@ -13,6 +13,7 @@
 //! 3. `strings` walks through the SQL strings of the entry. It knows what is no ordinary statement:
 //!    `transactions` handles BEGIN, COMMIT and savepoints of clients, `pragmas` their settings, and
 //!    `restored` what `.dump` writes into the catalogue.
+//!    `staged_script` hands it the SQL of a large load, and `script` explains errors of loads.
 //!    The steps of a session go through `session_entry` or `commit_entry`, and `session`, instead.
 //!    `temporary` judges what they leave behind.
 //! 4. `statement` runs one statement, and undoes it where it must be undone.
@@ -31,7 +32,7 @@
 //! | `rowids` | the tables in which SQLite would choose random rowids |
 //! | `trail` | how far an entry has come that is applied alone |
 //! | `request_ids` | the requests that were applied, so that a repeat is not applied again; those of clients in `client_keys` |
-//! | `load_parts` | the parts of a database file that is being loaded |
+//! | `load_parts` | the parts of a database file or of SQL that is being loaded |
 //! | `restored_tables` | virtual tables of a script, until its COMMIT |
 //! | `tally` | the numbers for `/debug/vars` |
 //! | `schema` | prepared statements, names of virtual tables, planner statistics |
@@ -65,9 +66,11 @@ mod result;
 pub mod rowids;
 pub mod run;
 mod schema;
+mod script;
 pub mod session;
 mod session_entry;
 pub(super) mod squashing;
+mod staged_script;
 pub mod statement;
 mod steps;
 mod strings;

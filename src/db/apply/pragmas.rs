@@ -137,6 +137,6 @@ impl Run<'_> {
             .iter()
             .map(|statement| statement.sql.as_str())
             .take_while(|sql| !sql.is_empty());
-        tokens::has_effect(rest) || later.any(tokens::has_effect)
+        self.script.has_later || tokens::has_effect(rest) || later.any(tokens::has_effect)
     }
 }

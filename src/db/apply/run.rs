@@ -3,6 +3,7 @@
 use crate::command::{Action, Command, Ending, Outcome, Request, StatementResult};
 use crate::db::apply::disk_limit::{Bytes, bytes_max};
 use crate::db::apply::result::{PendingRows, Rows};
+use crate::db::apply::script::ScriptRun;
 use crate::db::apply::statement::TEXT_WRITE_TIMEOUT;
 use crate::db::apply::trail::{Position, Resumed, Trail, Within};
 use crate::db::own_table::record::STEPS_MAX;
@@ -24,6 +25,7 @@ pub struct Run<'a> {
     pub earlier_steps: u64,
     pub string: StringRun,
     pub client: ClientState,
+    pub script: ScriptRun,
     /// What was done before a crash, until it is taken over.
     pub resumed: Option<Resumed>,
     /// The string that was only partly done before the crash, until it continues.
@@ -159,7 +161,7 @@ impl<'a> Run<'a> {
             seed: command.seed,
             request,
             rows_from_reads: matches!(command.action, Action::Request(_)),
-            is_script: matches!(command.action, Action::Script(_)),
+            is_script: matches!(command.action, Action::Script(_) | Action::LoadScript(_)),
             is_alone,
             session: None,
         })
@@ -177,6 +179,7 @@ impl<'a> Run<'a> {
             earlier_steps: 0,
             string: StringRun::default(),
             client: ClientState::default(),
+            script: ScriptRun::default(),
             resumed: None,
             within: None,
         }

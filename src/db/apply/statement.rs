@@ -173,6 +173,8 @@ impl Applier {
             Some(true) if self.record.level >= Level::FOURTH => {
                 always || !meta.noticed.writes_virtual && cached.statement.column_count() > 0
             }
+            // Any error ends the script, and rolls back its transaction.
+            _ if run.script.is_staged && run.in_transaction() => always,
             _ => always || !run.in_transaction() || !meta.noticed.writes_virtual,
         }
     }

@@ -5,11 +5,12 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::result::{End, PendingRows, Ran, Rows};
 use crate::db::apply::run::{ClientTransaction, Run, RunEntry};
 use crate::db::apply::schema::StatementInfo;
+use crate::db::apply::script::TEXT_ROLLED_BACK;
 use crate::db::apply::trail::Position;
 use crate::db::apply::transactions::{TEXT_AFTER_REFUSAL, TEXT_SKIPPED};
 use crate::db::bind::{BindError, Binder};
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::rules::context::{self, Authority, AuthorityGuard, Noticed};
+use crate::db::rules::context::{self, Authority, AuthorityGuard, Control, Noticed};
 use crate::db::rules::{authorizer, shadow};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Cached, PreparedStatement, Script, SqliteError, StatementCache, code};
@@ -27,6 +28,9 @@ impl Applier {
     ) -> Result<End, Fatal> {
         if string.sql.is_empty() {
             return Ok(End::Nothing);
+        }
+        if run.entry.is_script {
+            run.note_script_position(run.within.as_ref().map_or(0, |it| it.position.bytes));
         }
         if run.client.was_refused {
             return Ok(failed(TEXT_AFTER_REFUSAL.to_owned(), false));
@@ -54,10 +58,12 @@ impl Applier {
             (any, run.string.rows) = (true, within.rows);
         }
         loop {
-            if run.entry.is_script
-                && let Some(refused) = self.take_catalogue(run, &mut script)?
-            {
-                return Ok(failed(refused, false));
+            if run.entry.is_script {
+                let refused = self.take_catalogue(run, &mut script)?;
+                run.note_script_position(script.position());
+                if let Some(refused) = refused {
+                    return Ok(failed(refused, false));
+                }
             }
             let mut cached = match self.next_statement(&mut script, run.entry) {
                 Ok(Some(cached)) => cached,
@@ -93,8 +99,14 @@ impl Applier {
                 },
                 Err(BindError::Sqlite(error)) => Ran::failed(&self.sql_error(run, error)?),
             };
+            let may_give_up = run.entry.is_script
+                && cached.meta.noticed.control == Some(Control::Rollback)
+                && self.record.level >= Level::FOURTH;
             self.keep_statement(cached, run.entry);
             match ran {
+                Ran::Done(_) if may_give_up && run.gives_up(script.rest()) => {
+                    return Ok(failed(TEXT_ROLLED_BACK.to_owned(), false));
+                }
                 Ran::Done(rows) => {
                     run.string.rows = std::mem::take(&mut run.string.rows).then(rows)
                 }

@@ -67,7 +67,7 @@ pub fn has_clients() -> bool {
 
 pub fn entry_begins(id: LogId, command: &Command) {
     // Like a load of a file, a load of SQL takes as long as it takes.
-    let has_timeout = !matches!(command.action, Action::Script(_));
+    let has_timeout = !matches!(command.action, Action::Script(_) | Action::LoadScript(_));
     with(|applying| applying.entry_begins(id, command.request.as_ref(), has_timeout));
 }
 

@@ -48,6 +48,11 @@ impl Tally {
                 self.errors += u64::from(!Commit::has_succeeded(outcome));
                 return;
             }
+            Action::LoadScript(_) => {
+                self.executions += 1;
+                self.errors += u64::from(outcome.results.iter().any(StatementResult::is_error));
+                return;
+            }
             Action::Barrier
             | Action::Vacuum
             | Action::Optimize { .. }

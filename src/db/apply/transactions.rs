@@ -136,7 +136,9 @@ impl Applier {
     fn begin_transaction(&mut self, run: &mut Run<'_>) -> Result<Ran, Fatal> {
         let gathers =
             |sql: &str| tokens::mentions(sql, "analyze") || tokens::mentions(sql, "optimize");
-        if run.entry.request.statements.iter().any(|statement| gathers(&statement.sql)) {
+        if run.script.is_staged
+            || run.entry.request.statements.iter().any(|statement| gathers(&statement.sql))
+        {
             // ANALYZE needs the schema as the database holds it: see `SchemaMemory::reload`. It
             // cannot be read again before the transaction ends.
             self.observers.schema.reload(&self.connection)?;

@@ -25,12 +25,17 @@ const SYNC_BYTES: usize = 8 * 1024 * 1024;
 const ADVICE_FULL: &str =
     "free space on its disk, then start the node again: nothing that was acknowledged is lost";
 
-/// Removes the file that a process has left in `dir` when it died during a load.
+/// Removes the files that a process has left in `dir` when it died during a load.
 ///
 /// # Errors
 /// A file exists and cannot be removed.
 pub fn discard(dir: &Path) -> io::Result<()> {
-    let path = dir.join(FILE);
+    remove(dir, FILE)?;
+    remove(dir, super::dump_file::FILE)
+}
+
+fn remove(dir: &Path, name: &str) -> io::Result<()> {
+    let path = dir.join(name);
     remove_database(&path).map_err(crate::sys::access::naming(&path))
 }
 
@@ -66,7 +71,7 @@ impl Writer {
     ) -> Result<Option<Incoming>, Fatal> {
         let dir = dir_of(self.path()).to_owned();
         let path = dir.join(FILE);
-        discard(&dir).map_err(|error| on_disk(&error))?;
+        remove(&dir, FILE).map_err(|error| on_disk(&error))?;
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -87,7 +92,7 @@ impl Writer {
         // Closing this file later would drop SQLite's locks.
         drop(file);
         if hasher.finalize().as_bytes() != &commit.hash {
-            discard(&dir).map_err(|error| on_disk(&error))?;
+            remove(&dir, FILE).map_err(|error| on_disk(&error))?;
             return Ok(None);
         }
         step(&dir);

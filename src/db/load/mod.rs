@@ -14,16 +14,29 @@
 //!
 //! The results of 2 and 3 depend only on the log. What depends on the machine (above all room on
 //! the disk) is checked in 1, or ends the process as for any other entry.
+//!
+//! Large SQL takes the same way in parts (`sections`), but its last entry runs it on the database
+//! (`apply::staged_script`). Where a backup in SQL must replace the database, it is first made into
+//! a file (`dump_file`).
 
 mod assemble;
+mod dump_file;
 mod joined;
 mod schema;
+#[cfg(test)]
+mod script_tests;
+mod sections;
+mod staging;
 #[cfg(test)]
 pub(in crate::db) mod tests;
 mod unpack;
 mod upload;
 
 pub use assemble::discard;
+pub(crate) use dump_file::is_dump;
 pub use joined::{ADVICE as ADVICE_JOINED, is_joined_database, is_joined_text};
+pub(crate) use sections::Sections;
+pub(crate) use staging::Staging;
 pub use unpack::{PACKED_START_BYTES, UNPACKED_BYTES_MAX, unpacked_start, unpacked_stream};
+pub(crate) use unpack::{file_bytes_max, is_packed};
 pub use upload::{START_BYTES, Source, Upload, has_magic, is_database};

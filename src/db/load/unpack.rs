@@ -1,17 +1,29 @@
-//! Unpacks a database that arrives as a gzip stream, such as `/db/backup?compress` makes. Runs on a
+//! Unpacks a file that arrives as a gzip stream, such as `/db/backup?compress` makes. Runs on a
 //! thread that may block.
 
+use super::upload::ROOM_FACTOR;
 use super::{START_BYTES, Source};
+use crate::sys::machine::disk;
 use crate::sys::machine::unnamed::UnnamedFile;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, Cursor, Read, Seek};
 use std::path::Path;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// Most bytes after unpacking. No client can send more without compression.
+/// A file to load may have this many bytes, unpacked, and more if the disk has room for loading it.
 pub const UNPACKED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// So many bytes of a gzip stream are enough for [`START_BYTES`] bytes of its content.
 pub const PACKED_START_BYTES: usize = 1024;
+
+/// Most bytes of a file that is to be loaded in the data directory `dir`.
+pub(crate) fn file_bytes_max(dir: &Path) -> u64 {
+    UNPACKED_BYTES_MAX.max(disk::free_bytes(dir).unwrap_or(0) / ROOM_FACTOR)
+}
+
+/// Whether these are the first bytes of a gzip stream.
+pub(crate) fn is_packed(start: &[u8]) -> bool {
+    start.starts_with(&GZIP_MAGIC)
+}
 
 /// The content of a stream, unpacked if it is a gzip stream.
 ///
@@ -27,7 +39,7 @@ pub fn unpacked_stream<'a>(mut stream: impl Read + 'a) -> io::Result<Box<dyn Rea
 
 /// The first bytes of what a client sends. A gzip stream gives those of its content.
 pub fn unpacked_start(start: Vec<u8>) -> Vec<u8> {
-    if !start.starts_with(&GZIP_MAGIC) {
+    if !is_packed(&start) {
         return start;
     }
     let mut unpacked = Vec::new();
@@ -47,18 +59,21 @@ impl Source {
         if self.read_at(0, &mut magic).is_err() || magic != GZIP_MAGIC {
             return Ok(self);
         }
-        let UnnamedFile { file, bytes, .. } = unpack(self, dir)
+        let bytes_max = file_bytes_max(dir);
+        let UnnamedFile { mut file, bytes, .. } = unpack(self, dir, bytes_max)
             .map_err(|error| format!("the compressed file cannot be unpacked: {error}"))?;
-        match bytes > UNPACKED_BYTES_MAX {
-            true => {
-                Err(format!("the database has more than {UNPACKED_BYTES_MAX} bytes when unpacked"))
-            }
+        file.rewind().map_err(|error| format!("the unpacked file cannot be read: {error}"))?;
+        match bytes > bytes_max {
+            true => Err(format!(
+                "no room to load the file: unpacked, it has more than {bytes_max} bytes, and the \
+                 disk needs {ROOM_FACTOR} times its size free"
+            )),
             false => Ok(Source::File { file, bytes }),
         }
     }
 }
 
-fn unpack(packed: Source, dir: &Path) -> io::Result<UnnamedFile<'_>> {
+fn unpack(packed: Source, dir: &Path, bytes_max: u64) -> io::Result<UnnamedFile<'_>> {
     let packed: Box<dyn Read> = match packed {
         Source::Memory(bytes) => Box::new(Cursor::new(bytes)),
         Source::File { mut file, .. } => {
@@ -68,7 +83,7 @@ fn unpack(packed: Source, dir: &Path) -> io::Result<UnnamedFile<'_>> {
     };
     let mut target = UnnamedFile::new(dir)?;
     // One byte more shows that there is more.
-    io::copy(&mut MultiGzDecoder::new(packed).take(UNPACKED_BYTES_MAX + 1), &mut target)?;
+    io::copy(&mut MultiGzDecoder::new(packed).take(bytes_max + 1), &mut target)?;
     Ok(target)
 }
 

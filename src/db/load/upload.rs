@@ -34,16 +34,17 @@ const PAGE_BYTES_MAX: u32 = 65_536;
 /// The smallest usable part of a page that SQLite accepts.
 const USABLE_BYTES_MIN: u32 = 480;
 
-/// Time limit for checking a database. A small machine checks some ten million rows each second, so
-/// this is enough for hundreds of gigabytes.
+/// Time limit for checking a database, and a second more for each of these bytes: an index of
+/// random keys is checked with a read from the disk for each row.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(900);
+const CHECKED_BYTES_PER_S_MIN: u64 = 100_000;
 /// VM steps between two checks of the clock.
 const STEPS_PER_LOOK: i32 = 10_000;
 /// The page cache during the check, in KiB.
 const CACHE_KIB: u32 = 8192;
 /// The disk space that a node needs to load a database, as a multiple of its size: for the parts in
 /// the log, in the database and in its WAL, and for the file that is made of them.
-const ROOM_FACTOR: u64 = 4;
+pub(super) const ROOM_FACTOR: u64 = 4;
 
 thread_local! {
     /// The deadline of the check that runs on this thread.
@@ -81,6 +82,11 @@ impl Source {
             Source::Memory(bytes) => bytes.len() as u64,
             Source::File { bytes, .. } => *bytes,
         }
+    }
+
+    /// Checks that the disk of the directory `dir` has room for running it as SQL.
+    pub(crate) fn check_room_for_sql(&self, dir: &Path) -> Result<(), String> {
+        disk::check_room(dir, self.bytes().saturating_mul(ROOM_FACTOR), "to load the SQL")
     }
 
     pub(super) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -201,7 +207,8 @@ impl Upload {
         };
         let (overlay, rehearsed) = (over_source(), over_source());
         let _budget = Budget::begin();
-        CHECK_ENDS.set(Some(Instant::now() + CHECK_TIME_MAX));
+        let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
+        CHECK_ENDS.set(Some(Instant::now() + time_max));
         let checked = check_schema(&overlay, &extensions).and_then(|has_own_table| {
             check_pages_and_first_use(&rehearsed, &extensions, has_own_table)
         });

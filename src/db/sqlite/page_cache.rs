@@ -38,7 +38,8 @@ pub(super) fn install() -> bool {
         ffi::sqlite3_config(ffi::SQLITE_CONFIG_GETPCACHE2, &raw mut methods);
         let Some(inner) = methods.xCachesize.zip(methods.xFetch) else { return false };
         INNER.get_or_init(|| inner);
-        (methods.xCachesize, methods.xFetch) = (Some(resize), Some(fetch));
+        methods.xCachesize = Some(resize);
+        methods.xFetch = Some(fetch);
         ffi::sqlite3_config(ffi::SQLITE_CONFIG_PCACHE2, &raw mut methods) == ffi::SQLITE_OK
     }
 }

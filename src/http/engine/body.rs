@@ -3,7 +3,7 @@
 
 use super::Body;
 use super::budget::{ByteBudget, Charge, ScratchFiles};
-use super::config::{BODY_MEMORY_BYTES_MAX, DISK_LOOK_BYTES};
+use super::config::{BODY_MEMORY_BYTES_MAX, DISK_LOOK_BYTES, SCRATCH_BYTES_MAX};
 use super::head::Refusal;
 use super::intake;
 use crate::sys::descriptors::Descriptors;
@@ -58,7 +58,8 @@ impl BodySink {
             (self.file, self.descriptor) = (Some(file), Some(descriptor));
             moved = true;
         }
-        if !self.file_charge.set(self.bytes)
+        // Only the disk bounds a file to load.
+        if !self.file_charge.set(self.bytes.min(SCRATCH_BYTES_MAX / 2))
             || looked < self.bytes / DISK_LOOK_BYTES && !scratch.has_room()
         {
             return Err(NO_ROOM);

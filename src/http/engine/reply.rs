@@ -123,7 +123,8 @@ pub(super) fn refusal(status: u16, body_bytes_max: u64) -> Response {
     let limit = match status {
         413 => format!(
             "a body may have {body_bytes_max} bytes (-http-max-body-size), and a file to load or \
-             import {SCRATCH_BYTES_MAX}"
+             import {SCRATCH_BYTES_MAX}. A file to load may have more, up to a quarter of the free \
+             disk space"
         ),
         431 => format!(
             "the fixed limits are {HEAD_BYTES_MAX} bytes for the URL with all headers, \

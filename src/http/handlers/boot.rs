@@ -1,7 +1,7 @@
-//! `POST /boot`: replaces the database of a cluster of one node with the file in the body.
+//! `POST /boot`: replaces the database of a cluster of one node with the backup in the body.
 
 use super::{cannot_read_body, source, start};
-use crate::coordinator::{ADVICE_JOINED, Error, has_magic, is_joined_database};
+use crate::coordinator::{ADVICE_JOINED, Error, has_magic, is_dump, is_joined_database};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
@@ -15,7 +15,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         return reply.send(reply::text_error(400, "invalid SQLite data"));
     }
     match start(sent) {
-        Ok(start) if has_magic(&start) => {}
+        Ok(start) if has_magic(&start) || is_dump(&start) => {}
         Ok(start) if is_joined_database(&start) => {
             return reply.send(reply::text_error(
                 400,

@@ -5,13 +5,17 @@ use super::{body, cannot_read_body, source, start, write_options};
 use crate::command::{Request, Statement};
 use crate::coordinator::{
     ADVICE_JOINED, Error, LoadRequest, LoadSource, LoadStart, Written, is_database, is_joined_text,
+    is_packed,
 };
-use crate::http::engine::Response;
+use crate::http::engine::{Body, Response};
 use crate::http::errors;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
 use crate::http::results;
 use crate::text::script;
+
+/// Longer SQL goes through the log in parts. Shorter SQL is one entry, and waits for no other load.
+const ENTRY_SQL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     match start(&call.request.body).map(|start| is_database(&start)) {
@@ -19,7 +23,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
             let source = source(&mut call);
             load_file(call, source, reply);
         }
-        Ok(false) => load_text(call, reply),
+        Ok(false) => load_sql(call, reply),
         Err(error) => reply.send(cannot_read_body(&error)),
     }
 }
@@ -51,11 +55,38 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
     backend.load_file(request, done);
 }
 
+fn load_sql(mut call: ApiCall, reply: ApiReply) {
+    if call.request.body.start(2).is_ok_and(|start| is_packed(&start)) {
+        call.request.body = match source(&mut call).unpacked(&call.api.config.data_dir) {
+            Ok(LoadSource::Memory(bytes)) => Body::Memory(bytes),
+            Ok(LoadSource::File { file, bytes }) => Body::File { file, bytes },
+            Err(why) => {
+                let text = format!("the body is neither a SQLite database nor SQL: {why}");
+                return reply.send(errors::data_endpoint(&call, &Error::Request(text)));
+            }
+        };
+    }
+    let entry_bytes_max = ENTRY_SQL_BYTES_MAX.min(call.api.config.http.body_bytes_max);
+    if call.request.body.len() <= entry_bytes_max || !call.api.backend.stages_scripts() {
+        return load_text(call, reply);
+    }
+    let options = match write_options(&call) {
+        Ok(options) => options,
+        Err(answer) => return reply.send(answer),
+    };
+    let (source, backend) = (source(&mut call), call.api.backend.clone());
+    let done = Box::new(move |start: Result<LoadStart, _>| {
+        // As for a file, this runs on a worker.
+        reply.send_with(move || text_loaded(&call, start.and_then(|start| start())));
+    });
+    backend.load_script(source, options, done);
+}
+
 fn load_text(mut call: ApiCall, reply: ApiReply) {
     let bytes_max = call.api.config.http.body_bytes_max;
     if call.request.body.len() > bytes_max {
         let text = format_args!(
-            "SQL of more than {bytes_max} bytes (-http-max-body-size): send it in parts, or as a database file"
+            "SQL of more than {bytes_max} bytes (-http-max-body-size): below feature level 4, send it in parts, or as a database file"
         );
         return reply.send(reply::text_error(413, text));
     }

@@ -140,3 +140,31 @@ fn no_escape_reaches_the_terminal_or_the_log() {
     poll("the plan in the log", Duration::from_secs(60), is_logged);
     assert!(!place.node.log().contains('\x1b'));
 }
+
+#[test]
+fn a_restore_that_fails_names_the_line_and_what_was_kept() {
+    let place = Place::new();
+    for (file, expected) in [
+        ("rolled-back.sql", "the dump ends with ROLLBACK (line 5; nothing was kept)"),
+        ("error-in-line-4.sql", "t.a (line 4; the 3 statements before it were kept)"),
+    ] {
+        place.input(file);
+        let outcome = place.shell(&[&format!(".restore {file}")], "");
+        assert!(outcome.status != 0 && outcome.errors.contains(expected), "{}", outcome.errors);
+    }
+    assert_eq!(place.node.number("SELECT count(*) FROM t"), 2);
+}
+
+#[test]
+fn a_backup_in_sql_is_restored_and_booted_compressed_or_not() {
+    let place = Place::new();
+    place.node.execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(7)"]"#);
+    for compress in ["", "&compress"] {
+        let backup = place.node.client().get(&format!("/db/backup?fmt=sql{compress}"));
+        place.write("backup", backup.expect("an answer").body);
+        place.print(&["DROP TABLE t", ".restore backup", "INSERT INTO t VALUES(1)"], "");
+        assert_eq!(place.node.number("SELECT sum(x) FROM t"), 8);
+        place.print(&[".boot backup"], "");
+        assert_eq!(place.node.number("SELECT sum(x) FROM t"), 7);
+    }
+}

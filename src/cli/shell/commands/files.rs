@@ -4,6 +4,7 @@ use crate::cli::shell::answer::Value as Cell;
 use crate::cli::shell::nodes::Call;
 use crate::cli::shell::script::Script;
 use crate::cli::shell::session::{Manner, Session};
+use crate::coordinator::{is_dump, is_packed};
 use crate::text::file::{not_utf8, utf16};
 use crate::text::quote;
 use crate::text::script::{decode, has_cr_lines};
@@ -104,17 +105,20 @@ fn download(session: &mut Session, path: &str, name: &str) -> Done {
     })
 }
 
-fn is_sqlite(name: &str) -> Result<bool, String> {
+/// The first bytes of a file.
+fn start(name: &str) -> Result<Vec<u8>, String> {
     let mut begin = Vec::new();
     File::open(name)
         .and_then(|file| file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut begin))
         .map_err(|error| format!("{name}: {error}"))?;
-    Ok(begin == SQLITE_MAGIC)
+    Ok(begin)
 }
 
 pub fn restore(session: &mut Session, arguments: &[String]) -> Done {
     let name = arguments.last().ok_or("please specify an input file to restore from")?;
-    let content_type = if is_sqlite(name)? { "application/octet-stream" } else { "text/plain" };
+    let start = start(name)?;
+    let is_binary = start == SQLITE_MAGIC || is_packed(&start);
+    let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
     let call = Call::upload("db/load", Path::new(name), content_type);
     let text = session.nodes.send(&call)?.text().map_err(|error| error.to_string())?;
@@ -136,7 +140,9 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Done {
 
 pub fn boot(session: &mut Session, arguments: &[String]) -> Done {
     let name = arguments.first().ok_or("please specify an input file to boot with")?;
-    if !is_sqlite(name)? {
+    let start = start(name)?;
+    let is_sql = is_dump(&start) && session.manner != Manner::Rqlite;
+    if start != SQLITE_MAGIC && !is_packed(&start) && !is_sql {
         return Err(format!("{name} is not a valid SQLite file"));
     }
     session.schema_is_old = true;

@@ -1,0 +1,74 @@
+//! Makes a database file of a backup in SQL, for the ways in that replace the whole database. The
+//! SQL runs on a private database, through the same entries as `/db/load` writes.
+
+use super::{Sections, Source, Staging};
+use crate::command::{Action, Command, Extensions, Level, Settings, StatementResult};
+use crate::db::copy::swap::remove_database;
+use crate::db::{Item, Writer, WriterOptions};
+use crate::sys::random;
+use raft::{ClusterId, LogId, Term};
+use std::fs::File;
+use std::path::Path;
+use std::time::SystemTime;
+
+/// The name of the private database, in the data directory.
+pub(super) const FILE: &str = "db.sqlite.loaded-sql";
+const CACHE_BYTES: usize = 8 * 1024 * 1024;
+/// The default of `-write-steps-max`, so that SQL without an end fails.
+const STEPS_MAX: u64 = 10_000_000_000;
+
+/// Whether these first bytes are those of a backup in SQL, of ours or of SQLite's tools.
+pub(crate) fn is_dump(start: &[u8]) -> bool {
+    start.starts_with(b"PRAGMA foreign_k") || start.starts_with(b"BEGIN TRANSACTIO")
+}
+
+impl Source {
+    /// The database that a backup in SQL describes, as a file in `dir`. Everything else stays as
+    /// it is. Only one may be made in a directory at a time.
+    ///
+    /// # Errors
+    /// The SQL fails, or the disk has no room.
+    pub(crate) fn into_database(self, dir: &Path, used: &Extensions) -> Result<Source, String> {
+        let mut start = [0; super::START_BYTES];
+        if self.read_at(0, &mut start).is_err() || !is_dump(&start) {
+            return Ok(self);
+        }
+        self.check_room_for_sql(dir)?;
+        let path = dir.join(FILE);
+        let on_disk = |error: std::io::Error| format!("{}: {error}", path.display());
+        remove_database(&path).map_err(on_disk)?;
+        let made = run(&self, &path, used).and_then(|()| File::open(&path).map_err(on_disk));
+        remove_database(&path).map_err(on_disk)?;
+        let file = made?;
+        Ok(Source::File { bytes: file.metadata().map_err(on_disk)?.len(), file })
+    }
+}
+
+fn run(source: &Source, path: &Path, extensions: &Extensions) -> Result<(), String> {
+    let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
+    let mut writer = Writer::open(path, &options).map_err(|fatal| fatal.to_string())?;
+    apply(&mut writer, Action::Configure(Settings::new(Level::NEWEST, false)))?;
+    apply(&mut writer, Action::UseExtensions(extensions.clone()))?;
+    // The cache of the memory budget belongs to the node's own database.
+    writer.applier.resize_cache(CACHE_BYTES).map_err(|fatal| fatal.to_string())?;
+    let (mut sections, mut staging) = (Sections::new(source), Staging::new(1));
+    while let Some(section) = sections.next_section().map_err(|error| error.to_string())? {
+        section.parts().try_for_each(|part| apply(&mut writer, staging.chunk(part)))?;
+    }
+    apply(&mut writer, staging.script(STEPS_MAX))?;
+    writer.checkpoint().map_err(|fatal| fatal.to_string())
+}
+
+fn apply(writer: &mut Writer, action: Action) -> Result<(), String> {
+    let id = LogId { term: Term(1), index: writer.applied().id.index.next() };
+    let unix_time_us = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64;
+    let seed = random::u64().map_err(|error| format!("no random numbers: {error}"))?;
+    let item = Item::Command(Command { unix_time_us, seed, action, request: None });
+    let applied = writer.apply_batch(&[(id, item)]);
+    let tidied = applied.and_then(|outcomes| writer.tidy_up(false).map(|()| outcomes));
+    let mut outcome = tidied.map_err(|fatal| fatal.to_string())?.remove(0);
+    match outcome.results.pop() {
+        Some(StatementResult::Error { text, .. }) => Err(format!("the SQL has failed: {text}")),
+        _ => outcome.request_error.map_or(Ok(()), Err),
+    }
+}
