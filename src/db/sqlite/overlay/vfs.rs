@@ -205,7 +205,7 @@ unsafe extern "C" fn full_pathname(
     out_bytes: c_int,
     out: *mut c_char,
 ) -> c_int {
-    // SAFETY: `name` ends with NUL, and `out` has `out_bytes` bytes. The default VFS has the method.
+    // SAFETY: `name` ends with NUL, and `out` has `out_bytes`. The default VFS has the method.
     unsafe {
         if number_of(name).is_none() {
             let method = (*default_vfs()).xFullPathname.expect("asserted at registration");
