@@ -7,6 +7,7 @@
 use super::activity::Wanted;
 use super::leader::Place;
 use super::{Coordinator, Error, ReadOptions, ReadPermit};
+use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
     Action, BatchResult, Column, Command, Level, Outcome, Repeat, Request, ResultSink,
@@ -84,10 +85,13 @@ impl Coordinator {
         options: &ReadOptions,
     ) -> Option<Outcome> {
         let Ok(Place::Leader(leader)) = self.place() else { return None };
-        let key: Box<[u8]> = match &options.idempotency_key {
-            Some(key) => key.clone(),
-            None => hex::encode(random::bytes::<16>().ok()?).into_bytes().into(),
-        };
+        // The leader gets another key than the client's, which a retry may be using by the time
+        // that this read is cancelled there.
+        let key: Box<[u8]> = hex::encode(random::bytes::<16>().ok()?).into_bytes().into();
+        let sql = request.statements.iter().map(|statement| &*statement.sql);
+        let activity =
+            self.node().ok()?.state().added().activity.begin(Kind::Read, options.client(), sql);
+        let _watching = activity.watch();
         let timeout = self.read_deadline(options).saturating_duration_since(clock::now());
         let request = Command::encode_unstamped(&Action::Request(request), None);
         let call = Call::Read(ReadCall { index, is_step, timeout, key: key.to_vec(), request });
@@ -102,7 +106,7 @@ impl Coordinator {
                 Ok(Ok(CallAnswer::Stream(outcome))) => return Outcome::decode(&outcome).ok(),
                 Err(RecvTimeoutError::Timeout) if cancel::is_work_unwanted() => {
                     self.cancel_activity(Wanted::OwnKey(key), options.callers.clone(), drop);
-                    return Some(Outcome::error("interrupted", Repeat::First));
+                    return Some(Outcome::error("the query was cancelled", Repeat::First));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 _ => return None,

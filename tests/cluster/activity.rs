@@ -80,7 +80,9 @@ fn any_node_lists_and_cancels_reads_and_transactions() {
     let dir = TempDir::new("activity-users");
     let mut group = cluster("activity-reads", &dir);
     let (here, there) = (group.node(1), group.node(2));
-    assert_eq!(list(here), json!({"activity": []}));
+    poll("all replicas to be idle", LIMIT, || {
+        (list(here) == json!({"activity": []})).then_some(())
+    });
     assert_eq!(call(here, "ann", "GET /db/activity", Value::Null).status, 401);
 
     let read = |user, key| start(there, user, key, "POST /db/query", json!([[ENDLESS, PARAMETER]]));

@@ -3,7 +3,7 @@
 //!
 //! Each cancellation has a short-lived thread (`cancel`), because all HTTP workers may be busy.
 
-use super::{ANSWER_TIME, APPLYING, Question, applying_id, node_prefix, refs_of};
+use super::{APPLYING, Question, applying_id, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
 use crate::auth::Callers;
 use crate::coordinator::leader::Place;
@@ -24,6 +24,8 @@ const START_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A long statement is undone with its batch and run again alone, with a gap in between.
 const RESTART_WAIT_MAX: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node may take to cancel what it runs.
+const CANCEL_TIME: Duration = Duration::from_secs(10);
 /// How long the leader may take to commit a cancellation.
 const COMMIT_TIME: Duration = Duration::from_secs(30);
 
@@ -202,7 +204,7 @@ impl Coordinator {
         for member in &others {
             let (tx, name) = (tx.clone(), format!("node {}", member.id));
             let done = move |answer| drop(tx.send(Verdict::of_answer(&name, answer)));
-            self.ask_about_activity(&member.address, (&question, callers), ANSWER_TIME, done);
+            self.ask_about_activity(&member.address, (&question, callers), CANCEL_TIME, done);
         }
         drop(tx);
         for answer in answers {

@@ -582,6 +582,8 @@ impl Job {
             Kind::Read if !self.session.state.has_unusual_pragmas() => {
                 let delegate = |index| coordinator.delegate_step(index, statement, &self.options);
                 if let Some(result) = self.lacks()?.and_then(delegate) {
+                    // The step may have seen more than the permit asks for, and so must the next.
+                    self.permit = None;
                     return Ok(result?);
                 }
                 self.require_permit()?;
