@@ -1,7 +1,7 @@
 //! Prevents: clients use up the file descriptors, and the node ends at its next log segment.
 
 use crate::kit::{LIMIT, Socket, create_table, execute};
-use crate::support::{Launch, TempDir, poll};
+use crate::support::{Launch, Node, TempDir, poll};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use std::net::TcpStream;
@@ -16,19 +16,39 @@ fn try_open(port: u16) -> Option<Socket> {
     Some(socket)
 }
 
+fn start(dir: &TempDir, descriptors: u32, flags: &[&str]) -> Node {
+    let script = format!(r#"ulimit -n {descriptors} && exec "$@""#);
+    Launch::new(&dir.path().join("data"), flags).starter(["sh", "-c", &script, "sh"]).start()
+}
+
+#[test]
+fn a_read_with_many_temporary_files_does_not_take_the_reserve() {
+    let dir = TempDir::new("read-files");
+    // Clients get 32 of them.
+    let node = start(&dir, 128, &["-memory-budget=2GiB"]);
+    let read = |tables: usize| {
+        let table = |n| format!("t{n} AS MATERIALIZED (SELECT zeroblob(3000000) AS b)");
+        let with: Vec<_> = (0..tables).map(table).collect();
+        let names: Vec<_> = (0..tables).map(|n| format!("t{n}")).collect();
+        let sql = format!("WITH {} SELECT count(*) FROM {}", with.join(","), names.join(","));
+        node.client().post("/db/query", &json!([sql]).to_string()).expect("an answer").text()
+    };
+    let refusal = read(40);
+    assert!(refusal.contains("no temporary file") && refusal.contains("ulimit -n"), "{refusal}");
+    assert!(read(10).contains("[[1]]"));
+}
+
 #[test]
 fn the_log_and_probes_go_on_while_clients_use_up_their_descriptors() {
     let most = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("it is allowed");
     let dir = TempDir::new("descriptors");
-    let mut node = Launch::new(&dir.path().join("data"), &["-raft-wal-segment-size=65536"])
-        .starter(["sh", "-c", r#"ulimit -n 1024 && exec "$@""#, "sh"])
-        .start();
+    let mut node = start(&dir, 1024, &["-raft-wal-segment-size=65536"]);
     create_table(&node);
     let mut writer = Socket::open(node.port());
     let mut sockets: Vec<Socket> = (0..950).filter_map(|_| try_open(node.port())).collect();
     assert!((700..950).contains(&sockets.len()), "{} were accepted", sockets.len());
-    // More transactions than there are descriptors: each works, or is refused with the reason.
+    // Each transaction works, or is refused with the reason.
     for socket in &mut sockets[..200] {
         socket.ask(0, json!({"type": "open_stream"}));
         for sql in ["BEGIN", "SELECT count(*) FROM t"] {

@@ -16,7 +16,7 @@ use crate::command::{
 use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::rules::pragma::is_disallowed_pragma;
 use crate::db::session::layers::Layers;
-use crate::db::sqlite::{Connection, Interrupter, SqliteError};
+use crate::db::sqlite::{Connection, Interrupter, SqliteError, read_files};
 use crate::db::tables::{TableClock, TableSet};
 use crate::sys::descriptors::{self, Descriptors};
 use crate::sys::{budget, clock};
@@ -38,7 +38,7 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The -wal file, and the temporary files of a sort. All connections share the database's.
-const DESCRIPTORS_EACH: usize = 3;
+const DESCRIPTORS_EACH: usize = 1 + read_files::PREPAID;
 /// This many connections use the reserve of descriptors, so that reads always go on.
 const RESERVED_CONNECTIONS: usize = 4;
 /// The page cache of a connection that finds the share of read caches used up.

@@ -21,12 +21,13 @@ use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
 use crate::db::sqlite::{
     Access, Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError,
-    StatementCache, Step, code, sharing_descriptors,
+    StatementCache, Step, code, read_files, sharing_descriptors,
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
 use crate::sys::admission::{LARGE_READS, TURN_WAIT_MAX, Turn};
 use crate::sys::cancel;
+use crate::sys::descriptors::Exhausted;
 use crate::telemetry::vars::db as vars;
 use std::cell::Cell;
 use std::path::Path;
@@ -644,6 +645,11 @@ fn error_of(failure: Failure) -> SqlError {
         Failure::TimedOut => SqlError::new(Code::INTERRUPT, TIMED_OUT),
         Failure::SinkFull => SqlError::new(Code::TOO_LARGE, "result too large"),
         Failure::SchemaInUse | Failure::ReadsCatalogue => unreachable!("such a read is run again"),
+        Failure::Sqlite(error)
+            if error.primary() == code::SQLITE_CANTOPEN && read_files::take_refusal() =>
+        {
+            SqlError::new(Code::UNAVAILABLE, format!("no temporary file: {Exhausted}"))
+        }
         Failure::Sqlite(error) => {
             let text = match error.primary() {
                 code::SQLITE_INTERRUPT if cancel::is_cancelled() => TEXT_CANCELLED,

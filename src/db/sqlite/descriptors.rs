@@ -5,6 +5,7 @@
 //! hold hundreds of them for ever. Sharing is safe, because SQLite reads with `pread`, and the
 //! locks belong to the process anyway.
 
+use super::read_files;
 use parking_lot::Mutex;
 use rusqlite::ffi;
 use std::cell::Cell;
@@ -58,7 +59,8 @@ pub(super) fn install() {
 
 unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: c_int) -> c_int {
     // SAFETY: these are SQLite's arguments for this very call.
-    let really_open = || unsafe { libc::open(path, flags, mode) };
+    let really_open =
+        || read_files::open_counted(flags, || unsafe { libc::open(path, flags, mode) });
     // SAFETY: SQLite passes a C string.
     let name = unsafe { CStr::from_ptr(path) };
     // A read-only connection opens the WAL for writing, but only reads it.
@@ -86,6 +88,7 @@ unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: c_int) -> c_i
 }
 
 unsafe extern "C" fn close(descriptor: c_int) -> c_int {
+    read_files::note_close(descriptor);
     let mut all = SHARED.lock();
     if let Some(at) = all.iter().position(|shared| shared.descriptor == descriptor) {
         all[at].users -= 1;

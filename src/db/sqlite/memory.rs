@@ -178,6 +178,11 @@ pub(super) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Whether a client's read runs on this thread.
+pub(super) fn is_read_running() -> bool {
+    ACCOUNT.get().is_some_and(|account| !matches!(account.kind, Kind::Write))
+}
+
 /// Limits the memory that SQLite may allocate on this thread, until this value is dropped.
 pub struct Budget(());
 

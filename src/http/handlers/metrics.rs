@@ -82,8 +82,7 @@ fn budgets(text: &mut Text) {
     }
     let help = "File descriptors that clients may use.";
     text.gauge("ferrolite_client_descriptors_max", help, descriptors::share());
-    let help =
-        "File descriptors that are counted for connections, reads, transactions and uploads.";
+    let help = "File descriptors that are counted for connections, reads and uploads.";
     text.gauge("ferrolite_client_descriptors", help, descriptors::used());
 }
 
