@@ -22,6 +22,9 @@ use crate::db::rules::context::{self, Context};
 use crate::db::sqlite::{self, Connection, bytes_written, page_cache};
 use std::cell::Cell;
 
+pub const TEXT_DISK_LIMIT: &str = "execute timeout: the request needs more than 2 GB of disk space \
+    (or a fifth of -write-steps-max in bytes, if that is more)";
+
 /// A request may write one byte for this number of steps of its budget.
 const STEPS_PER_BYTE: u64 = 5;
 /// A request may write 2 GB in any case.
@@ -81,6 +84,11 @@ impl Bytes {
     /// Whether no further statement may begin.
     pub fn exceed(self, bytes_max: u64) -> bool {
         self.written() > bytes_max.saturating_add(self.extra) || passes(self.used_max(bytes_max))
+    }
+
+    /// Whether this limit has ended the request, at a level whose error may say so.
+    pub fn are_named(self, bytes_max: u64) -> bool {
+        counts_occupied() && self.written() > bytes_max.saturating_add(self.extra)
     }
 
     /// Sets the limit for [`is_passed`].
@@ -147,7 +155,10 @@ mod tests {
     use crate::db::tests::{Node, request_of, show};
 
     const MIB: usize = 1024 * 1024;
-    const TIMEOUT: &str = "error: execute timeout";
+
+    fn is_refused(result: &str) -> bool {
+        result.strip_prefix("error: ") == Some(super::TEXT_DISK_LIMIT)
+    }
 
     fn node(level: Level, cache_bytes: usize) -> Node {
         let mut node = Node::new();
@@ -176,7 +187,9 @@ mod tests {
     #[test]
     fn a_page_that_spills_again_and_again_counts_once_from_level_4_on() {
         let insert = format!("INSERT INTO k {}", rows(60_000, "randomblob(400)"));
-        for (level, expected) in [(Level::THIRD, TIMEOUT), (Level::FOURTH, "0/60000")] {
+        for (level, expected) in
+            [(Level::THIRD, "error: execute timeout"), (Level::FOURTH, "0/60000")]
+        {
             assert_eq!(show(&node(level, 4 * MIB).one(limited(&[&insert]))), [expected]);
         }
     }
@@ -188,7 +201,8 @@ mod tests {
             let mut node = node(Level::FOURTH, cache_bytes);
             let entries = [&megabytes(5), &fits, &too_large].map(|sql| limited(&[sql]));
             let shown: Vec<_> = node.apply(entries.into()).iter().flat_map(show).collect();
-            assert_eq!(shown, ["50/50", "1020/970", TIMEOUT], "{cache_bytes}");
+            assert_eq!(shown[..2], ["50/50", "1020/970"], "{cache_bytes}");
+            assert!(is_refused(&shown[2]), "{cache_bytes}: {shown:?}");
         }
     }
 
@@ -212,7 +226,7 @@ mod tests {
         };
         let mut run = |sql: &[&str]| {
             let shown = show(&node.one(limited(sql)));
-            shown.iter().map(|result| result != TIMEOUT).collect::<Vec<_>>()
+            shown.iter().map(|result| !is_refused(result)).collect::<Vec<_>>()
         };
         assert_eq!(run(&[sort(400).as_str(); 3]), [true; 3]);
         assert_eq!(run(&[&sort(1100), "INSERT INTO t VALUES(1)"]), [false; 2]);

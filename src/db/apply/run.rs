@@ -1,7 +1,7 @@
 //! The state of one entry while its statements run.
 
 use crate::command::{Action, Command, Ending, Outcome, Request, StatementResult};
-use crate::db::apply::disk_limit::{Bytes, bytes_max};
+use crate::db::apply::disk_limit::{Bytes, TEXT_DISK_LIMIT, bytes_max};
 use crate::db::apply::result::{PendingRows, Rows};
 use crate::db::apply::script::ScriptRun;
 use crate::db::apply::statement::TEXT_WRITE_TIMEOUT;
@@ -189,7 +189,15 @@ impl<'a> Run<'a> {
     pub(super) fn stop_reason(&self) -> Option<&'static str> {
         match self.used.is_cancelled() {
             true => Some(TEXT_AFTER_CANCEL),
-            false => self.is_out_of_steps().then_some(TEXT_WRITE_TIMEOUT),
+            false => self.is_out_of_steps().then(|| self.limit_text()),
+        }
+    }
+
+    /// The error of a write that one of its limits has ended.
+    pub(super) fn limit_text(&self) -> &'static str {
+        match self.used.bytes.are_named(bytes_max(self.entry.request.vm_steps_max)) {
+            true if self.entry.request.vm_steps_max > 0 => TEXT_DISK_LIMIT,
+            _ => TEXT_WRITE_TIMEOUT,
         }
     }
 

@@ -12,6 +12,7 @@ use crate::command::{
 };
 use crate::db::apply::alter_column::AlterColumn;
 use crate::db::apply::applier::{Applier, SavepointStep};
+use crate::db::apply::disk_limit::TEXT_DISK_LIMIT;
 use crate::db::apply::drop_table::DropTable;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::{Run, RunEntry, Used};
@@ -122,7 +123,7 @@ fn failed(code: Code, text: impl Into<String>) -> Stepped {
 fn error_of(run: &Run<'_>, text: String) -> Stepped {
     let code = match text.as_str() {
         TEXT_FOREIGN_KEY => Code::FOREIGN_KEY,
-        TEXT_READ_TIMEOUT | TEXT_WRITE_TIMEOUT => Code::INTERRUPT,
+        TEXT_READ_TIMEOUT | TEXT_WRITE_TIMEOUT | TEXT_DISK_LIMIT => Code::INTERRUPT,
         TEXT_TOO_LARGE => Code::TOO_LARGE,
         _ => run.sqlite_code.map_or(Code::ERROR, Code),
     };

@@ -452,7 +452,7 @@ fn may_leave_rows(error: &SqliteError) -> bool {
 /// The result does not depend on how the statement ended: a virtual table may continue after a
 /// statement of its own was stopped.
 fn out_of_steps(run: &Run<'_>, meta: StatementInfo) -> Ran {
-    let text = if meta.readonly { TEXT_READ_TIMEOUT } else { TEXT_WRITE_TIMEOUT };
+    let text = if meta.readonly { TEXT_READ_TIMEOUT } else { run.limit_text() };
     Ran::Failed {
         text: text.to_owned(),
         is_read: run.entry.rows_from_reads && meta.readonly,
