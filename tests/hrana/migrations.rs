@@ -63,6 +63,29 @@ fn large_transactions_and_many_savepoints_stay_within_the_budget() {
 }
 
 #[test]
+fn commits_whose_statements_exceed_the_budget_together_all_succeed() {
+    let server = Server::start(&["-memory-budget=64MB"]);
+    server.node.execute(r#"["CREATE TABLE k(id TEXT PRIMARY KEY, v) WITHOUT ROWID"]"#);
+    let value = json!({"type": "text", "value": "x".repeat(400_000)});
+    std::thread::scope(|scope| {
+        for client in 0..4 {
+            let (node, value) = (&server.node, &value);
+            scope.spawn(move || {
+                let mut stream = Stream::of(node);
+                stream.run("BEGIN CONCURRENT");
+                for row in 0..5 {
+                    let sql = format!("INSERT INTO k VALUES('{client} {row}', length(?))");
+                    stream
+                        .send(json!([{"type": "execute", "stmt": {"sql": sql, "args": [value]}}]));
+                }
+                stream.run("COMMIT");
+            });
+        }
+    });
+    assert_eq!(server.node.number("SELECT sum(v) FROM k"), 20 * 400_000);
+}
+
+#[test]
 fn open_transactions_take_no_descriptors() {
     let server = Server::start(&[]);
     let mut socket = Socket::open(server.node.port());
