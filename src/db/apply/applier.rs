@@ -355,6 +355,7 @@ impl Applier {
         }
         self.has_begun = false;
         self.savepoints = 0;
+        disk_limit::reset_transaction();
         self.observers.committed(&self.connection)?;
         // Virtual tables may have written with the commit. After a crash nobody would know of it.
         self.restore_counters(&before);

@@ -218,7 +218,6 @@ impl Applier {
             written: EntryProgress::written(run.used.bytes.written()),
         };
         let refused = self.try_commit("committing a statement")?;
-        disk_limit::reset_transaction();
         #[cfg(test)]
         if refused.is_none() {
             crate::db::tests::crash_after_statement(run.statements)?;

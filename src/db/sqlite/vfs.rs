@@ -108,6 +108,20 @@ pub(crate) fn forget_occupied() {
     OCCUPIED.set(Occupied::NOTHING);
 }
 
+/// How much of a write to the WAL brings the next early writeback closer.
+///
+/// A large transaction overwrites its pages in place each time that they spill, and the disk would
+/// get every version. But its commit then rewrites the header of each frame, in order.
+fn bytes_for_writeback(offset: u64, bytes: c_int) -> Option<c_int> {
+    const FRAME_HEADER_BYTES: c_int = 24;
+    const USUAL_PAGE_BYTES: c_int = 4096;
+    let Occupied { wal_first, wal_end, .. } = OCCUPIED.get();
+    match (wal_first..wal_end).contains(&offset) {
+        false => Some(bytes),
+        true => (bytes == FRAME_HEADER_BYTES).then_some(USUAL_PAGE_BYTES),
+    }
+}
+
 /// Counts a write to a file that is not the database.
 fn count_write(file: &mut Written, offset: u64, bytes: u64) {
     BYTES_WRITTEN.set(BYTES_WRITTEN.get() + bytes);
@@ -282,13 +296,16 @@ unsafe extern "C" fn write(
     // only replaced methods that existed.
     unsafe {
         let rc = original(file).xWrite.expect("it was replaced")(file, data, bytes, offset);
+        let mut due = Some(bytes);
         if !written(file).is_database {
+            due = bytes_for_writeback(offset as u64, bytes);
             count_write(written(file), offset as u64, bytes as u64);
         }
         if rc == ffi::SQLITE_FULL && written(file).is_temporary {
             TEMPORARY_FULL.set(true);
         }
-        record_failure(match rc == ffi::SQLITE_OK && written(file).add(offset, bytes).is_err() {
+        let is_refused = |bytes| written(file).add(offset, bytes).is_err();
+        record_failure(match rc == ffi::SQLITE_OK && due.is_some_and(is_refused) {
             true => ffi::SQLITE_IOERR_WRITE,
             false => rc,
         })
@@ -415,6 +432,18 @@ const _: () = assert!(mem::size_of::<fn()>() == mem::size_of::<*mut c_void>());
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_that_spills_again_is_written_back_with_its_commit() {
+        let mut wal = Written::UNWATCHED;
+        forget_occupied();
+        assert_eq!(bytes_for_writeback(32, 24), Some(24));
+        count_write(&mut wal, 32, 24);
+        assert_eq!(bytes_for_writeback(56, 4096), Some(4096));
+        count_write(&mut wal, 56, 4096);
+        assert_eq!(bytes_for_writeback(56, 4096), None);
+        assert_eq!(bytes_for_writeback(32, 24), Some(4096));
+    }
 
     /// Every write to `/dev/full` fails with ENOSPC.
     #[test]
