@@ -6,7 +6,7 @@
 
 use super::basic;
 use super::engine::config::SCRATCH_BYTES_MAX;
-use super::engine::{Body, Handler, HeadView, HttpRequest, Responder, Response};
+use super::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
 use super::handlers::activity;
 use super::headers::{self, CommonHeaders};
 use super::https::Https;
@@ -228,6 +228,10 @@ impl Handler for Front {
             Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
             _ => 0,
         })
+    }
+
+    fn is_urgent(&self, path: &str, headers: &Headers, start: &[u8]) -> bool {
+        streams::continues(path, &basic::caller(headers), start)
     }
 
     fn handle(&self, request: HttpRequest, responder: Responder) {

@@ -27,6 +27,7 @@ pub mod https;
 pub mod params;
 pub mod reply;
 mod results;
+mod returned_rows;
 mod rewrite;
 pub mod router;
 mod scan;

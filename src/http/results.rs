@@ -8,25 +8,51 @@ use super::front::ApiCall;
 use super::headers;
 use super::params::Flag;
 use super::reply::{self, ApiReply};
+use super::returned_rows::{RETURNED_ROWS, Slot};
 use crate::command::{Request, StatementResult};
 use crate::coordinator::{Error, ReadOptions, ReadPermit, WriteDone, Written};
 use crate::json::{EncodeOptions, ResponseTail, ResultEncoder};
-use crate::sys::admission::{LARGE_RESULT_BYTES, WRITTEN_ROWS};
-use std::time::Duration;
+use crate::sys::budget;
 
-/// How long a write with large rows holds up later writes, until earlier responses are made.
-const ROWS_WAIT_MAX: Duration = Duration::from_secs(2);
+const TEXT_ROWS_DROPPED: &str = "the statement has run, but its rows were dropped: too many writes \
+                                 return large results at once (-memory-budget)";
 
-/// Answers a request when it has gone through the log.
-pub(super) fn when_written(call: ApiCall, reply: ApiReply) -> WriteDone {
-    Box::new(move |outcome| {
-        let results = outcome.iter().flat_map(|written| &written.results);
-        let bytes: usize = results.map(StatementResult::row_bytes).sum();
-        // Otherwise rows would pile up if writes return them faster than workers encode them.
-        let reserved =
-            (bytes > LARGE_RESULT_BYTES).then(|| WRITTEN_ROWS.enter_within(ROWS_WAIT_MAX));
+/// If the SQL has one of `keywords`, it may return rows, and this waits while those of other writes
+/// pile up. The error is the response.
+pub(super) fn admit_write(
+    call: &ApiCall,
+    request: &Request,
+    keywords: &[&str],
+) -> Result<Option<Slot>, Response> {
+    let has = |sql: &str, word: &str| {
+        sql.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    if !request.statements.iter().any(|it| keywords.iter().any(|word| has(&it.sql, word))) {
+        return Ok(None);
+    }
+    // The other workers encode the rows.
+    let waiters_max = call.api.config.http.workers_max / 2;
+    let text = "busy with the large results of other writes (-memory-budget): try again";
+    let slot = RETURNED_ROWS.enter(waiters_max, budget::get().large_bytes / 2);
+    slot.map(Some).ok_or_else(|| reply::text_error(503, text))
+}
+
+/// Answers a request when it has gone through the log. The function never blocks.
+pub(super) fn when_written(call: ApiCall, reply: ApiReply, mut slot: Option<Slot>) -> WriteDone {
+    Box::new(move |mut outcome| {
+        if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome)
+            && !slot.count(
+                results.iter().map(StatementResult::row_bytes).sum(),
+                budget::get().work_bytes(),
+            )
+        {
+            for result in results.iter_mut().filter(|result| result.row_bytes() > 0) {
+                *result =
+                    StatementResult::Error { text: TEXT_ROWS_DROPPED.to_owned(), is_read: false };
+            }
+        }
         reply.send_with(move || {
-            let _reserved = reserved;
+            let _slot = slot;
             written(&call, outcome)
         });
     })

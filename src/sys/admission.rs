@@ -39,8 +39,9 @@ pub static LARGE_BODIES: Turnstile = Turnstile { at_once: 2, kind: Kind::Data };
 pub static LARGE_RESULTS: Turnstile = Turnstile { at_once: LARGE_RESULTS_MAX, kind: Kind::Data };
 /// Held for each further step of a large result.
 pub(crate) static RESULT_GROWTH: Turnstile = Turnstile { at_once: usize::MAX, kind: Kind::Data };
-/// Held by the large rows that a write has returned, until they are encoded.
-pub(crate) static WRITTEN_ROWS: Turnstile = Turnstile { at_once: 2, kind: Kind::Data };
+/// As [`LARGE_BODIES`], in an open transaction. The others may be waiting for its write lock.
+pub(crate) static TRANSACTION_BODIES: Turnstile =
+    Turnstile { at_once: usize::MAX, kind: Kind::Urgent };
 /// Held by a read for which SQLite needs much memory.
 pub static LARGE_READS: Turnstile = Turnstile { at_once: 1, kind: Kind::Read };
 /// Held by a backup until it is sent. A backup holds a snapshot, and SQLite cannot reset its WAL
@@ -111,6 +112,7 @@ enum Kind {
     /// The number does not depend on the memory budget.
     Fixed,
     Data,
+    Urgent,
     Read,
 }
 
@@ -143,13 +145,14 @@ impl Turnstile {
         let share = budget::get().large_bytes;
         let scale = match self.kind {
             Kind::Fixed => 1,
-            Kind::Data | Kind::Read => (share / SCALE_BYTES).clamp(1, SCALE_MAX),
+            Kind::Data | Kind::Urgent | Kind::Read => (share / SCALE_BYTES).clamp(1, SCALE_MAX),
         };
         let thread = || Owner::Thread(std::thread::current().id());
         let claim = Claim {
             gate: std::ptr::from_ref(self).addr(),
             at_once: self.at_once.saturating_mul(scale),
             is_strict: self.kind != Kind::Data,
+            is_urgent: self.kind == Kind::Urgent,
             owner: CLIENT.get().map_or_else(thread, Owner::Client),
             bytes,
         };

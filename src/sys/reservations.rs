@@ -2,6 +2,9 @@
 //!
 //! A request may reserve again while it holds memory: a large body can be a large read with a large
 //! result. If all that hold memory wait for more, one of them exceeds the share.
+//!
+//! The first owner at each gate may fill the share twice, which is still within the budget. So one
+//! kind of work, such as a long read, does not keep out the others.
 
 use std::thread::ThreadId;
 
@@ -22,6 +25,8 @@ pub(super) struct Claim {
     pub at_once: usize,
     /// That holds even if all owners wait.
     pub is_strict: bool,
+    /// The holders may be waiting for its owner, so it waits for no older claim.
+    pub is_urgent: bool,
     pub owner: Owner,
     pub bytes: usize,
 }
@@ -86,11 +91,22 @@ impl Ledger {
             return false;
         }
         // In order, or a stream of small claims would keep a large one out.
-        let is_due = |(_, older): &(u64, Claim)| older.bytes > 0 && !self.is_gate_full(older);
-        let is_next = is_holder || !self.waiting[..at].iter().any(is_due);
+        let is_first = claim.is_urgent || self.is_first_at_gate(claim);
+        let is_due = |(_, older): &(u64, Claim)| {
+            older.bytes > 0
+                && !self.is_gate_full(older)
+                && (!is_first || self.is_first_at_gate(older))
+        };
+        let is_next = is_holder || claim.is_urgent || !self.waiting[..at].iter().any(is_due);
         let reserved = self.reserved_bytes();
+        let bytes_max = if is_first { share.saturating_mul(2) } else { share };
         claim.bytes == 0
-            || is_next && (reserved == 0 || reserved.saturating_add(claim.bytes) <= share)
+            || is_next && (reserved == 0 || reserved.saturating_add(claim.bytes) <= bytes_max)
+    }
+
+    fn is_first_at_gate(&self, claim: &Claim) -> bool {
+        let mut at_gate = self.admitted.iter().filter(|(_, other)| other.gate == claim.gate);
+        at_gate.all(|(_, other)| other.bytes == 0 || other.owner == claim.owner)
     }
 
     fn is_gate_full(&self, claim: &Claim) -> bool {
@@ -105,7 +121,8 @@ mod tests {
     const SHARE: usize = 100;
 
     fn data(client: u64, bytes: usize) -> Claim {
-        Claim { gate: 1, at_once: 9, is_strict: false, owner: Owner::Client(client), bytes }
+        let owner = Owner::Client(client);
+        Claim { gate: 1, at_once: 9, is_strict: false, is_urgent: false, owner, bytes }
     }
 
     fn read(client: u64, bytes: usize) -> Claim {
@@ -140,6 +157,29 @@ mod tests {
         ledger.ask(read(2, 80), false);
         ledger.ask(data(3, 20), true);
         ledger.ask(data(4, 1), false);
+    }
+
+    #[test]
+    fn a_long_read_keeps_out_neither_bodies_nor_results() {
+        let mut ledger = Ledger::new();
+        ledger.ask(read(1, 81), true);
+        ledger.ask(data(2, 35), true);
+        ledger.ask(data(3, 35), false);
+        let result = |bytes| Claim { gate: 3, ..data(4, bytes) };
+        ledger.ask(result(40), true);
+        ledger.ask(result(20), true);
+        ledger.ask(Claim { gate: 4, ..data(5, 25) }, false);
+    }
+
+    #[test]
+    fn a_transaction_passes_the_writes_that_wait_for_it() {
+        let mut ledger = Ledger::new();
+        ledger.ask(data(1, 100), true);
+        ledger.ask(read(2, 500), false);
+        let urgent = |client| Claim { gate: 3, is_urgent: true, ..data(client, 40) };
+        ledger.ask(urgent(3), true);
+        ledger.ask(urgent(4), true);
+        ledger.ask(urgent(5), false);
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod differential;
 mod kit;
 mod leaks;
 mod locks;
+mod memory;
 mod migrations;
 mod pipelines;
 mod sessions;

@@ -9,7 +9,11 @@ use super::intake;
 use crate::sys::descriptors::Descriptors;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+
+/// How much of a body [`Handler::is_urgent`](super::Handler::is_urgent) gets.
+pub(crate) const BODY_START_BYTES: usize = 256;
 
 pub struct BodySink {
     memory: Vec<u8>,
@@ -73,6 +77,15 @@ impl BodySink {
         }
         file.write_all(data).map_err(|error| no_room(&error))?;
         Ok(moved)
+    }
+
+    /// The first bytes. Empty if they cannot be read.
+    pub fn start(&self) -> Vec<u8> {
+        let mut start = vec![0; self.bytes.min(BODY_START_BYTES as u64) as usize];
+        match &self.file {
+            Some(file) => file.read_exact_at(&mut start, 0).map(|()| start).unwrap_or_default(),
+            None => self.memory[..start.len()].to_vec(),
+        }
     }
 
     pub fn bytes(&self) -> u64 {

@@ -395,6 +395,11 @@ impl Conn {
             ConnStage::Head(..) if self.is_surplus => self.refuse_surplus(worker),
             ConnStage::Head(_, None) => self.end(),
             ConnStage::Head(_, Some(_)) => self.refuse_late(worker),
+            ConnStage::Body(reading) if reading.intake.is_some() => {
+                reading.intake = None;
+                let limit = "busy with other requests (-memory-budget): try again";
+                self.answer_and_close(worker, reply::at_limit(503, limit))
+            }
             ConnStage::Body(reading) => {
                 if !reading.is_queued
                     && reading.window.is_slow(reading.moved, deadlines.window_bytes)

@@ -61,6 +61,7 @@ mod tiny;
 mod websocket;
 mod worker;
 
+pub(crate) use body::BODY_START_BYTES;
 pub(crate) use budget::{ByteBudget, Charge};
 pub(crate) use chunked::{Chunked, Piece};
 pub use config::{CounterValues, Deadlines, EngineConfig};
@@ -204,6 +205,13 @@ pub trait Handler: Send + Sync + 'static {
     /// block.
     fn body_bytes_max(&self, _path: &str, others_max: u64) -> u64 {
         others_max
+    }
+
+    /// Whether requests in progress may be waiting for this one, so that it must not wait for their
+    /// memory. `start` is the start of its body. Must not block.
+    #[doc(hidden)]
+    fn is_urgent(&self, _path: &str, _headers: &Headers, _start: &[u8]) -> bool {
+        false
     }
 }
 

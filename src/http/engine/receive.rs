@@ -25,7 +25,8 @@ pub(super) struct Reading {
     pub window: TransferWindow,
     /// Waits until it may write to a scratch file or be handled, and not for input.
     pub is_queued: bool,
-    is_whole: bool,
+    /// Set while the whole body waits for memory.
+    pub intake: Option<intake::Queued>,
 }
 
 /// How far a body has arrived.
@@ -104,7 +105,7 @@ impl Conn {
             moved: 0,
             window,
             is_queued: false,
-            is_whole: false,
+            intake: None,
         }));
         NextStep::Again
     }
@@ -118,7 +119,7 @@ impl Conn {
         let ConnStage::Body(reading) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
-        let has_waited = reading.is_whole;
+        let has_waited = reading.intake.is_some();
         match if has_waited { Ok(BodyProgress::Whole) } else { reading.feed(worker, self.token) } {
             Ok(BodyProgress::Whole) => {}
             Ok(BodyProgress::Queued) => return NextStep::Park,
@@ -127,10 +128,15 @@ impl Conn {
             Err(refusal) => return self.refuse(worker, refusal),
         }
         if intake::COUNTED_BYTES.contains(&reading.sink.bytes()) {
-            self.body_holds.0 =
-                intake::admit(&worker.shared, self.token, &reading.sink, has_waited);
+            let (shared, Reading { head, sink, intake, .. }) = (&worker.shared, &mut **reading);
+            let is_urgent =
+                !has_waited && shared.handler.is_urgent(&head.path, &head.headers, &sink.start());
+            self.body_holds.0 = intake::admit(shared, self.token, sink, is_urgent, intake);
             if self.body_holds.0.is_none() {
-                (reading.is_whole, reading.is_queued) = (true, true);
+                if !has_waited {
+                    self.deadline_ms = shared.now_ms() + intake::WAIT_MAX_MS;
+                }
+                reading.is_queued = true;
                 return NextStep::Park;
             }
         }

@@ -22,6 +22,9 @@ const MESSAGE_BYTES_MAX: u64 = 24 << 20;
 /// The same before the client has said who it is.
 const STRANGER_BYTES_MAX: u64 = 32 << 10;
 
+/// How often a message that waits for memory tries again. Nothing signals that memory is free.
+const MEMORY_POLL_MS: u64 = 100;
+
 /// The protocol that is spoken over a WebSocket. One worker at a time calls it, and it must not
 /// wait for other nodes. It is dropped when the connection ends.
 pub trait Dialog: Send {
@@ -89,6 +92,8 @@ pub(super) struct Talking {
     reader: MessageReader,
     /// For a message that has arrived in part.
     charge: Charge,
+    /// While that message waits for memory: when it gives up.
+    memory_wait_ends_ms: Option<u64>,
     /// What the socket has not taken yet.
     output: Option<Output>,
     /// Bytes in both directions.
@@ -115,6 +120,9 @@ impl Talking {
     }
 
     fn receive(&mut self, worker: &mut Worker, replies: &mut Vec<u8>) -> Result<bool, Closing> {
+        if self.memory_wait_ends_ms.is_some() && !self.charge_message(&worker.shared)? {
+            return Ok(false);
+        }
         loop {
             let bytes_max = match (self.dialog.state(), worker.shared.is_stopping()) {
                 (DialogState::Greeting | DialogState::Idle, true) => {
@@ -135,11 +143,12 @@ impl Talking {
             let used = before - input.len();
             worker.input.consume(used);
             self.moved += used as u64;
-            if !self.charge.set(self.reader.held_bytes()) {
-                let reason = "busy with other large messages (-memory-budget)";
-                return Err(Closing::new(Closing::LATER, reason));
+            let next = next?;
+            // Only a part of a message needs more memory, and then the input is used up.
+            if !self.charge_message(&worker.shared)? {
+                return Ok(false);
             }
-            match next? {
+            match next {
                 Incoming::Text(text) => self.dialog.receive(text.as_str(), &self.line)?,
                 Incoming::More => return Ok(true),
                 Incoming::End => {
@@ -148,6 +157,21 @@ impl Talking {
                 }
             }
         }
+    }
+
+    /// Counts the part of a message that has arrived. `false`: read no more until memory is free.
+    fn charge_message(&mut self, shared: &EngineShared) -> Result<bool, Closing> {
+        if self.charge.set(self.reader.held_bytes()) {
+            self.memory_wait_ends_ms = None;
+            return Ok(true);
+        }
+        // The delay is not the client's fault.
+        self.window = None;
+        let (now, wait_ms) = (shared.now_ms(), shared.config.deadlines.window_ms);
+        if now < *self.memory_wait_ends_ms.get_or_insert(now + wait_ms) {
+            return Ok(false);
+        }
+        Err(Closing::new(Closing::LATER, "busy with other large messages (-memory-budget)"))
     }
 
     /// Writes `bytes`, and keeps what the socket does not take.
@@ -189,6 +213,9 @@ impl Talking {
 
     /// An idle client has no deadline: the kernel finds out whether its machine is still there.
     fn deadline_ms(&mut self, shared: &EngineShared) -> u64 {
+        if self.memory_wait_ends_ms.is_some() && self.output.is_none() {
+            return shared.now_ms() + MEMORY_POLL_MS;
+        }
         let is_awaited = self.output.is_some()
             || self.reader.held_bytes() > 0
             || self.dialog.state() == DialogState::Greeting;
@@ -218,6 +245,7 @@ impl Conn {
             line: Line { shared: Arc::clone(&worker.shared), token: self.token },
             reader: MessageReader::new(),
             charge: Charge::none(&worker.shared.memory),
+            memory_wait_ends_ms: None,
             output: None,
             moved: 0,
             window: None,

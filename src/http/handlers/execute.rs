@@ -27,7 +27,10 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Err(answer) => return reply.send(answer),
     };
     let backend = call.api.backend.clone();
-    let done = results::when_written(call, reply);
+    let done = match results::admit_write(&call, &request, &["returning"]) {
+        Ok(slot) => results::when_written(call, reply, slot),
+        Err(answer) => return reply.send(answer),
+    };
     backend.execute(request, &options, done);
 }
 

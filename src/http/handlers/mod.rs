@@ -26,11 +26,12 @@ pub mod status;
 mod store_status;
 pub mod verify;
 
-use super::engine::{Body, Response};
+use super::engine::{BODY_START_BYTES, Body, Response};
 use super::front::ApiCall;
 use super::params::Flag;
 use super::reply;
 use super::statements::{self, BodyError};
+use super::streams;
 use crate::command::{Request, Statement};
 use crate::coordinator::{
     AdminOptions, LoadSource, PACKED_START_BYTES, ReadOptions, ReadPurpose, unpacked_start,
@@ -38,6 +39,7 @@ use crate::coordinator::{
 use crate::sys::{admission, budget};
 use crate::text::script;
 use std::io;
+use std::os::unix::fs::FileExt;
 
 /// Most bytes of a body that is one small JSON object.
 const SMALL_BODY_BYTES_MAX: u64 = 64 * 1024;
@@ -74,11 +76,16 @@ pub(super) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
             );
             return Err(reply::text_error(413, text));
         }
+        let items = items_max(&call.request.body).map_err(|error| cannot_read_body(&error))?;
         let memory = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let memory = memory
-            .saturating_mul(budget::BODY_COPIES)
-            .saturating_add(statements::ITEMS_MAX * budget::ITEM_BYTES);
-        call.turn = admission::LARGE_BODIES.reserve(memory, admission::TURN_WAIT_MAX);
+        let memory =
+            memory.saturating_mul(budget::BODY_COPIES).saturating_add(items * budget::ITEM_BYTES);
+        let start = call.request.body.start(BODY_START_BYTES).unwrap_or_default();
+        let gate = match streams::continues(&call.request.path, &call.caller, &start) {
+            true => &admission::TRANSACTION_BODIES,
+            false => &admission::LARGE_BODIES,
+        };
+        call.turn = gate.reserve(memory, admission::TURN_WAIT_MAX);
         if call.turn.is_none() {
             let text =
                 "busy with other large requests (-memory-budget): try again, or send smaller ones";
@@ -86,6 +93,24 @@ pub(super) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
         }
     }
     call.take_body().map_err(|error| cannot_read_body(&error))
+}
+
+/// Most statements and parameters that a body can have: there is a separator between any two.
+fn items_max(body: &Body) -> io::Result<usize> {
+    let separators = |bytes: &[u8]| memchr::memchr2_iter(b',', b';', bytes).count();
+    let mut items = 1;
+    match body {
+        Body::Memory(bytes) => items += separators(bytes),
+        Body::File { file, bytes } => {
+            let mut buffer = vec![0; 64 * 1024];
+            for at in (0..*bytes).step_by(buffer.len()) {
+                let length = (bytes - at).min(buffer.len() as u64) as usize;
+                file.read_exact_at(&mut buffer[..length], at)?;
+                items += separators(&buffer[..length]);
+            }
+        }
+    }
+    Ok(items.min(statements::ITEMS_MAX))
 }
 
 fn cannot_read_body(error: &io::Error) -> Response {

@@ -27,6 +27,9 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Ok(options) => options,
         Err(answer) => return reply.send(answer),
     };
-    let done = results::when_written(call, reply);
+    let done = match results::admit_write(&call, &request, &["returning", "select"]) {
+        Ok(slot) => results::when_written(call, reply, slot),
+        Err(answer) => return reply.send(answer),
+    };
     backend.request(request, &options, done);
 }

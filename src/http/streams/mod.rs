@@ -144,6 +144,21 @@ impl Streams {
     }
 }
 
+/// Whether a request has the ticket of a stream that may hold the write lock. `start` is the start
+/// of its body, where drivers put the baton.
+pub(super) fn continues(path: &str, caller: &Credentials, start: &[u8]) -> bool {
+    let text = match path.strip_prefix(router::TRANSACTIONS) {
+        Some(rest) => rest.split('/').nth(1),
+        None if router::find(path).is_some_and(|route| route.is_hrana()) => {
+            let mut parts = start.split(|byte| *byte == b'"').skip_while(|part| *part != b"baton");
+            parts.nth(2).and_then(|baton| std::str::from_utf8(baton).ok())
+        }
+        None => None,
+    };
+    text.and_then(|text| ticket::Ticket::decode(text, caller))
+        .is_some_and(|ticket| ticket.kind != ticket::Kind::Free)
+}
+
 /// Whether a client may have a session: it may read, or write.
 pub(super) fn admission(access: &AccessControl, caller: &Credentials, origin: Origin) -> Verdict {
     let check = |needed: &[Permission]| access.check(caller, Some(origin), needed);

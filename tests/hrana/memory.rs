@@ -1,0 +1,56 @@
+//! Prevents: a transaction is lost because other requests have the memory that it needs.
+
+use crate::kit::{LIMIT, Socket, Stream, create_table, execute};
+use crate::support::{Node, TempDir, poll};
+use serde_json::json;
+use std::io::Write;
+
+fn common_bytes_used(node: &Node) -> u64 {
+    let metrics = node.client().get("/metrics").expect("an answer").text();
+    let mut lines = metrics.lines().filter(|line| line.contains("used_bytes{share=\"common\"}"));
+    lines.next().and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("the metric")
+}
+
+#[test]
+fn the_holder_of_the_lock_passes_the_writes_that_wait_for_it() {
+    let dir = TempDir::new("memory-holder");
+    let flags = ["-memory-budget=64MB", "-write-lock-idle=10s"];
+    let node = Node::start(&dir.path().join("data"), &flags);
+    create_table(&node);
+    let sql = format!("INSERT INTO t VALUES(length('{}') || random())", "x".repeat(1_000_000));
+    let mut holder = Stream::of(&node);
+    holder.run("BEGIN IMMEDIATE");
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| node.execute(&json!([sql]).to_string()));
+        }
+        poll("two writes fill the intake", LIMIT, || {
+            holder.run("SELECT 1");
+            (common_bytes_used(&node) > 4_000_000).then_some(())
+        });
+        assert_eq!(holder.run(&sql)["result"]["last_insert_rowid"], "1");
+        assert_eq!(node.number("SELECT count(*) FROM t"), 0);
+        holder.run("COMMIT");
+    });
+    assert_eq!(node.number("SELECT count(*) FROM t"), 4);
+}
+
+#[test]
+fn a_message_waits_for_the_memory_of_another() {
+    let dir = TempDir::new("memory-message");
+    let node = Node::start(&dir.path().join("data"), &["-memory-budget=64MB"]);
+    let (mut first, mut second) = (Socket::open(node.port()), Socket::open(node.port()));
+    // Most of a text frame, with a mask of zeros. Messages may have 7.4 MB together.
+    let part = [&[0x81, 0xff][..], &7_000_000u64.to_be_bytes(), &[0; 4], &vec![b' '; 6_000_000]];
+    first.0.get_mut().write_all(&part.concat()).expect("it is read");
+    let wait_for = |bytes| {
+        poll("the messages arrive", LIMIT, || (common_bytes_used(&node) > bytes).then_some(()));
+    };
+    wait_for(6_000_000);
+    std::thread::scope(|scope| {
+        let sql = format!("SELECT length('{}')", "x".repeat(2_000_000));
+        scope.spawn(move || second.ask(0, execute(&sql)));
+        wait_for(7_000_000);
+        drop(first);
+    });
+}
