@@ -53,7 +53,7 @@ pub struct Fatal {
     pub entry: Option<u64>,
     /// What the operator should do, if that does not follow from the other fields.
     own_advice: Option<&'static str>,
-    /// The operator has set up this node wrongly. No entry is the cause.
+    /// No entry is the cause: the operator has set up this node wrongly, for example.
     is_setup: bool,
     /// Nothing has failed. The writer puts the entry down, and returns no error.
     is_undecided: bool,
@@ -88,6 +88,11 @@ impl Fatal {
     /// SQLite has checked the file and found this damage.
     pub(super) fn damaged(found: &str) -> Fatal {
         Fatal { sqlite_code: Some(code::SQLITE_CORRUPT), ..Fatal::new(found) }
+    }
+
+    /// A file operation has failed on another thread, so this one has no record of it.
+    pub(super) fn of_other_thread(self) -> Fatal {
+        Fatal { is_setup: true, ..self }
     }
 
     /// Adds advice for the operator.

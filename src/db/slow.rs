@@ -52,10 +52,15 @@ pub fn take_left_out() -> u64 {
     LEFT_OUT.swap(0, Ordering::Relaxed)
 }
 
+thread_local! {
+    /// What this thread runs is no client's statement.
+    pub(super) static IS_MUTED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// Runs `run`, which runs `sql`, and notes it if it takes long.
 pub(super) fn watched<T>(sql: &str, is_write: bool, run: impl FnOnce() -> T) -> T {
     let limit_ms = LIMIT_MS.load(Ordering::Relaxed);
-    if limit_ms == 0 {
+    if limit_ms == 0 || IS_MUTED.get() {
         return run();
     }
     let began = Instant::now();

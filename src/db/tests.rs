@@ -162,6 +162,32 @@ pub fn show(outcome: &Outcome) -> Vec<String> {
 }
 
 #[test]
+fn checkpoints_on_another_thread_lose_nothing_and_keep_the_wal_small() {
+    let mut node = Node::new();
+    let readers = Readers::open(&node.scratch.file(), ReaderOptions::default());
+    node.writer.attach_readers(std::sync::Arc::new(readers));
+    node.execute(&["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]);
+    let wal = node.scratch.dir().join("db.sqlite-wal");
+    let (mut rounds, mut in_background) = (0, 0);
+    // It takes two fillings of the WAL in quick succession.
+    while in_background < 3 {
+        rounds += 1;
+        assert!(rounds < 2000, "no checkpoint runs on another thread");
+        node.execute(&[&format!("REPLACE INTO t VALUES({rounds} % 4, randomblob(2000000))")]);
+        node.writer.squash_wal(|| true).unwrap();
+        node.writer.tidy_up(false).unwrap();
+        let background = &node.writer.applier.observers.checkpoints.background;
+        in_background += u32::from(background.is_running());
+        assert!(wal.metadata().unwrap().len() < 60_000_000);
+    }
+    let before = hash::of_connection(node.writer.connection()).unwrap();
+    node.writer.checkpoint().unwrap();
+    let twin = Scratch::new();
+    std::fs::copy(node.scratch.file(), twin.file()).unwrap();
+    assert_eq!(hash::of_connection(Node::in_scratch(twin).writer.connection()).unwrap(), before);
+}
+
+#[test]
 fn results_are_the_same_after_a_restart() {
     let mut node = Node::new();
     assert_eq!(node.execute(&["CREATE TABLE t(id INTEGER PRIMARY KEY, v)"]), ["0/0"]);

@@ -229,6 +229,7 @@ impl Writer {
     /// cannot unload an extension.
     fn reconnect(&mut self) -> Result<(), Fatal> {
         let within = |fatal: Fatal| fatal.within(&self.path);
+        self.applier.observers.checkpoints.background.finish()?;
         let (cluster, readers) = (self.applier.record.cluster, self.readers());
         let connection = connect(&self.path).map_err(within)?;
         let found = Record::read(&connection, cluster).map_err(within)?;
@@ -354,6 +355,9 @@ impl Writer {
     /// # Errors
     /// The machine failed; the process must stop.
     pub(crate) fn squash_wal(&mut self, may_begin: impl FnOnce() -> bool) -> Result<(), Fatal> {
+        if self.applier.observers.checkpoints.background.is_running() {
+            return Ok(());
+        }
         let readers = self.readers();
         self.squashing.squash(&self.applier.connection, readers.as_deref(), may_begin)
     }
@@ -368,6 +372,7 @@ impl Writer {
     /// # Errors
     /// The machine failed; the process must stop.
     pub fn checkpoint(&self) -> Result<(), Fatal> {
+        self.applier.observers.checkpoints.background.finish()?;
         checkpoints::checkpoint(self.connection())
     }
 

@@ -16,6 +16,7 @@ use super::spawn::stop_process;
 use super::state::NodeState;
 use super::verify;
 use crate::db::Readers;
+use crate::db::session::prefetch::Prefetch;
 use crate::sys::clock;
 use crate::telemetry::{metrics, vars};
 use raft::LogId;
@@ -32,6 +33,7 @@ pub struct ApplierThread {
     pub(crate) inbox: Inbox<ApplierInput>,
     raft_tx: InboxSender<RaftInput>,
     state: Arc<NodeState>,
+    prefetch: Prefetch,
 }
 
 impl ApplierThread {
@@ -48,8 +50,9 @@ impl ApplierThread {
         // If its inbox is full, the raft thread is about to run anyway.
         let wake = Box::new(move |()| drop(wake.try_send(RaftInput::Applied)));
         let _ = state.added().applying.wake_raft.set(wake);
+        let prefetch = Prefetch::new(Arc::clone(&readers));
         let applier = Applier::new(writer, readers, Arc::clone(&state), policy, note);
-        ApplierThread { applier, inbox, raft_tx, state }
+        ApplierThread { applier, inbox, raft_tx, state, prefetch }
     }
 
     /// The database is known to survive a power cut up to here.
@@ -88,7 +91,13 @@ impl ApplierThread {
             self.carry_out(now);
             match task {
                 Some(Task::Stop) => return None,
-                Some(task) => self.applier.run(task, now, &|| self.state.added().gate.pass()),
+                Some(task) => {
+                    if let Task::Apply(batch) = &task {
+                        self.prefetch.begin(&batch.items);
+                    }
+                    self.applier.run(task, now, &|| self.state.added().gate.pass());
+                    self.prefetch.end();
+                }
                 None => break,
             }
             self.carry_out(now);
@@ -141,6 +150,7 @@ impl ApplierThread {
     }
 
     pub(crate) fn close(self) {
+        drop(self.prefetch);
         self.applier.close();
     }
 }

@@ -7,8 +7,12 @@
 //! running ones have ended. A long read gets more and more time, until the WAL is so large that the
 //! disk space matters more than the read.
 //!
+//! Under heavy writes, another thread moves most pages (`checkpointer`), and the applier only the
+//! last ones.
+//!
 //! All of this depends on the clock and on readers. It does not change the content of the database.
 
+use crate::db::apply::checkpointer::Checkpointer;
 use crate::db::apply::observer::Observer;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
@@ -32,6 +36,13 @@ const MOVE_PAGES: u32 = 4000;
 const MOVE_INTERVAL_PAGES: u32 = 1000;
 /// From this number of pages on, a restart of the WAL is forced: 33 MB.
 const RESTART_PAGES: u32 = 2 * MOVE_PAGES;
+/// From this number of pages on, the applier waits for the other thread: 49 MB.
+const BACKGROUND_PAGES_MAX: u32 = 3 * MOVE_PAGES;
+/// The applier moves so many pages itself. The WAL can start again only if none is added meanwhile.
+const LAST_PAGES: u32 = 400;
+/// If the WAL fills more slowly, checkpoints take little of the applier's time. And its commits are
+/// probably being squashed, which a checkpoint on another thread would prevent.
+const BACKGROUND_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// From this number of pages on, all this is also done between two statements of one long entry: 66
 /// MB.
 const WITHIN_ENTRY_PAGES: u32 = 4 * MOVE_PAGES;
@@ -64,12 +75,17 @@ pub struct Checkpoints {
     attempts: Attempts,
     /// A copy, a backup or a hash is running. Its read takes too long to wait for it.
     is_pinned: bool,
+    pub background: Checkpointer,
+    /// When the WAL last reached `MOVE_PAGES`.
+    filled_at: Option<Instant>,
 }
 
 /// What was tried since the WAL last started from the beginning.
 struct Attempts {
     /// Size in pages at which pages are moved next.
     move_at: u32,
+    /// The size when the other thread last began to move pages.
+    background_at: Option<u32>,
     /// Failed attempts to restart the WAL, and when the next attempt may be made.
     failures: u32,
     retry_at: Option<Instant>,
@@ -79,7 +95,13 @@ struct Attempts {
 
 impl Default for Attempts {
     fn default() -> Attempts {
-        Attempts { move_at: MOVE_PAGES, failures: 0, retry_at: None, alarm_at: ALARM_PAGES }
+        Attempts {
+            move_at: MOVE_PAGES,
+            background_at: None,
+            failures: 0,
+            retry_at: None,
+            alarm_at: ALARM_PAGES,
+        }
     }
 }
 
@@ -102,7 +124,14 @@ impl Checkpoints {
     }
 
     fn new(page_bytes: u32) -> Checkpoints {
-        Checkpoints { page_bytes, readers: None, attempts: Attempts::default(), is_pinned: false }
+        Checkpoints {
+            page_bytes,
+            readers: None,
+            attempts: Attempts::default(),
+            is_pinned: false,
+            background: Checkpointer::default(),
+            filled_at: None,
+        }
     }
 
     /// Reads that are held off when the WAL gets large. Without this none are.
@@ -133,10 +162,18 @@ impl Checkpoints {
                 readers.set_wal_held_outside(false);
             }
         }
+        if self.background.is_running() && pages < BACKGROUND_PAGES_MAX {
+            return Ok(());
+        }
+        self.background.finish()?;
         if pages < MOVE_PAGES {
-            if self.attempts.move_at != MOVE_PAGES {
-                self.attempts = Attempts::default();
-            }
+            self.attempts = Attempts::default();
+            return Ok(());
+        }
+        if self.wants_background(pages)
+            && self.readers.as_ref().is_some_and(|readers| self.background.start(readers.path()))
+        {
+            self.attempts.background_at = Some(pages);
             return Ok(());
         }
         if pages >= self.attempts.move_at {
@@ -148,6 +185,18 @@ impl Checkpoints {
             self.restart_wal(connection, pages)?;
         }
         Ok(())
+    }
+
+    fn wants_background(&mut self, pages: u32) -> bool {
+        let is_busy = match self.attempts.background_at.take() {
+            Some(before) => pages.saturating_sub(before) > LAST_PAGES,
+            None if self.attempts.move_at != MOVE_PAGES => false,
+            None => {
+                let before = self.filled_at.replace(clock::now());
+                before.is_some_and(|at| clock::since(at) < BACKGROUND_INTERVAL_MAX)
+            }
+        };
+        is_busy && pages < BACKGROUND_PAGES_MAX && !self.is_pinned && !clock::is_simulated()
     }
 
     /// How long new reads, and the writes behind them, wait for the reads that are under way.

@@ -46,6 +46,7 @@ pub mod applier;
 mod batch;
 mod changed_tables;
 pub mod changes;
+mod checkpointer;
 pub mod checkpoints;
 pub(super) mod client_keys;
 mod commit_entry;

@@ -76,6 +76,7 @@ fn replace(
     writer.connection().set_busy_timeout_ms(0);
     writer.connection().execute("PRAGMA synchronous = FULL").map_err(failed)?;
     step(dir);
+    writer.applier.observers.checkpoints.background.finish()?;
     writer.connection().checkpoint_truncate().map_err(failed)?;
     step(dir);
     drop(writer);

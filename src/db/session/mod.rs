@@ -8,6 +8,7 @@
 //! | `pin` | the connection that holds that snapshot |
 //! | `layers` | the layers of a node, and their limits |
 //! | `steps` | the steps that a transaction keeps for its commit |
+//! | `prefetch` | tries waiting writes on layers, so that their pages are read side by side |
 //! | `validation` | runs transactions again on the leader, to decide whether they commit |
 //!
 //! `apply::session` runs the steps, on a layer and in the applier alike.
@@ -16,6 +17,7 @@ pub mod kind;
 mod layer;
 pub mod layers;
 mod pin;
+pub(crate) mod prefetch;
 pub mod statement;
 pub mod steps;
 #[cfg(test)]

@@ -57,6 +57,8 @@ thread_local! {
     static ACCOUNT: Cell<Option<Account>> = const { Cell::new(None) };
     /// The last statement of this thread needed more than its budget.
     static IS_EXCEEDED: Cell<bool> = const { Cell::new(false) };
+    /// The budget of a write. Only a thread that discards its results may lower it.
+    pub(crate) static WRITE_BYTES_MAX: Cell<i64> = const { Cell::new(STATEMENT_BYTES_MAX) };
     /// The system has refused memory to this thread.
     static IS_REFUSED: Cell<bool> = const { Cell::new(false) };
     /// The statement of this thread has taken more than `LARGE_STATEMENT_BYTES` at some moment.
@@ -189,7 +191,7 @@ pub struct Budget(());
 impl Budget {
     /// Begins the budget of a statement of the log.
     pub fn begin() -> Budget {
-        Budget::of(STATEMENT_BYTES_MAX, Kind::Write)
+        Budget::of(WRITE_BYTES_MAX.get(), Kind::Write)
     }
 
     /// Begins the budget of a small read. If it is exceeded, either the read needs more than small

@@ -40,6 +40,7 @@ pub use vfs::{
     temporary_files_fill_disk,
 };
 pub(crate) use vfs::{forget_occupied, occupied};
+pub(crate) use writeback::is_paced;
 pub use writeback::pace;
 
 /// The name under which [`register_clock_vfs`] registers.

@@ -30,6 +30,10 @@ pub fn pace(is_paced: bool) {
     PACED.set(is_paced);
 }
 
+pub(crate) fn is_paced() -> bool {
+    PACED.get()
+}
+
 /// What was written to an open file since the last hint.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Written {
