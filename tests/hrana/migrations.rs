@@ -124,7 +124,8 @@ fn a_slow_rebuild_keeps_the_write_lock_and_outlasts_the_timeout_of_the_nodes_tha
     let (leader, holder) = (group.leader(), group.follower());
     let [leader, holder, other] = [leader, holder, 3 - leader - holder].map(|at| group.node(at));
     let mut stream = Stream::over(&[holder.port(), other.port()]);
-    stream.send(json!(["BEGIN IMMEDIATE", "INSERT INTO t VALUES('first')"].map(execute)));
+    stream.run("INSERT INTO t VALUES('first')");
+    stream.run("BEGIN IMMEDIATE");
     let rebuild = [
         "CREATE TABLE new(a)",
         "INSERT INTO new SELECT a FROM t",

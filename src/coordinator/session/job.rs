@@ -215,7 +215,8 @@ impl Job {
     // ---- what the cluster is asked, and what it answers
 
     fn ask(&mut self, mailbox: &Mailbox) {
-        if self.need == Need::Commit && !self.transaction().may_send_commit() {
+        let timeout = self.options.timeout;
+        if self.need == Need::Commit && !self.transaction().may_send_commit(timeout) {
             return self.pause(mailbox);
         }
         let mut extended = None;

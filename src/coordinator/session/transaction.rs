@@ -22,7 +22,7 @@ use crate::sys::mutant::mutant;
 use crate::sys::{clock, random};
 use crate::telemetry::metrics::{self, Ending, OpenTransaction};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How often the limits of open transactions are checked.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,6 +47,7 @@ pub struct Transaction {
     steps: KeptSteps,
     /// How long they have taken here.
     work: Duration,
+    commit_waits_since: Option<Instant>,
     /// The snapshot against which their results hold.
     base: Base,
     /// The key of the next step's random numbers.
@@ -90,6 +91,7 @@ impl Transaction {
                 has_failed: false,
             }),
             work: Duration::ZERO,
+            commit_waits_since: None,
             base: Base::default(),
             number: 0,
             layer: Err(OpenTransaction::new()),
@@ -178,9 +180,12 @@ impl Transaction {
     }
 
     /// False: the commit must wait for memory that other commits have. Those may be waiting for
-    /// the write lock, so a transaction that has asked for it goes on.
-    pub fn may_send_commit(&mut self) -> bool {
-        self.steps.reserve_for_commit() || self.turn.is_some()
+    /// the write lock, so a transaction that has asked for it goes on. So does one that has waited
+    /// for `timeout`, because smaller commits could keep it waiting for ever.
+    pub fn may_send_commit(&mut self, timeout: Duration) -> bool {
+        self.steps.reserve_for_commit()
+            || self.turn.is_some()
+            || clock::since(*self.commit_waits_since.get_or_insert_with(clock::now)) >= timeout
     }
 
     /// How much longer than another write its commit may take.

@@ -218,10 +218,11 @@ impl Layer {
     }
 
     /// Fails if this node's disk cannot take the commit. The applier needs what the overlay has,
-    /// for its WAL and its journals, and the new pages once more in the database file.
+    /// for its WAL and its journals, and the new pages once more in the database file. A commit
+    /// that adds no page is not refused: deletes are the way out of a full disk.
     pub fn check_space_for_commit(&self) -> Result<(), SqlError> {
         let more = self.overlay.memory_bytes() as u64 + self.overlay.growth_bytes();
-        if more >= LARGE_COMMIT_BYTES {
+        if more >= LARGE_COMMIT_BYTES && self.overlay.growth_bytes() > 0 {
             self.spill.check_free(more)?;
         }
         Ok(())

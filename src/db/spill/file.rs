@@ -154,7 +154,11 @@ impl SpillFile {
         while self.must_spill()
             && let Some(&other) = self.memory.keys().find(|other| **other != block)
         {
-            self.evict(other)?;
+            match self.evict(other) {
+                // A node that is short of space must still take reads and deletes.
+                Err(SpillError::DiskFull { .. }) if !self.spill.held.is_full() => break,
+                evicted => evicted?,
+            }
         }
         Ok(())
     }
