@@ -12,12 +12,14 @@
 //! spills from the cache again and again. So the cache has a fixed size there. It still holds pages
 //! of earlier entries, and two nodes may count up to about 4 MB differently.
 //!
-//! At level 4 they may differ by the few pages that a statement is using. At all levels, a node
-//! that has crashed within the entry counts up to 16 MB too few (`EntryProgress::written`). Only a
-//! statement that ends by itself in between could have different results.
+//! A node that has crashed within the entry counts up to 16 MB too few there.
+//!
+//! At level 4 they may differ by the few pages that a statement is using, and by new pages that a
+//! partial rollback has left in the cache. Only a statement that ends by itself in between could
+//! have different results.
 
 use crate::db::fatal::Fatal;
-use crate::db::own_table;
+use crate::db::own_table::{self, record::WRITTEN_UNIT_BYTES};
 use crate::db::rules::context::{self, Context};
 use crate::db::sqlite::{self, Connection, bytes_written, page_cache};
 use std::cell::Cell;
@@ -146,6 +148,8 @@ fn measure_growth(connection: &Connection) -> Result<u64, Fatal> {
     }
     let pages: u64 = own_table::number(connection, "PRAGMA page_count")?;
     let bytes = pages * own_table::number::<u64>(connection, "PRAGMA page_size")?;
+    // In the units that survive a crash, so that a node which goes on after one counts alike.
+    let bytes = bytes / WRITTEN_UNIT_BYTES * WRITTEN_UNIT_BYTES;
     Ok(bytes.saturating_sub(DATABASE_BYTES.replace(bytes)))
 }
 

@@ -173,8 +173,11 @@ impl Applier {
             Some(true) if self.record.level >= Level::FOURTH => {
                 always || !meta.noticed.writes_virtual && cached.statement.column_count() > 0
             }
-            // Any error ends the script, and rolls back its transaction.
-            _ if run.script.is_staged && run.in_transaction() => always,
+            // Any error ends the script, and rolls back its transaction. The largest rowid makes a
+            // table full.
+            _ if run.script.is_staged && run.in_transaction() => {
+                always || cached.statement.sql().contains("9223372036854775807")
+            }
             _ => always || !run.in_transaction() || !meta.noticed.writes_virtual,
         }
     }

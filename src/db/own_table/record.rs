@@ -90,7 +90,7 @@ pub struct EntryProgress {
 }
 
 /// The precision with which this number survives a crash.
-const WRITTEN_UNIT_BYTES: u64 = 16 * 1024 * 1024;
+pub const WRITTEN_UNIT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Steps and bytes written share one number. No budget is as large as this.
 const STEPS_BITS: u32 = 48;

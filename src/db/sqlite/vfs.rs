@@ -86,7 +86,7 @@ pub(crate) struct Occupied {
     /// The range of the WAL that was written. A transaction overwrites its own pages in place.
     wal_first: u64,
     wal_end: u64,
-    /// The size of the temporary files that are still open.
+    /// The size of the temporary files that are still open, without the journal of savepoints.
     pub(crate) temporary_bytes: u64,
 }
 
@@ -125,6 +125,9 @@ fn bytes_for_writeback(offset: u64, bytes: c_int) -> Option<c_int> {
 /// Counts a write to a file that is not the database.
 fn count_write(file: &mut Written, offset: u64, bytes: u64) {
     BYTES_WRITTEN.set(BYTES_WRITTEN.get() + bytes);
+    if file.is_subjournal {
+        return;
+    }
     if file.is_temporary {
         return resize_temporary(file, file.temporary_bytes.max(offset + bytes));
     }
@@ -260,6 +263,7 @@ unsafe extern "C" fn open(
             written.is_database = is_database;
             // SQLite names only the files that it will open again.
             written.is_temporary = name.is_null();
+            written.is_subjournal = flags & ffi::SQLITE_OPEN_SUBJOURNAL != 0;
             room.write(written);
         }
         record_failure(rc)

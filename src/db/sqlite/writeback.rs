@@ -43,6 +43,8 @@ pub(super) struct Written {
     pub is_database: bool,
     /// A temporary file, such as that of a large sort.
     pub is_temporary: bool,
+    /// The journal of savepoints. Pages that spill enter it, so its size depends on the cache.
+    pub is_subjournal: bool,
     /// The size of a temporary file.
     pub temporary_bytes: u64,
     first: i64,
@@ -57,6 +59,7 @@ impl Written {
         descriptor: None,
         is_database: false,
         is_temporary: false,
+        is_subjournal: false,
         temporary_bytes: 0,
         first: i64::MAX,
         end: 0,
