@@ -14,11 +14,6 @@ use std::borrow::Cow;
 /// The error, followed by its limit if that is one of Ferrolite's own.
 pub(crate) fn with_limit(error: &str) -> Cow<'_, str> {
     let limit = match error {
-        "string or blob too big" | "statement too long" => {
-            let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
-            format!("limits are {value} MiB for a row and {sql} MiB for a statement")
-        }
-        "LIKE or GLOB pattern too complex" => format!("limit is {LIKE_PATTERN_BYTES_MAX} bytes"),
         "the statement needs too much memory" => {
             format!("limit is {} MiB on every node", STATEMENT_BYTES_MAX >> 20)
         }
@@ -35,12 +30,15 @@ pub(crate) fn with_limit(error: &str) -> Cow<'_, str> {
     Cow::Owned(format!("{error}. The fixed {limit}"))
 }
 
-/// The limit behind an error that rqlite gives too, so that clients may compare its text.
+/// The limit behind an error that rqlite or SQLite gives too, so that clients may compare its text.
 pub(super) fn limit_behind(error: &str) -> Option<String> {
     let fixed = |count: i32, what: &str| format!("the fixed limit is {count} {what}");
     Some(match error {
         "query timeout" => "the read has passed db_timeout or -db-read-timeout".to_owned(),
         "execute timeout" => "the write has passed db_timeout or -write-steps-max".to_owned(),
+        "string or blob too big" => fixed(VALUE_BYTES_MAX, "bytes for a row"),
+        "statement too long" => fixed(SQL_BYTES_MAX, "bytes for a statement"),
+        "LIKE or GLOB pattern too complex" => fixed(LIKE_PATTERN_BYTES_MAX, "bytes"),
         "too many SQL variables" => fixed(VARIABLES_MAX, "parameters"),
         "too many terms in compound SELECT" => fixed(COMPOUND_SELECT_MAX, "terms"),
         "too many levels of trigger recursion" | "triggers nested too deep" => {
