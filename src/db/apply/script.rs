@@ -114,8 +114,6 @@ impl Applier {
         };
         let but = match script.has_kept && script.has_rollback {
             true => ", except for what ROLLBACK has undone",
-            // Whether one was in an earlier section does not survive a crash.
-            false if script.has_kept && script.has_earlier => ", unless a ROLLBACK has undone them",
             false => "",
         };
         *text = format!("{text} (line {line}; {kept}{but})");
