@@ -253,9 +253,20 @@ fn raft_status(node: &Node, key: &str) -> u64 {
 /// operator must be able to skip it.
 #[test]
 fn an_endless_write_does_not_delay_a_stop_and_can_be_skipped() {
+    stop_and_skip_an_endless_write(4);
+}
+
+/// The applier cannot put such a write down, so the process ends without it.
+#[test]
+fn an_endless_write_of_level_3_does_not_delay_a_stop_and_can_be_skipped() {
+    stop_and_skip_an_endless_write(3);
+}
+
+fn stop_and_skip_an_endless_write(level: u8) {
+    let level_flag = format!("-feature-level-max={level}");
     let dir = TempDir::new("endless");
     let data = dir.path().join("data");
-    let flags = ["-write-steps-max=0", "-http-shutdown-timeout=500ms"];
+    let flags = ["-write-steps-max=0", "-http-shutdown-timeout=500ms", &level_flag];
     let launch = Launch::new(&data, &flags);
     let mut node = launch.start();
     node.execute(r#"["CREATE TABLE t(n)"]"#);
@@ -275,9 +286,10 @@ fn an_endless_write_does_not_delay_a_stop_and_can_be_skipped() {
     });
     let exit = node.terminate();
     assert_eq!(exit.code, Some(0), "{exit:?}");
-    assert!(
+    assert_eq!(
         exit.log.contains(&format!("while entry {entry} or")),
-        "the log does not say why:\n{}",
+        level == 3,
+        "the log says why the stop was forced, and only then:\n{}",
         exit.log
     );
     for thread in [endless, behind] {
@@ -328,7 +340,9 @@ fn replaying_a_long_log_uses_little_memory() {
     const RSS_BYTES_MAX: u64 = 48 << 20;
     let dir = TempDir::new("replay-memory");
     let data = dir.path().join("data");
-    let launch = Launch::new(&data, &["-raft-snap=1000000", "-raft-snap-wal-size=0"]);
+    // The page cache follows the budget.
+    let flags = ["-raft-snap=1000000", "-raft-snap-wal-size=0", "-memory-budget=64MB"];
+    let launch = Launch::new(&data, &flags);
     let mut node = launch.start();
     node.execute(r#"["CREATE TABLE t(n INTEGER PRIMARY KEY, x TEXT)"]"#);
     let mut client = node.client();

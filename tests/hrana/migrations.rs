@@ -125,7 +125,7 @@ fn a_slow_rebuild_keeps_the_write_lock_and_outlasts_the_timeout_of_the_nodes_tha
     let [leader, holder, other] = [leader, holder, 3 - leader - holder].map(|at| group.node(at));
     let mut stream = Stream::over(&[holder.port(), other.port()]);
     stream.run("INSERT INTO t VALUES('first')");
-    stream.run("BEGIN IMMEDIATE");
+    stream.send(json!(["BEGIN IMMEDIATE", "SELECT count(*) FROM t"].map(execute)));
     let rebuild = [
         "CREATE TABLE new(a)",
         "INSERT INTO new SELECT a FROM t",

@@ -15,9 +15,7 @@ fn errors_of_statements_name_their_limit_in_the_text_or_in_a_header() {
     };
     let wide = format!("SELECT {}", ["zeroblob(9000000) || x'00'"; 9].join(", "));
     for (path, sql, limit) in [
-        ("/db/execute", "INSERT INTO t VALUES(zeroblob(17000000))", "16 MiB for a row"),
-        ("/db/query", "SELECT 'a' LIKE printf('%.6000c', 'a')", "limit is 5000 bytes"),
-        ("/db/query", &wide, "64 MiB and 32 times its SQL (-memory-budget)"),
+        ("/db/query", &*wide, "64 MiB and 32 times its SQL (-memory-budget)"),
         (
             "/db/execute",
             "INSERT INTO t VALUES(1), (2) RETURNING zeroblob(9000000)",
@@ -33,6 +31,18 @@ fn errors_of_statements_name_their_limit_in_the_text_or_in_a_header() {
     let columns = format!("SELECT {}", ["1"; 2001].join(","));
     for (path, sql, text, limit) in [
         ("/db/execute", endless, "execute timeout", "-write-steps-max"),
+        (
+            "/db/execute",
+            "INSERT INTO t VALUES(zeroblob(17000000))",
+            "string or blob too big",
+            "16777216 bytes for a row",
+        ),
+        (
+            "/db/query",
+            "SELECT 'a' LIKE printf('%.6000c', 'a')",
+            "LIKE or GLOB pattern too complex",
+            "5000 bytes",
+        ),
         ("/db/query", &parameters, "too many SQL variables", "32766"),
         ("/db/query", &columns, "too many columns in result set", "2000"),
     ] {

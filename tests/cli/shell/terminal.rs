@@ -35,9 +35,11 @@ impl Terminal {
             unsafe { (OwnedFd::from_raw_fd(master), OwnedFd::from_raw_fd(slave)) };
         let side = || slave.try_clone().expect("a descriptor");
         command.stdin(side()).stdout(side()).stderr(side());
-        // SAFETY: both functions may be called between fork and exec.
+        // SAFETY: these functions may be called between fork and exec.
         unsafe {
             command.pre_exec(|| {
+                // Tests that run as a job in the background inherit that it is ignored.
+                libc::signal(libc::SIGINT, libc::SIG_DFL);
                 libc::setsid();
                 libc::ioctl(0, libc::TIOCSCTTY, 0);
                 Ok(())
