@@ -27,7 +27,7 @@ thread_local! {
     static OWNER: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// SQLite finds an overlay under it, until it is dropped.
+/// SQLite finds an overlay under it, until the overlay is dropped.
 pub(super) struct Name(u64);
 
 impl Name {
@@ -55,9 +55,9 @@ impl Name {
     }
 }
 
-impl Drop for Name {
+impl Drop for super::Overlay {
     fn drop(&mut self) {
-        let content = OPEN.lock().remove(&self.0);
+        let content = OPEN.lock().remove(&self.name.0);
         drop(content);
     }
 }
