@@ -47,6 +47,15 @@ impl Value {
 }
 
 impl ValueRef<'_> {
+    /// The bytes that limits count for a row.
+    pub(crate) fn counted_bytes(row: &[ValueRef<'_>]) -> usize {
+        let bytes = |value: &ValueRef<'_>| match value {
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
+            _ => VALUE_BYTES,
+        };
+        row.iter().map(bytes).sum()
+    }
+
     pub fn to_owned(self) -> Value {
         match self {
             ValueRef::Null => Value::Null,

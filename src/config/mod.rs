@@ -105,8 +105,7 @@ impl AddedConfig {
             busy_poll: duration(raw.duration_ns("busy-poll")),
             idempotency_keys_max: Some(raw.uint("idempotency-keys-max")),
             write_lock_times: WriteLockTimes::from_flags(raw),
-            write_timeout: Some(duration(raw.duration_ns("db-write-timeout")))
-                .filter(|it| !it.is_zero()),
+            write_timeout: interval(raw, "db-write-timeout"),
             memory_budget: size::parse(raw.text("memory-budget")),
             has_body_limit: raw.is_given("http-max-body-size"),
         }
@@ -594,13 +593,13 @@ fn duration(ns: i64) -> Duration {
     Duration::from_nanos(u64::try_from(ns).expect("validation refused negative durations"))
 }
 
-/// A duration for which 0 means "never" or "no limit".
 fn changes(raw: &RawFlags) -> Option<ChangesConfig> {
     let size = unless_zero(raw.text("changes-size"))?;
     let bytes_max = size::parse(size).expect("it was checked");
     Some(ChangesConfig { bytes_max, age_max: interval(raw, "changes-age") })
 }
 
+/// A duration for which 0 means "never" or "no limit".
 fn interval(raw: &RawFlags, name: &str) -> Option<Duration> {
     unless_zero(raw.duration_ns(name)).map(duration)
 }

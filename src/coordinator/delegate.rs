@@ -11,8 +11,9 @@ use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
     Action, BatchResult, Column, Command, Level, Outcome, Repeat, Request, ResultSink,
-    SessionState, SinkFull, Statement, StatementResult, StepResult, VALUE_BYTES, ValueRef,
+    SessionState, SinkFull, Statement, StatementResult, StepResult, ValueRef,
 };
+use crate::db::TEXT_READ_CANCELLED;
 use crate::net::AnswerSender;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, ReadCall};
 use crate::node::NodeHandle;
@@ -106,7 +107,7 @@ impl Coordinator {
                 Ok(Ok(CallAnswer::Stream(outcome))) => return Outcome::decode(&outcome).ok(),
                 Err(RecvTimeoutError::Timeout) if cancel::is_work_unwanted() => {
                     self.cancel_activity(Wanted::OwnKey(key), options.callers.clone(), drop);
-                    return Some(Outcome::error("the query was cancelled", Repeat::First));
+                    return Some(Outcome::error(TEXT_READ_CANCELLED, Repeat::First));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 _ => return None,
@@ -183,11 +184,7 @@ impl ResultSink for Collected {
     }
 
     fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
-        let bytes = |value: &ValueRef<'_>| match value {
-            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
-            _ => VALUE_BYTES,
-        };
-        self.count(values.iter().map(bytes).sum())?;
+        self.count(ValueRef::counted_bytes(values))?;
         self.results.row(values)
     }
 

@@ -6,6 +6,7 @@
 //! done, and the leader may log that it is cancelled instead (`node::consensus::decisions`).
 //! `apply::supervision` is the applier's side.
 
+use super::slow::beginning;
 use crate::command::{Decision, Ending, RequestId, StatementId};
 use crate::sys::clock;
 use parking_lot::{Condvar, Mutex};
@@ -160,8 +161,9 @@ impl Applying {
 
     pub(super) fn entry_begins(&self, id: LogId, request: Option<&RequestId>, has_timeout: bool) {
         let mut state = self.state.lock();
-        let is_new = state.entry != id;
-        state.entry_since.take_if(|_| is_new);
+        if state.entry != id {
+            state.entry_since = None;
+        }
         (state.entry, state.has_timeout, state.running) = (id, has_timeout, None);
         state.request = request.cloned();
     }
@@ -174,8 +176,7 @@ impl Applying {
         state.entry_since.get_or_insert(since);
         state.running = Some(Statement { id, since, phase: Phase::Short });
         state.sql.clear();
-        let end = (0..=sql.len().min(SQL_BYTES_MAX)).rfind(|at| sql.is_char_boundary(*at));
-        state.sql.push_str(&sql[..end.unwrap_or(0)]);
+        state.sql.push_str(beginning(sql, SQL_BYTES_MAX));
         id
     }
 

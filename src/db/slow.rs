@@ -148,8 +148,7 @@ pub fn without_values(sql: &str, names: &HashSet<String>) -> String {
 
 /// The first characters of a text, in at most `bytes_max` bytes.
 pub fn beginning(text: &str, bytes_max: usize) -> &str {
-    let fits = |end: &usize| text.is_char_boundary(*end);
-    &text[..(0..=bytes_max.min(text.len())).rev().find(fits).unwrap_or(0)]
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 /// The length of a number: `12`, `.5`, `1.5e-3`, `0xff`.

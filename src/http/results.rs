@@ -11,6 +11,7 @@ use super::reply::{self, ApiReply};
 use super::returned_rows::{RETURNED_ROWS, Slot};
 use crate::command::{Request, StatementResult};
 use crate::coordinator::{Error, ReadOptions, ReadPermit, WriteDone, Written};
+use crate::db::tokens::mentions;
 use crate::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use crate::sys::budget;
 
@@ -24,10 +25,7 @@ pub(super) fn admit_write(
     request: &Request,
     keywords: &[&str],
 ) -> Result<Option<Slot>, Response> {
-    let has = |sql: &str, word: &str| {
-        sql.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
-    };
-    if !request.statements.iter().any(|it| keywords.iter().any(|word| has(&it.sql, word))) {
+    if !request.statements.iter().any(|it| keywords.iter().any(|word| mentions(&it.sql, word))) {
         return Ok(None);
     }
     // The other workers encode the rows.

@@ -8,19 +8,20 @@ use crate::db::limits::{
     SQL_BYTES_MAX, TRIGGER_DEPTH_MAX, VALUE_BYTES_MAX, VARIABLES_MAX,
 };
 use crate::db::sqlite::memory::STATEMENT_BYTES_MAX;
+use crate::db::{TEXT_MEMORY, TEXT_READ_MEMORY, TEXT_TOO_LARGE};
 use crate::sys::budget;
 use std::borrow::Cow;
 
 /// The error, followed by its limit if that is one of Ferrolite's own.
 pub(crate) fn with_limit(error: &str) -> Cow<'_, str> {
     let limit = match error {
-        "the statement needs too much memory" => {
+        TEXT_MEMORY => {
             format!("limit is {} MiB on every node", STATEMENT_BYTES_MAX >> 20)
         }
-        "result too large" | "the result is larger than 16777216 bytes" => {
+        "result too large" | TEXT_TOO_LARGE => {
             format!("limit is {} MiB of rows: return fewer", ENTRY_RESULT_BYTES_MAX >> 20)
         }
-        "the read needs too much memory: select less, or from fewer nested views" => {
+        TEXT_READ_MEMORY => {
             let mib = budget::get().read_bytes_max >> 20;
             let limit = format!("{mib} MiB and 32 times its SQL (-memory-budget)");
             return Cow::Owned(format!("{error}. The limit of a read is {limit}"));

@@ -1,8 +1,6 @@
 //! Cancels the write that is being applied, and tells which writes were cancelled
 //! (`db::applying`).
 
-pub(crate) use crate::db::applying::Running;
-
 use super::handle::NodeHandle;
 use super::log_read::LogReadError;
 use crate::command::{Decision, Level, StatementId, codec};

@@ -11,10 +11,10 @@ use super::{Coordinator, ReadOptions, relay};
 use crate::activity::{Activity, Client, Kind, WriteRef};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Step};
+use crate::db::applying::Running;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind};
 use crate::net::{AnswerSender, CallError};
 use crate::node::NodeHandle;
-use crate::node::applying::Running;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -28,7 +28,7 @@ use crate::db::{session, table_info};
 
 pub const TEXT_FOREIGN_KEY: &str = "FOREIGN KEY constraint failed";
 pub const TEXT_WRITE_TIMEOUT: &str = "execute timeout";
-const TEXT_MEMORY: &str = "the statement needs too much memory";
+pub(crate) const TEXT_MEMORY: &str = "the statement needs too much memory";
 pub const TEXT_TOO_LARGE: &str = "the result is larger than 16777216 bytes";
 const _: () = assert!(ENTRY_RESULT_BYTES_MAX == 16_777_216);
 pub const TEXT_READ_TIMEOUT: &str = "query timeout";

@@ -5,11 +5,10 @@ use super::{Sections, Source, Staging};
 use crate::command::{Action, Command, Extensions, Level, Settings, StatementResult};
 use crate::db::copy::swap::remove_database;
 use crate::db::{Item, Writer, WriterOptions};
-use crate::sys::random;
+use crate::sys::{clock, random};
 use raft::{ClusterId, LogId, Term};
 use std::fs::File;
 use std::path::Path;
-use std::time::SystemTime;
 
 /// The name of the private database, in the data directory.
 pub(super) const FILE: &str = "db.sqlite.loaded-sql";
@@ -61,7 +60,7 @@ fn run(source: &Source, path: &Path, extensions: &Extensions) -> Result<(), Stri
 
 fn apply(writer: &mut Writer, action: Action) -> Result<(), String> {
     let id = LogId { term: Term(1), index: writer.applied().id.index.next() };
-    let unix_time_us = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64;
+    let unix_time_us = clock::wall_us();
     let seed = random::u64().map_err(|error| format!("no random numbers: {error}"))?;
     let item = Item::Command(Command { unix_time_us, seed, action, request: None });
     let applied = writer.apply_batch(&[(id, item)]);

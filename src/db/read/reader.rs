@@ -39,8 +39,9 @@ pub const WRITE_REFUSED: &str = "attempt to change database via query operation"
 /// The error if the deadline passes while a statement runs.
 pub const TIMED_OUT: &str = "query timeout";
 
-const TEXT_CANCELLED: &str = "the query was cancelled";
-const TEXT_MEMORY: &str = "the read needs too much memory: select less, or from fewer nested views";
+pub(crate) const TEXT_READ_CANCELLED: &str = "the query was cancelled";
+pub(crate) const TEXT_READ_MEMORY: &str =
+    "the read needs too much memory: select less, or from fewer nested views";
 const TEXT_BUSY: &str =
     "the node is busy with other large reads (-memory-budget): try again, or select less";
 
@@ -440,7 +441,7 @@ impl Reader {
                 }
                 Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
                     if turn.is_some() {
-                        return send_error(Failure::Client(TEXT_MEMORY.to_owned()), sink);
+                        return send_error(Failure::Client(TEXT_READ_MEMORY.to_owned()), sink);
                     }
                     match reserve_large_read(&sql.sql, time_left().min(TURN_WAIT_MAX)) {
                         Ok(reserved) => turn = Some(reserved),
@@ -640,7 +641,7 @@ fn error_of(failure: Failure) -> SqlError {
         Failure::Client(text) => SqlError::new(Code::ERROR, text),
         Failure::Coded(error) => error,
         Failure::TimedOut if cancel::is_cancelled() => {
-            SqlError::new(Code::INTERRUPT, TEXT_CANCELLED)
+            SqlError::new(Code::INTERRUPT, TEXT_READ_CANCELLED)
         }
         Failure::TimedOut => SqlError::new(Code::INTERRUPT, TIMED_OUT),
         Failure::SinkFull => SqlError::new(Code::TOO_LARGE, "result too large"),
@@ -652,7 +653,7 @@ fn error_of(failure: Failure) -> SqlError {
         }
         Failure::Sqlite(error) => {
             let text = match error.primary() {
-                code::SQLITE_INTERRUPT if cancel::is_cancelled() => TEXT_CANCELLED,
+                code::SQLITE_INTERRUPT if cancel::is_cancelled() => TEXT_READ_CANCELLED,
                 code::SQLITE_INTERRUPT if is_deadline_passed() => TIMED_OUT,
                 code::SQLITE_READONLY => WRITE_REFUSED,
                 code::SQLITE_AUTH => rules::take_refusal().unwrap_or(&error.text),

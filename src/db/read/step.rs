@@ -1,7 +1,7 @@
 //! Collects what a reader answers to a step of a session.
 
 use crate::command::{
-    Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, VALUE_BYTES, ValueRef,
+    Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, ValueRef,
 };
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::sys::admission::{self, LARGE_RESULT_BYTES};
@@ -27,11 +27,7 @@ impl ResultSink for StepSink {
     }
 
     fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
-        let bytes = |value: &ValueRef<'_>| match value {
-            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
-            _ => VALUE_BYTES,
-        };
-        self.bytes += values.iter().map(bytes).sum::<usize>();
+        self.bytes += ValueRef::counted_bytes(values);
         self.is_busy = self.bytes > LARGE_RESULT_BYTES && !admission::hold_large_rows();
         match &mut self.result {
             Ok(result) if self.bytes <= ENTRY_RESULT_BYTES_MAX && !self.is_busy => {

@@ -221,8 +221,9 @@ impl Layer {
     /// for its WAL and its journals, and the new pages once more in the database file. A commit
     /// that adds no page is not refused: deletes are the way out of a full disk.
     pub fn check_space_for_commit(&self) -> Result<(), SqlError> {
-        let more = self.overlay.memory_bytes() as u64 + self.overlay.growth_bytes();
-        if more >= LARGE_COMMIT_BYTES && self.overlay.growth_bytes() > 0 {
+        let growth = self.overlay.growth_bytes();
+        let more = self.overlay.memory_bytes() as u64 + growth;
+        if more >= LARGE_COMMIT_BYTES && growth > 0 {
             self.spill.check_free(more)?;
         }
         Ok(())

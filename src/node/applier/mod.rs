@@ -97,7 +97,6 @@ impl Applier {
             readers,
             state,
             note,
-
             owes_caught_up: false,
         }
     }
