@@ -35,7 +35,7 @@ pub struct Conn {
     peer: SocketAddr,
     /// Received bytes that are not used yet, while no worker works on the connection.
     parked: Vec<u8>,
-    parked_charge: Charge,
+    pub(super) parked_charge: Charge,
     pub(super) stage: ConnStage,
     pub(super) flow: Flow,
     /// The deadline of the current stage, in milliseconds since the engine's start.
@@ -255,16 +255,30 @@ impl Conn {
         {
             return step;
         }
-        // There is no memory for the bytes of this connection that are not used yet.
-        if !matches!(self.stage, ConnStage::Head(..)) {
-            return NextStep::Close;
-        }
-        step = self.refuse(worker, Refusal(503));
+        step = self.on_lost_input(worker, step);
         while step == NextStep::Again {
             step = self.step(worker, slot, &mut turn);
         }
         worker.input.clear();
         step
+    }
+
+    /// There was no memory to park the received bytes. The connection cannot go on, but the client
+    /// still gets the response to its current request, or the reason.
+    fn on_lost_input(&mut self, worker: &mut Worker, step: NextStep) -> NextStep {
+        match &self.stage {
+            ConnStage::Handshake(_) | ConnStage::Linger(_) => NextStep::Close,
+            ConnStage::Talking(_) => self.talking_lacks_memory(worker),
+            ConnStage::Head(..) => self.refuse(worker, Refusal(503)),
+            ConnStage::Body(reading) if reading.intake.is_none() => {
+                self.refuse(worker, Refusal(503))
+            }
+            // The bytes belong to pipelined requests, none of which has run.
+            _ => {
+                (self.mode.keep_alive, self.refused) = (false, true);
+                step
+            }
+        }
     }
 
     fn step(&mut self, worker: &mut Worker, slot: &Slot, turn: &mut TurnUsage) -> NextStep {

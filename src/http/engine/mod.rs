@@ -41,6 +41,8 @@ pub mod fuzz;
 mod handshake;
 mod head;
 mod intake;
+#[cfg(test)]
+mod no_memory_tests;
 mod output;
 mod poller;
 mod pool;

@@ -2,6 +2,7 @@
 //! worker that owns the connection.
 
 use super::body::BodySink;
+use super::budget::Charge;
 use super::chunked::{Chunked, Piece};
 use super::config::count;
 use super::conn::{Conn, ConnStage, NextStep, TransferWindow, TurnUsage};
@@ -120,7 +121,11 @@ impl Conn {
             unreachable!("only called in this stage")
         };
         let has_waited = reading.intake.is_some();
-        match if has_waited { Ok(BodyProgress::Whole) } else { reading.feed(worker, self.token) } {
+        let progress = match has_waited {
+            true => Ok(BodyProgress::Whole),
+            false => reading.feed(worker, self.token, &mut self.parked_charge),
+        };
+        match progress {
             Ok(BodyProgress::Whole) => {}
             Ok(BodyProgress::Queued) => return NextStep::Park,
             Ok(BodyProgress::More) if self.flow.readable => return self.read_more(worker, turn),
@@ -205,21 +210,26 @@ impl Conn {
 
 impl Reading {
     /// Decodes the bytes in the worker's buffer.
-    fn feed(&mut self, worker: &mut Worker, token: ConnToken) -> Result<BodyProgress, Refusal> {
+    fn feed(
+        &mut self,
+        worker: &mut Worker,
+        token: ConnToken,
+        parked: &mut Charge,
+    ) -> Result<BodyProgress, Refusal> {
         let shared = Arc::clone(&worker.shared);
-        let needs_disk = self.sink.needs_disk(worker.input.filled().len());
-        if needs_disk {
-            self.is_queued = !shared.disk.enter_or_wait(token);
-            if self.is_queued {
-                return Ok(BodyProgress::Queued);
-            }
+        let received = worker.input.filled().len();
+        // To wait takes memory for the received bytes. Without any, a body of any size goes to the
+        // disk at once. This is rare, and the pool notices if the worker blocks.
+        let uses_gate =
+            received > 0 && self.sink.needs_disk(received) && parked.set(received as u64);
+        self.is_queued = uses_gate && !shared.disk.enter_or_wait(token);
+        if self.is_queued {
+            return Ok(BodyProgress::Queued);
         }
-        // If there is no memory left, even a small body goes to the disk, without waiting for its
-        // turn. This is rare, and the pool notices if the worker blocks.
         worker.enter_handler();
         let decoded = self.decode(&mut worker.input, &shared);
         worker.leave_handler();
-        if needs_disk {
+        if uses_gate {
             shared.leave_gate(&shared.disk);
         }
         Ok(if decoded? { BodyProgress::Whole } else { BodyProgress::More })

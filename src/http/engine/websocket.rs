@@ -24,6 +24,7 @@ const STRANGER_BYTES_MAX: u64 = 32 << 10;
 
 /// How often a message that waits for memory tries again. Nothing signals that memory is free.
 const MEMORY_POLL_MS: u64 = 100;
+const NO_MEMORY: &str = "busy with other large messages (-memory-budget)";
 
 /// The protocol that is spoken over a WebSocket. One worker at a time calls it, and it must not
 /// wait for other nodes. It is dropped when the connection ends.
@@ -171,7 +172,7 @@ impl Talking {
         if now < *self.memory_wait_ends_ms.get_or_insert(now + wait_ms) {
             return Ok(false);
         }
-        Err(Closing::new(Closing::LATER, "busy with other large messages (-memory-budget)"))
+        Err(Closing::new(Closing::LATER, NO_MEMORY))
     }
 
     /// Writes `bytes`, and keeps what the socket does not take.
@@ -298,6 +299,20 @@ impl Conn {
             false if self.flow.hangup => NextStep::Close,
             _ => NextStep::Park,
         }
+    }
+
+    /// Ends a WebSocket whose unread messages were dropped.
+    pub(super) fn talking_lacks_memory(&mut self, worker: &mut Worker) -> NextStep {
+        let ConnStage::Talking(talking) = &mut self.stage else {
+            unreachable!("only called in this stage")
+        };
+        if talking.output.is_some() {
+            return NextStep::Close;
+        }
+        let mut out = Vec::new();
+        Closing::new(Closing::LATER, NO_MEMORY).write(&mut out);
+        talking.is_over = true;
+        talking.send(&mut self.socket, worker, out).map_or(NextStep::Close, |()| NextStep::Again)
     }
 
     pub(super) fn talking_is_late(&mut self, worker: &mut Worker) -> NextStep {
