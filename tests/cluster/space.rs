@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The least that the server accepts.
 const FLAG: &str = "-disk-min-free=33554432";
+/// Half of that.
+const RESERVE_BYTES: u64 = 16 << 20;
 const DISK_BYTES: u64 = 128 << 20;
 /// So the load has no queued writes, which wait for room.
 const WRITERS: u64 = 3;
@@ -37,12 +39,20 @@ fn fill(node: &Node, round: u64) -> Round {
     round
 }
 
-/// Takes all that is left of a disk now, but not the reserve that the node gives up meanwhile.
-fn take_the_rest(disk: &Path) {
+fn free_bytes(disk: &Path) -> u64 {
     let left = rustix::fs::statvfs(disk).expect("it is mounted");
-    let mut file = File::create(disk.join("of-another-program")).expect("a file can be made");
+    left.f_bavail * left.f_frsize
+}
+
+/// Another program takes this much more of a disk.
+fn take(disk: &Path, bytes: u64) {
+    let file = File::options().create(true).append(true).open(disk.join("of-another-program"));
     // It fails if the node has taken some of it.
-    let _ = file.write_all(&vec![1; (left.f_bavail * left.f_frsize) as usize]);
+    let _ = file.expect("a file can be made").write_all(&vec![1; bytes as usize]);
+}
+
+fn take_the_rest(disk: &Path) {
+    take(disk, free_bytes(disk));
 }
 
 fn accepts(node: &Node, body: &str) -> bool {
@@ -70,12 +80,21 @@ fn a_full_node_takes_reads_and_deletes_and_recovers_by_itself() {
     node.execute(DELETE);
     poll("room after a delete", LIMIT, || accepts(node, INSERT).then_some(()));
 
-    // Another program fills the disk to the last byte.
+    // Another program takes all but the reserve, which the node may have given up already.
     let round = fill(node, 2);
-    take_the_rest(disk.path());
+    let (free, reserve) = (free_bytes(disk.path()), disk.path().join("disk-reserve"));
+    take(disk.path(), free.saturating_sub(if reserve.exists() { 0 } else { RESERVE_BYTES }));
+    poll("the reserve to be given up", LIMIT, || (!reserve.exists()).then_some(()));
     round.check(node);
-    // A delete needs no room.
+    // A delete needs no more than that.
     node.execute(DELETE);
+
+    // It goes on to the last byte. The node polls its disk, so it notices that a little later.
+    poll("the node to see a full disk", LIMIT, || {
+        take_the_rest(disk.path());
+        let is_full = status(node, "disk.state") == "full";
+        (is_full && status(node, "disk.refuses").is_string()).then_some(())
+    });
     assert!(!accepts(node, INSERT));
 
     // A start on this disk must not end in a loop.
