@@ -28,9 +28,9 @@ def version(programs: str | None) -> str:
 
 
 class Server:
-    """A data directory, which is a copy of `primary` if this is a standby, and the processes that serve it."""
+    """A data directory, which is a copy of the server at `primary_port` if this is a standby, and the processes that serve it."""
 
-    def __init__(self, programs: str, data: str, primary: "Server | None" = None) -> None:
+    def __init__(self, programs: str, data: str, primary_port: int | None = None) -> None:
         self.programs, self.data, self.port = programs, data, free_port()
         self.name = os.path.basename(data)
         self.address = ["-h", "127.0.0.1", "-p", str(self.port), "-U", "bench"]
@@ -42,8 +42,9 @@ class Server:
             os.chmod(os.path.dirname(data), 0o711)
             shutil.chown(data, "nobody")
             self.how["user"] = "nobody"
-        if primary:
-            rig.output(self.program("pg_basebackup"), *primary.address, "--no-sync", "--checkpoint=fast", "-R", "-D", data, **self.how)
+        if primary_port:
+            source = ["-h", "127.0.0.1", "-p", str(primary_port), "-U", "bench"]
+            rig.output(self.program("pg_basebackup"), *source, "--no-sync", "--checkpoint=fast", "-R", "-D", data, **self.how)
         else:
             rig.output(self.program("initdb"), "--no-sync", "--auth=trust", "--username=bench", data, **self.how)
 
@@ -80,8 +81,8 @@ class Server:
 
 
 @contextlib.contextmanager
-def running(programs: str, data: str, primary: Server | None = None) -> Iterator[Server]:
-    server = Server(programs, data, primary)
+def running(programs: str, data: str, primary_port: int | None = None) -> Iterator[Server]:
+    server = Server(programs, data, primary_port)
     try:
         server.start()
         yield server

@@ -265,8 +265,7 @@ def main() -> None:
     options = parser.parse_args()
     rig.need("wrk", "wrk")
     version = pgserver.version(options.postgres)
-    if rig.output("stat", "--file-system", "--format=%T", tempfile.gettempdir()).strip() in ("tmpfs", "ramfs"):
-        raise Failed(f"{tempfile.gettempdir()} is in memory: set TMPDIR to a directory on a disk")
+    rig.need_disk()
     race = Race(options)
     with contextlib.ExitStack() as outer:
         # Made first, so that a machine without cgroups fails at once.
