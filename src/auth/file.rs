@@ -10,6 +10,7 @@
 
 use super::password::Password;
 use super::{ACTIVITY, CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, NAMES, Permissions};
+use crate::config::TransactionMode;
 use crate::text::file::read_text;
 use crate::text::slips::{is_comment, is_padded, is_variable, repeated_keys};
 use serde_json::{Map, Value};
@@ -33,6 +34,7 @@ pub(super) struct Entry {
     /// `None` if the entry has no password. Nobody can log in as this user then.
     pub password: Option<Password>,
     pub permissions: Permissions,
+    pub transaction_mode: Option<TransactionMode>,
 }
 
 impl fmt::Debug for CredentialFile {
@@ -179,9 +181,11 @@ impl EntryReader {
         self.username = Some(username.clone());
         let password = self.text(&mut members, "password")?;
         let names = self.names(&mut members, "perms")?;
+        let transaction_mode = self.transaction_mode(&mut members)?;
         let mut warn = |slip: &str| warnings.push(format!("{}: {slip}", self.place()));
         for key in members.keys().filter(|key| !is_comment(key)) {
-            warn(&format!("{key:?} is ignored; the keys are username, password and perms"));
+            let known = "username, password, perms and transaction_mode";
+            warn(&format!("{key:?} is ignored; the keys are {known}"));
         }
         let slips = [slip_in_name(&username), slip_in_password(&username, password.as_deref())];
         slips.into_iter().flatten().for_each(&mut warn);
@@ -202,7 +206,17 @@ impl EntryReader {
                 }
             }
         }
-        Ok(Entry { username, password, permissions })
+        Ok(Entry { username, password, permissions, transaction_mode })
+    }
+
+    fn transaction_mode(
+        &self,
+        members: &mut Map<String, Value>,
+    ) -> Result<Option<TransactionMode>, FileError> {
+        let Some(name) = self.text(members, "transaction_mode")? else { return Ok(None) };
+        let names = TransactionMode::NAMES;
+        let unknown = || self.error(format!(r#""transaction_mode" must be {names}, not {name:?}"#));
+        TransactionMode::from_name(&name).map(Some).ok_or_else(unknown)
     }
 
     fn place(&self) -> String {
@@ -296,6 +310,11 @@ mod tests {
             (
                 "[{\"username\": \"a\", \"perms\": [1]}]",
                 "entry 1 (user \"a\"): \"perms\" is not an array of strings",
+            ),
+            (
+                r#"[{"username": "a", "transaction_mode": "immediate"}]"#,
+                "entry 1 (user \"a\"): \"transaction_mode\" must be standard, concurrent or \
+                 exclusive, not \"immediate\"",
             ),
             (
                 "[{\"username\": \"a\", \"Username\": \"b\"}]",

@@ -24,6 +24,7 @@ pub use operation::Operation;
 #[doc(hidden)]
 pub use crate::released::auth::*;
 
+use crate::config::TransactionMode;
 use crate::sys::random;
 use attempts::Attempts;
 use memory::{Finding, Memory};
@@ -139,6 +140,7 @@ struct User {
     /// `None` if nobody can log in as this user.
     password: Option<Secret>,
     permissions: Permissions,
+    transaction_mode: Option<TransactionMode>,
 }
 
 /// A password as it is kept in memory.
@@ -150,6 +152,8 @@ enum Secret {
 /// The users of one version of the file.
 struct Users {
     everybody: Permissions,
+    /// That of the entry for everybody.
+    transaction_mode: Option<TransactionMode>,
     named: HashMap<String, User>,
     /// The slow hashes of all users.
     hashes: Vec<PasswordHash>,
@@ -278,6 +282,14 @@ impl AccessControl {
         !caller.is_anonymous() && matches!(guard.authenticate(caller, Some(origin)), Ok(Some(_)))
     }
 
+    /// The mode that the file sets for the caller. It grants no right, so the name is enough: to
+    /// check the password here would let a client test passwords past the rate limit.
+    pub(crate) fn transaction_mode(&self, callers: &Callers) -> Option<TransactionMode> {
+        let users = self.guard.as_ref()?.users.read();
+        let user = callers.as_slice().first().and_then(|it| users.named.get(it.username()));
+        user.and_then(|user| user.transaction_mode).or(users.transaction_mode)
+    }
+
     /// Whether every one of `callers`, for whom another node asks, may request `operation`.
     pub fn permits_all(&self, callers: &Callers, operation: Operation) -> bool {
         let permits = |caller: &Credentials| {
@@ -375,6 +387,7 @@ impl Users {
     fn of(file: &CredentialFile) -> io::Result<Users> {
         let mut users = Users {
             everybody: Permissions::default(),
+            transaction_mode: None,
             named: HashMap::new(),
             hashes: Vec::new(),
             memory: Memory::new(random::bytes()?),
@@ -384,13 +397,15 @@ impl Users {
         for entry in &file.entries {
             if entry.username == EVERYBODY {
                 users.everybody = entry.permissions;
+                users.transaction_mode = entry.transaction_mode;
                 continue;
             }
             let password = entry.password.as_ref().map(|password| match password {
                 Password::Plain(text) => Secret::Plain(blake3::hash(text.as_bytes())),
                 Password::Hashed(hash) => Secret::Hashed(hash.clone()),
             });
-            let user = User { password, permissions: entry.permissions };
+            let (permissions, transaction_mode) = (entry.permissions, entry.transaction_mode);
+            let user = User { password, permissions, transaction_mode };
             users.named.insert(entry.username.clone(), user);
         }
         let hashes = users.named.values().filter_map(|user| match &user.password {

@@ -279,6 +279,9 @@ pub const FLAGS: &[Flag] = &[
     ours("slow-ms", Uint(0), Sqlite,
         "Slow query log: statements that run at least this many milliseconds on this node, with plan and without values; 0 turns this off."),
     row("trace-profile", Text(""), General, GO_PROFILE, "Path of an execution trace to write."),
+    ours("transaction-mode", Text("standard"), Sqlite,
+        "How transactions begin. standard: as in SQLite. concurrent: BEGIN and BEGIN IMMEDIATE run as BEGIN CONCURRENT, without the write lock. \
+        exclusive: BEGIN runs as BEGIN IMMEDIATE. A user's transaction_mode in the -auth file overrides it."),
     ours("verify-int", Duration(24 * HOUR), Services,
         "Time between divergence checks, in which the leader compares all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
@@ -354,6 +357,7 @@ mod tests {
                 "rejoin",
                 "skip-entry",
                 "slow-ms",
+                "transaction-mode",
                 "verify-int",
                 "write-lock-idle",
                 "write-lock-wait",

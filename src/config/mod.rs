@@ -24,10 +24,12 @@ pub mod launch;
 pub mod parse;
 mod resolve;
 pub(crate) mod slips;
+mod transaction_mode;
 pub mod validate;
 
 pub use launch::Launch;
 pub use parse::{ParseError, RawFlags};
+pub(crate) use transaction_mode::TransactionMode;
 pub use validate::ConfigError;
 
 /// The configuration of a node. All values are checked, so that its users need no checks.
@@ -66,6 +68,7 @@ pub(crate) struct AddedConfig {
     /// `-idempotency-keys-max`. `None`: the default.
     pub idempotency_keys_max: Option<u64>,
     pub write_lock_times: WriteLockTimes,
+    pub transaction_mode: TransactionMode,
     /// `-db-write-timeout`.
     pub write_timeout: Option<Duration>,
     /// `-memory-budget`. `None`: it follows the machine.
@@ -105,6 +108,8 @@ impl AddedConfig {
             busy_poll: duration(raw.duration_ns("busy-poll")),
             idempotency_keys_max: Some(raw.uint("idempotency-keys-max")),
             write_lock_times: WriteLockTimes::from_flags(raw),
+            transaction_mode: TransactionMode::from_name(raw.text("transaction-mode"))
+                .unwrap_or_default(),
             write_timeout: interval(raw, "db-write-timeout"),
             memory_budget: size::parse(raw.text("memory-budget")),
             has_body_limit: raw.is_given("http-max-body-size"),

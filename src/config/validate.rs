@@ -79,6 +79,7 @@ pub(crate) fn check_words(raw: &RawFlags) -> Check {
     raft_timing(raw)?;
     number_ranges(raw)?;
     changes_size(raw)?;
+    transaction_mode(raw)?;
     unsupported(raw)
 }
 
@@ -397,6 +398,12 @@ fn changes_size(raw: &RawFlags) -> Check {
     let is_valid = text.is_empty()
         || size::parse(text).is_some_and(|bytes| bytes == 0 || bytes >= CHANGES_BYTES_MIN);
     refuse_if(!is_valid, "-changes-size must be 0 or a size of at least 32MB, for example 256MB")
+}
+
+fn transaction_mode(raw: &RawFlags) -> Check {
+    let (name, names) = (raw.text("transaction-mode"), super::TransactionMode::NAMES);
+    let is_valid = super::TransactionMode::from_name(name).is_some();
+    refuse_if(!is_valid, format!("-transaction-mode must be {names}, not {name:?}"))
 }
 
 /// Refuses flags that this build does not support.

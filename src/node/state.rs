@@ -60,6 +60,7 @@ pub(crate) struct Added {
     pub gate: super::early::Gate,
     /// From the flags, at the start.
     pub write_lock_times: Mutex<crate::config::WriteLockTimes>,
+    pub transaction_mode: Mutex<crate::config::TransactionMode>,
     /// When a write that waits for the write lock cannot wait any longer. The raft thread writes
     /// it.
     pub writes_wait_until: Mutex<Option<Instant>>,

@@ -108,6 +108,7 @@ impl Opening<'_> {
         let restores = self.restore.is_some();
         self.cluster.watch_histories(Watched { node: node.handle(), was_unused, restores });
         *node.handle().state().added().write_lock_times.lock() = added.write_lock_times;
+        *node.handle().state().added().transaction_mode.lock() = added.transaction_mode;
         node.handle().state().added().applying.set_timeout(added.write_timeout);
         self.coordinator
             .watch_clock(node.handle(), self.net.handle(), last_write_us)

@@ -384,6 +384,11 @@ const CHECKS: &[(u32, &[&str], &str)] = &[
         "fatal: -http-max-body-size must be between 1024 and 17179869184",
     ),
     (36, &["-join-interval", "-1s"], "fatal: -join-interval must not be negative"),
+    (
+        36,
+        &["-transaction-mode", "immediate"],
+        "fatal: -transaction-mode must be standard, concurrent or exclusive, not \"immediate\"",
+    ),
     (36, &["-bootstrap-expect", "65"], "fatal: -bootstrap-expect must be between 0 and 64"),
     (
         36,

@@ -12,6 +12,7 @@ mod leaks;
 mod locks;
 mod memory;
 mod migrations;
+mod modes;
 mod pipelines;
 mod sessions;
 mod sockets;

@@ -244,8 +244,7 @@ impl Session {
 
     fn begin(&mut self, sql: &str) -> Result<(), String> {
         if self.is_interactive && self.script.is_none() {
-            let is_immediate = has_word(sql, "immediate") || has_word(sql, "exclusive");
-            match Transaction::begin(&mut self.nodes, is_immediate) {
+            match Transaction::begin(&mut self.nodes, sql) {
                 Ok(Some(open)) => {
                     self.open = Some(open);
                     return Ok(());

@@ -3,6 +3,7 @@
 
 use super::nodes::{Call, Nodes, UNAUTHORIZED};
 use crate::client::Answer;
+use crate::db::tokens::Tokens;
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -25,9 +26,8 @@ impl Transaction {
     ///
     /// # Errors
     /// The text is for the user.
-    pub fn begin(nodes: &mut Nodes, is_immediate: bool) -> Result<Option<Transaction>, String> {
-        let mode = if is_immediate { "immediate" } else { "deferred" };
-        let answer = nodes.ask(&Call::once(format!("{PATH}?mode={mode}"), String::new()))?;
+    pub fn begin(nodes: &mut Nodes, sql: &str) -> Result<Option<Transaction>, String> {
+        let answer = nodes.ask(&Call::once(format!("{PATH}?{}", query_of(sql)), String::new()))?;
         if answer.status() == 404 {
             return Ok(None);
         }
@@ -84,6 +84,19 @@ impl Transaction {
     }
 }
 
+/// The parameters with which a transaction begins as it would with this BEGIN through a driver.
+fn query_of(begin: &str) -> &'static str {
+    let has = |word| Tokens::new(begin).any(|token| token.is(word));
+    let queries = [
+        ("concurrent", "mode=concurrent"),
+        ("exclusive", "mode=immediate"),
+        ("immediate", "mode=immediate&overridable"),
+        ("readonly", "mode=deferred"),
+    ];
+    let found = queries.into_iter().find(|(word, _)| has(word));
+    found.map_or("mode=deferred&overridable", |(_, query)| query)
+}
+
 /// The answer if its status is 200, or else the node's reason.
 pub fn accepted(answer: Answer) -> Result<Answer, String> {
     let status = answer.status();
@@ -97,4 +110,22 @@ pub fn accepted(answer: Answer) -> Result<Answer, String> {
         Some(error) => error.to_owned(),
         None => format!("server responded with {status}: {}", text.trim()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mode_of_the_node_applies_to_the_same_statements_as_for_a_driver() {
+        for (begin, query) in [
+            ("BEGIN -- exclusive", "mode=deferred&overridable"),
+            ("begin immediate;", "mode=immediate&overridable"),
+            ("BEGIN EXCLUSIVE TRANSACTION", "mode=immediate"),
+            ("BEGIN READONLY", "mode=deferred"),
+            ("BEGIN CONCURRENT", "mode=concurrent"),
+        ] {
+            assert_eq!(query_of(begin), query);
+        }
+    }
 }

@@ -560,7 +560,7 @@ impl Job {
             }
             Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))) => {
                 self.require_level()?;
-                let mode = if let Control::Begin(mode) = control { mode } else { Mode::Deferred };
+                let mode = self.session.mode_of(&control, &statement.sql, &self.options.callers);
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
                 let registry = &coordinator.node()?.state().added().activity;
                 let activity = registry.begin(

@@ -9,6 +9,7 @@
 //! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
 
 mod job;
+mod mode;
 mod progress;
 mod transaction;
 mod turn;
@@ -33,6 +34,8 @@ pub struct Session {
     raft_index: Option<Index>,
     /// A COMMIT about which the session is asked lies behind this index of the log.
     asks_since: Index,
+    /// False: BEGIN means what it says, whatever `-transaction-mode` is.
+    uses_transaction_mode: bool,
 }
 
 enum Stage {
@@ -50,7 +53,13 @@ impl Session {
         state: SessionState,
     ) -> Session {
         let (stage, asks_since) = (Stage::Autocommit, Index(0));
-        Session { coordinator, access, state, stage, raft_index: None, asks_since }
+        let (raft_index, uses_transaction_mode) = (None, true);
+        Session { coordinator, access, state, stage, raft_index, asks_since, uses_transaction_mode }
+    }
+
+    /// With false, neither `-transaction-mode` nor the user's mode applies to this session.
+    pub(crate) fn using_transaction_mode(self, uses_transaction_mode: bool) -> Session {
+        Session { uses_transaction_mode, ..self }
     }
 
     /// For a session that repeats the COMMIT of a transaction which began after `index`. It can

@@ -66,7 +66,9 @@ pub(super) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
         Err(text) => return back.send(failure(400, "BAD_REQUEST", &text)),
     };
     if verb == Verb::Begin {
-        return exchange.run(streams.session(ticket.state), None, steps, back);
+        let is_overridable = is_overridable(&exchange.asked.query);
+        let session = streams.session(ticket.state).using_transaction_mode(is_overridable);
+        return exchange.run(session, None, steps, back);
     }
     if streams.is_elsewhere(ticket.holder, &back) {
         return exchange.forward(steps, back);
@@ -221,11 +223,23 @@ impl Exchange {
     }
 }
 
+fn mode(query: &str) -> Option<&str> {
+    query.split('&').find_map(|pair| pair.strip_prefix("mode="))
+}
+
+/// Whether `-transaction-mode` applies. The shell asks for that beside a `mode`, which is all that
+/// an older node reads.
+fn is_overridable(query: &str) -> bool {
+    mode(query).is_none()
+        || query.split('&').any(|pair| pair.split('=').next() == Some("overridable"))
+}
+
 fn begin(query: &str) -> Result<&'static str, String> {
-    match query.split('&').find_map(|pair| pair.strip_prefix("mode=")) {
+    match mode(query) {
+        Some("concurrent") => Ok("BEGIN CONCURRENT"),
         Some("deferred") => Ok("BEGIN DEFERRED"),
         None | Some("immediate") => Ok("BEGIN IMMEDIATE"),
-        Some(other) => Err(format!("mode must be deferred or immediate, not {other}")),
+        Some(other) => Err(format!("mode must be concurrent, deferred or immediate, not {other}")),
     }
 }
 

@@ -1,0 +1,74 @@
+//! Applies `-transaction-mode`, or a user's own mode, to the statement that opens a transaction.
+
+use super::Session;
+use crate::auth::Callers;
+use crate::command::Level;
+use crate::config::TransactionMode;
+use crate::db::session::kind::{Control, Mode};
+use crate::db::tokens::Tokens;
+
+impl Session {
+    /// The mode of the transaction that `sql` opens. `opener` is its BEGIN or SAVEPOINT.
+    pub(super) fn mode_of(&self, opener: &Control, sql: &str, callers: &Callers) -> Mode {
+        let written = if let Control::Begin(mode) = opener { *mode } else { Mode::Deferred };
+        let Some(node) = self.coordinator.node().ok().filter(|_| self.uses_transaction_mode) else {
+            return written;
+        };
+        let of_node = || *node.state().added().transaction_mode.lock();
+        let setting = self.access.transaction_mode(callers).unwrap_or_else(of_node);
+        resolve(setting, node.level(), written, sql)
+    }
+}
+
+fn resolve(setting: TransactionMode, level: Level, written: Mode, sql: &str) -> Mode {
+    // The parser's `Mode` does not tell EXCLUSIVE from IMMEDIATE, nor READONLY from DEFERRED.
+    let is_begin_with = |word| {
+        let has = |word| Tokens::new(sql).any(|token| token.is(word));
+        has(word) && has("begin")
+    };
+    match (setting, written) {
+        (TransactionMode::Standard, _) | (_, Mode::Concurrent) => written,
+        (_, Mode::Deferred) if is_begin_with("readonly") => written,
+        (_, Mode::Immediate) if is_begin_with("exclusive") => written,
+        (TransactionMode::Exclusive, _) => Mode::Immediate,
+        // Without reserved rowids, nearly all transactions that insert would conflict.
+        (TransactionMode::Concurrent, _) if level < Level::FOURTH => written,
+        (TransactionMode::Concurrent, _) => Mode::Concurrent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::db::session::kind::Kind;
+    use Mode::{Concurrent, Deferred, Immediate};
+
+    #[test]
+    fn the_setting_decides_what_the_statement_leaves_open() {
+        for (sql, standard, concurrent, exclusive) in [
+            ("BEGIN", Deferred, Concurrent, Immediate),
+            ("begin deferred transaction; -- readonly", Deferred, Concurrent, Immediate),
+            ("SAVEPOINT a", Deferred, Concurrent, Immediate),
+            ("SAVEPOINT readonly", Deferred, Concurrent, Immediate),
+            ("BEGIN /* exclusive */ IMMEDIATE", Immediate, Concurrent, Immediate),
+            ("; Begin Exclusive", Immediate, Immediate, Immediate),
+            ("BEGIN CONCURRENT", Concurrent, Concurrent, Concurrent),
+            ("BEGIN READONLY", Deferred, Deferred, Deferred),
+            ("BEGIN TRANSACTION READONLY", Deferred, Deferred, Deferred),
+        ] {
+            let written = match Kind::of(sql) {
+                Kind::Control(Control::Begin(mode)) => mode,
+                _ => Deferred,
+            };
+            for (setting, level, expected) in [
+                (TransactionMode::Standard, Level::FOURTH, standard),
+                (TransactionMode::Concurrent, Level::FOURTH, concurrent),
+                (TransactionMode::Exclusive, Level::FOURTH, exclusive),
+                (TransactionMode::Concurrent, Level::THIRD, standard),
+                (TransactionMode::Exclusive, Level::THIRD, exclusive),
+            ] {
+                assert_eq!(resolve(setting, level, written, sql), expected, "{sql}, {setting:?}");
+            }
+        }
+    }
+}
