@@ -19,7 +19,7 @@ pub mod verify;
 
 use crate::cluster::Cluster;
 use crate::http::Client;
-use crate::workload::{SCHEMA, bank, lists};
+use crate::workload::{SCHEMA, bank, lists, tickets};
 use std::time::Duration;
 
 /// Sends statements to a node until they are acknowledged. They may be executed twice.
@@ -47,6 +47,7 @@ pub fn create_tables(cluster: &Cluster) -> Result<(), String> {
     let mut statements: Vec<String> = SCHEMA
         .iter()
         .chain([&lists::TABLE])
+        .chain(tickets::TABLES.iter().map(|(_, definition)| definition))
         .map(|sql| {
             sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS")
                 .replace("CREATE INDEX", "CREATE INDEX IF NOT EXISTS")

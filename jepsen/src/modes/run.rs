@@ -33,7 +33,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let transactions = setup.option(args, "transactions", false)?;
     let seed = u64::from(std::process::id());
     let load = setup
-        .load(args, Load { clients: if transactions { 12 } else { 64 }, think_ms: 40, seed })?;
+        .load(args, Load { clients: if transactions { 16 } else { 64 }, think_ms: 40, seed })?;
     let Stage { mut cluster, context, mut rng } = setup.stage(args, load)?;
     let report = &mut setup.report;
     let first_term = cluster.term();

@@ -18,7 +18,7 @@ const SWITCH: (&str, &str) = ("FERROLITE_UNSAFE_NO_VALIDATION", "corrupt-my-data
 pub fn main(args: &mut Args) -> Result<Report, String> {
     let mut setup = Setup::take("unvalidated", args)?;
     let seconds = setup.option(args, "seconds", 5)?;
-    let load = setup.load(args, Load { clients: 12, think_ms: 5, seed: 1 })?;
+    let load = setup.load(args, Load { clients: 16, think_ms: 5, seed: 1 })?;
     args.finish()?;
     let mut cluster = Cluster::new(setup.plan.clone());
     for at in 0..setup.plan.nodes {

@@ -5,7 +5,7 @@ use crate::check::{self, copies, once};
 use crate::client::Outcome;
 use crate::cluster::{Cluster, HEALTHY_LIMIT};
 use crate::report::Report;
-use crate::workload::{History, bank, lists};
+use crate::workload::{History, bank, lists, tickets};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -56,6 +56,7 @@ fn write_history(history: &History, path: &Path) {
     lines.extend(history.list_reads.iter().map(|op| format!("{op:?}")));
     lines.extend(history.own_reads.iter().map(|op| format!("{op:?}")));
     lines.extend(history.transactions.iter().enumerate().map(|(at, op)| format!("T{at} {op}")));
+    lines.extend(history.tickets.iter().map(|op| format!("{op:?}")));
     if let Err(e) = std::fs::write(path, lines.join("\n")) {
         eprintln!("{}: {e}", path.display());
     }
@@ -109,6 +110,11 @@ pub fn compare_with_history(history: &History, copy: &copies::Copy, report: &mut
         };
         let stored = table("lists").iter().map(list).collect();
         report.verdicts.push(check::serializable::check(&history.transactions, &stored));
+    }
+    if !history.tickets.is_empty() {
+        for (name, _) in tickets::TABLES {
+            report.verdicts.push(check::ids::check(name, &history.tickets, found(name)));
+        }
     }
     report.verdicts.push(check::register::check(&history.registers));
     let mut lists: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();

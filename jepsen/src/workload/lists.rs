@@ -1,9 +1,9 @@
 //! Transactions that read a few shared lists and append unique elements to them.
 
-use super::Worker;
 use super::stream::{Stream, first_value};
+use super::{WRITE, Worker};
 use crate::client::Outcome;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fmt;
 
 pub(crate) const TABLE: &str = "CREATE TABLE lists (k INTEGER PRIMARY KEY, v TEXT)";
@@ -79,8 +79,13 @@ pub(super) fn run(worker: &mut Worker) {
             }
         };
         let plan: Vec<Step> = elements.by_ref().take(count).map(step).collect();
-        let play = if is_batch { as_batch } else { interactively };
-        let (outcome, steps) = play(Stream::new(worker), plan);
+        let (outcome, steps) = match plan[0] {
+            Step::Append(key, element) if worker.session.chance(20) => {
+                plainly(worker, key, element)
+            }
+            _ if is_batch => as_batch(Stream::new(worker), plan),
+            _ => interactively(Stream::new(worker), plan),
+        };
         let ended_us = worker.session.context.now_us();
         let transaction = Transaction { steps, outcome, began_us, ended_us };
         if transaction.outcome == Outcome::Ok && transaction.appends().next().is_some() {
@@ -106,6 +111,14 @@ fn recorded(step: Step, result: Option<&Value>) -> Option<Step> {
         Step::Read(key, _) => Some(Step::Read(key, parse(first_value(result?).unwrap_or("")))),
         write => Some(write),
     }
+}
+
+/// One append outside any transaction.
+fn plainly(worker: &mut Worker, key: u64, element: u64) -> (Outcome, Vec<Step>) {
+    let (node, body) = (worker.session.any_node(), json!([[APPEND, key, element]]).to_string());
+    let path = format!("/db/execute?{WRITE}");
+    let answer = worker.session.post("plain append", node, &path, &body, None);
+    (answer.outcome, vec![Step::Append(key, element)])
 }
 
 fn as_batch(stream: Stream, plan: Vec<Step>) -> (Outcome, Vec<Step>) {

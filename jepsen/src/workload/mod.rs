@@ -12,6 +12,7 @@ pub mod rows;
 pub mod session;
 mod stream;
 mod teller;
+pub(crate) mod tickets;
 
 use crate::client::{Answer, Outcome, Session, Tally};
 use crate::context::Context;
@@ -130,6 +131,7 @@ pub struct History {
     pub list_reads: Vec<ListRead>,
     pub own_reads: Vec<OwnRead>,
     pub(crate) transactions: Vec<lists::Transaction>,
+    pub(crate) tickets: Vec<tickets::Ticket>,
     /// When writes of all kinds were acknowledged, in microseconds.
     pub acks_us: Vec<u64>,
     /// When writes of the probers were acknowledged, in microseconds.
@@ -154,6 +156,7 @@ impl History {
         self.list_reads.extend(other.list_reads);
         self.own_reads.extend(other.own_reads);
         self.transactions.extend(other.transactions);
+        self.tickets.extend(other.tickets);
         self.acks_us.extend(other.acks_us);
         self.probes_us.extend(other.probes_us);
         for (kind, tally) in other.tallies {
@@ -255,9 +258,17 @@ const KINDS: [Work; 8] = [
     rows::queued,
 ];
 
-/// Interactive transactions, beside single requests that use the same accounts.
-const TRANSACTION_KINDS: [Work; 6] =
-    [lists::run, teller::run, lists::run, bank::run, lists::run, teller::run];
+/// Interactive transactions, beside single requests that use the same tables.
+const TRANSACTION_KINDS: [Work; 8] = [
+    lists::run,
+    teller::run,
+    tickets::run,
+    lists::run,
+    bank::run,
+    tickets::run,
+    lists::run,
+    teller::run,
+];
 
 impl Clients {
     /// Starts clients of all workloads, and a prober for each node.

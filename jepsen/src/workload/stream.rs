@@ -14,12 +14,17 @@ pub(super) struct Stream<'a> {
     baton: Value,
     /// Whether writers wait for this transaction.
     has_turn: bool,
+    /// The name of the column in its queries. A statement that keeps losing takes the write lock, so
+    /// most transactions have statements that no other has.
+    alias: String,
 }
 
 impl<'a> Stream<'a> {
     pub(super) fn new(worker: &'a mut Worker) -> Stream<'a> {
         let node = worker.session.chance(60).then(|| worker.session.any_node());
-        Stream { worker, node, last_node: 0, baton: Value::Null, has_turn: false }
+        let is_unique = worker.session.chance(70);
+        let alias = format!("c{}", if is_unique { worker.session.rng.next_u64() } else { 0 });
+        Stream { worker, node, alias, last_node: 0, baton: Value::Null, has_turn: false }
     }
 
     /// Most transactions take no turn, so that only validation keeps them apart.
@@ -36,7 +41,8 @@ impl<'a> Stream<'a> {
 
     /// Runs a statement and returns its result.
     pub(super) fn run(&mut self, sql: &str, args: &[i64]) -> Result<Value, String> {
-        self.send("statement", &[execute(sql, args)])
+        let sql = sql.replace(" FROM ", &format!(" AS {} FROM ", self.alias));
+        self.send("statement", &[execute(&sql, args)])
     }
 
     /// Whether the next statement would be sent as a part of this stream.

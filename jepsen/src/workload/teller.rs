@@ -73,7 +73,7 @@ fn over_hrana(worker: &mut Worker, line: Line, once: &mut Once) {
 /// Does everything but the commit. Returns the path of the transaction.
 fn prepare_over_own_api(session: &mut Session, line: Line, once: &mut Once) -> Option<String> {
     let [client, seq, source, target, amount] = line;
-    let mode = if session.chance(80) { "immediate" } else { "deferred" };
+    let mode = ["immediate", "deferred", "concurrent"][session.rng.below(3) as usize];
     let mut post = |kind, path: &str, body: Value| {
         let node = session.any_node();
         session.post(kind, node, &format!("{path}timeout=5s"), &body.to_string(), None)
