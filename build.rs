@@ -42,6 +42,16 @@ const SQLITE_OPTIONS: &[&str] = &[
 /// leave that choice to the linker.
 const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno-lto"];
 
+/// The one change to SQLite's source: a call in `OP_NewRowid`, and the text before which it goes.
+/// SQLite has no interface for choosing a new rowid. `additions.c` has the function.
+const ROWID_HOOK: (&str, &str) = (
+    "extern int ferrolite_new_rowid(Vdbe *, Op *, VdbeCursor *, i64, i64 *);
+     rc = ferrolite_new_rowid(p, pOp, pC, v, &pOut->u.i);
+     if (rc == SQLITE_DONE) { rc = SQLITE_OK; break; }
+     if (rc != SQLITE_OK) goto abort_due_to_error;\n",
+    "#ifndef SQLITE_OMIT_AUTOINCREMENT\n    if( pOp->p3 ){\n      /* Assert that P3 is a valid",
+);
+
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     compile_sqlite();
@@ -79,15 +89,22 @@ fn compile_sqlite() {
     let usual = build.get_compiler().to_command();
     let mut compile = Command::new(usual.get_program());
     compile.args(usual.get_args().filter(|flag| !changes_results(flag)));
-    compile.args(SQLITE_OPTIONS).args(EXACT_ARITHMETIC).arg("-include").arg(&source);
+    let patched = out.join("sqlite3.c");
+    compile.args(SQLITE_OPTIONS).args(EXACT_ARITHMETIC).arg("-include").arg(&patched);
     compile.args(["-c", "src/db/sqlite/additions.c"]);
 
     // This script runs again after each commit, and SQLite takes a minute.
     let (object, stamp) = (out.join("sqlite3.o"), out.join("sqlite3.stamp"));
     let modified = source.metadata().and_then(|source| source.modified());
-    let inputs = format!("{compile:?} {modified:?} {}", include_str!("src/db/sqlite/additions.c"));
+    let additions = include_str!("src/db/sqlite/additions.c");
+    let inputs = format!("{compile:?} {source:?} {modified:?} {additions} {ROWID_HOOK:?}");
     if std::fs::read_to_string(&stamp).ok().as_ref() != Some(&inputs) {
         std::fs::write(&stamp, "").expect("OUT_DIR is writable");
+        let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
+        let (call, before) = ROWID_HOOK;
+        assert_eq!(text.matches(before).count(), 1, "the hook for rowids does not fit this SQLite");
+        std::fs::write(&patched, text.replace(before, &format!("{call}{before}")))
+            .expect("OUT_DIR is writable");
         let status = compile.arg("-o").arg(&object).status().expect("a C compiler is installed");
         assert!(status.success(), "SQLite does not compile: {compile:?}");
         std::fs::write(&stamp, inputs).expect("OUT_DIR is writable");

@@ -5,3 +5,65 @@
 void ferrolite_set_changes(sqlite3 *db, sqlite3_int64 changes) {
     db->nChange = changes;
 }
+
+// See `rowid_hook.rs`. `choose` gets a table and the rowid that SQLite would choose in it.
+typedef struct {
+    sqlite3 *db;
+    i64 (*choose)(void *state, const char *table, i64 natural);
+    void *state;
+} FerroliteRowidHook;
+
+static _Thread_local const FerroliteRowidHook *ferrolite_rowid_hook;
+
+const FerroliteRowidHook *ferrolite_swap_rowid_hook(const FerroliteRowidHook *hook) {
+    const FerroliteRowidHook *before = ferrolite_rowid_hook;
+    ferrolite_rowid_hook = hook;
+    return before;
+}
+
+// The table that the rowid of this OP_NewRowid is for, if clients can see that rowid.
+static const char *ferrolite_table_of_rowid(Op *new_rowid, Op *end) {
+    Op *op = new_rowid;
+    while (op < end && (op->opcode != OP_Insert || op->p1 != new_rowid->p1)) op++;
+    if (op == end || op->p4type != P4_TABLE) return 0;
+    const char *name = op->p4.pTab->zName;
+    if (sqlite3_strnicmp(name, "sqlite_", 7) == 0) return 0;
+    if ((op->p4.pTab->tabFlags & TF_Shadow) == 0) return name;
+    // Full-text tables and R-trees take the rowids of their own rows from these.
+    const char *ending = strrchr(name, '_');
+    int is_visible = sqlite3_stricmp(ending, "_content") == 0
+        || sqlite3_stricmp(ending, "_docsize") == 0 || sqlite3_stricmp(ending, "_rowid") == 0;
+    return is_visible ? name : 0;
+}
+
+// Called by OP_NewRowid, with one more than the largest rowid. SQLITE_OK: SQLite chooses.
+// SQLITE_DONE: `out` is the new rowid.
+int ferrolite_new_rowid(Vdbe *p, Op *op, VdbeCursor *cursor, i64 natural, i64 *out) {
+    const FerroliteRowidHook *hook = ferrolite_rowid_hook;
+    if (!hook || hook->db != p->db || cursor->iDb != 0 || cursor->useRandomRowid) return SQLITE_OK;
+    const char *table = ferrolite_table_of_rowid(op, p->aOp + p->nOp);
+    if (!table) return SQLITE_OK;
+    Mem *largest = 0;
+    if (op->p3) {
+        // The register of AUTOINCREMENT is in the outermost frame.
+        VdbeFrame *frame = p->pFrame;
+        while (frame && frame->pParent) frame = frame->pParent;
+        largest = (frame ? frame->aMem : p->aMem) + op->p3;
+        sqlite3VdbeMemIntegerify(largest);
+        if (largest->u.i == LARGEST_INT64) return SQLITE_OK;
+        natural = MAX(natural, largest->u.i + 1);
+    }
+    // SQLite does not check a rowid that it has generated, and a client may have used this one.
+    i64 rowid;
+    int is_free = 0;
+    while (!is_free && (rowid = hook->choose(hook->state, table, natural)) < natural) {
+        int rc = sqlite3BtreeTableMoveto(cursor->uc.pCursor, rowid, 1, &is_free);
+        if (rc != SQLITE_OK) return rc;
+    }
+    if (largest) largest->u.i = MAX(largest->u.i, rowid);
+    cursor->seekResult = 0;
+    cursor->deferredMoveto = 0;
+    cursor->cacheStatus = CACHE_STALE;
+    *out = rowid;
+    return SQLITE_DONE;
+}

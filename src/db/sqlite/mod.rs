@@ -17,6 +17,7 @@ pub mod memory;
 pub mod overlay;
 pub(crate) mod page_cache;
 pub(crate) mod read_files;
+mod rowid_hook;
 mod statement;
 mod temporary;
 mod vfs;
