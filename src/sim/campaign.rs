@@ -6,7 +6,7 @@ use super::faults::Fault;
 use super::history::{self, Outcome};
 use super::joining::PEERS_FILE;
 use super::rng::Rng;
-use super::workload::{ALL_ITEMS, LONG_WRITES, PROBE, SCHEMA, Workload};
+use super::workload::{ALL_IDS, ALL_ITEMS, LONG_WRITES, PROBE, SCHEMA, Workload};
 use super::world::{Setup, World};
 use super::{ms, secs};
 use crate::config::SnapshotConfig;
@@ -149,10 +149,13 @@ fn simulate(seed: u64) -> Report {
     recover(&mut world, plan.kind);
 
     let leader = world.await_leader();
-    let rows = world.query(leader, ALL_ITEMS, options(Level::Strong));
-    let rows = world.wait(rows).unwrap();
-    let items: Vec<_> = integers(&rows, 0).into_iter().zip(integers(&rows, 1)).collect();
-    if let Err(anomaly) = history::check(&workload.history, &items) {
+    let [items, ids] = [ALL_ITEMS, ALL_IDS].map(|sql| {
+        let rows = world.query(leader, sql, options(Level::Strong));
+        let rows = world.wait(rows).unwrap();
+        integers(&rows, 0).into_iter().zip(integers(&rows, 1)).collect::<Vec<_>>()
+    });
+    let checked = history::check(&workload.history, &items);
+    if let Err(anomaly) = checked.and_then(|()| history::check_rowids(&workload.history, &ids)) {
         panic!("{anomaly}");
     }
     world.assert_equal_replicas();

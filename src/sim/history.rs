@@ -32,6 +32,8 @@ pub struct Operation {
     /// Lists as it saw them, without its own values.
     pub reads: Vec<(i64, Vec<i64>)>,
     pub writes: Vec<Item>,
+    /// The automatic rowids that it was given, each with the value of its row.
+    pub ids: Vec<(i64, i64)>,
     /// It must see all that any client had seen before it began.
     pub is_linearizable: bool,
     /// It must see this value.
@@ -67,6 +69,25 @@ pub fn check(history: &[Operation], items: &[Item]) -> Result<(), String> {
             sees.insert(operation.began, count.map_err(|why| format!("{why}: {operation:?}"))?);
         } else if operation.outcome == Outcome::Succeeded {
             seen = seen.max(sees[&operation.began]);
+        }
+    }
+    Ok(())
+}
+
+/// `rows` are the rowids and values that the final database has.
+///
+/// # Errors
+/// As for [`check`].
+pub fn check_rowids(history: &[Operation], rows: &[(i64, i64)]) -> Result<(), String> {
+    let rows: BTreeMap<_, _> = rows.iter().copied().collect();
+    let committed = || history.iter().filter(|it| it.outcome == Outcome::Succeeded);
+    for operation in committed().filter(|it| !it.ids.is_empty()) {
+        if operation.ids.iter().any(|(id, value)| rows.get(id) != Some(value)) {
+            return Err(format!("rowids: a row lacks the id that its client got: {operation:?}"));
+        }
+        let earlier = committed().filter(|it| it.ended < operation.began).flat_map(|it| &it.ids);
+        if !earlier.max().into_iter().chain(&operation.ids).is_sorted_by(|a, b| a.0 < b.0) {
+            return Err(format!("rowids: an id is below that of an earlier insert: {operation:?}"));
         }
     }
     Ok(())

@@ -10,9 +10,10 @@ use crate::coordinator::{Error, Level, ReadOptions, Written};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A write has no result that depends on other writes, so only reads make transactions conflict.
+/// A write to `items` has no result that depends on other writes, and one to `ids` only its rowid.
 /// `noise` and `time` must be the same on all replicas, whatever their clocks say.
-pub const SCHEMA: [&str; 3] = [
+pub const SCHEMA: [&str; 4] = [
+    "CREATE TABLE ids(id INTEGER PRIMARY KEY, value)",
     "CREATE TABLE items(seq INTEGER PRIMARY KEY, list, value, noise, time) WITHOUT ROWID",
     "CREATE VIRTUAL TABLE docs USING fts5(body)",
     "INSERT INTO docs VALUES('hello')",
@@ -21,6 +22,7 @@ pub const SCHEMA: [&str; 3] = [
 pub const LONG_WRITES: &str = "CREATE TRIGGER long AFTER INSERT ON items WHEN new.value % 7 = 0 BEGIN \
      SELECT count(*) FROM json_each('[' || replace(hex(zeroblob(3000)), '0', '1,') || '1]'); END";
 pub const ALL_ITEMS: &str = "SELECT list, value FROM items ORDER BY seq";
+pub const ALL_IDS: &str = "SELECT id, value FROM ids";
 pub const PROBE: &str = "SELECT * FROM items ORDER BY seq DESC LIMIT 1";
 /// Its result counts the queries of the connection, so it differs between replicas.
 const UNSTABLE_READ: &str = "SELECT docs % 2 FROM docs WHERE docs MATCH 'hello'";
@@ -41,6 +43,16 @@ fn append((list, value): Item) -> String {
     )
 }
 
+/// Inserts a row with an automatic rowid.
+fn number(value: i64) -> String {
+    format!("INSERT INTO ids(value) VALUES({value})")
+}
+
+/// The statements of a plain write.
+fn plain(item: Item) -> Vec<String> {
+    [append(item)].into_iter().chain((item.1 % 2 == 0).then(|| number(item.1))).collect()
+}
+
 fn select(list: i64) -> String {
     format!("SELECT value FROM items WHERE list = {list} ORDER BY seq")
 }
@@ -54,6 +66,7 @@ enum Step {
     Control(&'static str),
     Read(i64),
     Append(Item),
+    Number(i64),
 }
 
 /// What a client does or waits for.
@@ -90,6 +103,8 @@ struct Client {
     rests_until: Duration,
     /// The last acknowledged plain write, and its index.
     written: Option<(Item, u64)>,
+    /// That was its last operation.
+    has_just_written: bool,
 }
 
 pub struct Workload {
@@ -110,6 +125,7 @@ impl Workload {
             began: Duration::ZERO,
             rests_until: Duration::ZERO,
             written: None,
+            has_just_written: false,
         };
         Workload {
             clients: (0..CLIENTS + SPARE_CLIENTS).map(client).collect(),
@@ -179,6 +195,7 @@ impl Client {
         self.began = world.now;
         self.operation = Operation { began, outcome: Outcome::Failed, ..Operation::default() };
         let what = match world.rng.below(10) {
+            _ if std::mem::take(&mut self.has_just_written) => self.read_back(world, at),
             0..3 => self.begin_write(world, at),
             3..8 => self.begin_read(world, at, is_calm),
             _ => self.begin_transaction(world, at),
@@ -199,7 +216,7 @@ impl Client {
         let what = format!("write of {item:?}{}", if key.is_some() { " with a key" } else { "" });
         let timeout = world.rng.pick(&[secs(2), secs(30)]);
         let options = ReadOptions { idempotency_key: key, timeout, ..options(Level::Weak) };
-        let reply = world.execute(at, &[append(item)], options.clone());
+        let reply = world.execute(at, &plain(item), options.clone());
         self.doing = Doing::Write { reply, options, attempts: 1 };
         what
     }
@@ -231,6 +248,15 @@ impl Client {
         format!("read of list {list} at level {level:?}")
     }
 
+    /// A read right after an acknowledgement is the likeliest to be stale.
+    fn read_back(&mut self, world: &mut World, at: usize) -> String {
+        let ((list, _), _) = self.written.expect("it has written");
+        self.operation.is_linearizable = true;
+        let options = ReadOptions { timeout: secs(3), ..options(Level::Linearizable) };
+        self.doing = Doing::Read { reply: world.query(at, &select(list), options), list };
+        format!("read of list {list} after its write")
+    }
+
     fn begin_transaction(&mut self, world: &mut World, at: usize) -> String {
         let begin = world.rng.pick(&["BEGIN", "BEGIN IMMEDIATE", "BEGIN CONCURRENT"]);
         let mut steps = VecDeque::from([Step::Control(begin)]);
@@ -240,6 +266,10 @@ impl Client {
                 1..6 => Step::Read(world.rng.below(LISTS) as i64),
                 _ => Step::Append(self.new_item(world)),
             });
+        }
+        // Only a transaction that appends counts as a write in the history.
+        for (_, value) in self.operation.writes.iter().filter(|(_, value)| value % 2 == 0) {
+            steps.insert(1 + *value as usize / 2 % steps.len(), Step::Number(*value));
         }
         steps.push_back(Step::Control("COMMIT"));
         self.operation.is_linearizable = true;
@@ -272,6 +302,11 @@ impl Client {
                 Ok(Ok(written)) => {
                     assert!(!written.results[0].is_error(), "{:?}", written.results);
                     self.written = Some((operation.writes[0], written.raft_index.0));
+                    self.has_just_written = true;
+                    if let [_, StatementResult::Write { last_insert_id, .. }] = written.results[..]
+                    {
+                        operation.ids.push((last_insert_id, operation.writes[0].1));
+                    }
                 }
                 error => {
                     let error = error.map(|written| written.err().expect("it has failed"));
@@ -286,7 +321,7 @@ impl Client {
                     }
                     *attempts += 1;
                     let at = world.rng.index(world.hosts.len());
-                    *reply = world.execute(at, &[append(operation.writes[0])], options.clone());
+                    *reply = world.execute(at, &plain(operation.writes[0]), options.clone());
                     self.rest(world, ms(300));
                     return None;
                 }
@@ -323,6 +358,7 @@ impl Transaction {
             Step::Control(sql) => sql.to_owned(),
             Step::Read(list) => select(list),
             Step::Append(item) => append(item),
+            Step::Number(value) => number(value),
         });
         let options = ReadOptions { timeout: secs(6), ..options(Level::Weak) };
         self.reply = Some(world.pipeline(self.stream, &sql.collect::<Vec<_>>(), options));
@@ -351,6 +387,9 @@ impl Transaction {
                     let mut values = integers(&result.rows, 0);
                     values.retain(|value| !operation.writes.contains(&(list, *value)));
                     operation.reads.push((list, values));
+                }
+                (Step::Number(value), Ok(result)) => {
+                    operation.ids.push((result.last_insert_rowid.expect("an insert"), value));
                 }
                 (_, Ok(_)) => {}
                 (_, Err(error)) => {
