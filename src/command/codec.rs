@@ -19,7 +19,7 @@
 //! - since feature level 2, configure: level u8, foreign keys u8
 //! - since feature level 3, batch: see `batch_codec`
 //! - since feature level 4, commit: see `commit`; decide: see `decision`; load script: as load
-//!   commit, then vm_steps_max u64
+//!   commit, then vm_steps_max u64; reserve: see `reservation`
 //!
 //! Until the leader stamps a command, the place of its time holds how long it may wait for the
 //! write lock, in microseconds; 0: as long as the leader allows. That of its seed may hold a
@@ -32,7 +32,8 @@ use super::bytes::{
 };
 use super::{
     Action, Batch, Command, Commit, Decision, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk,
-    LoadCommit, LoadScript, Parameter, Request, RequestId, Settings, Statement, Value,
+    LoadCommit, LoadScript, Parameter, Request, RequestId, Reservation, RowidRange, Settings,
+    Statement, Value,
 };
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use std::fmt;
@@ -60,6 +61,7 @@ const ACTION_BATCH: u8 = 16;
 const ACTION_COMMIT: u8 = 17;
 const ACTION_LOAD_SCRIPT: u8 = 19;
 const ACTION_DECIDE: u8 = 20;
+const ACTION_RESERVE: u8 = 21;
 
 /// A request id follows.
 const FLAG_ID: u8 = 1;
@@ -177,6 +179,11 @@ pub(crate) fn is_write(bytes: &[u8]) -> bool {
 /// Whether the bytes are an [`Action::Commit`]. Only the tag is checked.
 pub(crate) fn is_commit(bytes: &[u8]) -> bool {
     matches!(bytes, [_, ACTION_COMMIT, ..])
+}
+
+/// Whether the bytes are an [`Action::Reserve`]. Only the tag is checked.
+pub(crate) fn is_reservation(bytes: &[u8]) -> bool {
+    matches!(bytes, [_, ACTION_RESERVE, ..])
 }
 
 /// If the bytes are the COMMIT of an interactive transaction: the name of its turn.
@@ -332,6 +339,7 @@ fn tag(action: &Action) -> u8 {
         Action::Batch(_) => ACTION_BATCH,
         Action::Commit(_) => ACTION_COMMIT,
         Action::Decide(_) => ACTION_DECIDE,
+        Action::Reserve(_) => ACTION_RESERVE,
     }
 }
 
@@ -355,6 +363,7 @@ fn encode_action(out: &mut Vec<u8>, action: &Action) {
         Action::Batch(batch) => batch.encode(out),
         Action::Commit(commit) => commit.encode(out),
         Action::Decide(decision) => decision.encode(out),
+        Action::Reserve(reservation) => RowidRange::encode_all(&reservation.wanted, out),
         Action::Configure(settings) => out.extend_from_slice(&settings.encode()),
         Action::KeepChanges(KeepChanges { bytes_max, age_max }) => {
             out.extend_from_slice(&bytes_max.to_le_bytes());
@@ -402,6 +411,7 @@ fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> 
         ACTION_BATCH => Action::Batch(Batch::decode(input)?),
         ACTION_COMMIT => Action::Commit(Commit::decode(input)?),
         ACTION_DECIDE => Action::Decide(Decision::decode(input)?),
+        ACTION_RESERVE => Action::Reserve(Reservation { wanted: RowidRange::decode_all(input)? }),
         ACTION_CONFIGURE => Action::Configure(Settings::decode(input.rest())?),
         ACTION_KEEP_CHANGES => {
             Action::KeepChanges(KeepChanges { bytes_max: input.u64()?, age_max: input.u32()? })
@@ -517,6 +527,8 @@ mod tests {
             digest: u128::MAX - 1,
             is_read: number == 7,
             has_failed: number == 8,
+            rowids: (number == 8)
+                .then(|| vec![RowidRange { table: "tä".to_owned(), first: 5, count: 2 }]),
         };
         let commit = Commit {
             seed: 3,

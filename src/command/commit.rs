@@ -5,14 +5,15 @@
 //!
 //! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `batch_codec`):
 //! seed u64, time i64, base u64, follows u64 (0: nothing), flags u8 (1 resent, 2 asked for the
-//! lock), state 21 bytes, vm_steps_max u64, steps len, each: flags u8 (1 read, 2 failed), number
-//! u32, digest u128, statement.
+//! lock, 4 concurrent), state 21 bytes, vm_steps_max u64, steps len, each: flags u8 (1 read, 2
+//! failed, 4 rowids follow), number u32, digest u128, statement, rowids as in `reservation`.
 
 use super::batch_codec::decode_state;
 use super::bytes::{Input, encode_length};
 use super::codec::{decode_statement, encode_statement};
 use super::{
-    BatchResult, DecodeError, Outcome, SessionState, SqlError, Statement, StatementResult, StepRows,
+    BatchResult, DecodeError, Outcome, RowidRange, SessionState, SqlError, Statement,
+    StatementResult, StepResult, StepRows,
 };
 use raft::Index;
 
@@ -34,6 +35,8 @@ pub struct Commit {
     pub(crate) is_resent: bool,
     /// It has asked for the write lock, so it cannot be told to do that.
     pub(crate) has_asked_for_lock: bool,
+    /// All its writes have reserved rowids, so other reservations do not concern it.
+    pub(crate) is_concurrent: bool,
     /// Before the first step.
     pub(crate) state: SessionState,
     /// As in [`super::Request`].
@@ -52,6 +55,36 @@ pub(crate) struct CommitStep {
     /// No later step depends on whether it runs.
     pub is_read: bool,
     pub has_failed: bool,
+    /// The reserved rowids that it has used. `None`: it gets its rowids as a plain write does.
+    pub rowids: Option<Vec<RowidRange>>,
+}
+
+/// Why the leader does not commit a transaction.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Rejection {
+    pub(crate) error: SqlError,
+    /// The step that has another result now. 0: it is not known.
+    pub(crate) step: usize,
+}
+
+impl From<SqlError> for Rejection {
+    fn from(error: SqlError) -> Rejection {
+        Rejection { error, step: 0 }
+    }
+}
+
+impl Rejection {
+    /// The outcome of its commit, in which the error has the position of the step.
+    pub(crate) fn outcome(self) -> Outcome {
+        let mut steps = vec![None; self.step];
+        steps.push(Some(Err(self.error)));
+        outcome_of(steps)
+    }
+}
+
+fn outcome_of(steps: Vec<Option<StepResult>>) -> Outcome {
+    let result = BatchResult { steps, state: SessionState::default() };
+    Outcome { results: vec![StatementResult::Batch(Box::new(result))], ..Outcome::default() }
 }
 
 impl Commit {
@@ -63,9 +96,7 @@ impl Commit {
 
     /// The outcome of a commit: the result of its last step.
     pub(crate) fn outcome(verdict: Result<(), SqlError>) -> Outcome {
-        let steps = vec![Some(verdict.map(|()| StepRows::default()))];
-        let result = BatchResult { steps, state: SessionState::default() };
-        Outcome { results: vec![StatementResult::Batch(Box::new(result))], ..Outcome::default() }
+        outcome_of(vec![Some(verdict.map(|()| StepRows::default()))])
     }
 
     /// Whether this outcome says that the transaction has taken effect.
@@ -79,29 +110,31 @@ impl Commit {
         out.extend_from_slice(&self.time_us.to_le_bytes());
         out.extend_from_slice(&self.base.0.to_le_bytes());
         out.extend_from_slice(&self.follows.unwrap_or_default().0.to_le_bytes());
-        out.push(encode_flags(self.is_resent, self.has_asked_for_lock));
+        out.push(encode_flags([self.is_resent, self.has_asked_for_lock, self.is_concurrent]));
         out.extend_from_slice(&self.state.encode());
         out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
         encode_length(out, self.steps.len());
         for step in &self.steps {
-            out.push(encode_flags(step.is_read, step.has_failed));
+            out.push(encode_flags([step.is_read, step.has_failed, step.rowids.is_some()]));
             out.extend_from_slice(&step.number.to_le_bytes());
             out.extend_from_slice(&step.digest.to_le_bytes());
             encode_statement(out, &step.statement);
+            step.rowids.iter().for_each(|rowids| RowidRange::encode_all(rowids, out));
         }
     }
 
     pub(super) fn decode(input: &mut Input<'_>) -> Result<Commit, DecodeError> {
         let (seed, time_us, base) = (input.u64()?, input.i64()?, Index(input.u64()?));
         let follows = Some(Index(input.u64()?)).filter(|index| *index > Index(0));
-        let (is_resent, has_asked_for_lock) = decode_flags(input)?;
+        let [is_resent, has_asked_for_lock, is_concurrent] = decode_flags(input)?;
         let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
         let mut steps = Vec::new();
         for _ in 0..input.count(STEP_BYTES_MIN)? {
-            let (is_read, has_failed) = decode_flags(input)?;
+            let [is_read, has_failed, has_rowids] = decode_flags(input)?;
             let (number, digest) = (input.u32()?, u128::from_le_bytes(input.array()?));
             let statement = decode_statement(input)?;
-            steps.push(CommitStep { statement, number, digest, is_read, has_failed });
+            let rowids = has_rowids.then(|| RowidRange::decode_all(input)).transpose()?;
+            steps.push(CommitStep { statement, number, digest, is_read, has_failed, rowids });
         }
         Ok(Commit {
             seed,
@@ -110,6 +143,7 @@ impl Commit {
             follows,
             is_resent,
             has_asked_for_lock,
+            is_concurrent,
             state,
             vm_steps_max,
             steps,
@@ -117,13 +151,13 @@ impl Commit {
     }
 }
 
-fn encode_flags(first: bool, second: bool) -> u8 {
-    u8::from(first) | u8::from(second) << 1
+fn encode_flags(flags: [bool; 3]) -> u8 {
+    flags.into_iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(flag))
 }
 
-fn decode_flags(input: &mut Input<'_>) -> Result<(bool, bool), DecodeError> {
+fn decode_flags(input: &mut Input<'_>) -> Result<[bool; 3], DecodeError> {
     match input.u8()? {
-        flags @ 0..=3 => Ok((flags & 1 != 0, flags & 2 != 0)),
+        flags @ 0..=7 => Ok([1, 2, 4].map(|bit| flags & bit != 0)),
         flags => Err(DecodeError::Tag(flags)),
     }
 }

@@ -16,6 +16,7 @@ mod decision;
 pub mod extensions;
 pub mod outcome;
 pub mod request_id;
+mod reservation;
 pub mod result;
 mod script;
 mod settings;
@@ -28,11 +29,12 @@ pub use batch::{
     Batch, BatchResult, Condition, Description, SessionState, Step, StepResult, StepRows, Told,
 };
 pub use codec::DecodeError;
-pub(crate) use commit::{Commit, CommitStep};
+pub(crate) use commit::{Commit, CommitStep, Rejection};
 pub(crate) use decision::{Decision, Ending, StatementId};
 pub use extensions::{Extension, Extensions};
 pub use outcome::{Outcome, Repeat};
 pub use request_id::{KeyError, RequestId};
+pub(crate) use reservation::{Reservation, RowidRange};
 pub use result::{Column, ResultSink, SinkFull, StatementResult};
 pub(crate) use script::{LoadScript, ScriptPart};
 pub(crate) use settings::Level;

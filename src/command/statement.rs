@@ -105,6 +105,9 @@ pub enum Action {
     Decide(super::Decision),
     /// Like `Script`, for SQL whose parts were stored.
     LoadScript(LoadScript),
+    /// Hands out rowids to a concurrent transaction, and raises the high-water marks of their
+    /// tables, so that no other insert gets them.
+    Reserve(super::Reservation),
 }
 
 impl Action {

@@ -66,7 +66,7 @@ fn write_operation(write: &WriteCall) -> Result<Operation, String> {
 /// The operation of a client's write; `None`: the action is never a client's.
 pub(super) fn of_action(action: &Action) -> Option<Operation> {
     match action {
-        Action::Execute(_) => Some(Operation::Execute),
+        Action::Execute(_) | Action::Reserve(_) => Some(Operation::Execute),
         Action::Request(_) => Some(Operation::Request),
         Action::Batch(batch) => Some(of_steps(&batch.steps)),
         Action::Commit(commit) => {

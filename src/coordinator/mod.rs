@@ -15,6 +15,7 @@ pub mod admin;
 mod alarms;
 pub mod backup;
 mod clock;
+mod conflicts;
 mod delegate;
 pub mod error;
 pub(crate) mod idempotency;
@@ -171,6 +172,7 @@ pub struct Coordinator {
     board: Board,
     watches_leader: Once,
     lag: readiness::Lag,
+    conflicts: conflicts::Conflicts,
     /// When a client of this node last received a whole backup.
     last_backup: Mutex<Option<SystemTime>>,
     /// For continuations, which outlive the call that made them.
@@ -199,6 +201,7 @@ impl Coordinator {
             board: Board::default(),
             watches_leader: Once::new(),
             lag: readiness::Lag::default(),
+            conflicts: Default::default(),
             last_backup: Mutex::default(),
             me: me.clone(),
         })

@@ -173,8 +173,11 @@ impl ReportStatus for Coordinator {
 
     fn services(&self) -> Vec<(&'static str, Value)> {
         let alarms = ("alarms", self.alarms_status());
+        let conflicts =
+            Some(self.conflicts.list(crate::sys::clock::now())).filter(|list| !list.is_empty());
+        let others = [alarms].into_iter().chain(conflicts.map(|list| ("conflicts", list.into())));
         let services = self.services.lock();
-        services.iter().map(|(it, _)| (it.name(), it.status())).chain([alarms]).collect()
+        services.iter().map(|(it, _)| (it.name(), it.status())).chain(others).collect()
     }
 
     fn alarms(&self) -> Vec<String> {

@@ -36,6 +36,7 @@ pub fn may_grow(action: &Action) -> bool {
         | Action::Verdict { .. }
         | Action::Skip { .. }
         | Action::Decide(_)
+        | Action::Reserve(_)
         | Action::KeepChanges(_)
         | Action::UseExtensions(_)
         | Action::Configure(_)

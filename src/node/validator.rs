@@ -4,7 +4,7 @@
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
 use super::state::NodeState;
-use crate::command::{Code, Commit, SqlError};
+use crate::command::{Code, Commit, Rejection, SqlError};
 use crate::db::Readers;
 use crate::db::session::layers::SPARE_TIME;
 use crate::db::session::validation::Validation;
@@ -57,7 +57,7 @@ pub(super) fn run(
 }
 
 /// The verdicts of the first transactions of the group; at least one.
-pub(crate) fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), SqlError>> {
+pub(crate) fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), Rejection>> {
     let (began, mut validation) = (clock::now(), Validation::new(readers));
     let mut verdicts = Vec::with_capacity(group.len());
     for commit in group {
@@ -68,7 +68,9 @@ pub(crate) fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), S
         DEADLINE.set((!commit.has_asked_for_lock).then(|| now + TRANSACTION_TIME_MAX));
         verdicts.push(match validation.judge(&commit) {
             None => break,
-            Some(Err(error)) if error.code == Code::INTERRUPT && is_late() => Err(too_slow()),
+            Some(Err(it)) if it.error.code == Code::INTERRUPT && is_late() => {
+                Err(Rejection { error: too_slow(), step: commit.steps.len().saturating_sub(1) })
+            }
             Some(verdict) => verdict,
         });
     }
@@ -78,7 +80,7 @@ pub(crate) fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), S
 fn too_slow() -> SqlError {
     let text = format!(
         "database is locked: other writes came between, and checking this transaction against \
-         them takes more than {} s. It is rolled back: run it again with BEGIN IMMEDIATE",
+         them takes more than {} s. It is rolled back: run it again with BEGIN EXCLUSIVE",
         TRANSACTION_TIME_MAX.as_secs()
     );
     SqlError::new(Code::BUSY, text)

@@ -11,6 +11,7 @@ use crate::node::NodeHandle;
 use crate::sys::clock;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -100,6 +101,7 @@ impl Coordinator {
             })
         });
         json!({
+            "conflicts": self.conflicts.list(clock::now()),
             "rows": listed.into_iter().map(row).collect::<Vec<_>>(),
             "omitted": omitted,
             "applying": applying,
@@ -133,6 +135,20 @@ fn shown(node: &str, row: &Value) -> Value {
     let keys = ["id", "user", "state", "seconds", "sql", "cancellable"];
     let members = keys.into_iter().map(|key| (key, row[key].clone()));
     members.chain([("node", node.into())]).collect()
+}
+
+/// The statements that have conflicted on any node, those with most conflicts first.
+fn conflicts(reports: &[(String, Value)]) -> Vec<Value> {
+    let mut sums: BTreeMap<&str, (u64, bool)> = BTreeMap::new();
+    for row in reports.iter().flat_map(|(_, report)| items(&report["conflicts"])) {
+        let (count, takes_lock) = sums.entry(row["sql"].as_str().unwrap_or_default()).or_default();
+        *count += row["count"].as_u64().unwrap_or_default();
+        *takes_lock |= row["takes_lock"] == true;
+    }
+    let row = |(sql, (count, lock))| json!({"sql": sql, "count": count, "takes_lock": lock});
+    let mut rows: Vec<Value> = sums.into_iter().map(row).collect();
+    rows.sort_by_key(|row| std::cmp::Reverse(row["count"].as_u64()));
+    rows
 }
 
 fn merge(reports: Vec<Report>) -> Value {
@@ -174,6 +190,10 @@ fn merge(reports: Vec<Report>) -> Value {
     rows.sort_by(|a, b| age(b).total_cmp(&age(a)));
     let all: Vec<Value> = applied.into_iter().map(|(row, _)| row).chain(rows).collect();
     let mut document = json!({"activity": all});
+    let conflicts = conflicts(&answered);
+    if !conflicts.is_empty() {
+        document["conflicts"] = conflicts.into();
+    }
     let omitted: u64 = answered.iter().filter_map(|(_, report)| report["omitted"].as_u64()).sum();
     if omitted > 0 {
         document["omitted"] = omitted.into();

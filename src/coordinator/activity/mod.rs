@@ -92,6 +92,7 @@ pub(super) fn begin_write(node: &NodeHandle, client: Client<'_>, action: &Action
             let steps = commit.steps.iter().filter(|step| !step.is_read);
             registry.begin(Kind::Write, client, steps.map(|step| step.statement.sql.as_str()))
         }
+        (Action::Reserve(_), _) => registry.begin(Kind::Write, client, ["-- reserving rowids"]),
         _ => registry.begin(Kind::Write, client, ["-- a part of a load"]),
     }
 }

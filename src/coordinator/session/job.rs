@@ -16,12 +16,13 @@ use crate::command::{
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
 use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written, access};
-use crate::db::session::kind::{Control, Kind, Mode};
+use crate::db::session::kind::{Control, Kind};
 use crate::db::session::statement::no_transaction;
 use crate::node::NodeHandle;
 use crate::sys::clock;
 use crate::telemetry::metrics::Ending;
 use raft::Index;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// See the module.
@@ -62,6 +63,8 @@ enum Need {
         end: usize,
     },
     Vacuum,
+    /// Rowids for the next step.
+    Rowids,
     Commit,
     /// The outcome of an earlier COMMIT.
     Question,
@@ -131,6 +134,9 @@ impl Job {
             began: clock::now(),
         });
         job.turn_of_request().inspect(|turn| turn.begin_request());
+        if let Stage::Open(transaction) = &mut job.session.stage {
+            transaction.rowids = Default::default();
+        }
         let depth = Condition::DEPTH_MAX;
         if !job.steps.iter().flat_map(|step| &step.condition).all(|it| it.is_within(depth)) {
             let text = format!("a condition is nested more than {depth} levels deep");
@@ -186,14 +192,19 @@ impl Job {
     /// done.
     fn waits_for_leader(&mut self, error: &Error) -> bool {
         let now = clock::now();
-        matches!(error, Error::LeaderNotFound | Error::NotLeader | Error::StoreNotReady)
+        let is_undone =
+            matches!(error, Error::LeaderNotFound | Error::NotLeader | Error::StoreNotReady);
+        // A second reservation only leaves a gap.
+        (is_undone || self.need == Need::Rowids && matches!(error, Error::LeadershipLost))
             && now - self.began < self.options.timeout
             && self.election.goes_on(now)
     }
 
     fn stopped(&self) -> Error {
         match self.need {
-            Need::Permit | Need::Applied(_) | Need::Snapshot | Need::Turn => Error::StoreNotOpen,
+            Need::Permit | Need::Applied(_) | Need::Snapshot | Need::Turn | Need::Rowids => {
+                Error::StoreNotOpen
+            }
             _ => Error::OutcomeUnknown { why: "the node stops".to_owned(), key: None },
         }
     }
@@ -257,6 +268,17 @@ impl Job {
                 let statements = vec![self.steps[self.results.len()].statement.clone()];
                 Action::Execute(Request { statements, ..Request::default() })
             }
+            Need::Rowids => {
+                let transaction = self.transaction();
+                transaction.layer().into_iter().for_each(|layer| layer.wait_for(timeout));
+                let reservation = transaction.rowids.reservation();
+                extended = Some(ReadOptions {
+                    idempotency_key: None,
+                    once: false,
+                    ..self.options.clone()
+                });
+                Action::Reserve(reservation)
+            }
             Need::Commit => {
                 let level = self.session.coordinator.node().map(NodeHandle::level);
                 let level = level.unwrap_or_default();
@@ -315,6 +337,15 @@ impl Job {
                 self.permit = Some(answer.map(|_| ReadPermit::default()).map_err(unavailable));
             }
             (Need::Snapshot, Err(error)) => self.abort(unavailable(error)),
+            (Need::Rowids, Ok(written)) => {
+                self.transaction().rowids.receive(&written.expect("it is a write").results);
+            }
+            // Whatever has become of the reservation, the transaction is not committed.
+            (Need::Rowids, Err(Error::OutcomeUnknown { why, .. })) => {
+                self.abort(SqlError::new(Code::UNAVAILABLE, why));
+            }
+            (Need::Rowids, Err(Error::LeadershipLost)) => self.abort(Error::NotLeader.into()),
+            (Need::Rowids, Err(error)) => self.abort(unavailable(error)),
             (Need::Snapshot | Need::Turn, Ok(_)) => self.transaction().is_fresh = true,
             (Need::Turn, Err(_)) => self.transaction().turn.iter().for_each(Turn::give_back),
             (Need::Entry { end }, answer) => match self.batch_result(answer) {
@@ -343,7 +374,7 @@ impl Job {
                 if let (Ok(_), Some(turn)) = (&answer, &self.transaction().turn) {
                     turn.stop_renewing();
                 }
-                let result = self.only_result(answer);
+                let result = self.commit_result(answer);
                 self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
                 self.session.state.has_failed_commit = result.is_err();
                 self.has_written |= result.is_ok();
@@ -374,6 +405,22 @@ impl Job {
             Ok([Some(result)]) => result,
             _ => Err(used_key()),
         }
+    }
+
+    /// The error of a conflict has the position of the step that is the cause, if that is known.
+    fn commit_result(&mut self, answer: Result<Option<Written>, Error>) -> StepResult {
+        let mut steps = self.batch_result(answer)?.steps;
+        let Some(result) = steps.pop().flatten().filter(|_| steps.iter().all(Option::is_none))
+        else {
+            return Err(used_key());
+        };
+        let coordinator = Arc::clone(&self.session.coordinator);
+        match (&result, steps.len()) {
+            (Ok(_), _) => self.transaction().note_commit(&coordinator),
+            (Err(_), 0) => {}
+            (Err(_), step) => self.transaction().note_conflict(&coordinator, step),
+        }
+        result
     }
 
     fn push(&mut self, result: Option<StepResult>) {
@@ -620,22 +667,18 @@ impl Job {
             return Ok(done()?);
         }
         transaction.activity.runs(self.options.client(), &self.steps[at].statement.sql);
-        let wants_turn = match transaction.mode {
-            Mode::Immediate => may_write,
-            Mode::Deferred => kind.writes(),
-            Mode::Concurrent => false,
-        };
-        if wants_turn && transaction.turn.is_none() {
+        if transaction.needs_lock(coordinator, &self.steps[at].statement, kind, may_write) {
             transaction.queue(coordinator, &self.options.callers);
             return Err(Stop::Needs(Need::Turn));
         }
         if !transaction.is_fresh {
             return Err(Stop::Needs(Need::Snapshot));
         }
-        let statement = self.steps[at].statement.clone();
+        let (statement, left) = (self.steps[at].statement.clone(), self.steps.len() - at);
         let (result, layer) =
-            match transaction.run(coordinator, &self.options.callers, statement, kind) {
-                Ok(ran) => ran,
+            match transaction.run(coordinator, &self.options.callers, statement, kind, left) {
+                Ok(Some(ran)) => ran,
+                Ok(None) => return Err(Stop::Needs(Need::Rowids)),
                 Err(error) => {
                     // The step is taken again, by the rules for a transaction that is aborted.
                     let error = transaction.ended().unwrap_or(error);

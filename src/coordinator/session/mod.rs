@@ -4,13 +4,15 @@
 //!   entry together, with their conditions (`job`).
 //! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT sends all
 //!   its steps and the digests of their results to the leader, which decides (`transaction`).
-//! - A transaction that writes takes the write lock, so that it does not conflict (`turn`).
+//! - A transaction that writes takes the write lock, so that it does not conflict (`turn`). A
+//!   concurrent one reserves the rowids of its new rows instead (`rowids`).
 //!
 //! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
 
 mod job;
 mod mode;
 mod progress;
+mod rowids;
 mod transaction;
 mod turn;
 

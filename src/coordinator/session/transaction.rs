@@ -2,8 +2,10 @@
 //!
 //! It gets its layer only at the first statement after BEGIN. If it takes the write lock later than
 //! that, it moves to a new snapshot, and runs its reads again if anything was written in between.
-//! So what it writes cannot conflict.
+//! So what it writes cannot conflict. A concurrent transaction moves in the same way before its
+//! first write, so that a conflict shows early.
 
+use super::rowids::Rowids;
 use super::turn::Turn;
 use crate::activity::Activity;
 use crate::auth::Callers;
@@ -16,6 +18,7 @@ use crate::db::session::kind::{Kind, Mode};
 use crate::db::session::layers::{Base, OpenLayer, Start};
 use crate::db::session::statement::conflict;
 use crate::db::session::steps::KeptSteps;
+use crate::db::tokens::{self, Leading};
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
 use crate::sys::mutant::mutant;
@@ -29,6 +32,9 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The leader may run a transaction three times: to validate it, in a batch of entries, and alone.
 /// It may also be slower than this node.
 const COMMIT_TIME_PER_WORK: u32 = 10;
+
+/// Reads that took longer are not repeated only to find a conflict early.
+const EARLY_CHECK_WORK_MAX: Duration = Duration::from_millis(10);
 
 /// Lets `jepsen/` show that its checker finds anomalies.
 static VALIDATES: LazyLock<bool> = LazyLock::new(|| {
@@ -47,7 +53,11 @@ pub struct Transaction {
     steps: KeptSteps,
     /// How long they have taken here.
     work: Duration,
+    began: Instant,
     commit_waits_since: Option<Instant>,
+    pub rowids: Rowids,
+    /// A write has begun to run.
+    has_tried_write: bool,
     /// The snapshot against which their results hold.
     base: Base,
     /// The key of the next step's random numbers.
@@ -63,6 +73,11 @@ pub struct Transaction {
 
 fn cancelled() -> SqlError {
     SqlError::new(Code::INTERRUPT, "the transaction is rolled back: it was cancelled")
+}
+
+/// Whether a write leaves the schema, the statistics and the file's settings as they are.
+fn changes_only_rows(sql: &str) -> bool {
+    matches!(tokens::leading(sql), Leading::Dml | Leading::With)
 }
 
 /// How a session's work on a layer begins.
@@ -89,9 +104,13 @@ impl Transaction {
                 digest: Told::digest(&Ok(StepRows::default())),
                 is_read: false,
                 has_failed: false,
+                rowids: None,
             }),
             work: Duration::ZERO,
+            began: clock::now(),
             commit_waits_since: None,
+            rowids: Rowids::default(),
+            has_tried_write: false,
             base: Base::default(),
             number: 0,
             layer: Err(OpenTransaction::new()),
@@ -132,31 +151,103 @@ impl Transaction {
         self.turn = Some(turn);
     }
 
-    /// Runs a step. After the outer error the transaction is rolled back.
+    /// Whether it must ask for the write lock before it runs this step.
+    pub fn needs_lock(
+        &self,
+        coordinator: &Coordinator,
+        statement: &Statement,
+        kind: &Kind,
+        may_write: bool,
+    ) -> bool {
+        self.turn.is_none()
+            && match self.mode {
+                Mode::Immediate => may_write,
+                Mode::Deferred => kind.writes(),
+                Mode::Concurrent => {
+                    *kind == Kind::Write && !changes_only_rows(&statement.sql)
+                        || self.rowids.are_unobtainable()
+                        || may_write && coordinator.conflicts.is_hot(statement, clock::now())
+                }
+            }
+    }
+
+    /// Whether its new rows get reserved rowids. The holder of the write lock needs none.
+    fn reserves_rowids(&self) -> bool {
+        self.mode == Mode::Concurrent && self.turn.is_none() && self.base.level >= Level::FOURTH
+    }
+
+    /// Runs a step, the first of `steps_left` in its request. `None`: it must run again after
+    /// [`Rowids::reservation`]. After the outer error the transaction is rolled back.
     pub fn run(
         &mut self,
         coordinator: &Coordinator,
         callers: &Callers,
         statement: Statement,
         kind: &Kind,
-    ) -> Result<(StepResult, &OpenLayer), SqlError> {
+        steps_left: usize,
+    ) -> Result<Option<(StepResult, &OpenLayer)>, SqlError> {
         let _watching = self.activity.watch();
+        if kind.writes() && self.may_have_outdated_reads(coordinator) {
+            self.layer = Err(OpenTransaction::new());
+        }
+        self.has_tried_write |= kind.writes();
         if self.layer.is_err() {
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
+        let supply = (*kind == Kind::Write && self.reserves_rowids()).then(|| self.rowids.supply());
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
+        layer.supply = supply;
         let began = clock::now();
         let (result, mut step) = match self.turn.as_ref().filter(|_| kind.writes()) {
             Some(turn) => turn.timing(layer.has_changed_schema, || layer.record(statement))?,
             None => layer.record(statement)?,
         };
+        match layer.supply.take() {
+            Some(supply) if !supply.missing.is_empty() && !layer.is_autocommit => {
+                self.rowids.want(supply, steps_left);
+                return Ok(None);
+            }
+            supply => step.rowids = supply.map(|supply| self.rowids.settle(supply)),
+        }
         if !*VALIDATES {
             step.digest = Told::ANY;
         }
         self.number = layer.number;
         self.work += clock::since(began);
         self.steps.push(step, layer.spill())?;
-        Ok((result, layer))
+        Ok(Some((result, layer)))
+    }
+
+    /// Whether a concurrent transaction has only read so far, and this replica has advanced since.
+    fn may_have_outdated_reads(&self, coordinator: &Coordinator) -> bool {
+        self.reserves_rowids()
+            && !self.is_empty()
+            && !self.has_tried_write
+            && self.work <= EARLY_CHECK_WORK_MAX
+            && coordinator.applied_index() > self.base.index
+    }
+
+    /// The leader has rejected the transaction over this step. If that is its COMMIT, no statement
+    /// is known to be the cause, and the next attempt takes the write lock from the start.
+    pub fn note_conflict(&self, coordinator: &Coordinator, step: usize) {
+        let needs_lock = step + 1 == self.steps.len();
+        let (blamed, mut at) = (if needs_lock { 1 } else { step }, 0..);
+        let (duration, now) = (clock::since(self.began), clock::now());
+        let _ = self.steps.try_for_each(|step| {
+            if at.next() == Some(blamed) {
+                coordinator.conflicts.lose(&step.statement, needs_lock, duration, now);
+            }
+            Ok(())
+        });
+    }
+
+    pub fn note_commit(&self, coordinator: &Coordinator) {
+        if self.reserves_rowids() && coordinator.conflicts.has_streaks(clock::now()) {
+            let _ = self.steps.try_for_each(|step| {
+                coordinator.conflicts.win(&step.statement);
+                Ok(())
+            });
+        }
     }
 
     /// Opens a layer, and brings it to where the transaction is.
@@ -172,8 +263,12 @@ impl Transaction {
         (self.start.time_us, self.start.is_new) = (layer.time_us, false);
         let reads_hold = layer.base.reads_like(&self.base);
         self.steps.try_for_each(|step| {
-            let holds = step.is_read && reads_hold || layer.repeat(step)? && !layer.is_autocommit;
-            if holds { Ok(()) } else { Err(conflict()) }
+            if step.is_read && reads_hold || layer.repeat(step)? && !layer.is_autocommit {
+                return Ok(());
+            }
+            let duration = clock::since(self.began);
+            coordinator.conflicts.lose(&step.statement, false, duration, clock::now());
+            Err(conflict())
         })?;
         (self.base, layer.number) = (layer.base, self.number);
         Ok(layer)
@@ -208,6 +303,7 @@ impl Transaction {
             time_us,
             base: self.base.index,
             has_asked_for_lock: self.turn.is_some(),
+            is_concurrent: self.reserves_rowids(),
             state,
             vm_steps_max,
             steps,

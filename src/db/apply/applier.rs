@@ -234,6 +234,7 @@ impl Applier {
             observers: Observers {
                 counters: Counters::open(&connection)?,
                 full_tables: FullTables::open(&connection)?,
+                sequences: Default::default(),
                 trail,
                 request_ids,
                 load_parts,

@@ -5,6 +5,7 @@
 use crate::command::{Code, Commit, Outcome, SqlError};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
+use crate::db::apply::supply::Supply;
 use crate::db::fatal::Fatal;
 use crate::db::rules::context;
 use crate::db::session::statement::{conflict, has_digest};
@@ -72,7 +73,12 @@ impl Applier {
             // An earlier COMMIT has failed for the client, and must not succeed now.
             session.may_commit = at + 1 == commit.steps.len();
             (session.statements, session.used.result_bytes) = (step.number.into(), 0);
-            agreement = agreement.max(match self.run_step(session, &step.statement)? {
+            session.supply = Supply::of(step);
+            let stepped = self.run_step(session, &step.statement)?;
+            if session.supply.take().is_some_and(|supply| !supply.missing.is_empty()) {
+                agreement = agreement.max(Agreement::OtherResult);
+            }
+            agreement = agreement.max(match stepped {
                 Stepped::NeedsAlone => return Ok(None),
                 Stepped::Lost(error) if session.used.is_cancelled() => {
                     return Ok(self.give_up(session)?.map(|_| Err(error)));

@@ -80,6 +80,7 @@ impl Applier {
             | Action::Skip { .. }
             | Action::Decide(_) => Ok(Some(Outcome::default())),
             Action::Vacuum | Action::Optimize { .. } => Ok(None),
+            Action::Reserve(reservation) => self.reserve(reservation).map(Some),
             Action::LoadChunk(chunk) => {
                 let time_us = self.record.time_us;
                 let refused = self.with_foreign_keys_off(|applier| {
@@ -384,6 +385,7 @@ impl Applier {
             | Action::Verdict { .. }
             | Action::Skip { .. }
             | Action::Decide(_)
+            | Action::Reserve(_)
             | Action::LoadChunk(_)
             | Action::LoadCommit(_)
             | Action::KeepChanges(_)
@@ -495,8 +497,8 @@ impl Applier {
     ) -> Result<(), Fatal> {
         supervision::entry_begins(id, command);
         self.note_time(command.unix_time_us);
-        // A session puts its own in force.
-        if !matches!(command.action, Action::Batch(_) | Action::Commit(_)) {
+        // A session puts its own in force, and a reservation needs none.
+        if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {
             self.switch_settings(progress.settings)?;
         }
         context::with(|c| c.now_us.set(Some(self.record.time_us)));

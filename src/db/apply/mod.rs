@@ -30,6 +30,7 @@
 //! |---|---|
 //! | `counters` | what `changes()`, `total_changes()` and `last_insert_rowid()` say |
 //! | `rowids` | the tables in which SQLite would choose random rowids |
+//! | `sequences` | the high-water marks of reserved rowids |
 //! | `trail` | how far an entry has come that is applied alone |
 //! | `request_ids` | the requests that were applied, so that a repeat is not applied again; those of clients in `client_keys` |
 //! | `load_parts` | the parts of a database file or of SQL that is being loaded |
@@ -68,6 +69,7 @@ pub mod rowids;
 pub mod run;
 mod schema;
 mod script;
+mod sequences;
 pub mod session;
 mod session_entry;
 pub(super) mod squashing;
@@ -76,6 +78,7 @@ pub mod statement;
 mod steps;
 mod strings;
 pub(super) mod supervision;
+pub(crate) mod supply;
 mod tally;
 mod temporary;
 mod trail;

@@ -9,6 +9,7 @@ use crate::db::apply::request_ids::RequestIds;
 use crate::db::apply::restored_tables::RestoredTables;
 use crate::db::apply::rowids::FullTables;
 use crate::db::apply::schema::SchemaMemory;
+use crate::db::apply::sequences::Sequences;
 use crate::db::apply::tally::Tally;
 use crate::db::apply::trail::Trail;
 use crate::db::apply::written::Written;
@@ -19,6 +20,7 @@ use crate::db::sqlite::Connection;
 pub struct Observers {
     pub counters: Counters,
     pub full_tables: FullTables,
+    pub(crate) sequences: Sequences,
     pub trail: Trail,
     pub request_ids: RequestIds,
     pub load_parts: LoadParts,
@@ -32,10 +34,11 @@ pub struct Observers {
 
 impl Observers {
     /// All observers, in the order in which they get each event.
-    fn all(&mut self) -> [&mut dyn Observer; 11] {
+    fn all(&mut self) -> [&mut dyn Observer; 12] {
         [
             &mut self.counters,
             &mut self.full_tables,
+            &mut self.sequences,
             &mut self.trail,
             &mut self.request_ids,
             &mut self.load_parts,

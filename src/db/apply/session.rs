@@ -22,6 +22,7 @@ use crate::db::apply::statement::{
 };
 use crate::db::apply::steps::STEPS_PER_PORTION;
 use crate::db::apply::supervision;
+use crate::db::apply::supply::Supply;
 use crate::db::apply::temporary::Ending;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::rules::context::{self, Changes, Noticed};
@@ -58,7 +59,12 @@ pub struct SessionRun {
     /// The steps are a batch, which has all its reads and may go on after a COMMIT. Otherwise they
     /// are an interactive transaction.
     pub(super) is_whole: bool,
+    /// Set if the step that runs takes its rowids from a reservation.
+    pub(crate) supply: Option<Supply>,
 }
+
+/// What a write changes in its session.
+pub(super) struct Position(SessionState, Used, u64, i64, bool);
 
 /// How a step ended.
 pub enum Stepped {
@@ -84,6 +90,7 @@ impl SessionRun {
             has_written: false,
             may_commit: true,
             is_whole: false,
+            supply: None,
         }
     }
 
@@ -94,6 +101,22 @@ impl SessionRun {
     /// Steps are counted in portions, so a statement may end with a few of them left.
     pub(crate) fn is_out_of_steps(&self) -> bool {
         (1..=self.used.steps.saturating_add(STEPS_PER_PORTION)).contains(&self.request.vm_steps_max)
+    }
+
+    pub(super) fn position(&self) -> Position {
+        Position(self.state, self.used, self.statements, self.total_changes, self.has_written)
+    }
+
+    pub(super) fn return_to(&mut self, position: Position) {
+        Position(self.state, self.used, self.statements, self.total_changes, self.has_written) =
+            position;
+    }
+
+    /// This error has rolled back our transaction.
+    pub(super) fn lose(&mut self, error: SqlError) -> Stepped {
+        self.savepoints.clear();
+        self.state.defers_foreign_keys = false;
+        if self.is_alone { Stepped::Lost(error) } else { Stepped::NeedsAlone }
     }
 
     fn run(&self) -> Run<'_> {
@@ -190,6 +213,17 @@ impl Applier {
         session: &mut SessionRun,
         step: &Statement,
     ) -> Result<Stepped, Fatal> {
+        match session.supply.take() {
+            Some(supply) => self.run_step_with_supply(session, step, supply),
+            None => self.run_step_as_it_is(session, step),
+        }
+    }
+
+    pub(super) fn run_step_as_it_is(
+        &mut self,
+        session: &mut SessionRun,
+        step: &Statement,
+    ) -> Result<Stepped, Fatal> {
         let _rules = SessionRules::begin();
         let total_before = self.connection.total_changes();
         context::with(|c| c.total_changes_base.set(total_before - session.total_changes));
@@ -228,11 +262,7 @@ impl Applier {
             session.total_changes = self.connection.total_changes() - base;
         }
         Ok(match stepped {
-            Stepped::Done(Err(error)) if self.connection.is_autocommit() => {
-                session.savepoints.clear();
-                session.state.defers_foreign_keys = false;
-                if session.is_alone { Stepped::Lost(error) } else { Stepped::NeedsAlone }
-            }
+            Stepped::Done(Err(error)) if self.connection.is_autocommit() => session.lose(error),
             stepped => stepped,
         })
     }

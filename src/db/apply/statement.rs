@@ -243,6 +243,8 @@ impl Applier {
                 self.reset_changes()?;
             }
         }
+        let marked =
+            if meta.readonly { Default::default() } else { self.prepare_sequences(meta.ddl)? };
         let own_table = catalogue::hide(&self.connection, &meta.noticed, meta.ddl)?;
         let limit = self.limit_steps(run, cached);
         let may_be_long = limit.is_some() && self.record.level >= Level::FOURTH;
@@ -267,7 +269,8 @@ impl Applier {
                 c.suspect_digest.set(0);
             });
             let _budget = (meta.leading != Leading::Vacuum).then(Budget::begin);
-            step_through(&mut cached.statement, run, meta)
+            let step = || step_through(&mut cached.statement, run, meta);
+            self.observers.sequences.choosing_rowids(&self.connection, step)
         };
         cached.statement.reset();
         // SQLite may have compiled the statement again while it ran, for other tables.
@@ -301,6 +304,10 @@ impl Applier {
                 self.observers.schema.follow_changes(&self.connection)?;
                 if meta.leading == Leading::Alter {
                     rowids::follow_renames(&self.connection, meta.noticed.temporary)?;
+                }
+                // VACUUM may number the catalogue anew, and changes no name.
+                if meta.leading != Leading::Vacuum {
+                    self.follow_marked_tables(marked)?;
                 }
             }
         }

@@ -60,6 +60,7 @@ impl Tally {
             | Action::Verdict { .. }
             | Action::Skip { .. }
             | Action::Decide(_)
+            | Action::Reserve(_)
             | Action::LoadChunk(_)
             | Action::LoadCommit(_)
             | Action::KeepChanges(_)

@@ -6,6 +6,7 @@
 pub mod catalogue;
 pub mod changes;
 pub mod extensions;
+pub(crate) mod marks;
 pub mod record;
 pub mod settings;
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //!   `own_table::changes`. 9: see `own_table::extensions`. 6 and the rows from 2^62 on: see `apply::load_parts`. Rows below 0: see
 //!   `apply::trail`.
 //! - 10: see `own_table::settings`. 11 and the rows from 2^52 on: see `apply::client_keys`.
+//! - 256 to 511: see `own_table::marks`.
 
 use crate::command::{Level, ValueRef};
 use crate::db::fatal::Fatal;

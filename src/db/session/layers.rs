@@ -3,6 +3,7 @@
 //! A client may never come back, so its layer can be taken away at any time: when a limit is
 //! reached, or before the database is replaced.
 
+use super::Supply;
 use super::kind::{Control, Kind};
 use super::layer::Layer;
 pub use super::layer::Start;
@@ -209,7 +210,7 @@ impl Slot {
 pub struct Base {
     /// The last entry that it holds in whole.
     pub index: Index,
-    level: Level,
+    pub level: Level,
     /// The last change, and the generation of the layers. `None`: an entry is applied in part.
     version: Option<(Index, u64)>,
 }
@@ -232,6 +233,8 @@ pub struct OpenLayer {
     pub number: u32,
     /// The last step may have changed data.
     has_just_written: bool,
+    /// Set it before a write that takes its rowids from a reservation, and take it afterwards.
+    pub supply: Option<Supply>,
     /// These three are as after the last step.
     pub state: SessionState,
     pub is_autocommit: bool,
@@ -265,6 +268,7 @@ impl OpenLayer {
                 base: Base::default(),
                 number: 0,
                 has_just_written: false,
+                supply: None,
                 state: start.state,
                 is_autocommit: true,
                 has_written: false,
@@ -320,18 +324,20 @@ impl OpenLayer {
         let digest = if self.base.level >= Level::FOURTH { digest_of_data } else { digest };
         let (digest, has_failed) = (digest(&statement.sql, &result), result.is_err());
         let is_read = !self.has_just_written && only_reads(&statement.sql);
-        Ok((result, CommitStep { statement, number, digest, is_read, has_failed }))
+        Ok((result, CommitStep { statement, number, digest, is_read, has_failed, rowids: None }))
     }
 
     /// Runs a recorded step again, and says whether its result is the same.
     pub fn repeat(&mut self, step: &CommitStep) -> Result<bool, SqlError> {
-        self.number = step.number;
+        (self.number, self.supply) = (step.number, Supply::of(step));
         let result = self.run(&step.statement)?;
-        Ok(has_digest(&step.statement.sql, &result, step.digest))
+        let has_rowids = self.supply.take().is_none_or(|supply| supply.missing.is_empty());
+        Ok(has_rowids && has_digest(&step.statement.sql, &result, step.digest))
     }
 
     /// Runs a step. After the outer error the transaction is rolled back.
     pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
+        let mut supply = self.supply.take();
         let (result, after, has_changed_schema) = self.with(|held| {
             held.statements += 1;
             held.statement_bytes += entry_bytes(step);
@@ -344,7 +350,13 @@ impl OpenLayer {
             }
             let session = &mut held.layer.session;
             (session.statements, session.has_written) = (self.number.into(), false);
+            session.supply = supply.take();
             let result = held.layer.run(step)?;
+            supply = held.layer.session.supply.take();
+            if supply.as_ref().is_some_and(|supply| !supply.missing.is_empty()) {
+                held.statements -= 1;
+                held.statement_bytes -= entry_bytes(step);
+            }
             let session = &held.layer.session;
             if self.has_written && result.is_ok() && session.is_autocommit() && commits(&step.sql) {
                 held.layer.check_space_for_commit()?;
@@ -355,7 +367,7 @@ impl OpenLayer {
         })?;
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
         self.has_written |= self.has_just_written;
-        self.has_changed_schema = has_changed_schema;
+        (self.has_changed_schema, self.supply) = (has_changed_schema, supply);
         Ok(result)
     }
 
@@ -363,6 +375,13 @@ impl OpenLayer {
     /// back.
     pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
         self.with(|held| held.layer.describe(sql))
+    }
+
+    /// The transaction waits for the cluster for up to this time, which is no silence of its client.
+    pub fn wait_for(&mut self, time: Duration) {
+        if let Some(held) = self.slot.held.lock().as_mut() {
+            held.used_at = clock::now() + time.min(IDLE_TOTAL_MAX);
+        }
     }
 
     pub fn keep_alive(&mut self) {

@@ -13,6 +13,8 @@
 //!
 //! `apply::session` runs the steps, on a layer and in the applier alike.
 
+pub(crate) use super::apply::supply::Supply;
+
 pub mod kind;
 mod layer;
 pub mod layers;

@@ -17,6 +17,7 @@ pub struct KeptSteps {
     earlier: Option<Earlier>,
     recent: Vec<CommitStep>,
     recent_bytes: usize,
+    count: usize,
 }
 
 struct Earlier {
@@ -32,11 +33,15 @@ struct Earlier {
 impl KeptSteps {
     /// `opener` is BEGIN or SAVEPOINT.
     pub fn new(opener: CommitStep) -> KeptSteps {
-        KeptSteps { earlier: None, recent: vec![opener], recent_bytes: 0 }
+        KeptSteps { earlier: None, recent: vec![opener], recent_bytes: 0, count: 1 }
     }
 
     pub fn has_only_opener(&self) -> bool {
-        self.earlier.is_none() && self.recent.len() == 1
+        self.count == 1
+    }
+
+    pub fn len(&self) -> usize {
+        self.count
     }
 
     /// After an error the transaction must be rolled back.
@@ -44,7 +49,10 @@ impl KeptSteps {
         let statement = &step.statement;
         self.recent_bytes +=
             size_of_val(&step) + size_of_val(&statement.parameters[..]) + entry_bytes(statement);
+        let rowids = step.rowids.iter().flatten();
+        self.recent_bytes += rowids.map(|it| size_of_val(it) + it.table.len()).sum::<usize>();
         self.recent.push(step);
+        self.count += 1;
         if self.recent_bytes <= RECENT_BYTES_MAX {
             return Ok(());
         }

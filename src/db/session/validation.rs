@@ -3,7 +3,7 @@
 
 use super::layers::{OpenLayer, Start};
 use super::statement::conflict;
-use crate::command::{Code, Commit, SqlError, Statement};
+use crate::command::{Code, Commit, Rejection, SqlError, Statement};
 use crate::db::read::pool::Readers;
 use crate::sys::cancel;
 use std::sync::Arc;
@@ -28,24 +28,24 @@ impl<'a> Validation<'a> {
 
     /// Whether the transaction commits after the winners so far. `None`: it must wait for another
     /// group, which the first one never has to. It stops when [`cancel::is_work_unwanted`].
-    pub fn judge(&mut self, commit: &Commit) -> Option<Result<(), SqlError>> {
+    pub fn judge(&mut self, commit: &Commit) -> Option<Result<(), Rejection>> {
         let Commit { state, seed, time_us, vm_steps_max, .. } = *commit;
         let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
         let (mut layer, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {
             Stage::New => match OpenLayer::begin_validation(self.readers, start) {
                 Ok(layer) => (layer, true),
-                Err(error) => return Some(Err(error)),
+                Err(error) => return Some(Err(error.into())),
             },
             Stage::Open(mut layer) => (layer.begin_next(start).then_some(layer)?, false),
             Stage::Closed => return None,
         };
-        let (verdict, is_sound) = match repeats(&mut layer, commit) {
+        let (verdict, is_sound) = match first_difference(&mut layer, commit) {
             // If it turns out to be in the log already, it has no effects at this index.
-            Ok(true) => (Ok(()), !commit.is_resent),
-            Ok(false) => (Err(conflict()), undo(&mut layer)),
+            Ok(None) => (Ok(()), !commit.is_resent),
+            Ok(Some(step)) => (Err(Rejection { error: conflict(), step }), undo(&mut layer)),
             // The winners share the disk space of the layer.
             Err(error) if !is_first && error.code != Code::INTERRUPT => return None,
-            Err(error) => (Err(error), false),
+            Err(error) => (Err(error.into()), false),
         };
         if is_sound {
             self.stage = Stage::Open(layer);
@@ -54,17 +54,17 @@ impl<'a> Validation<'a> {
     }
 }
 
-/// Whether all steps give the results that the client was told.
-fn repeats(layer: &mut OpenLayer, commit: &Commit) -> Result<bool, SqlError> {
+/// The first step that does not give the result that the client has got.
+fn first_difference(layer: &mut OpenLayer, commit: &Commit) -> Result<Option<usize>, SqlError> {
     for (at, step) in commit.steps.iter().enumerate() {
         if cancel::is_work_unwanted() {
             return Err(SqlError::new(Code::INTERRUPT, "the validation was stopped"));
         }
         if !layer.repeat(step)? || layer.is_autocommit != (at + 1 == commit.steps.len()) {
-            return Ok(false);
+            return Ok(Some(at));
         }
     }
-    Ok(true)
+    Ok(None)
 }
 
 /// Rolls a loser back. False: it has ended by itself, so its effects or those of the winners are in

@@ -1,10 +1,12 @@
 //! The leader's verdict holds on every replica, which applies a commit without its reads.
 
+use super::Supply;
+use super::kind::Kind;
 use super::layers::{OpenLayer, Start};
 use super::validation::Validation;
 use crate::command::{
-    Action, Batch, Code, Command, Commit, Level, Outcome, RequestId, SessionState, Settings,
-    Statement, StatementResult, Step, StepResult, Told,
+    Action, Batch, Code, Command, Commit, CommitStep, Level, Outcome, RequestId, Reservation,
+    SessionState, Settings, Statement, StatementResult, Step, StepResult, Told,
 };
 use crate::db::rules::random::Random;
 use crate::db::tests::Node;
@@ -63,6 +65,8 @@ struct Leader {
     readers: Arc<Readers>,
     node: Node,
     seed: u64,
+    /// Set if transactions reserve their rowids: the entries that have done so.
+    reservations: Option<Vec<Action>>,
 }
 
 fn verdict(outcome: &Outcome) -> Result<(), Code> {
@@ -94,7 +98,7 @@ impl Leader {
         let mut node = replica();
         let readers = Arc::new(Readers::open(node.writer.path(), ReaderOptions::default()));
         node.writer.attach_readers(Arc::clone(&readers));
-        Leader { readers, node, seed: 0 }
+        Leader { readers, node, seed: 0, reservations: None }
     }
 
     /// Runs a transaction on the newest snapshot. `None`: it has not come to a COMMIT.
@@ -108,7 +112,7 @@ impl Leader {
         let mut results = Vec::new();
         for sql in ["BEGIN"].iter().chain(script).chain(&["COMMIT"]) {
             let statement = Statement { sql: (*sql).to_owned(), parameters: Vec::new() };
-            let (result, step) = layer.record(statement).unwrap();
+            let (result, step) = self.record(&mut layer, &statement);
             commit.steps.push(step);
             results.push(result);
             if layer.is_autocommit {
@@ -119,6 +123,25 @@ impl Leader {
         has_committed.then_some((commit, results))
     }
 
+    fn record(&mut self, layer: &mut OpenLayer, statement: &Statement) -> (StepResult, CommitStep) {
+        let reserves = self.reservations.is_some() && Kind::of(&statement.sql) == Kind::Write;
+        let mut reserved = Vec::new();
+        loop {
+            layer.supply = reserves.then(|| Supply::new(reserved.clone()));
+            let (result, step) = layer.record(statement.clone()).unwrap();
+            let wanted = match layer.supply.take() {
+                Some(supply) if !supply.missing.is_empty() && !layer.is_autocommit => {
+                    supply.missing
+                }
+                supply => return (result, CommitStep { rowids: supply.map(|it| it.used), ..step }),
+            };
+            let reservation = Reservation { wanted };
+            let outcome = self.node.one(Action::Reserve(reservation.clone()));
+            self.reservations.as_mut().unwrap().push(Action::Reserve(reservation.clone()));
+            reserved.extend(reservation.granted(&outcome.results).unwrap());
+        }
+    }
+
     fn commit(&mut self, script: &[&str]) -> Commit {
         self.converse(script).unwrap().0
     }
@@ -127,7 +150,7 @@ impl Leader {
     fn judge(&self, group: &[Commit]) -> Vec<Result<(), Code>> {
         let mut validation = Validation::new(&self.readers);
         let verdicts = group.iter().map_while(|commit| validation.judge(commit));
-        verdicts.map(|verdict| verdict.map_err(|error| error.code)).collect()
+        verdicts.map(|verdict| verdict.map_err(|rejection| rejection.error.code)).collect()
     }
 
     /// The entries of these winners, each naming the one before.
@@ -142,6 +165,18 @@ impl Leader {
 
 #[test]
 fn every_winner_of_a_group_applies_as_its_client_was_told_however_replicas_batch_the_log() {
+    let (winners, losers, followers) = run_random_groups(false);
+    assert!(winners > 200 && losers > 30 && followers > 80, "{winners} {losers} {followers}");
+}
+
+#[test]
+fn the_same_holds_with_reserved_rowids() {
+    let (winners, losers, followers) = run_random_groups(true);
+    assert!(winners > 200 && losers > 10 && followers > 80, "{winners} {losers} {followers}");
+}
+
+/// Gives how many transactions have won, lost, and followed another.
+fn run_random_groups(reserves_rowids: bool) -> (usize, usize, usize) {
     let (mut winners, mut losers, mut followers) = (0, 0, 0);
     for seed in 0..8 {
         let mut random = Random::for_statement(seed, 4, 0);
@@ -149,6 +184,7 @@ fn every_winner_of_a_group_applies_as_its_client_was_told_however_replicas_batch
         let (mut leader, mut replica) = (Leader::new(), replica());
         for round in 0..12 {
             let mut waiting = Vec::new();
+            leader.reservations = reserves_rowids.then(Vec::new);
             for _ in 0..5 {
                 let length = 1 + below(4);
                 let mut one = || STATEMENTS[below(26)].replace('#', &(1 + below(3)).to_string());
@@ -156,6 +192,7 @@ fn every_winner_of_a_group_applies_as_its_client_was_told_however_replicas_batch
                 let script: Vec<_> = script.iter().map(String::as_str).collect();
                 waiting.extend(leader.converse(&script).map(|(commit, _)| commit));
             }
+            replica.apply(leader.reservations.take().unwrap_or_default());
             let mut log = Vec::new();
             while !waiting.is_empty() {
                 let verdicts = leader.judge(&waiting);
@@ -185,7 +222,7 @@ fn every_winner_of_a_group_applies_as_its_client_was_told_however_replicas_batch
             assert_eq!(hash_of(&replica), hash_of(&leader.node), "seed {seed}");
         }
     }
-    assert!(winners > 200 && losers > 30 && followers > 80, "{winners} {losers} {followers}");
+    (winners, losers, followers)
 }
 
 #[test]

@@ -31,14 +31,17 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     transactions(&mut text);
     services(&mut text, &call.api);
     links(&mut text, &call.api);
+    let mut conflicting = Value::Null;
     for (name, status) in call.api.backend.services() {
         match name {
+            "conflicts" => conflicting = status,
             "alarms" => alarms_by_name(&mut text, &status),
             "upgrade" => upgrade(&mut text, &status),
             "idempotency" => idempotency(&mut text, &status),
             _ => {}
         }
     }
+    conflicts(&mut text, &conflicting);
     if let Some(status) = call.api.backend.store_status() {
         raft(&mut text, &status);
         peers(&mut text, &status);
@@ -163,6 +166,16 @@ fn transactions(text: &mut Text) {
     text.family(name, "counter", "Interactive transactions of this node, by how they ended.");
     for (outcome, count) in metrics::ended_transactions() {
         text.sample(name, &[("outcome", outcome)], count);
+    }
+}
+
+fn conflicts(text: &mut Text, statements: &Value) {
+    let name = "ferrolite_transaction_conflicts_total";
+    let help = "Conflicts of this node's transactions, for the 50 statements that had one last. The label is the SQL without its values.";
+    text.family(name, "counter", help);
+    for row in statements.as_array().into_iter().flatten() {
+        let label = ("statement", row["sql"].as_str().unwrap_or_default());
+        text.sample(name, &[label], row["count"].as_u64().unwrap_or_default());
     }
 }
 

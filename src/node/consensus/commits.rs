@@ -7,12 +7,15 @@
 //! 2. When all proposed writes are applied, the validator runs the waiting transactions.
 //! 3. The winners are proposed in that order, each naming the one before. The window closes.
 //!
+//! A reservation of rowids is a write only for transactions whose rowids are not reserved. For the
+//! others it neither calls for a validation nor waits for one.
+//!
 //! A loser gets no entry, unless an earlier attempt of it may be in the log. Then only the log can
 //! say that it is not committed, so it gets an entry without steps under its request id.
 
 use super::proposals::{Held, Unproposed};
 use super::{Consensus, Effect, Effects};
-use crate::command::{Action, Command, Commit, RequestId, SqlError, codec};
+use crate::command::{Action, Command, Commit, Rejection, RequestId, codec};
 use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
 use crate::sys::mutant::mutant;
 use raft::{Index, LogId};
@@ -23,8 +26,9 @@ use std::time::Instant;
 #[derive(Default)]
 pub(super) struct Commits {
     has_validator: bool,
-    /// The last write that this node has proposed.
+    /// The last write that this node has proposed, and the last reservation of rowids.
     last_write: LogId,
+    last_reservation: LogId,
     /// In order of arrival.
     waiting: VecDeque<Candidate>,
     window: Window,
@@ -50,11 +54,36 @@ enum Window {
     Proposing { base: LogId, follows: Option<Index>, judged: VecDeque<(Candidate, Verdict)> },
 }
 
-type Verdict = Result<(), SqlError>;
+type Verdict = Result<(), Rejection>;
 
 impl Commits {
-    pub(super) fn note_write(&mut self, id: LogId) {
-        self.last_write = id;
+    /// The payload has become this entry.
+    pub(super) fn note_proposal(&mut self, id: LogId, payload: &[u8]) {
+        if codec::is_reservation(payload) {
+            self.last_reservation = id;
+        } else if codec::is_write(payload) {
+            self.last_write = id;
+        }
+    }
+
+    /// Whether this proposal must wait for the end of the window.
+    pub(super) fn holds_back(&self, payload: &[u8]) -> bool {
+        // An entry that is withheld would keep the window open until it is skipped.
+        self.is_window_open()
+            && codec::is_write(payload)
+            && codec::skipped(payload).is_none()
+            && (!codec::is_reservation(payload) || self.depend_on_reservations())
+    }
+
+    /// Whether a reservation could change the rowids of a transaction that has no entry yet.
+    fn depend_on_reservations(&self) -> bool {
+        let depends = |candidate: &Candidate| !candidate.commit.is_concurrent;
+        self.waiting.iter().any(depends)
+            || match &self.window {
+                Window::Closed | Window::Draining => false,
+                Window::Validating { group, .. } => group.iter().any(depends),
+                Window::Proposing { judged, .. } => judged.iter().any(|it| depends(&it.0)),
+            }
     }
 
     /// No transaction waits for its verdict or its place.
@@ -134,13 +163,20 @@ impl Consensus {
         if own.term == term { own } else { first }
     }
 
+    /// The index that a snapshot must have, so that no later entry changes a transaction's results.
+    fn base_needed(&self, depends_on_reservations: bool) -> Index {
+        let (write, reservation) = (self.last_write(), self.commits.last_reservation);
+        let counts = depends_on_reservations && reservation.term == write.term;
+        if counts { write.index.max(reservation.index) } else { write.index }
+    }
+
     /// Takes a proposal if it is a commit, and otherwise gives it back.
     pub(super) fn take_commit(&mut self, held: Held) -> Result<(), Held> {
         if !self.replica.is_leader() {
             return Err(held);
         }
         let candidate = Candidate::of(held)?;
-        let current = self.last_write().index..=self.replica.last().index;
+        let current = self.base_needed(!candidate.commit.is_concurrent)..=self.replica.last().index;
         let holds =
             current.contains(&candidate.commit.base) || mutant!("commit_without_validation");
         let waiting = match !self.commits.is_window_open() && holds {
@@ -168,8 +204,8 @@ impl Consensus {
         while base == self.last_write()
             && let Some((candidate, verdict)) = judged.pop_front()
         {
-            if verdict.is_err() && !candidate.commit.is_resent {
-                let lost = AppliedEntry { id: base, outcome: Commit::outcome(verdict) };
+            if let (Err(rejection), false) = (&verdict, candidate.commit.is_resent) {
+                let lost = AppliedEntry { id: base, outcome: rejection.clone().outcome() };
                 self.effects.answer(candidate.done, Ok(lost));
                 continue;
             }
@@ -194,15 +230,16 @@ impl Consensus {
     /// Opens a window for the transactions that wait, and has them validated when it is time. Call
     /// it after other proposals, so that none of them waits for more than one window.
     pub(super) fn begin_validation(&mut self) {
-        let base = self.last_write();
-        let commits = &mut self.commits;
-        if commits.waiting.is_empty()
-            || !matches!(commits.window, Window::Closed | Window::Draining)
+        if self.commits.waiting.is_empty()
+            || !matches!(self.commits.window, Window::Closed | Window::Draining)
         {
             return;
         }
+        let base = self.last_write();
+        let needed = self.base_needed(self.commits.depend_on_reservations());
+        let commits = &mut self.commits;
         commits.window = Window::Draining;
-        if self.state.applier.applied.get() < base.index {
+        if self.state.applier.applied.get() < needed {
             return;
         }
         // The verdicts of a database that has diverged would be worthless.

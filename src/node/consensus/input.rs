@@ -1,6 +1,6 @@
 //! What the consensus machine is told.
 
-use crate::command::SqlError;
+use crate::command::Rejection;
 use crate::db::Incoming;
 use crate::net::LinkFigures;
 use crate::node::handle::{
@@ -40,7 +40,7 @@ pub enum RaftInput {
     HoldTurn(u64),
     EndTurn(u64),
     /// From the thread `validate`: whether each of the first transactions of its group commits.
-    Validated(Vec<Result<(), SqlError>>),
+    Validated(Vec<Result<(), Rejection>>),
     ChangeMembership {
         change: Change,
         done: ChangeDone,

@@ -219,12 +219,7 @@ impl Consensus {
                 break;
             }
             let Err(held) = self.take_commit(held) else { continue };
-            // An entry that is withheld would keep the window open until it is skipped.
-            if self.commits.is_window_open()
-                && self.replica.is_leader()
-                && codec::is_write(&held.payload)
-                && codec::skipped(&held.payload).is_none()
-            {
+            if self.replica.is_leader() && self.commits.holds_back(&held.payload) {
                 self.proposals.behind_window.push_back(held);
             } else if let Err(Unproposed::NoRoom(back)) = self.try_propose(held) {
                 self.proposals.held.push_front(back);
@@ -247,9 +242,7 @@ impl Consensus {
                 if label != 0 {
                     self.state.added().activity.logged(label, id);
                 }
-                if codec::is_write(&payload) {
-                    self.commits.note_write(id);
-                }
+                self.commits.note_proposal(id, &payload);
                 let batch = self.proposals.batch.take().filter(|batch| batch.sent == now);
                 let entries = 1 + batch.map_or(0, |batch| batch.entries);
                 self.proposals.batch =

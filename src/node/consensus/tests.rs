@@ -146,13 +146,19 @@ fn write() -> Action {
 }
 
 fn commit(seed: u64, base: Index, is_resent: bool) -> Action {
-    let step =
-        CommitStep { statement: insert(), number: 0, digest: 0, is_read: false, has_failed: false };
+    let step = CommitStep {
+        statement: insert(),
+        number: 0,
+        digest: 0,
+        is_read: false,
+        has_failed: false,
+        rowids: None,
+    };
     Action::Commit(Commit { seed, base, is_resent, steps: vec![step], ..Commit::default() })
 }
 
-fn conflict() -> Result<(), SqlError> {
-    Err(SqlError::new(Code::BUSY, "conflict"))
+fn conflict() -> Result<(), crate::command::Rejection> {
+    Err(SqlError::new(Code::BUSY, "conflict").into())
 }
 
 #[test]

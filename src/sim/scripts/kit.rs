@@ -56,6 +56,9 @@ pub struct Client {
     /// The numbers that its statements have returned.
     pub numbers: Vec<i64>,
     pub conflicts: usize,
+    /// Conflicts since its last commit, and the most of those.
+    losses: usize,
+    pub losses_max: usize,
 }
 
 impl Client {
@@ -69,6 +72,8 @@ impl Client {
             commits_left: commits,
             numbers: Vec::new(),
             conflicts: 0,
+            losses: 0,
+            losses_max: 0,
         }
     }
 
@@ -77,12 +82,18 @@ impl Client {
             let Some(results) = reply.take(world) else { return };
             let is_commit = self.unsent.is_empty();
             match results.unwrap().remove(0) {
-                Ok(_) if is_commit => self.commits_left -= 1,
+                Ok(_) if is_commit => (self.commits_left, self.losses) = (self.commits_left - 1, 0),
                 Ok(result) => self.numbers.extend(integers(&result.rows, 0)),
-                Err(error) if is_commit && is_conflict(&error) => self.conflicts += 1,
+                Err(error) if is_conflict(&error) => {
+                    self.conflicts += 1;
+                    self.losses += 1;
+                    self.losses_max = self.losses_max.max(self.losses);
+                    self.unsent =
+                        ["ROLLBACK"].into_iter().chain(self.transaction.clone()).collect();
+                }
                 Err(error) => panic!("{error:?} before {:?}", self.unsent),
             }
-            if is_commit && self.commits_left > 0 {
+            if self.unsent.is_empty() && self.commits_left > 0 {
                 self.unsent.extend(&self.transaction);
             }
         }

@@ -43,7 +43,10 @@ fn concurrent_transactions_are_validated_on_each_other() {
 fn a_transaction_that_conflicts_leaves_no_log_entry() {
     let (mut world, node, _) = cluster(Setup::voters(1));
     let stream = world.open_stream(node);
-    world.run_all(stream, &["BEGIN CONCURRENT", "INSERT INTO t VALUES(1)"]);
+    world.run_all(
+        stream,
+        &["BEGIN CONCURRENT", "SELECT count(*) FROM t", "INSERT INTO t VALUES(1)"],
+    );
     world.write(node, "INSERT INTO t VALUES(2)");
     let before = world.last_log_index(node);
     assert!(is_conflict(&world.run(stream, "COMMIT").unwrap_err()));

@@ -166,7 +166,14 @@ fn kept_steps_spill_and_large_commits_take_turns() {
         let parameters = vec![Parameter { name: None, value }];
         let statement = Statement { parameters, ..statement("SELECT ?") };
         let (digest, is_read) = (number.into(), number.is_multiple_of(2));
-        CommitStep { statement, number, digest, is_read, has_failed: number.is_multiple_of(3) }
+        CommitStep {
+            statement,
+            number,
+            digest,
+            is_read,
+            has_failed: number.is_multiple_of(3),
+            rowids: None,
+        }
     };
     let [mut small, mut first, mut second] = [2, 500, 500].map(|count| {
         let mut steps = KeptSteps::new(step(0));

@@ -1,0 +1,64 @@
+//! The rowids that a concurrent transaction has reserved and not used yet. Pure.
+//!
+//! They serve only the request that has reserved them. An insert of a later request must get a
+//! larger rowid than every insert that was acknowledged in between.
+
+use crate::command::{Reservation, RowidRange, StatementResult};
+use crate::db::session::Supply;
+
+/// A write that still lacks rowids after so many reservations takes the write lock instead.
+const ATTEMPTS_MAX: u32 = 4;
+/// The most writes for which one reservation provides.
+const WRITES_AHEAD_MAX: usize = 4096;
+
+/// See the module.
+#[derive(Default)]
+pub struct Rowids {
+    spare: Vec<RowidRange>,
+    wanted: Reservation,
+    /// The reservations of the current write, and those of the request.
+    attempts: u32,
+    reservations: u32,
+}
+
+impl Rowids {
+    pub fn supply(&self) -> Supply {
+        Supply::new(self.spare.clone())
+    }
+
+    /// The write has run. Gives the rowids that it has used.
+    pub fn settle(&mut self, supply: Supply) -> Vec<RowidRange> {
+        (self.spare, self.attempts) = (supply.available, 0);
+        self.spare.retain(|range| range.count > 0);
+        supply.used
+    }
+
+    /// The write lacks rowids. `steps_left` includes it.
+    pub fn want(&mut self, supply: Supply, steps_left: usize) {
+        // A request with many inserts reserves for ever more of them, and wastes at most half.
+        let writes = (1 << self.reservations.min(16)).min(steps_left).min(WRITES_AHEAD_MAX);
+        let factor = (writes as u32) << self.attempts;
+        let more =
+            |range: RowidRange| RowidRange { count: range.count.saturating_mul(factor), ..range };
+        self.wanted = Reservation { wanted: supply.missing.into_iter().map(more).collect() };
+        self.attempts += 1;
+        self.reservations += 1;
+    }
+
+    pub fn reservation(&self) -> Reservation {
+        self.wanted.clone()
+    }
+
+    /// Takes the results of that reservation.
+    pub fn receive(&mut self, results: &[StatementResult]) {
+        match std::mem::take(&mut self.wanted).granted(results) {
+            Some(ranges) => self.spare.extend(ranges),
+            // The table has changed or has no sequence.
+            None => self.attempts = ATTEMPTS_MAX,
+        }
+    }
+
+    pub fn are_unobtainable(&self) -> bool {
+        self.attempts >= ATTEMPTS_MAX
+    }
+}

@@ -1,0 +1,261 @@
+//! Rowids that come from a sequence (feature level 4), so that concurrent transactions can insert
+//! into the same table.
+//!
+//! A [`Reservation`] hands out rowids, and raises the table's high-water mark to the last of them.
+//! The write that has asked for them takes them from its [`Supply`]. Every other insert gets a
+//! rowid above both the mark and the largest rowid. A table without a mark behaves as in SQLite.
+
+use crate::command::{Code, Level, Outcome, Reservation, SqlError, Statement, ValueRef};
+use crate::db::apply::applier::Applier;
+use crate::db::apply::observer::Observer;
+use crate::db::apply::session::{SessionRun, Stepped};
+use crate::db::apply::supply::{ROWID_MAX, Supply};
+use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::own_table::{self, marks::Marks};
+use crate::db::quote::identifier;
+use crate::db::rules::context;
+use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use crate::db::table_info;
+use std::collections::BTreeMap;
+
+const QUERIES_MAX: usize = 64;
+
+/// See the module. It reads and prepares nothing before it has to.
+#[derive(Default)]
+pub(crate) struct Sequences {
+    marks: Option<Marks>,
+    /// The open transaction has changed a mark.
+    is_changed: bool,
+    /// Of the step that runs.
+    supply: Option<Supply>,
+    read: Option<PreparedStatement>,
+    put: Option<PreparedStatement>,
+    /// By table, the query for the largest rowid that it has or has had.
+    queries: BTreeMap<String, PreparedStatement>,
+}
+
+/// The tables that have marks, by their rowids in the catalogue, which a RENAME keeps.
+pub(super) type MarkedTables = BTreeMap<i64, String>;
+
+fn failed(error: SqliteError) -> Fatal {
+    Fatal::sqlite("reserving rowids", &error)
+}
+
+fn tables(connection: &Connection) -> Result<BTreeMap<i64, String>, Fatal> {
+    let sql = "SELECT rowid, name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0";
+    let (mut rows, mut tables) = (own_table::prepare(connection, sql)?, BTreeMap::new());
+    while rows.step().map_err(failed)? == Step::Row {
+        let name = String::from_utf8_lossy(rows.column_bytes(1)).into_owned();
+        tables.insert(rows.column_integer(0).unwrap_or_default(), name);
+    }
+    Ok(tables)
+}
+
+/// `None`: no such table has rowids that SQL can name.
+fn prepare_largest(
+    connection: &Connection,
+    table: &str,
+) -> Result<Option<PreparedStatement>, Fatal> {
+    let tables = tables(connection)?;
+    let exists = |name: &str| tables.values().any(|it| it == name);
+    if !exists(table) {
+        return Ok(None);
+    }
+    let columns = table_info::columns(connection, table).map_err(failed)?;
+    let Some(rowid) = table_info::rowid_name(columns.iter().map(|it| it.name.as_str())) else {
+        return Ok(None);
+    };
+    let ever = match exists("sqlite_sequence") {
+        true => "SELECT max(CAST(seq AS INTEGER)) FROM main.sqlite_sequence WHERE name = ?1",
+        false => "SELECT 0 WHERE ?1",
+    };
+    let table = identifier(table);
+    match connection.prepare(&format!("SELECT (SELECT max({rowid}) FROM main.{table}), ({ever})")) {
+        Ok((query, _)) => Ok(query),
+        Err(error) if blame(&error) == Blame::Statement => Ok(None),
+        Err(error) => Err(failed(error)),
+    }
+}
+
+impl Sequences {
+    fn marks(&mut self, connection: &Connection) -> Result<&mut Marks, Fatal> {
+        let marks = match (self.marks.take(), &mut self.read) {
+            (Some(marks), _) => marks,
+            (None, Some(read)) => Marks::read(read)?,
+            (None, read) => Marks::read(read.insert(Marks::prepare_read(connection)?))?,
+        };
+        Ok(self.marks.insert(marks))
+    }
+
+    fn set_mark(
+        &mut self,
+        connection: &Connection,
+        table: &str,
+        mark: Option<i64>,
+    ) -> Result<(), Fatal> {
+        let mut put = self.put.take().map_or_else(|| own_table::prepare_put(connection), Ok)?;
+        self.is_changed = true;
+        self.marks(connection)?.set(&mut put, table, mark)?;
+        self.put = Some(put);
+        Ok(())
+    }
+
+    /// The first rowid that was never handed out or used. `None`: the table has no sequence.
+    fn next_rowid(&mut self, connection: &Connection, table: &str) -> Result<Option<i64>, Fatal> {
+        let mark = self.marks(connection)?.get(table).unwrap_or(0);
+        if !self.queries.contains_key(table) {
+            let Some(query) = prepare_largest(connection, table)? else { return Ok(None) };
+            if self.queries.len() == QUERIES_MAX {
+                self.queries.pop_first();
+            }
+            self.queries.insert(table.to_owned(), query);
+        }
+        let query = self.queries.get_mut(table).expect("just made");
+        let stepped = query.bind(1, ValueRef::Text(table.as_bytes())).and_then(|()| query.step());
+        let largest = stepped.map(|_| [0, 1].map(|at| query.column_integer(at).unwrap_or(0)));
+        query.reset();
+        Ok(largest.map_err(failed)?.into_iter().fold(mark, i64::max).checked_add(1))
+    }
+
+    /// Runs `step`, in which a client's statement may insert rows.
+    pub(super) fn choosing_rowids<T>(
+        &mut self,
+        connection: &Connection,
+        step: impl FnOnce() -> T,
+    ) -> T {
+        match (&mut self.supply, &self.marks) {
+            (Some(supply), _) => {
+                connection.choosing_rowids(&mut |table, natural| supply.take(table, natural), step)
+            }
+            (None, Some(marks)) if !marks.is_empty() => {
+                let above = |mark: i64| mark.saturating_add(1);
+                let mut choose = |table: &str, natural: i64| {
+                    marks.get(table).map_or(natural, |mark| natural.max(above(mark)))
+                };
+                connection.choosing_rowids(&mut choose, step)
+            }
+            _ => step(),
+        }
+    }
+
+    fn forget(&mut self) {
+        self.marks = None;
+        self.queries.clear();
+    }
+}
+
+impl Observer for Sequences {
+    fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
+        self.is_changed = false;
+        Ok(())
+    }
+
+    /// This is also how a layer leaves its snapshot.
+    fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
+        self.is_changed = false;
+        self.forget();
+        Ok(())
+    }
+
+    fn rolled_back_to(&mut self, _: &Connection, _: usize) -> Result<(), Fatal> {
+        if self.is_changed {
+            self.forget();
+        }
+        Ok(())
+    }
+}
+
+impl Applier {
+    /// Applies the entry inside the open transaction.
+    pub(super) fn reserve(&mut self, reservation: &Reservation) -> Result<Outcome, Fatal> {
+        self.with_foreign_keys_off(|Applier { observers, connection, .. }| {
+            let mut firsts = Vec::with_capacity(reservation.wanted.len());
+            for wanted in &reservation.wanted {
+                let next = observers.sequences.next_rowid(connection, &wanted.table)?;
+                let Some(first) =
+                    next.map(|next| next.max(wanted.first)).filter(|it| *it <= ROWID_MAX)
+                else {
+                    return Ok(Reservation::outcome([]));
+                };
+                let last = first + i64::from(wanted.count) - 1;
+                observers.sequences.set_mark(connection, &wanted.table, Some(last))?;
+                firsts.push(first);
+            }
+            Ok(Reservation::outcome(firsts))
+        })
+    }
+
+    /// Call it before a client's statement that may write. If that changes the schema, give the
+    /// result to [`Applier::follow_marked_tables`] afterwards.
+    pub(super) fn prepare_sequences(&mut self, is_ddl: bool) -> Result<MarkedTables, Fatal> {
+        let sequences = &mut self.observers.sequences;
+        if self.record.level < Level::FOURTH || sequences.supply.is_some() && !is_ddl {
+            return Ok(MarkedTables::new());
+        }
+        if is_ddl {
+            sequences.queries.clear();
+        }
+        let marks = sequences.marks(&self.connection)?;
+        if !is_ddl || marks.is_empty() {
+            return Ok(MarkedTables::new());
+        }
+        let mut tables = tables(&self.connection)?;
+        tables.retain(|_, name| marks.get(name).is_some());
+        Ok(tables)
+    }
+
+    /// Marks follow a RENAME, and end with a DROP.
+    pub(super) fn follow_marked_tables(&mut self, before: MarkedTables) -> Result<(), Fatal> {
+        if before.is_empty() {
+            return Ok(());
+        }
+        let (now, counters) = (tables(&self.connection)?, self.save_counters());
+        let changes = self.connection.changes();
+        for (rowid, old) in before.iter().filter(|(rowid, old)| now.get(rowid) != Some(old)) {
+            self.with_foreign_keys_off(|Applier { observers, connection, .. }| {
+                let sequences = &mut observers.sequences;
+                let mark = sequences.marks(connection)?.get(old);
+                sequences.set_mark(connection, old, None)?;
+                now.get(rowid).map_or(Ok(()), |new| sequences.set_mark(connection, new, mark))
+            })?;
+        }
+        self.connection.set_changes(changes);
+        self.restore_counters(&counters);
+        Ok(())
+    }
+
+    /// Runs a write whose new rows take their rowids from `supply`. Its first run leaves no trace
+    /// if rowids are missing, so that it can run again.
+    pub(super) fn run_step_with_supply(
+        &mut self,
+        session: &mut SessionRun,
+        step: &Statement,
+        supply: Supply,
+    ) -> Result<Stepped, Fatal> {
+        let is_undoable = supply.is_first_run;
+        // Virtual tables notice a savepoint, so with those every run of the step needs one.
+        let has_savepoint =
+            is_undoable || context::with(|c| !c.names.borrow().virtual_tables.is_empty());
+        if has_savepoint && let Some(text) = self.try_set_savepoint()? {
+            self.roll_back()?;
+            session.supply = Some(supply);
+            return Ok(session.lose(SqlError::new(Code::ERROR, text)));
+        }
+        let before = session.position();
+        self.observers.sequences.supply = Some(supply);
+        let stepped = self.run_step_as_it_is(session, step);
+        session.supply = self.observers.sequences.supply.take();
+        let stepped = stepped?;
+        if !has_savepoint || !matches!(stepped, Stepped::Done(_)) {
+            return Ok(stepped);
+        }
+        if is_undoable && session.supply.as_ref().is_some_and(|it| !it.missing.is_empty()) {
+            self.roll_back_to_savepoint()?;
+            session.return_to(before);
+        }
+        Ok(match self.try_release_savepoint()? {
+            None => stepped,
+            Some(text) => session.lose(SqlError::new(Code::ERROR, text)),
+        })
+    }
+}

@@ -1,0 +1,178 @@
+//! Concurrent transactions: rowids from a sequence, early conflicts, and hot statements.
+
+use super::kit::{Client, cluster, is_conflict, run_clients};
+use crate::coordinator::Level;
+use crate::sim::client::{Stream, options};
+use crate::sim::secs;
+use crate::sim::world::{Setup, World};
+
+const BEGIN: &str = "BEGIN CONCURRENT";
+const INSERT: &str = "INSERT INTO t VALUES(0)";
+
+impl World {
+    /// Opens a concurrent transaction with one insert, and gives its last rowid.
+    fn begin_with(&mut self, at: usize, insert: &str) -> (Stream, i64) {
+        let stream = self.open_stream(at);
+        self.run_all(stream, &[BEGIN]);
+        (stream, self.run(stream, insert).unwrap().last_insert_rowid.unwrap())
+    }
+
+    fn insert(&mut self, at: usize, sql: &str) -> i64 {
+        let reply = self.execute(at, &[sql], options(Level::Weak));
+        self.rowid(reply)
+    }
+}
+
+#[test]
+fn inserts_into_every_kind_of_table_commit_in_any_order_with_their_rowids() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    for sql in [
+        "CREATE TABLE auto(id INTEGER PRIMARY KEY AUTOINCREMENT, n)",
+        "CREATE TABLE keyed(key TEXT PRIMARY KEY DEFAULT (hex(randomblob(8))), n)",
+        "CREATE VIRTUAL TABLE five USING fts5(n)",
+        "CREATE VIRTUAL TABLE bare USING fts5(n, content='')",
+        "CREATE VIRTUAL TABLE four USING fts4(n)",
+        "CREATE VIRTUAL TABLE tree USING rtree(id, n, m)",
+        "CREATE TABLE parent(id INTEGER PRIMARY KEY, n)",
+        "CREATE TRIGGER audit AFTER INSERT ON parent BEGIN INSERT INTO auto(n) VALUES(new.id); \
+         INSERT INTO five(n) VALUES(new.id); END",
+    ] {
+        world.write(leader, sql);
+    }
+    for table in ["t", "auto", "keyed", "five", "bare", "four", "tree", "parent"] {
+        let insert = format!("INSERT INTO {table}(n) VALUES(0), (0)");
+        let (first, second) =
+            (world.begin_with(leader, &insert), world.begin_with(follower, &insert));
+        assert_eq!((first.1, second.1, world.insert(leader, &insert)), (2, 4, 6), "{table}");
+        world.run_all(second.0, &["COMMIT"]);
+        world.run_all(first.0, &["COMMIT"]);
+        let rowids = format!("SELECT rowid FROM {table} ORDER BY 1");
+        assert_eq!(world.read(follower, Level::Strong, &rowids), [1, 2, 3, 4, 5, 6], "{table}");
+    }
+    let sequence = "SELECT seq - (SELECT max(id) FROM auto) FROM sqlite_sequence";
+    assert_eq!(world.read(leader, Level::Strong, sequence), [0]);
+    let sound = "SELECT integrity_check = 'ok' FROM pragma_integrity_check";
+    assert_eq!(world.read(leader, Level::Strong, sound), [1]);
+    world.assert_equal_replicas();
+}
+
+#[test]
+fn a_statement_that_runs_again_for_its_rowids_has_its_effects_once() {
+    let (mut world, node, _) = cluster(Setup::voters(1));
+    world.write(node, "CREATE TABLE counter AS SELECT 0 AS n");
+    world
+        .write(node, "CREATE TRIGGER c BEFORE INSERT ON t BEGIN UPDATE counter SET n = n + 1; END");
+    let many = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 500) \
+                INSERT INTO t SELECT n FROM c";
+    let before = world.last_log_index(node);
+    let (stream, last) = world.begin_with(node, many);
+    assert_eq!((last, world.last_log_index(node)), (500, before + 1));
+    // One request reserves for its further inserts.
+    let reply = world.pipeline(stream, &[INSERT; 100], options(Level::Weak));
+    assert_eq!(world.wait(reply).pop().unwrap().unwrap().last_insert_rowid, Some(600));
+    assert_eq!(world.last_log_index(node), before + 8);
+    let total = world.run(stream, "SELECT total_changes()").unwrap().rows;
+    assert_eq!(crate::sim::client::integers(&total, 0), [1200]);
+    world.run_all(stream, &["COMMIT"]);
+    assert_eq!(world.read(node, Level::Strong, "SELECT n FROM counter"), [600]);
+}
+
+#[test]
+fn an_explicit_rowid_is_never_given_out_and_makes_its_reservation_conflict() {
+    let (mut world, node, _) = cluster(Setup::voters(1));
+    let (stream, _) = world.begin_with(node, "INSERT INTO t(rowid) VALUES(100)");
+    assert_eq!(world.run(stream, INSERT).unwrap().last_insert_rowid, Some(101));
+    world.write(node, "INSERT INTO t(rowid, n) VALUES(101, 7)");
+    assert!(is_conflict(&world.run(stream, "COMMIT").unwrap_err()));
+    assert_eq!(world.read(node, Level::Strong, "SELECT n FROM t"), [7]);
+    // So large a rowid leaves no mark that would fill the table.
+    let (stream, _) = world.begin_with(node, "INSERT INTO t(rowid) VALUES(9223372036854775805)");
+    world.run_all(stream, &[INSERT, "ROLLBACK"]);
+    assert_eq!(world.insert(node, INSERT), 102);
+}
+
+#[test]
+fn marks_survive_failover_and_a_rename_and_end_with_their_table() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let (open, id) = world.begin_with(follower, INSERT);
+    world.stop(leader);
+    let next = world.await_leader();
+    assert_eq!((id, world.insert(next, INSERT)), (1, 2));
+    world.run_all(open, &[INSERT, "COMMIT"]);
+    world.start(leader);
+    let (unused, id) = world.begin_with(next, INSERT);
+    world.run_all(unused, &["ROLLBACK"]);
+    world.run_all(unused, &["BEGIN", "DROP TABLE t", "ROLLBACK"]);
+    world.write(next, "ALTER TABLE t RENAME TO u; CREATE TABLE t(n)");
+    assert_eq!((id, world.insert(next, "INSERT INTO u VALUES(0)")), (4, 5));
+    assert_eq!(world.insert(next, INSERT), 1);
+    world.write(next, "DROP TABLE u; CREATE TABLE u(n)");
+    assert_eq!(world.insert(next, "INSERT INTO u VALUES(0)"), 1);
+    world.assert_equal_replicas();
+}
+
+#[test]
+fn a_reservation_waits_for_the_write_lock_and_a_change_of_the_schema_takes_it() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let (holder, waiting) = (world.open_stream(leader), world.open_stream(follower));
+    world.run_all(holder, &[BEGIN, INSERT, "CREATE INDEX i ON t(n)"]);
+    world.run_all(waiting, &[BEGIN]);
+    let insert = world.pipeline(waiting, &[INSERT], options(Level::Weak));
+    // That is longer than a transaction may be idle.
+    for _ in 0..4 {
+        world.run_for(secs(3));
+        world.run_all(holder, &[INSERT]);
+    }
+    assert!(!insert.is_answered());
+    world.run_all(holder, &["COMMIT"]);
+    assert_eq!(world.wait(insert).remove(0).unwrap().last_insert_rowid, Some(6));
+    world.run_all(waiting, &["COMMIT"]);
+}
+
+#[test]
+fn a_transaction_that_has_lost_the_lock_does_not_commit_a_rowid_that_was_reserved_since() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let silent = world.open_stream(leader);
+    world.run_all(silent, &["BEGIN IMMEDIATE", INSERT]);
+    let (concurrent, id) = world.begin_with(follower, INSERT);
+    assert_eq!(id, 1);
+    assert!(is_conflict(&world.run(silent, "COMMIT").unwrap_err()));
+    world.run_all(concurrent, &["COMMIT"]);
+}
+
+#[test]
+fn a_conflict_shows_at_the_first_write_if_it_is_known_by_then() {
+    let (mut world, node, _) = cluster(Setup::voters(1));
+    let stream = world.open_stream(node);
+    world.run_all(stream, &[BEGIN, "SELECT count(*) FROM t"]);
+    world.write(node, INSERT);
+    assert!(is_conflict(&world.run(stream, INSERT).unwrap_err()));
+}
+
+#[test]
+fn clients_that_read_and_rewrite_one_row_take_the_lock_and_none_starves() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    world.write(leader, INSERT);
+    let transaction = [BEGIN, "SELECT n FROM t", "UPDATE t SET n = $ + 1", "COMMIT"];
+    let client = |n: usize| Client::new(world.open_stream(n % 3), 20, &transaction);
+    let mut clients: Vec<_> = (0..16).map(client).collect();
+    run_clients(&mut world, &mut clients);
+    assert_eq!(world.read(follower, Level::Strong, "SELECT n FROM t"), [16 * 20]);
+    assert!(clients.iter().all(|it| it.losses_max <= 3));
+    assert!(clients.iter().map(|it| it.conflicts).sum::<usize>() < 60);
+}
+
+#[test]
+fn a_count_of_a_table_that_plain_writes_keep_changing_commits_at_the_fourth_attempt() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let stream = world.open_stream(follower);
+    let commits = [(); 4].map(|()| {
+        world.run_all(stream, &[BEGIN, "SELECT count(*) FROM t", "DELETE FROM t WHERE n = 1"]);
+        let write = world.execute(leader, &[INSERT], options(Level::Weak));
+        world.run_for(secs(1));
+        let commit = world.run(stream, "COMMIT");
+        world.rowid(write);
+        commit.is_ok()
+    });
+    assert_eq!(commits, [false, false, false, true]);
+}
