@@ -80,7 +80,8 @@ pub(crate) fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), R
 fn too_slow() -> SqlError {
     let text = format!(
         "database is locked: other writes came between, and checking this transaction against \
-         them takes more than {} s. It is rolled back: run it again with BEGIN EXCLUSIVE",
+         them takes more than {} s. It is rolled back: run it again with BEGIN IMMEDIATE, \
+         or BEGIN EXCLUSIVE if -transaction-mode is concurrent",
         TRANSACTION_TIME_MAX.as_secs()
     );
     SqlError::new(Code::BUSY, text)

@@ -142,11 +142,16 @@ fn a_transaction_that_takes_too_long_to_validate_is_told_to_take_the_lock() {
     let mut stream = Stream::of(&server.node);
     stream.run("BEGIN CONCURRENT");
     stream.run("SELECT pause(2100)");
-    stream.run("CREATE TABLE slow(a)");
+    stream.run("INSERT INTO t VALUES(2)");
     server.node.execute(r#"["INSERT INTO t VALUES(1)"]"#);
     let error = stream.error("COMMIT");
     assert_eq!(error["code"], "SQLITE_BUSY");
     assert!(error["message"].as_str().unwrap().contains("BEGIN IMMEDIATE"), "{error}");
+    let conflict = json!({"sql": "SELECT pause(?)", "count": 1, "takes_lock": true});
+    let activity = server.node.client().get("/db/activity").unwrap().json();
+    assert_eq!(activity["conflicts"], json!([conflict]));
+    let metrics = server.node.client().get("/metrics").unwrap().text();
+    assert!(metrics.contains("conflicts_total{statement=\"SELECT pause(?)\"} 1"), "{metrics}");
 }
 
 #[test]

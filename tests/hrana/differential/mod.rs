@@ -1,5 +1,6 @@
 //! Random statements and transactions give a cluster and stock SQLite the same results.
 
+mod concurrent;
 mod statements;
 mod stock;
 
@@ -35,7 +36,7 @@ struct Pair {
 
 impl Pair {
     fn start(seed: u64) -> Pair {
-        let group = Group::start("differential", 3, &[]);
+        let group = Group::start("differential", 3, &["-write-lock-wait=100ms"]);
         (0..3).for_each(|at| await_level_4(group.node(at)));
         let mut pair = Pair {
             seed,
@@ -135,8 +136,7 @@ impl Pair {
     }
 
     fn transaction(&mut self) {
-        let begin =
-            self.choose(&["BEGIN", "BEGIN IMMEDIATE", "BEGIN CONCURRENT", "SAVEPOINT all_"]);
+        let begin = self.choose(&["BEGIN", "BEGIN IMMEDIATE", "BEGIN EXCLUSIVE", "SAVEPOINT all_"]);
         self.run(&begin);
         let compares_total = self.one_in(2) && self.run(TOTAL);
         for _ in 0..self.rng.between(1, 14) {
@@ -147,7 +147,7 @@ impl Pair {
             if compares_total && self.one_in(2) {
                 self.run(TOTAL);
             }
-            if begin == "BEGIN CONCURRENT" && self.one_in(6) {
+            if begin == "BEGIN EXCLUSIVE" && self.one_in(6) {
                 self.write_elsewhere();
             }
             if self.one_in(150) && self.killed.is_none() {
@@ -169,7 +169,8 @@ impl Pair {
         }
     }
 
-    /// Another client writes what the transaction does not read, so its commit is validated.
+    /// Another client takes the write lock away and writes what the transaction does not read, so
+    /// its commit is validated.
     fn write_elsewhere(&mut self) {
         self.send();
         self.history.push("-- another client writes".to_owned());

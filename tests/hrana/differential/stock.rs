@@ -87,7 +87,6 @@ impl Stock {
 
     pub fn ask(&mut self, sql: &str) -> Answer {
         let sql = match sql {
-            "BEGIN CONCURRENT" => "BEGIN",
             COUNTERS => &sql.replace("changes()", &self.changes.to_string()),
             _ => sql,
         };
