@@ -40,6 +40,10 @@ impl TableSet {
         self.0.iter_mut().zip(other.0).for_each(|(word, other)| *word |= other);
     }
 
+    pub(crate) fn may_hold(self, name: &str) -> bool {
+        self.0.into_iter().zip(TableSet::of(name).0).any(|(word, other)| word & other != 0)
+    }
+
     fn bits(self) -> impl Iterator<Item = usize> {
         self.0.into_iter().enumerate().flat_map(|(word, mut left)| {
             std::iter::from_fn(move || {

@@ -71,6 +71,18 @@ impl Shares {
         self.total_bytes - PROGRAM_BYTES
     }
 
+    /// The SQLite connections of open transactions. They come on top of the shares, because a node
+    /// with so many transactions hardly has the largest requests at the same time.
+    pub(crate) fn layer_bytes(&self) -> usize {
+        self.total_bytes / 2
+    }
+
+    /// The default shares of a machine with so much memory.
+    #[cfg(test)]
+    pub(crate) fn for_memory(bytes: u64) -> Shares {
+        Shares::of(default_for(bytes) as usize, "machine")
+    }
+
     /// The shares by name, and their use where it is counted.
     pub(crate) fn list(&self, large_used: usize) -> [(&'static str, usize, Option<usize>); 7] {
         [

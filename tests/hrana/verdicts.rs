@@ -85,6 +85,30 @@ fn a_read_that_differs_on_every_call_commits_or_conflicts_on_all_replicas_and_in
 }
 
 #[test]
+fn a_transaction_on_a_read_replica_reads_there_and_commits() {
+    let dir = TempDir::new("verdicts-replica");
+    let extension = unstable_extension(&dir);
+    let flags: Vec<_> = extension.iter().map(String::as_str).collect();
+    let mut group = Group::start("replica", 1, &flags);
+    crate::kit::create_table(group.node(0));
+    let replica = group.add(&[&flags[..], &["-raft-non-voter"]].concat());
+    let mut stream = Stream::of(group.node(replica));
+    for (begin, round) in [("BEGIN", 1), ("BEGIN IMMEDIATE", 2), ("BEGIN CONCURRENT", 3)] {
+        group.node(0).execute(&json!([format!("INSERT INTO t VALUES({round})")]).to_string());
+        stream.run(begin);
+        assert_eq!(integer(&stream.run("SELECT max(a) FROM t")), round, "{begin}");
+        stream.run("SELECT unstable() > 0");
+        stream.run("COMMIT");
+        assert_eq!([0, replica].map(|at| calls(group.node(at))), [0, round as u64], "{begin}");
+        stream.run(begin);
+        stream.run(&format!("INSERT INTO t VALUES(-{round})"));
+        stream.run("COMMIT");
+        assert_eq!(group.node(0).number("SELECT min(a) FROM t"), -round, "{begin}");
+    }
+    group.assert_equal_copies(&["t"]);
+}
+
+#[test]
 fn followers_never_run_a_read_and_the_leader_only_after_another_write() {
     let dir = TempDir::new("verdicts-reads");
     let group = three(&dir, &[]);

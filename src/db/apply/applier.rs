@@ -233,8 +233,11 @@ impl Applier {
             statements,
             observers: Observers {
                 counters: Counters::open(&connection)?,
-                full_tables: FullTables::open(&connection)?,
                 sequences: Default::default(),
+                full_tables: match applies_entries {
+                    true => FullTables::open(&connection)?,
+                    false => FullTables::of_layer(&connection)?,
+                },
                 trail,
                 request_ids,
                 load_parts,

@@ -17,18 +17,19 @@ use crate::db::quote::identifier;
 use crate::db::rules::context;
 use crate::db::sqlite::Connection;
 use crate::db::table_info;
-use std::sync::atomic::{AtomicBool, Ordering};
+use crate::db::tables::TableSet;
+use parking_lot::Mutex;
 
-/// A connection of this process has written the largest rowid. It is set before the commit,
-/// so that whoever can read the row also sees this.
-static IS_IN_USE: AtomicBool = AtomicBool::new(false);
+/// The tables in which a connection of this process has found or written the largest rowid. A table
+/// is added before the commit, so that whoever can read the row also sees this.
+static SUSPECTS: Mutex<TableSet> = Mutex::new(TableSet::NONE);
 
 /// The write hook of the applier's connection.
 pub fn on_write(table: &str, rowid: i64) {
     context::with(|c| {
         let mut full = c.full_tables.borrow_mut();
         if rowid == i64::MAX {
-            IS_IN_USE.store(true, Ordering::SeqCst);
+            SUSPECTS.lock().add(TableSet::of(table));
             if !full.iter().any(|t| t == table) {
                 full.push(table.to_owned());
             }
@@ -47,19 +48,27 @@ pub struct FullTables(Vec<String>);
 impl FullTables {
     /// Looks at all ordinary tables, with one seek for each.
     pub fn open(connection: &Connection) -> Result<FullTables, Fatal> {
-        let failed = |error| Fatal::sqlite("looking for full tables", &error);
-        let names = connection
-            .query_texts("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0")
-            .map_err(failed)?;
-        with_largest_rowid(connection, names).map(FullTables)
+        let full = FullTables::among(connection, TableSet::ALL)?;
+        full.0.iter().for_each(|table| SUSPECTS.lock().add(TableSet::of(table)));
+        Ok(full)
     }
 
-    /// For a connection that others write below. Only between batches.
-    pub(crate) fn refresh(&mut self, connection: &Connection) -> Result<(), Fatal> {
-        if IS_IN_USE.load(Ordering::SeqCst) || !self.0.is_empty() {
-            *self = FullTables::open(connection)?;
+    /// For a layer. The applier has opened its database before, so only the suspects need a seek.
+    pub(crate) fn of_layer(connection: &Connection) -> Result<FullTables, Fatal> {
+        let suspects = *SUSPECTS.lock();
+        FullTables::among(connection, suspects)
+    }
+
+    fn among(connection: &Connection, tables: TableSet) -> Result<FullTables, Fatal> {
+        if tables == TableSet::NONE {
+            return Ok(FullTables(Vec::new()));
         }
-        Ok(())
+        let failed = |error| Fatal::sqlite("looking for full tables", &error);
+        let mut names = connection
+            .query_texts("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0")
+            .map_err(failed)?;
+        names.retain(|name| tables.may_hold(name));
+        with_largest_rowid(connection, names).map(FullTables)
     }
 
     pub fn enter_context(&mut self) {

@@ -154,6 +154,8 @@ struct Pool {
     lent: Vec<(u64, Instant)>,
     /// Long reads that have connections of their own.
     long_reads: Vec<Arc<LongReadState>>,
+    /// See [`Readers::as_read`].
+    opening_layers: usize,
     /// New reads wait for a moment; see [`Readers::hold_off`].
     is_held_off: bool,
     last_id: u64,
@@ -271,10 +273,33 @@ impl Readers {
         &self.layers
     }
 
-    /// Runs `open` when a read could begin, and counts it as one: the database is not replaced
+    /// Runs `open` when a read could begin, but without a connection. The database is not replaced
     /// meanwhile. It is told whether foreign keys are usually enforced.
     pub(in crate::db) fn as_read<T>(&self, open: impl FnOnce(bool) -> T) -> Result<T, ReadError> {
-        let _lease = self.take(self.deadline(None))?;
+        /// Also after a panic.
+        struct Counted<'a>(&'a Readers);
+        impl Drop for Counted<'_> {
+            fn drop(&mut self) {
+                let mut pool = self.0.pool.lock();
+                pool.opening_layers -= 1;
+                if pool.is_shut() {
+                    self.0.freed.notify_all();
+                }
+            }
+        }
+        let deadline = self.deadline(None);
+        let mut pool = self.pool.lock();
+        while !pool.is_closed && pool.must_wait() {
+            if self.freed.wait_until(&mut pool, deadline).timed_out() && pool.must_wait() {
+                return Err(ReadError::DeadlineExceeded);
+            }
+        }
+        if pool.is_closed {
+            return Err(ReadError::Closed);
+        }
+        pool.opening_layers += 1;
+        drop(pool);
+        let _counted = Counted(self);
         Ok(open(self.foreign_keys.load(Ordering::Acquire)))
     }
 
@@ -384,7 +409,7 @@ impl Readers {
         let idle = pool.take_idle();
         MutexGuard::unlocked(&mut pool, || drop(idle));
         self.freed.notify_all();
-        while pool.open > 0 {
+        while pool.open > 0 || pool.opening_layers > 0 {
             let now = Instant::now();
             if now >= patience_ends {
                 pool.interrupters.iter().for_each(|(_, interrupter)| interrupter.interrupt());

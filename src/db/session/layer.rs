@@ -4,19 +4,20 @@
 //! code and the same rules as when their transaction is applied. One thread at a time.
 
 use super::kind;
-use super::pin::{Pin, Pinned, failed};
 use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
 use crate::db::apply::applier::Applier;
+use crate::db::apply::rowids::FullTables;
 use crate::db::apply::run::Used;
 use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::fatal::{self, Fatal};
-use crate::db::own_table::record::Record;
-use crate::db::read::unlisted::read_page;
+use crate::db::limits;
+use crate::db::own_table::record::{self, Record};
 use crate::db::rules::{context, shadow};
 use crate::db::spill::{Charge, Spill};
-use crate::db::sqlite::Interrupter;
 use crate::db::sqlite::overlay::Overlay;
-use crate::db::{limits, own_table};
+use crate::db::sqlite::pages::PageReader;
+use crate::db::sqlite::{Interrupter, PreparedStatement, SqliteError, Step};
+use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,6 +25,13 @@ use std::sync::Arc;
 const CACHE_BYTES: usize = 1024 * 1024;
 /// The page cache if the budget is used up. SQLite allocates so much for any connection.
 const CACHE_BYTES_MIN: usize = 88 * 1024;
+/// What a layer takes besides the schema, the client's statements and what it can spill: two
+/// connections with their least page caches, and its transaction's session. Measured as resident.
+const OWN_BYTES: usize = 208 * 1024;
+/// A layer keeps no more prepared statements than this if the memory for layers is scarce.
+const SCARCE_STATEMENT_BYTES: usize = 48 * 1024;
+/// A layer that has spilled is closed rather than play a longer journal back.
+const ROLLBACK_BYTES_MAX: u64 = 1024 * 1024;
 /// `-disk-min-free` leaves the space for a smaller commit.
 const LARGE_COMMIT_BYTES: u64 = 8 * 1024 * 1024;
 
@@ -42,10 +50,17 @@ pub struct Start {
 /// See the module. Between two transactions it holds no snapshot, but it keeps the schema and its
 /// prepared statements.
 pub struct Layer {
+    /// The first field: statements must be closed before their connection.
+    read_record: PreparedStatement,
     applier: Applier,
     overlay: Overlay,
-    snapshot: Pin,
-    schema_version: i64,
+    /// The overlay reads from it.
+    source: Arc<Mutex<PageReader>>,
+    schema_version: i32,
+    /// Its memory without the client's prepared statements.
+    fixed_bytes: usize,
+    /// Its memory that cannot spill.
+    resident: Charge,
     spill: Arc<Spill>,
     /// The size to which the page cache is set.
     cache_bytes_max: usize,
@@ -64,71 +79,78 @@ impl Layer {
         start: Start,
     ) -> Result<Layer, Fatal> {
         fatal::forget_failures();
-        let mut snapshot = Pin::open(path)?;
-        let Pinned { record, schema_version, pages } = snapshot.hold()?;
-        let mut source = own_table::prepare(
-            &snapshot.connection,
-            "SELECT data FROM sqlite_dbpage WHERE pgno = ?1",
-        )?;
-        let read = Box::new(move |page, out: &mut [u8]| read_page(&mut source, page, out));
-        let page_bytes = own_table::number(&snapshot.connection, "PRAGMA page_size")?;
-        let overlay = Overlay::spilling(spill, page_bytes, pages, read);
+        let (source, snapshot) = PageReader::open(path).map_err(failed)?;
+        let source = Arc::new(Mutex::new(source));
+        let shared = Arc::clone(&source);
+        let read = Box::new(move |page, out: &mut [u8]| shared.lock().read(page, out));
+        let overlay = Overlay::spilling(spill, snapshot.page_bytes as usize, snapshot.pages, read);
         // From now on the overlay counts its own changes.
-        overlay.reset(pages).map_err(failed)?;
+        overlay.reset(snapshot.pages).map_err(failed)?;
         let connection = overlay.connect().map_err(failed)?;
         limits::set_all(&connection, 1);
         // Not a journal in memory, which would keep those of savepoints there too.
         let settings = format!("PRAGMA synchronous = OFF; {}", cache_size(CACHE_BYTES));
         connection.execute(&settings).map_err(failed)?;
-        let mut applier = Applier::open_private(connection, record.clone(), foreign_keys)?;
+        let mut read_record = record::prepare_read(&connection)?;
+        let record = record_from(&mut read_record)?;
+        // The allocator adds about half to the small blocks of a schema.
+        let fixed_bytes = OWN_BYTES + connection.schema_bytes() / 2 * 3;
+        let mut applier = Applier::open_private(connection, record, foreign_keys)?;
         applier.observers.counters.uses_changes = true;
+        // The pages of the schema are not read again.
+        applier.connection.release_memory();
         let mut layer = Layer {
+            read_record,
             applier,
             overlay,
-            snapshot,
-            schema_version,
+            source,
+            schema_version: snapshot.schema_version,
+            fixed_bytes,
+            resident: spill.layers.charge(),
             spill: Arc::clone(spill),
             cache_bytes_max: CACHE_BYTES,
             cached: spill.held.charge(),
             session: session_of(start),
             time_us: 0,
         };
-        layer.begin(record, start)?;
+        layer.count_memory();
+        layer.begin(start)?;
         Ok(layer)
     }
 
     /// Begins another transaction. `None`: the schema has changed, and a new layer is needed.
     pub fn reuse(mut self, start: Start) -> Result<Option<Layer>, Fatal> {
         fatal::forget_failures();
-        let Pinned { record, schema_version, pages } = self.snapshot.hold()?;
-        if schema_version != self.schema_version {
+        let snapshot = self.source.lock().hold().map_err(failed)?;
+        if snapshot.schema_version != self.schema_version {
             return Ok(None);
         }
-        self.overlay.reset(pages).map_err(failed)?;
-        self.applier.observers.full_tables.refresh(&self.applier.connection)?;
+        self.overlay.reset(snapshot.pages).map_err(failed)?;
+        self.applier.observers.full_tables = FullTables::of_layer(&self.applier.connection)?;
         self.session = session_of(start);
-        self.begin(record, start)?;
+        self.begin(start)?;
         Ok(Some(self))
     }
 
-    fn begin(&mut self, record: Record, start: Start) -> Result<(), Fatal> {
-        self.time_us = match start.is_new {
-            true => time::after(record.time_us, start.time_us),
-            false => start.time_us,
-        };
-        self.applier.record = record;
-        let session = &self.session;
+    fn begin(&mut self, start: Start) -> Result<(), Fatal> {
+        let (session, read_record) = (&self.session, &mut self.read_record);
         self.applier.in_context(|applier| {
             applier.begin()?;
+            applier.record = record_from(read_record)?;
             applier.enter_session(session)
-        })
+        })?;
+        self.time_us = match start.is_new {
+            true => time::after(self.applier.record.time_us, start.time_us),
+            false => start.time_us,
+        };
+        Ok(())
     }
 
     /// Ends the transaction and gives the snapshot up. `None`: the layer is not worth keeping.
     pub fn end(mut self) -> Option<Layer> {
         let is_plain = !self.applier.observers.schema.is_changed()
             && !self.applier.connection.is_autocommit()
-            && !self.overlay.is_changed();
+            && (!self.overlay.is_changed() || self.overlay.journal_bytes() <= ROLLBACK_BYTES_MAX);
         if !is_plain {
             return None;
         }
@@ -137,7 +159,15 @@ impl Layer {
             applier.leave_session(session)?;
             applier.roll_back()
         });
-        self.snapshot.release();
+        // SQLite does not report it if the journal could not be played back.
+        if self.overlay.spill_failure().is_some() {
+            return None;
+        }
+        if self.overlay.is_changed() {
+            self.overlay.reset(self.overlay.pages()).ok()?;
+        }
+        self.source.lock().release().ok()?;
+        self.count_memory();
         if self.cached_bytes() > 0 {
             self.applier.connection.release_memory();
         }
@@ -188,6 +218,17 @@ impl Layer {
             self.applier.connection.execute(&cache_size(bytes))?;
         }
         Ok(())
+    }
+
+    /// Charges what cannot spill. Prepared statements give way to further transactions.
+    fn count_memory(&mut self) {
+        let statements = self.applier.observers.schema.cache(true);
+        let mut bytes = statements.bytes();
+        if bytes > SCARCE_STATEMENT_BYTES && self.spill.layers.is_half_full() {
+            statements.clear();
+            bytes = 0;
+        }
+        self.resident.set(self.fixed_bytes + bytes);
     }
 
     /// What the page cache could give up.
@@ -280,6 +321,20 @@ impl Drop for Layer {
     fn drop(&mut self) {
         self.overlay.discard();
     }
+}
+
+fn failed(error: SqliteError) -> Fatal {
+    Fatal::sqlite("opening a transaction", &error)
+}
+
+fn record_from(read: &mut PreparedStatement) -> Result<Record, Fatal> {
+    let record = match read.step() {
+        Ok(Step::Row) => Record::decode(read.column_bytes(0)),
+        Ok(Step::Done) => Err(Fatal::new("it holds no applied row")),
+        Err(error) => Err(failed(error)),
+    };
+    read.reset();
+    record
 }
 
 fn cache_size(bytes: usize) -> String {

@@ -14,7 +14,7 @@ use crate::command::{
 };
 use crate::db::fatal::Fatal;
 use crate::db::read::pool::{LongRead, Readers};
-use crate::db::spill::Spill;
+use crate::db::spill::{Account, Spill};
 use crate::db::sqlite::Interrupter;
 use crate::db::tokens::Tokens;
 use crate::sys::machine::memory;
@@ -22,13 +22,17 @@ use crate::sys::{budget, clock};
 use crate::telemetry::metrics::OpenTransaction;
 use parking_lot::Mutex;
 use raft::Index;
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-/// Open transactions of a node, and those of one user among them.
-const OPEN_MAX: usize = 256;
-const OPEN_FOR_USER_MAX: usize = 192;
+/// The memory budget sets the limit of a node's open transactions within this range. A node keeps
+/// no more HTTP streams either.
+const OPEN_LIMITS: RangeInclusive<usize> = 256..=4096;
+/// One user must leave so many to the others.
+const OPEN_FOR_OTHERS: usize = 64;
 /// Statements of one transaction, and their bytes. They must fit into one log entry.
 const STATEMENTS_MAX: usize = 100_000;
 const STATEMENT_BYTES_MAX: usize = 12 * 1024 * 1024;
@@ -38,6 +42,10 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
 /// A layer that nobody has used for this time is closed.
 pub const SPARE_TIME: Duration = Duration::from_secs(5);
+/// The last one stays longer, so that a quiet application does not parse the schema each time.
+const LAST_SPARE_TIME: Duration = Duration::from_secs(300);
+/// The timer closes no more layers at a time: with a large schema, each takes a millisecond.
+const CLOSED_AT_ONCE_MAX: usize = 128;
 /// An interrupt ends only one statement, so it is repeated.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -51,11 +59,44 @@ pub struct Layers {
 #[derive(Default)]
 struct Pool {
     /// The one that was used last is at the end.
-    spare: Vec<(Layer, Instant)>,
+    spare: VecDeque<(Layer, Instant)>,
     lent: Vec<Arc<Slot>>,
     /// Rises when the layers that exist must not be used again.
     generation: u64,
     is_watched: bool,
+    /// A transaction has begun since free memory was last given back to the system.
+    is_untrimmed: bool,
+}
+
+impl Pool {
+    /// How many layers fit into their account, at the average size of those that exist.
+    fn open_max(&self, account: &Account) -> usize {
+        let each = account.used() / (self.lent.len() + self.spare.len()).max(1);
+        (account.max() / each.max(1)).clamp(*OPEN_LIMITS.start(), *OPEN_LIMITS.end())
+    }
+
+    fn check_limits(&self, user: &str, account: &Account) -> Result<(), SqlError> {
+        let open_max = self.open_max(account);
+        let user_max = open_max - OPEN_FOR_OTHERS;
+        let of_user = || self.lent.iter().filter(|slot| slot.user == user).count();
+        let why = if self.lent.len() >= open_max {
+            format!("this node has its limit of {open_max} open transactions")
+        } else if self.lent.len() >= user_max && !user.is_empty() && of_user() >= user_max {
+            format!("its user has the limit of {user_max} open transactions on this node")
+        } else {
+            return Ok(());
+        };
+        let flag = if open_max < *OPEN_LIMITS.end() { " (-memory-budget)" } else { "" };
+        Err(rolled_back(Code::LIMIT, &(why + flag)))
+    }
+
+    /// Closes the layer that has been spare longest, if that is too long.
+    fn close_spare(&mut self, now: Instant) -> bool {
+        // Without the timer, nobody would come back for the last one.
+        let is_kept = self.spare.len() == 1 && self.is_watched;
+        let time = if is_kept { LAST_SPARE_TIME } else { SPARE_TIME };
+        self.spare.pop_front_if(|(_, since)| now - *since >= time).is_some()
+    }
 }
 
 /// The place of a layer while a transaction has it. It is locked while a statement runs.
@@ -152,13 +193,17 @@ impl Layers {
             };
             self.end(&slot, rolled_back(Code::TIMEOUT, &why), Duration::ZERO);
         }
-        self.close_spares(now);
+        let _ = (0..CLOSED_AT_ONCE_MAX).all(|_| self.pool.lock().close_spare(now));
         let mut pool = self.pool.lock();
         pool.lent.retain(|slot| slot.is_in_use());
         pool.is_watched = !pool.lent.is_empty() || !pool.spare.is_empty();
         let is_watched = pool.is_watched;
+        let is_quiet = pool.lent.is_empty()
+            && pool.spare.len() <= 1
+            && pool.spare.iter().all(|(_, since)| now - *since >= SPARE_TIME);
+        let trims = is_quiet && std::mem::take(&mut pool.is_untrimmed);
         drop(pool);
-        if !is_watched {
+        if trims || !is_watched {
             memory::release();
         }
         is_watched
@@ -166,28 +211,23 @@ impl Layers {
 
     /// Closes the layers that have been spare for too long.
     pub fn close_spares(&self, now: Instant) {
-        self.pool.lock().spare.retain(|(_, since)| now - *since < SPARE_TIME);
+        // The lock is free in between, for transactions that begin.
+        while self.pool.lock().close_spare(now) {}
     }
 
     /// Counts a new transaction, and gives it a spare layer if there is one. A validation has no
     /// user, and always finds room.
-    fn admit(&self, user: Option<&str>) -> Result<(Arc<Slot>, Option<Layer>), SqlError> {
+    fn admit(
+        &self,
+        user: Option<&str>,
+        spill: &Spill,
+    ) -> Result<(Arc<Slot>, Option<Layer>), SqlError> {
         let mut pool = self.pool.lock();
-        let (is_limited, user) = (user.is_some(), user.unwrap_or_default());
-        if is_limited && pool.lent.len() >= OPEN_MAX {
-            let why = format!("this node has its limit of {OPEN_MAX} open transactions");
-            return Err(rolled_back(Code::LIMIT, &why));
-        }
-        let of_user = pool.lent.iter().filter(|slot| !user.is_empty() && slot.user == user);
-        if of_user.count() >= OPEN_FOR_USER_MAX {
-            let why = format!(
-                "its user has the limit of {OPEN_FOR_USER_MAX} open transactions on this node"
-            );
-            return Err(rolled_back(Code::LIMIT, &why));
-        }
+        user.map_or(Ok(()), |user| pool.check_limits(user, &spill.layers))?;
+        pool.is_untrimmed = true;
         let slot = Arc::new(Slot {
             held: Mutex::new(None),
-            user: user.to_owned(),
+            user: user.unwrap_or_default().to_owned(),
             since: clock::now(),
             generation: pool.generation,
             interrupter: OnceLock::new(),
@@ -195,7 +235,7 @@ impl Layers {
             ended: OnceLock::new(),
         });
         pool.lent.push(Arc::clone(&slot));
-        Ok((slot, pool.spare.pop().map(|(layer, _)| layer)))
+        Ok((slot, pool.spare.pop_back().map(|(layer, _)| layer)))
     }
 }
 
@@ -260,7 +300,9 @@ impl OpenLayer {
     ) -> Result<OpenLayer, SqlError> {
         let unavailable = |why: &str| rolled_back(Code::UNAVAILABLE, why);
         let opened = readers.as_read(|foreign_keys| {
-            let (slot, spare) = readers.layers().admit(user)?;
+            let layers = readers.layers();
+            let (slot, spare) = layers.admit(user, layers.spill(readers.path()))?;
+            let long_read = Arc::new(readers.register_long_read());
             let mut open = OpenLayer {
                 readers: Arc::clone(readers),
                 slot,
@@ -286,7 +328,6 @@ impl OpenLayer {
             let version = (record.progress.statements == 0).then_some(version);
             open.base = Base { index: record.applied.index, level: record.level, version };
             let _ = open.slot.interrupter.set(layer.interrupter());
-            let long_read = Arc::new(readers.register_long_read());
             let _ = open.slot.long_read.set(Arc::downgrade(&long_read));
             *open.slot.held.lock() = Some(Held {
                 layer,
@@ -377,7 +418,7 @@ impl OpenLayer {
         self.with(|held| held.layer.describe(sql))
     }
 
-    /// The transaction waits for the cluster for up to this time, which is no silence of its client.
+    /// The transaction waits for the cluster up to this time, which is no silence of its client.
     pub fn wait_for(&mut self, time: Duration) {
         if let Some(held) = self.slot.held.lock().as_mut() {
             held.used_at = clock::now() + time.min(IDLE_TOTAL_MAX);
@@ -420,9 +461,11 @@ impl Drop for OpenLayer {
         let layer = held.take().map(|held| held.layer).filter(|_| is_sound).and_then(Layer::end);
         let mut pool = layers.pool.lock();
         if let Some(layer) = layer.filter(|_| pool.generation == self.slot.generation) {
-            pool.spare.push((layer, clock::now()));
+            pool.spare.push_back((layer, clock::now()));
         }
-        pool.lent.retain(|slot| !Arc::ptr_eq(slot, &self.slot));
+        if let Some(at) = pool.lent.iter().rposition(|slot| Arc::ptr_eq(slot, &self.slot)) {
+            pool.lent.swap_remove(at);
+        }
     }
 }
 

@@ -5,7 +5,6 @@
 //! | `kind` | tells from its text how a step must be served |
 //! | `statement` | parameters, descriptions and digests of steps |
 //! | `layer` | a private, writable view of a snapshot, on which an open transaction runs |
-//! | `pin` | the connection that holds that snapshot |
 //! | `layers` | the layers of a node, and their limits |
 //! | `steps` | the steps that a transaction keeps for its commit |
 //! | `prefetch` | tries waiting writes on layers, so that their pages are read side by side |
@@ -18,7 +17,6 @@ pub(crate) use super::apply::supply::Supply;
 pub mod kind;
 mod layer;
 pub mod layers;
-mod pin;
 pub(crate) mod prefetch;
 pub mod statement;
 pub mod steps;

@@ -1,6 +1,7 @@
 //! Steps mean the same on a layer, in the applier and in SQLite itself, and a transaction commits
 //! only if its results still hold.
 
+mod capacity;
 mod results;
 mod spilling;
 
@@ -524,17 +525,6 @@ fn a_transaction_that_exceeds_a_limit_is_rolled_back() {
     db.readers.hold(Duration::ZERO);
     db.readers.reopen();
     assert!(end_of(&mut replaced, &select).ends_with("the database is being replaced"));
-}
-
-#[test]
-fn a_node_and_a_user_have_room_for_so_many_transactions() {
-    let db = Db::new(&[]);
-    let of_user: Vec<_> = std::iter::from_fn(|| db.try_begin("a").ok()).collect();
-    let others: Vec<_> = std::iter::from_fn(|| db.try_begin("").ok()).collect();
-    assert_eq!((of_user.len(), others.len()), (192, 64));
-    assert_eq!(db.try_begin("b").err(), Some(Code::LIMIT));
-    drop(others);
-    assert!(db.try_begin("b").is_ok());
 }
 
 #[test]

@@ -17,11 +17,15 @@ impl Account {
         self.used.load(Relaxed)
     }
 
+    pub(crate) fn max(&self) -> usize {
+        self.max
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.used() > self.max
     }
 
-    pub(super) fn is_half_full(&self) -> bool {
+    pub(crate) fn is_half_full(&self) -> bool {
         self.used() > self.max / 2
     }
 

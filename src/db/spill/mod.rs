@@ -16,6 +16,7 @@ pub(crate) use account::{Account, Charge};
 pub(crate) use file::{SpillFile, pieces};
 
 use crate::command::{Code, SqlError};
+use crate::sys::budget;
 use crate::text::size::friendly;
 use extents::Extents;
 use std::path::Path;
@@ -26,7 +27,7 @@ use std::{fmt, io};
 /// well, and gives the memory back when it is needed.
 const FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// See the module. The budget has three accounts, so that no kind of use starves another.
+/// See the module. The budget has several accounts, so that no kind of use starves another.
 pub(crate) struct Spill {
     /// What transactions hold between their statements: blocks, their indexes, and page caches.
     pub(crate) held: Arc<Account>,
@@ -34,6 +35,8 @@ pub(crate) struct Spill {
     pub(crate) running: Arc<Account>,
     /// The steps of commits that are on their way to the log.
     pub(crate) committing: Arc<Account>,
+    /// What cannot spill: the connections of layers, with their schemas and prepared statements.
+    pub(crate) layers: Arc<Account>,
     file_bytes_max: usize,
     extents: Option<Extents>,
 }
@@ -42,6 +45,13 @@ impl Spill {
     /// Spills into `dir`, as long as `disk_min_free` bytes stay free there.
     pub(crate) fn new(memory_bytes: usize, dir: &Path, disk_min_free: u64) -> Arc<Spill> {
         Arc::new(Spill::with(memory_bytes, Some(Extents::new(dir, disk_min_free))))
+    }
+
+    /// As on a node with these shares.
+    #[cfg(test)]
+    pub(crate) fn of(shares: budget::Shares, dir: &Path) -> Arc<Spill> {
+        let spill = Spill::with(shares.transaction_bytes, Some(Extents::new(dir, 0)));
+        Arc::new(Spill { layers: Account::new(shares.layer_bytes()), ..spill })
     }
 
     /// Without a disk: a write fails where a file would spill.
@@ -54,6 +64,7 @@ impl Spill {
             held: Account::new(memory_bytes / 2),
             running: Account::new(memory_bytes / 4),
             committing: Account::new(memory_bytes / 4),
+            layers: Account::new(budget::get().layer_bytes()),
             file_bytes_max: FILE_BYTES_MAX,
             extents,
         }

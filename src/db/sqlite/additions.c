@@ -1,6 +1,47 @@
 //! What SQLite has no interface for. `build.rs` compiles this file behind `sqlite3.c`, so the build
 //! fails if a new SQLite no longer fits.
 
+// The next four functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
+typedef struct {
+    int schema_version;
+    u32 pages;
+    u32 page_bytes;
+} FerroliteSnapshot;
+
+// From three pages on, SQLite allocates a cache in advance.
+void ferrolite_shrink(sqlite3 *db) {
+    sqlite3_db_config(db, SQLITE_DBCONFIG_LOOKASIDE, (void *)0, 0, 0);
+    sqlite3BtreeSetCacheSize(db->aDb[0].pBt, 2);
+}
+
+int ferrolite_hold_snapshot(sqlite3 *db, FerroliteSnapshot *snapshot) {
+    Btree *tree = db->aDb[0].pBt;
+    db->busyHandler.nBusy = 0;
+    int rc = sqlite3BtreeBeginTrans(tree, 0, &snapshot->schema_version);
+    snapshot->pages = sqlite3BtreeLastPage(tree);
+    snapshot->page_bytes = sqlite3BtreeGetPageSize(tree);
+    return rc;
+}
+
+int ferrolite_release_snapshot(sqlite3 *db) {
+    return sqlite3BtreeCommit(db->aDb[0].pBt);
+}
+
+int ferrolite_read_page(sqlite3 *db, u32 number, void *out, size_t bytes) {
+    Btree *tree = db->aDb[0].pBt;
+    if (sqlite3BtreeTxnState(tree) == SQLITE_TXN_NONE || number > sqlite3BtreeLastPage(tree)
+        || bytes != (size_t)sqlite3BtreeGetPageSize(tree)) {
+        return SQLITE_MISUSE;
+    }
+    DbPage *page;
+    int rc = sqlite3PagerGet(sqlite3BtreePager(tree), number, &page, 0);
+    if (rc == SQLITE_OK) {
+        memcpy(out, sqlite3PagerGetData(page), bytes);
+        sqlite3PagerUnref(page);
+    }
+    return rc;
+}
+
 // The counterpart of sqlite3_set_last_insert_rowid(). It leaves total_changes() as it is.
 void ferrolite_set_changes(sqlite3 *db, sqlite3_int64 changes) {
     db->nChange = changes;

@@ -25,6 +25,8 @@ pub struct Cached<M> {
     pub statement: PreparedStatement,
     /// The number of bytes of the string that the statement uses.
     used: usize,
+    /// Its memory in the cache.
+    bytes: usize,
     pub meta: M,
 }
 
@@ -84,6 +86,7 @@ struct Slot<M> {
     used_at: u64,
     statement: PreparedStatement,
     used: usize,
+    bytes: usize,
     meta: M,
 }
 
@@ -112,16 +115,19 @@ impl<M> StatementCache<M> {
             }
             if worth_keeping && let Some((key, slot)) = self.slots.remove_entry(rest) {
                 script.at += slot.used;
-                let Slot { statement, used, meta, .. } = slot;
-                return Ok(Some(Cached { key: Some(key), statement, used, meta }));
+                let Slot { statement, used, bytes, meta, .. } = slot;
+                return Ok(Some(Cached { key: Some(key), statement, used, bytes, meta }));
             }
             let (statement, used) =
                 connection.prepare_nul_terminated(script.rest_nul_terminated()?, worth_keeping)?;
             script.at += used;
             if let Some(statement) = statement {
                 let meta = describe(&statement);
-                let key = (worth_keeping && is_reusable(&statement)).then(|| rest.into());
-                return Ok(Some(Cached { key, statement, used, meta }));
+                let bytes = (worth_keeping && is_reusable(&statement))
+                    .then(|| statement.kept_bytes())
+                    .filter(|bytes| *bytes <= CACHED_STATEMENT_BYTES_MAX);
+                let (key, bytes) = (bytes.map(|_| rest.into()), bytes.unwrap_or(0) + rest.len());
+                return Ok(Some(Cached { key, statement, used, bytes, meta }));
             }
             // This was a comment or a single semicolon. SQLite has consumed it, and more may
             // follow.
@@ -133,7 +139,7 @@ impl<M> StatementCache<M> {
 
     /// Puts a statement back into the cache. It is reset, and its bindings are cleared.
     pub fn put(&mut self, cached: Cached<M>) {
-        let Cached { key, mut statement, used, meta } = cached;
+        let Cached { key, mut statement, used, bytes, meta } = cached;
         let Some(key) = key else { return };
         statement.reset();
         statement.clear_bindings();
@@ -141,7 +147,12 @@ impl<M> StatementCache<M> {
             self.evict_oldest();
         }
         self.clock += 1;
-        self.slots.insert(key, Slot { used_at: self.clock, statement, used, meta });
+        self.slots.insert(key, Slot { used_at: self.clock, statement, used, bytes, meta });
+    }
+
+    /// The approximate memory of its statements.
+    pub(crate) fn bytes(&self) -> usize {
+        self.slots.values().map(|slot| slot.bytes).sum()
     }
 
     /// Finalises all statements.
@@ -162,7 +173,5 @@ impl<M> StatementCache<M> {
 /// statements again, but not these two: EXPLAIN shows a program with pointers into the old schema,
 /// and many PRAGMAs compute their result when they are compiled.
 fn is_reusable(statement: &PreparedStatement) -> bool {
-    !statement.is_explain()
-        && tokens::leading(statement.sql()) != Leading::Pragma
-        && statement.kept_bytes() <= CACHED_STATEMENT_BYTES_MAX
+    !statement.is_explain() && tokens::leading(statement.sql()) != Leading::Pragma
 }

@@ -437,8 +437,16 @@ impl Connection {
 
     /// The memory of its page caches.
     pub(crate) fn cache_bytes(&self) -> usize {
+        self.used_bytes(ffi::SQLITE_DBSTATUS_CACHE_USED)
+    }
+
+    /// The memory of its parsed schema. SQLite walks the whole schema for this.
+    pub(crate) fn schema_bytes(&self) -> usize {
+        self.used_bytes(ffi::SQLITE_DBSTATUS_SCHEMA_USED)
+    }
+
+    fn used_bytes(&self, what: c_int) -> usize {
         let (mut used, mut high) = (0, 0);
-        let what = ffi::SQLITE_DBSTATUS_CACHE_USED;
         // SAFETY: `db` is open, and both pointers are valid for writing.
         unsafe { ffi::sqlite3_db_status(self.db, what, &mut used, &mut high, 0) };
         usize::try_from(used).unwrap_or(0)

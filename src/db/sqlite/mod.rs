@@ -16,6 +16,7 @@ mod math;
 pub mod memory;
 pub mod overlay;
 pub(crate) mod page_cache;
+pub(crate) mod pages;
 pub(crate) mod read_files;
 mod rowid_hook;
 mod statement;

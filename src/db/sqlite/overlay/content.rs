@@ -54,11 +54,16 @@ impl Content {
     }
 
     pub fn reset(&mut self, pages: u32) -> Result<(), SqliteError> {
-        let mut first = vec![0; self.page_bytes];
-        self.read_page(1, &mut first)?;
-        let count = first[COUNTS[0].clone()].try_into().expect("four bytes");
-        self.count = Some(u32::from_be_bytes(count).wrapping_add(1));
-        self.changed = SpillFile::new(&self.spill, self.page_bytes);
+        let count = match self.count.filter(|_| !self.is_changed()) {
+            Some(count) => count,
+            None => {
+                let mut first = vec![0; self.page_bytes];
+                self.read_page(1, &mut first)?;
+                self.changed = SpillFile::new(&self.spill, self.page_bytes);
+                u32::from_be_bytes(first[COUNTS[0].clone()].try_into().expect("four bytes"))
+            }
+        };
+        self.count = Some(count.wrapping_add(1));
         (self.pages, self.source_pages) = (pages, pages);
         Ok(())
     }
@@ -69,6 +74,10 @@ impl Content {
 
     pub fn memory_bytes(&self) -> usize {
         self.temporary.iter().flatten().chain([&self.changed]).map(SpillFile::memory_bytes).sum()
+    }
+
+    pub fn journal_bytes(&self) -> u64 {
+        self.temporary.iter().flatten().map(SpillFile::len).sum()
     }
 
     pub fn growth_bytes(&self) -> u64 {

@@ -81,6 +81,11 @@ impl Overlay {
         self.content.lock().memory_bytes()
     }
 
+    /// The length of its journals and other temporary files.
+    pub(crate) fn journal_bytes(&self) -> u64 {
+        self.content.lock().journal_bytes()
+    }
+
     /// How much larger than the source it is.
     pub(crate) fn growth_bytes(&self) -> u64 {
         self.content.lock().growth_bytes()
