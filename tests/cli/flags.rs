@@ -384,11 +384,6 @@ const CHECKS: &[(u32, &[&str], &str)] = &[
         "fatal: -http-max-body-size must be between 1024 and 17179869184",
     ),
     (36, &["-join-interval", "-1s"], "fatal: -join-interval must not be negative"),
-    (
-        36,
-        &["-transaction-mode", "immediate"],
-        "fatal: -transaction-mode must be standard, concurrent or exclusive, not \"immediate\"",
-    ),
     (36, &["-bootstrap-expect", "65"], "fatal: -bootstrap-expect must be between 0 and 64"),
     (
         36,
@@ -399,6 +394,11 @@ const CHECKS: &[(u32, &[&str], &str)] = &[
         37,
         &["-changes-size", "1MB"],
         "fatal: -changes-size must be 0 or a size of at least 32MB, for example 256MB",
+    ),
+    (
+        38,
+        &["-transaction-mode", "immediate"],
+        "fatal: -transaction-mode must be standard, concurrent or exclusive, not \"immediate\"",
     ),
 ];
 
