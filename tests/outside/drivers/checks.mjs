@@ -1,4 +1,4 @@
-// What applications expect of the JavaScript drivers. `run.py` sets FERROLITE_URL and, if there are users, the tokens.
+// What applications expect of the JavaScript drivers. `run.py` sets FERROLITE_URL, TRANSACTION_MODE and, if there are users, the tokens.
 import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
 import { createClient } from "@libsql/client";
@@ -11,6 +11,7 @@ import { Kysely, Migrator } from "kysely";
 import { retry } from "./retry.mjs";
 
 const config = { url: process.env.FERROLITE_URL, authToken: process.env.FERROLITE_TOKEN };
+const isConcurrent = process.env.TRANSACTION_MODE === "concurrent";
 const db = createClient(config);
 const values = async (sql, on = db) => (await on.execute(sql)).rows.map((row) => Array.from(row));
 const names = async (on = db) => (await values("SELECT name FROM owners ORDER BY id", on)).flat();
@@ -157,9 +158,10 @@ test("a conflict is SQLITE_BUSY, and a retry succeeds", async () => {
   assert.deepEqual(await values("SELECT visits FROM owners"), [[14]]);
 });
 
-test("sixteen writers of one row need no retry", async () => {
+test("sixteen writers of one row all succeed, and need a retry only in concurrent mode", async () => {
   const errors = [];
-  const write = (client) => transaction("write", increment, client).catch((error) => errors.push(error));
+  const attempt = isConcurrent ? retry : (once) => once();
+  const write = (client) => attempt(() => transaction("write", increment, client)).catch((error) => errors.push(error));
   await times(16, async () => {
     const client = createClient(config);
     for (let round = 0; round < 3; round++) await write(client);
@@ -197,16 +199,19 @@ test("Drizzle: nested transactions, relations and batches", async () => {
   const ofOwners = relations(owners, ({ many }) => ({ pets: many(pets) }));
   const ofPets = relations(pets, ({ one }) => ({ of: one(owners, { fields: [pets.owner], references: [owners.id] }) }));
   const orm = drizzle(db, { schema: { owners, pets, ofOwners, ofPets } });
-  await orm.transaction(async (tx) => {
+  const bob = await orm.transaction(async (tx) => {
     await assert.rejects(tx.transaction(async (inner) => {
       await inner.insert(owners).values({ name: "undone" });
       inner.rollback();
     }), TransactionRollbackError);
     const [{ id }] = await tx.transaction((inner) => inner.insert(owners).values({ name: "bob" }).returning());
     await tx.insert(pets).values({ owner: id });
+    return id;
   });
+  // A reserved id that was rolled back leaves a gap.
+  assert.equal(bob, isConcurrent ? 3 : 2);
   const [found] = await orm.batch([orm.query.owners.findMany({ with: { pets: true } }), orm.delete(owners)]);
-  assert.deepEqual(found, [{ id: 1, name: "ann", pets: [] }, { id: 2, name: "bob", pets: [{ id: 1, owner: 2 }] }]);
+  assert.deepEqual(found, [{ id: 1, name: "ann", pets: [] }, { id: bob, name: "bob", pets: [{ id: 1, owner: bob }] }]);
   assert.equal(await orm.$count(pets), 0);
 });
 
@@ -254,9 +259,11 @@ test("retry recognises a conflict that Prisma's adapter has wrapped", async () =
       await tx.queryRaw({ sql: "SELECT visits FROM owners", args: [], argTypes: [] });
       if (++attempts === 1) await db.execute("UPDATE owners SET visits = 1");
       await tx.executeRaw({ sql: "UPDATE owners SET visits = 2", args: [], argTypes: [] });
-    } finally {
+    } catch (error) {
       await tx.rollback();
+      throw error;
     }
+    await tx.commit();
   }).finally(() => connection.dispose());
   assert.equal(attempts, 2);
 });

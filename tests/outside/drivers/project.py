@@ -46,7 +46,7 @@ class Project:
         # Below `work`, where Node.js finds the packages.
         self.work, self.path = work, Path(tempfile.mkdtemp(prefix="project-", dir=work))
         self.environment = {**os.environ, "FERROLITE_URL": url, **environment}
-        for script in [*HERE.glob("*.mjs"), HERE / "checks.py", HERE / "deposits.py"]:
+        for script in [*HERE.glob("*.mjs"), HERE / "checks.py", HERE / "deposits.py", HERE / "overlaps.py"]:
             shutil.copy(script, self.path)
         scheme, address = url.split("://")
         alchemy = f"libsql://{address}" + ("?secure=true" if scheme == "https" else "")

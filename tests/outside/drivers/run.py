@@ -33,14 +33,16 @@ USERS = [{"username": "app", "password": "secret", "perms": ["query", "execute"]
          {"username": "*", "perms": ["ready", "status", "join"]}]
 WAIT_MAX_S = 60
 UNKNOWN = "outcome unknown"
+NOT_DONE = "SQLITE_BUSY|UNAVAILABLE|STREAM_EXPIRED|TRANSACTION_TIMEOUT"
 NETWORK = "fetch failed|terminated|HRANA_WEBSOCKET_ERROR|http error|connection (closed|error|reset)|error reading a body"
 
 
 class Cluster:
     """Running nodes. Several are behind a balancer."""
 
-    def __init__(self, server, folder, count, users=False, https=False):
-        self.scheme, self.environment, flags, tls = "https" if https else "http", {}, [], None
+    def __init__(self, server, folder, count, users=False, https=False, mode="standard"):
+        self.scheme, self.environment, tls = "https" if https else "http", {"TRANSACTION_MODE": mode}, None
+        flags = [f"-transaction-mode={mode}"]
         if users:
             (folder / "users.json").write_text(json.dumps(USERS))
             flags += ["-auth", str(folder / "users.json")]
@@ -206,6 +208,55 @@ def failover(project, cluster, port, allowed, leaders):
                 cluster.balancer.unready = None
 
 
+def overlapping(project: Project, cluster: Cluster) -> None:
+    """Two transactions of each ORM have written before any commits. All succeed, before and after the leader is killed under eight more."""
+    leader = wait("a leader", cluster.leader)
+    follower = next(node for node in cluster.nodes if node is not leader)
+    cluster.execute([ACCOUNTS, "CREATE TABLE history (id INTEGER PRIMARY KEY, account INTEGER)",
+                     *(f"INSERT INTO accounts VALUES({account}, 0)" for account in range(8))])
+    with contextlib.ExitStack() as stack:
+        app = stack.enter_context(Project(project.work, cluster.url("http", follower.port), cluster.environment))
+        commands = [["overlaps.mjs"], ["overlaps.py", "6"], ["overlaps.py", "7"]]
+        processes = [stack.enter_context(app.start(*command, stdin=subprocess.PIPE)) for command in commands]
+        for process in processes:
+            stack.callback(process.kill)
+
+        def step() -> list[int | str]:
+            for process in processes:
+                print(file=process.stdin, flush=True)
+            answers = [answer for process in processes for answer in json.loads(process.stdout.readline() or "[]")]
+            expect(len(answers), 8)
+            return answers
+
+        # A process that starts slowly must not let the transactions of the others expire.
+        for process in processes:
+            expect(process.stdout.readline(), "ready\n")
+        given, certain, possible = [], set(), set()
+        for is_killed in (False, True, False):
+            ids = step()
+            if not all(isinstance(id, int) and id > max(given, default=0) for id in ids) or len(set(ids)) < len(ids):
+                raise Failed(f"after the ids {given}, the transactions got {ids}")
+            given += ids
+            cluster.execute(["INSERT INTO history(account) VALUES(NULL)"])
+            if is_killed:
+                leader.kill()
+            try:
+                outcomes = step()
+            finally:
+                if is_killed:
+                    leader.start()
+            for row, outcome in zip(enumerate(ids), outcomes):
+                if outcome == "ok":
+                    certain.add(row)
+                elif is_killed and UNKNOWN in outcome:
+                    possible.add(row)
+                elif not (is_killed and re.search(NOT_DONE, outcome)):
+                    raise Failed(f"account {row[0]}: {outcome}")
+    stored = {tuple(row) for row in cluster.query("SELECT account, id FROM history WHERE account NOT NULL")}
+    expect(stored - possible, certain)
+    expect(cluster.query("SELECT id FROM accounts a WHERE balance != (SELECT count(*) FROM history WHERE account = a.id)"), [])
+
+
 DRIVERS = [(javascript, "http"), (javascript, "ws"), (python, "http")]
 MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.alembic, "http"), (migrations.alembic_with_a_lost_pragma, "http")]
 # drizzle-kit's dialect sqlite sends no token, so these run without users.
@@ -215,6 +266,8 @@ SETUPS = {
     "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), *DRIVERS, *PUSHES, *MIGRATIONS]),
     "HTTPS and users": ({"count": 1, "users": True, "https": True}, DRIVERS),
     "three nodes": ({"count": 3, "users": True}, [*DRIVERS, *MIGRATIONS, *FAULTS]),
+    "concurrent mode": ({"count": 3, "users": True, "mode": "concurrent"},
+                        [(javascript, "http"), (python, "http"), *MIGRATIONS, (overlapping, "http"), (failover_at_balancer, "http")]),
 }
 
 
@@ -223,6 +276,8 @@ def run(server, work, setup, only):
     settings, checks = SETUPS[setup]
     named = {f"{setup}: {check.__name__} over {transport}": (check, transport) for check, transport in checks}
     passed = []
+    if not any(only in name for name in named):
+        return passed
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(server, Path(folder), **settings)
         for name, (check, transport) in named.items():
@@ -251,7 +306,10 @@ def main():
     options = parser.parse_args()
     work = options.work.resolve()
     install(work)
-    passed = [outcome for setup in SETUPS for outcome in run(str(options.server.resolve()), work, setup, options.only)]
+    # The checks mostly wait.
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        setups = pool.map(lambda setup: run(str(options.server.resolve()), work, setup, options.only), SETUPS)
+        passed = [outcome for outcomes in setups for outcome in outcomes]
     print(f"{sum(passed)} of {len(passed)} checks passed")
     sys.exit(0 if passed and all(passed) else 1)
 
