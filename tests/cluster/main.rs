@@ -30,6 +30,7 @@ mod rebuilt;
 mod recovery;
 mod remote;
 mod repairs;
+mod reserved;
 mod serving;
 mod space;
 mod successors;

@@ -5,6 +5,7 @@
 mod support;
 
 mod cluster;
+mod concurrent;
 mod descriptors;
 mod differential;
 mod kit;
