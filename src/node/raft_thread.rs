@@ -89,16 +89,18 @@ impl RaftThread {
 
     /// Handles `first` and what else has arrived, without waiting. Returns when the next step is
     /// due; `None`: the node stops.
-    pub(crate) fn step(&mut self, first: Option<RaftInput>) -> Option<Instant> {
-        let mut wait = self.round(first)?;
-        // The applier wakes this thread only if it is asked to.
-        let waits = wait.for_applied || !self.outbox.is_empty();
-        self.state.signals.wants_applied.store(waits, Ordering::SeqCst);
-        fence(Ordering::SeqCst);
-        // It may have applied something before it saw the flag.
-        if waits && self.consensus.has_news_of_applier() {
-            wait = self.round(None)?;
-        }
+    pub(crate) fn step(&mut self, mut first: Option<RaftInput>) -> Option<Instant> {
+        let wait = loop {
+            let wait = self.round(first.take())?;
+            // The applier wakes this thread only if it is asked to, and only once.
+            let waits = wait.for_applied || !self.outbox.is_empty();
+            self.state.signals.wants_applied.store(waits, Ordering::SeqCst);
+            fence(Ordering::SeqCst);
+            // It may have applied something before it saw the flag.
+            if !waits || !self.consensus.has_news_of_applier() {
+                break wait;
+            }
+        };
         self.inbox.set_busy(&self.state.raft.gathers, wait.gathers);
         Some(if self.inputs.is_empty() { wait.until } else { clock::now() })
     }

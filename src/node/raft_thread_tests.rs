@@ -17,6 +17,7 @@ use raft::{
 };
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -152,4 +153,35 @@ fn a_read_index_covers_what_was_applied_before_the_replica_counts_it_as_committe
     state.applier.applied.publish(commit.next());
     assert_eq!(read_index(), Ok(commit.next()));
     raft_tx.send(RaftInput::Stop).unwrap();
+}
+
+#[test]
+fn the_applier_is_asked_for_a_wake_up_again_after_it_has_given_one_during_a_step() {
+    let ((raft_tx, raft_rx), (wal_tx, _wal_rx)) = (inbox(8), inbox(1));
+    let (applier_tx, _applier_rx) = inbox(8);
+    // With this inbox full, the raft thread keeps waiting for the others.
+    assert!(wal_tx.try_send(WalInput::Stop).is_ok());
+    let state = Arc::new(NodeState::default());
+    let mut raft = RaftThread::new(
+        replica(),
+        raft_rx,
+        Outbox::new(wal_tx, applier_tx),
+        Arc::clone(&state),
+        EntryClock::new(0, 0),
+        bounds(),
+        PeerNotes::new(Box::new(NoPeers), false),
+    );
+    // It is refused at once, so `work` runs at the end of the round that takes it.
+    fn in_round(work: impl FnOnce() + Send + 'static) -> RaftInput {
+        RaftInput::Transfer { target: None, done: Box::new(|_| work()) }
+    }
+    let (applier, waker, (woken_tx, woken)) = (Arc::clone(&state), Arc::clone(&state), bounded(1));
+    let wake = move || woken_tx.send(waker.signals.wants_applied.swap(false, SeqCst)).unwrap();
+    raft.start();
+    raft.step(Some(in_round(move || {
+        applier.applier.applied.publish(Index(1));
+        raft_tx.send(in_round(wake)).unwrap();
+    })));
+    assert_eq!(woken.try_recv(), Ok(true));
+    assert!(state.signals.wants_applied.load(SeqCst));
 }

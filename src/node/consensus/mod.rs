@@ -87,6 +87,8 @@ pub(crate) struct Consensus {
     replay: replay::Replay,
     /// The last entry that the applier got before it was committed (`node::early`).
     early_to: Index,
+    /// The applied index at the start of the last round.
+    applied_seen: Index,
     skips: Skips,
     caught_up: bool,
     /// Until when the only voter waits at its start for the end of its log to be applied.
@@ -124,6 +126,7 @@ impl Consensus {
             transferring: None,
             replay: Default::default(),
             early_to: Index(0),
+            applied_seen: Index(0),
             skips: Skips::default(),
             caught_up: false,
             tail_until: None,
@@ -182,7 +185,9 @@ impl Consensus {
 
     /// Whether the applier has advanced since the last round.
     pub fn has_news_of_applier(&self) -> bool {
-        self.state.applier.applied.get() > self.replica.applied_index()
+        let applied = self.state.applier.applied.get();
+        applied != self.applied_seen
+            || applied.min(self.replica.handed_over()) > self.replica.applied_index()
     }
 
     /// Takes the last inputs, proposes nothing more, and answers everybody who still waits.
@@ -226,8 +231,8 @@ impl Consensus {
     /// The applied index may be higher than the index handed over: a snapshot has just been
     /// installed, and the replica does not know it yet.
     fn tell_applied(&mut self) {
-        let applied = self.state.applier.applied.get().min(self.replica.handed_over());
-        self.replica.applied(applied);
+        self.applied_seen = self.state.applier.applied.get();
+        self.replica.applied(self.applied_seen.min(self.replica.handed_over()));
     }
 
     fn now_ms(&self) -> u64 {
