@@ -166,8 +166,9 @@ impl Job {
                     match self.work() {
                         Ok(answer) => {
                             self.turn_of_request().inspect(|turn| turn.end_request());
-                            if let Stage::Open(transaction) = &self.session.stage {
+                            if let Stage::Open(transaction) = &mut self.session.stage {
                                 transaction.activity.idles();
+                                transaction.pause(None);
                             }
                             return Progress::Done(self.session, answer);
                         }
@@ -270,7 +271,7 @@ impl Job {
             }
             Need::Rowids => {
                 let transaction = self.transaction();
-                transaction.layer().into_iter().for_each(|layer| layer.wait_for(timeout));
+                transaction.pause(Some(timeout));
                 let reservation = transaction.rowids.reservation();
                 extended = Some(ReadOptions {
                     idempotency_key: None,

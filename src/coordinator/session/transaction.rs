@@ -33,8 +33,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// It may also be slower than this node.
 const COMMIT_TIME_PER_WORK: u32 = 10;
 
-/// Reads that took longer are not repeated only to find a conflict early.
-const EARLY_CHECK_WORK_MAX: Duration = Duration::from_millis(10);
+/// A concurrent transaction whose statements took longer keeps its snapshot.
+const MOVABLE_WORK_MAX: Duration = Duration::from_millis(50);
 
 /// Lets `jepsen/` show that its checker finds anomalies.
 static VALIDATES: LazyLock<bool> = LazyLock::new(|| {
@@ -127,7 +127,27 @@ impl Transaction {
     }
 
     pub fn layer(&mut self) -> Option<&mut OpenLayer> {
+        if self.layer.as_mut().is_ok_and(|layer| !layer.claim_snapshot()) {
+            self.layer = Err(OpenTransaction::new());
+        }
         self.layer.as_mut().ok()
+    }
+
+    /// Call it when the transaction waits for its client, or for the cluster for up to `timeout`.
+    pub fn pause(&mut self, timeout: Option<Duration>) {
+        // One that only reads must never conflict, so it keeps its snapshot.
+        let is_movable = self.has_tried_write && self.is_movable();
+        if let Ok(layer) = &mut self.layer {
+            timeout.into_iter().for_each(|timeout| layer.wait_for(timeout));
+            if is_movable {
+                layer.offer_snapshot();
+            }
+        }
+    }
+
+    /// Whether it may run its steps again on a newer snapshot, as its validation will anyway.
+    fn is_movable(&self) -> bool {
+        self.reserves_rowids() && self.work <= MOVABLE_WORK_MAX
     }
 
     /// Why the node has rolled it back, if it has.
@@ -191,7 +211,7 @@ impl Transaction {
             self.layer = Err(OpenTransaction::new());
         }
         self.has_tried_write |= kind.writes();
-        if self.layer.is_err() {
+        if self.layer().is_none() {
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
         let supply = (*kind == Kind::Write && self.reserves_rowids()).then(|| self.rowids.supply());
@@ -220,10 +240,9 @@ impl Transaction {
 
     /// Whether a concurrent transaction has only read so far, and this replica has advanced since.
     fn may_have_outdated_reads(&self, coordinator: &Coordinator) -> bool {
-        self.reserves_rowids()
+        self.is_movable()
             && !self.is_empty()
             && !self.has_tried_write
-            && self.work <= EARLY_CHECK_WORK_MAX
             && coordinator.applied_index() > self.base.index
     }
 

@@ -5,7 +5,8 @@
 //! again only at a moment when all pages are moved and no reader uses it. If short reads overlap,
 //! there is no such moment. So above a certain size, new reads wait for some milliseconds until the
 //! running ones have ended. A long read gets more and more time, until the WAL is so large that the
-//! disk space matters more than the read.
+//! disk space matters more than the read. Concurrent transactions that have written give their
+//! snapshots up instead.
 //!
 //! Under heavy writes, another thread moves most pages (`checkpointer`), and the applier only the
 //! last ones.
@@ -224,14 +225,18 @@ impl Checkpoints {
         let mut time_left = self.hold_time(oldest);
         // Once this node's reads have ended, only another process can be in the way. That may last
         // for hours, and holding our reads for longer would not help.
-        let (done, is_outside) = loop {
+        let mut restart = || loop {
             let (is_alone, wait) = (oldest_read().is_none(), time_left.min(HOLD_TIME));
             let done = connection.checkpoint_restart(wait, BUSY_TIMEOUT_MS);
             let done = done.map_err(|error| Fatal::sqlite("checkpointing", &error))?;
             time_left -= wait;
             if done || is_alone || time_left.is_zero() {
-                break (done, !done && is_alone && !self.is_pinned);
+                break Ok::<_, Fatal>((done, !done && is_alone && !self.is_pinned));
             }
+        };
+        let (done, is_outside) = match &readers {
+            Some(readers) => readers.layers().releasing_snapshots(restart)?,
+            None => restart()?,
         };
         drop(held);
         if let Some(readers) = &readers {

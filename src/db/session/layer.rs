@@ -146,6 +146,11 @@ impl Layer {
         Ok(())
     }
 
+    /// No step may run afterwards. If it fails, so does [`Layer::end`].
+    pub fn release_snapshot(&self) {
+        let _ = self.source.lock().release();
+    }
+
     /// Ends the transaction and gives the snapshot up. `None`: the layer is not worth keeping.
     pub fn end(mut self) -> Option<Layer> {
         let is_plain = !self.applier.observers.schema.is_changed()

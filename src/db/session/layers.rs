@@ -25,6 +25,7 @@ use raft::Index;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,8 @@ const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Layers {
     pool: Mutex<Pool>,
     spill: OnceLock<Arc<Spill>>,
+    /// The applier waits for the end of all snapshots.
+    wants_snapshots: AtomicBool,
 }
 
 #[derive(Default)]
@@ -113,13 +116,24 @@ struct Slot {
 
 struct Held {
     layer: Layer,
-    _long_read: Arc<LongRead>,
+    /// `None`: its snapshot is released.
+    long_read: Option<Arc<LongRead>>,
+    /// See [`OpenLayer::offer_snapshot`].
+    is_offered: bool,
     used_at: Instant,
     /// How long its statements have run. `None` for a validation, which waits for no client.
     work: Option<Duration>,
     statements: usize,
     statement_bytes: usize,
     _open: Option<OpenTransaction>,
+}
+
+impl Held {
+    fn release_if_offered(&mut self) {
+        if self.is_offered && self.long_read.take().is_some() {
+            self.layer.release_snapshot();
+        }
+    }
 }
 
 pub(super) fn rolled_back(code: Code, why: &str) -> SqlError {
@@ -142,6 +156,21 @@ impl Layers {
         let _ = slot.ended.set(why);
         slot.interrupter.get().inspect(|interrupter| interrupter.interrupt());
         slot.held.try_lock_for(wait).map(|mut held| held.take()).is_some()
+    }
+
+    /// Runs `wait`, and meanwhile releases the snapshots that transactions offer.
+    pub(in crate::db) fn releasing_snapshots<T>(&self, wait: impl FnOnce() -> T) -> T {
+        self.wants_snapshots.store(true, Ordering::SeqCst);
+        let lent = self.pool.lock().lent.clone();
+        for slot in lent {
+            // If it is in use, its next offer sees the flag.
+            if let Some(mut held) = slot.held.try_lock() {
+                held.iter_mut().for_each(Held::release_if_offered);
+            }
+        }
+        let result = wait();
+        self.wants_snapshots.store(false, Ordering::SeqCst);
+        result
     }
 
     /// New transactions get new layers: the extensions, settings or statistics have changed.
@@ -331,7 +360,8 @@ impl OpenLayer {
             let _ = open.slot.long_read.set(Arc::downgrade(&long_read));
             *open.slot.held.lock() = Some(Held {
                 layer,
-                _long_read: long_read,
+                long_read: Some(long_read),
+                is_offered: false,
                 used_at: clock::now(),
                 work: user.map(|_| Duration::ZERO),
                 statements: 0,
@@ -423,6 +453,24 @@ impl OpenLayer {
         if let Some(held) = self.slot.held.lock().as_mut() {
             held.used_at = clock::now() + time.min(IDLE_TOTAL_MAX);
         }
+    }
+
+    /// Until [`OpenLayer::claim_snapshot`], the applier may release the snapshot to restart the WAL.
+    /// Transactions that overlap would prevent that for ever, all the more if they wait for it.
+    pub fn offer_snapshot(&mut self) {
+        let with_held = |work: fn(&mut Held)| self.slot.held.lock().iter_mut().for_each(work);
+        with_held(|held| held.is_offered = true);
+        if self.readers.layers().wants_snapshots.load(Ordering::SeqCst) {
+            with_held(Held::release_if_offered);
+        }
+    }
+
+    /// False: the snapshot is gone, and the transaction must move to another layer.
+    pub fn claim_snapshot(&mut self) -> bool {
+        self.slot.held.lock().as_mut().is_none_or(|held| {
+            held.is_offered = false;
+            held.long_read.is_some()
+        })
     }
 
     pub fn keep_alive(&mut self) {

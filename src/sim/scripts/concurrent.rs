@@ -2,7 +2,7 @@
 
 use super::kit::{Client, cluster, is_conflict, run_clients};
 use crate::coordinator::Level;
-use crate::sim::client::{Stream, options};
+use crate::sim::client::{Stream, integers, options};
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
 
@@ -72,7 +72,7 @@ fn a_statement_that_runs_again_for_its_rowids_has_its_effects_once() {
     assert_eq!(world.wait(reply).pop().unwrap().unwrap().last_insert_rowid, Some(600));
     assert_eq!(world.last_log_index(node), before + 8);
     let total = world.run(stream, "SELECT total_changes()").unwrap().rows;
-    assert_eq!(crate::sim::client::integers(&total, 0), [1200]);
+    assert_eq!(integers(&total, 0), [1200]);
     world.run_all(stream, &["COMMIT"]);
     assert_eq!(world.read(node, Level::Strong, "SELECT n FROM counter"), [600]);
 }
@@ -175,4 +175,25 @@ fn a_count_of_a_table_that_plain_writes_keep_changing_commits_at_the_fourth_atte
         commit.is_ok()
     });
     assert_eq!(commits, [false, false, false, true]);
+}
+
+#[test]
+fn a_transaction_that_has_written_lets_the_wal_restart_and_one_that_reads_keeps_its_snapshot() {
+    let (mut world, node, _) = cluster(Setup::voters(1));
+    world.write(node, "CREATE TABLE big(b)");
+    let wal = world.hosts[node].dir.join("db.sqlite-wal");
+    let write_megabytes = |world: &mut World, times| {
+        for _ in 0..times {
+            world.write(node, "INSERT INTO big VALUES(zeroblob(10000000))");
+        }
+        std::fs::metadata(&wal).unwrap().len() / 1_000_000
+    };
+    let (stream, id) = world.begin_with(node, INSERT);
+    assert!(write_megabytes(&mut world, 6) < 50);
+    let own = world.run(stream, "SELECT rowid FROM t").unwrap().rows;
+    assert_eq!(integers(&own, 0), [id]);
+    world.run_all(stream, &["COMMIT", BEGIN, "SELECT count(*) FROM big"]);
+    write_megabytes(&mut world, 4);
+    assert_eq!(integers(&world.run(stream, "SELECT count(*) FROM big").unwrap().rows, 0), [6]);
+    world.run_all(stream, &["COMMIT"]);
 }
