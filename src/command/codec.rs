@@ -189,11 +189,22 @@ pub(crate) fn is_reservation(bytes: &[u8]) -> bool {
 /// If the bytes are the COMMIT of an interactive transaction: the name of its turn.
 pub(crate) fn turn(bytes: &[u8]) -> Option<u64> {
     let [_, ACTION_BATCH | ACTION_COMMIT, ..] = bytes else { return None };
+    let mut input = behind_head(bytes)?;
+    if is_commit(bytes) { input.u64().ok() } else { Batch::decode_seed(&mut input).ok()? }
+}
+
+/// Whether the bytes are an [`Action::Commit`] with reserved rowids. Its steps are not checked.
+pub(crate) fn is_concurrent_commit(bytes: &[u8]) -> bool {
+    is_commit(bytes) && behind_head(bytes).is_some_and(Commit::begins_as_concurrent)
+}
+
+/// The bytes of the action.
+fn behind_head(bytes: &[u8]) -> Option<Input<'_>> {
     let mut input = Input::new(bytes.get(SEED_RANGE.end..)?);
     if input.u8().ok()? == FLAG_ID {
         RequestId::decode(&mut input).ok()?;
     }
-    if is_commit(bytes) { input.u64().ok() } else { Batch::decode_seed(&mut input).ok()? }
+    Some(input)
 }
 
 /// Whether the bytes are an [`Action::Configure`]. Only the tag is checked.

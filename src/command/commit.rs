@@ -18,6 +18,7 @@ use super::{
 use raft::Index;
 
 const STEP_BYTES_MIN: usize = 29;
+const BYTES_BEFORE_FLAGS: usize = 32;
 
 /// An interactive transaction from its BEGIN to its COMMIT. Without steps, it records under its
 /// request id that the transaction was not committed.
@@ -121,6 +122,13 @@ impl Commit {
             encode_statement(out, &step.statement);
             step.rowids.iter().for_each(|rowids| RowidRange::encode_all(rowids, out));
         }
+    }
+
+    pub(super) fn begins_as_concurrent(mut input: Input<'_>) -> bool {
+        matches!(
+            input.take(BYTES_BEFORE_FLAGS).map(drop).and_then(|()| decode_flags(&mut input)),
+            Ok([_, _, true])
+        )
     }
 
     pub(super) fn decode(input: &mut Input<'_>) -> Result<Commit, DecodeError> {

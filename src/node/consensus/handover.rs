@@ -26,11 +26,13 @@ impl Consensus {
         let first = append.entries.first()?.id;
         // The gate is closed only for these entries, so the applier must be done with all others.
         let is_next = self.state.applier.applied.get().next() == first.index;
-        let has_sql =
-            |entry: &Entry| entry.kind == EntryKind::Command && codec::has_sql(&entry.payload);
+        let only_writes_rows = |entry: &Entry| {
+            entry.kind == EntryKind::Command
+                && (codec::has_sql(&entry.payload) || codec::is_reservation(&entry.payload))
+        };
         if !(is_next
             && self.replica.commits_when_durable(first)
-            && append.entries.iter().all(has_sql))
+            && append.entries.iter().all(only_writes_rows))
         {
             return None;
         }

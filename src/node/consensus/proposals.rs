@@ -86,6 +86,7 @@ impl BehindTurn {
 /// The batch that was proposed last.
 struct Batch {
     last: Index,
+    /// Those whose clients may write again at once.
     entries: usize,
     sent: Instant,
     /// Set when the batch is committed: other proposals wait for its clients until then, or until
@@ -195,17 +196,22 @@ impl Consensus {
         self.begin_validation();
     }
 
-    /// Does nothing while proposals wait for the next batch, and stops when too much is
-    /// uncommitted.
+    /// Leaves the proposals that wait for the next batch, and stops when too much is uncommitted.
     fn propose_in_order(&mut self) {
         let sent = self.now.at;
         // The winners of a validation have just begun a batch, and the writes behind them join it.
         let is_begun = self.proposals.batch.as_ref().is_some_and(|batch| batch.sent == sent);
         self.proposals.waits_until = self.gathers_until().filter(|_| !is_begun);
-        if self.proposals.is_empty() || self.proposals.waits_until.is_some() {
-            return;
-        }
-        while let Some(held) = self.proposals.held.pop_front() {
+        let mut at = 0;
+        while at < self.proposals.held.len() {
+            // Validation gathers concurrent transactions by itself.
+            if self.proposals.waits_until.is_some()
+                && !codec::is_concurrent_commit(&self.proposals.held[at].payload)
+            {
+                at += 1;
+                continue;
+            }
+            let held = self.proposals.held.remove(at).expect("it is there");
             // While an entry is withheld, the replica soon has no room for more. The entry that
             // decides about the withheld one must still find room.
             let waits_for_skip = self.skips.is_waiting() && codec::skipped(&held.payload).is_none();
@@ -215,14 +221,14 @@ impl Consensus {
             let is_urgent =
                 codec::skipped(&held.payload).is_some() || codec::is_configure(&held.payload);
             if waits_for_skip || waits_for_settings || !is_urgent && !self.prepare_change_list() {
-                self.proposals.held.push_front(held);
+                self.proposals.held.insert(at, held);
                 break;
             }
             let Err(held) = self.take_commit(held) else { continue };
             if self.replica.is_leader() && self.commits.holds_back(&held.payload) {
                 self.proposals.behind_window.push_back(held);
             } else if let Err(Unproposed::NoRoom(back)) = self.try_propose(held) {
-                self.proposals.held.push_front(back);
+                self.proposals.held.insert(at, back);
                 break;
             }
         }
@@ -244,7 +250,10 @@ impl Consensus {
                 }
                 self.commits.note_proposal(id, &payload);
                 let batch = self.proposals.batch.take().filter(|batch| batch.sent == now);
-                let entries = 1 + batch.map_or(0, |batch| batch.entries);
+                // The client of a concurrent transaction does not write again at once.
+                let returns =
+                    !codec::is_reservation(&payload) && !codec::is_concurrent_commit(&payload);
+                let entries = usize::from(returns) + batch.map_or(0, |batch| batch.entries);
                 self.proposals.batch =
                     Some(Batch { last: id.index, entries, sent: now, return_until: None });
                 return Ok(id.index);

@@ -1,5 +1,5 @@
 //! The same random statements in concurrent transactions. Their rowids are not those of SQLite, so
-//! a transaction is compared with itself: the tables as it read them last are those that it commits.
+//! a transaction is compared with itself: it must commit the tables as it has read them last.
 
 use super::statements::{READS, SCHEMA, TABLES, WRITES, fill};
 use crate::kit::{Stream, execute};
