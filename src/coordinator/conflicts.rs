@@ -9,20 +9,23 @@ use crate::db::tokens::{Token, Tokens};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::{Duration, Instant};
 
 /// A statement is hot after so many losses with the same values, each soon after the one before.
 const LOSSES_MAX: u32 = 3;
-/// A shape is hot after so many losses with different values, and no commit between them.
-const SHAPE_LOSSES_MAX: u32 = 4;
+/// Some values differ in each retry, such as a time. So the shape as a whole and each single value
+/// have a score too: a loss adds to it, a commit takes 1 away, and at the maximum they are hot.
+const LOSS_SCORE: u32 = 4;
+const SCORE_MAX: u32 = 6 * LOSS_SCORE;
+const SCORED_VALUES_MAX: usize = 8;
 /// What "soon" means, and how long a statement stays hot: this time for a client's pause, and some
 /// times that of the transaction, whose retries may go to other nodes first.
 const PAUSE: Duration = Duration::from_secs(2);
 const DURATIONS: u32 = 8;
 const HOT_MAX: Duration = Duration::from_secs(120);
 
-const STATEMENTS_MAX: usize = 1024;
+const STREAKS_MAX: usize = 1024;
 const SHAPES_MAX: usize = 50;
 const SHAPE_BYTES_MAX: usize = 256;
 
@@ -32,89 +35,85 @@ pub(crate) struct Conflicts(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// By a hash of text and parameters.
-    statements: BTreeMap<u64, Streak>,
+    /// By the hashes of [`Keys`].
+    streaks: BTreeMap<u64, Streak>,
     shapes: BTreeMap<String, Shape>,
-    /// Later, nothing is hot, and no shape has a streak.
+    /// Later, nothing is hot, and there is no streak.
     hot_until: Option<Instant>,
     streaks_until: Option<Instant>,
 }
 
-/// Losses in a row.
+/// Losses in quick succession, or their score.
 #[derive(Clone, Copy)]
 struct Streak {
-    losses: u32,
+    count: u32,
     until: Instant,
 }
 
 struct Shape {
     conflicts: u64,
-    streak: Streak,
+    last: Instant,
     /// Until then it is hot with some values, or with all.
-    locks_until: Instant,
+    hot_until: Instant,
 }
 
-impl Streak {
-    fn extend(&mut self, losses: u32, now: Instant, until: Instant) -> u32 {
-        let earlier = if now < self.until { self.losses } else { 0 };
-        *self = Streak { losses: earlier.saturating_add(losses), until: until.max(self.until) };
-        self.losses
-    }
-
-    fn has_reached(self, losses: u32, now: Instant) -> bool {
-        self.losses >= losses && now < self.until
-    }
+/// What a statement is counted under.
+struct Keys {
+    /// The start of its text, without comments, and with `?` for each literal.
+    shape: String,
+    /// Its text with all parameters.
+    exact: u64,
+    /// Its shape, and its shape with each of its first values.
+    scored: Vec<u64>,
 }
 
-fn key(statement: &Statement) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    statement.sql.hash(&mut hasher);
-    for parameter in &statement.parameters {
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+}
+
+impl Keys {
+    fn of(statement: &Statement) -> Keys {
         use crate::command::Value::{Blob, Integer, Null, Real, Text};
-        match &parameter.value {
-            Null => {}
-            Integer(number) => number.hash(&mut hasher),
-            Real(number) => number.to_bits().hash(&mut hasher),
-            Text(bytes) | Blob(bytes) => bytes.hash(&mut hasher),
-        }
+        let (shape, literals) = split_literals(&statement.sql);
+        let parameters = statement.parameters.iter().map(|parameter| match &parameter.value {
+            Null => 0,
+            Integer(number) => *number as u64,
+            Real(number) => number.to_bits(),
+            Text(bytes) | Blob(bytes) => hash(bytes),
+        });
+        let values: Vec<u64> = parameters.chain(literals.into_iter().map(hash)).collect();
+        let of_shape = hash(&shape);
+        let of_values = values.iter().take(SCORED_VALUES_MAX).enumerate();
+        let scored = of_values.map(|value| hash((of_shape, value))).chain([of_shape]).collect();
+        Keys { shape, exact: hash((&statement.sql, &values)), scored }
     }
-    hasher.finish()
 }
 
-/// The start of the text, without comments, and with `?` for each literal.
-fn shape(sql: &str) -> String {
-    let (mut tokens, mut shape) = (Tokens::new(sql), String::new());
+/// The shape of a text, and its literals.
+fn split_literals(sql: &str) -> (String, Vec<&str>) {
+    let (mut tokens, mut shape, mut literals) = (Tokens::new(sql), String::new(), Vec::new());
     let mut start = sql;
     while shape.len() < SHAPE_BYTES_MAX
         && let Some(token) = tokens.next()
     {
         let text = &start[..start.len() - tokens.rest().len()];
         start = tokens.rest();
-        let bytes = match token {
-            Token::Word(word) => word.len(),
-            // The closing quote may be missing.
-            Token::Quoted(inner)
-                if text.as_bytes().as_ptr_range().end == inner.as_bytes().as_ptr_range().end =>
-            {
-                inner.len() + 1
-            }
-            Token::Quoted(inner) => inner.len() + 2,
-            Token::Symbol(symbol) => symbol.len_utf8(),
+        let begin = match token {
+            Token::Word(word) => text.len() - word.len(),
+            // Counted from the start, because the closing quote may be missing.
+            Token::Quoted(inner) => inner.as_ptr().addr() - text.as_ptr().addr() - 1,
+            Token::Symbol(symbol) => text.len() - symbol.len_utf8(),
         };
-        let (blanks, text) =
-            text.split_at(text.floor_char_boundary(text.len().saturating_sub(bytes)));
-        if !blanks.is_empty() && !shape.is_empty() {
+        if begin > 0 && !shape.is_empty() {
             shape.push(' ');
         }
-        let is_literal = match token {
-            Token::Word(word) => word.starts_with(|first: char| first.is_ascii_digit()),
-            Token::Quoted(_) => !text.starts_with(['"', '`', '[']),
-            Token::Symbol(_) => false,
-        };
+        let text = &text[begin..];
+        let is_literal = text.starts_with(|first: char| first == '\'' || first.is_ascii_digit());
+        literals.extend(is_literal.then_some(text));
         shape.push_str(if is_literal { "?" } else { text });
     }
     shape.truncate(shape.floor_char_boundary(SHAPE_BYTES_MAX));
-    shape
+    (shape, literals)
 }
 
 /// Removes the entry that ends first if the map has no capacity for `key`.
@@ -127,24 +126,40 @@ fn evict<K: Ord + Clone, V>(map: &mut BTreeMap<K, V>, key: &K, max: usize, end: 
     }
 }
 
+impl State {
+    /// Gives the count of the streak.
+    fn extend(&mut self, key: u64, more: u32, now: Instant, until: Instant) -> u32 {
+        evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
+        let streak = self.streaks.entry(key).or_insert(Streak { count: 0, until });
+        let earlier = if now < streak.until { streak.count } else { 0 };
+        *streak = Streak { count: earlier.saturating_add(more), until: until.max(streak.until) };
+        streak.count
+    }
+
+    fn has_reached(&self, key: u64, count: u32, now: Instant) -> bool {
+        self.streaks.get(&key).is_some_and(|streak| streak.count >= count && now < streak.until)
+    }
+}
+
 impl Conflicts {
     /// A transaction that took `duration` has lost over this statement. With `needs_lock`, it
     /// cannot win without the write lock.
     pub fn lose(&self, statement: &Statement, needs_lock: bool, duration: Duration, now: Instant) {
-        let (key, shape) = (key(statement), shape(&statement.sql));
+        let Keys { shape, exact, scored } = Keys::of(statement);
         let until = now + (PAUSE + duration.saturating_mul(DURATIONS)).min(HOT_MAX);
-        let (state, none) = (&mut *self.0.lock(), Streak { losses: 0, until: now });
-        evict(&mut state.statements, &key, STATEMENTS_MAX, |it| it.until);
-        evict(&mut state.shapes, &shape, SHAPES_MAX, |it| it.streak.until);
-        let weight = if needs_lock { LOSSES_MAX } else { 1 };
-        let losses = state.statements.entry(key).or_insert(none).extend(weight, now, until);
-        let new = Shape { conflicts: 0, streak: none, locks_until: now };
+        let state = &mut *self.0.lock();
+        let losses = state.extend(exact, if needs_lock { LOSSES_MAX } else { 1 }, now, until);
+        let mut is_hot = losses >= LOSSES_MAX;
+        // One hot row must not make the statement hot for all other rows.
+        for key in scored.into_iter().filter(|_| losses == 1) {
+            is_hot |= state.extend(key, LOSS_SCORE, now, until) >= SCORE_MAX;
+        }
+        evict(&mut state.shapes, &shape, SHAPES_MAX, |it| it.last);
+        let new = Shape { conflicts: 0, last: now, hot_until: now };
         let shape = state.shapes.entry(shape).or_insert(new);
-        shape.conflicts += 1;
-        // One hot row does not make the statement hot for all other rows.
-        let of_shape = shape.streak.extend(u32::from(losses == weight), now, until);
-        if losses >= LOSSES_MAX || of_shape >= SHAPE_LOSSES_MAX {
-            shape.locks_until = shape.locks_until.max(until);
+        (shape.conflicts, shape.last) = (shape.conflicts + 1, now);
+        if is_hot {
+            shape.hot_until = shape.hot_until.max(until);
             state.hot_until = state.hot_until.max(Some(until));
         }
         state.streaks_until = state.streaks_until.max(Some(until));
@@ -157,11 +172,11 @@ impl Conflicts {
 
     /// A transaction with this statement has committed without the write lock.
     pub fn win(&self, statement: &Statement) {
-        let shape = shape(&statement.sql);
-        if let Some(shape) = self.0.lock().shapes.get_mut(&shape)
-            && shape.streak.losses < SHAPE_LOSSES_MAX
-        {
-            shape.streak.losses = 0;
+        let (keys, mut state) = (Keys::of(statement), self.0.lock());
+        for key in keys.scored {
+            if let Some(streak) = state.streaks.get_mut(&key).filter(|it| it.count < SCORE_MAX) {
+                streak.count = streak.count.saturating_sub(1);
+            }
         }
     }
 
@@ -169,18 +184,14 @@ impl Conflicts {
         if self.0.lock().hot_until <= Some(now) {
             return false;
         }
-        let (key, shape) = (key(statement), shape(&statement.sql));
-        let state = self.0.lock();
-        state.statements.get(&key).is_some_and(|it| it.has_reached(LOSSES_MAX, now))
-            || state
-                .shapes
-                .get(&shape)
-                .is_some_and(|it| it.streak.has_reached(SHAPE_LOSSES_MAX, now))
+        let (keys, state) = (Keys::of(statement), self.0.lock());
+        state.has_reached(keys.exact, LOSSES_MAX, now)
+            || keys.scored.into_iter().any(|key| state.has_reached(key, SCORE_MAX, now))
     }
 
     /// The shapes that have conflicted last, as `/db/activity` lists them.
     pub fn list(&self, now: Instant) -> Vec<Value> {
-        let row = |(sql, shape): (&String, &Shape)| json!({"sql": sql, "count": shape.conflicts, "takes_lock": now < shape.locks_until});
+        let row = |(sql, shape): (&String, &Shape)| json!({"sql": sql, "count": shape.conflicts, "takes_lock": now < shape.hot_until});
         self.0.lock().shapes.iter().map(row).collect()
     }
 }
@@ -195,6 +206,7 @@ mod tests {
 
     #[test]
     fn a_shape_has_no_values() {
+        let shape = |sql: &str| split_literals(sql).0;
         let sql = "/* secret */ UPDATE \"t 1\"\n SET a = 'it''s', b=x'0f', c = -1.5e3 -- secret\n WHERE [d2] = :e";
         assert_eq!(shape(sql), "UPDATE \"t 1\" SET a = ?, b=x?, c = -?.? WHERE [d2] = :e");
         assert_eq!(shape("SELECT 1,'never closed ä"), "SELECT ?,?");
@@ -221,16 +233,30 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_that_loses_with_all_values_is_hot_with_all() {
-        let (conflicts, now) = (Conflicts::default(), Instant::now());
-        for id in 0..10 {
-            assert!(!conflicts.is_hot(&read(99), now));
-            conflicts.lose(&read(id), false, Duration::ZERO, now);
-            if id < 6 {
-                conflicts.win(&read(id));
+    fn a_statement_that_mostly_loses_is_hot_with_all_values_and_one_that_mostly_wins_is_not() {
+        for (wins, is_hot) in [(1, true), (4, false)] {
+            let (conflicts, now) = (Conflicts::default(), Instant::now());
+            for id in 0..50 {
+                conflicts.lose(&read(id), false, Duration::ZERO, now);
+                (0..wins).for_each(|_| conflicts.win(&read(id)));
             }
+            assert_eq!(conflicts.is_hot(&read(99), now), is_hot);
         }
-        assert!(conflicts.is_hot(&read(99), now));
+    }
+
+    #[test]
+    fn a_row_gets_hot_although_another_value_differs_in_each_retry() {
+        let (conflicts, now) = (Conflicts::default(), Instant::now());
+        let read = |id: u32, time: u32| Statement {
+            sql: format!("SELECT n FROM t WHERE id = {id} AND expires > {time} LIMIT 1"),
+            parameters: Vec::new(),
+        };
+        for time in 0..6 {
+            assert!(!conflicts.is_hot(&read(1, time), now));
+            conflicts.lose(&read(1, time), false, Duration::ZERO, now);
+            (2..50).for_each(|id| conflicts.win(&read(id, time)));
+        }
+        assert!(conflicts.is_hot(&read(1, 6), now) && !conflicts.is_hot(&read(2, 6), now));
     }
 
     #[test]
@@ -242,6 +268,6 @@ mod tests {
             assert!(conflicts.is_hot(&statement, now));
         }
         assert_eq!(conflicts.list(now).len(), SHAPES_MAX);
-        assert_eq!(conflicts.0.lock().statements.len(), STATEMENTS_MAX);
+        assert_eq!(conflicts.0.lock().streaks.len(), STREAKS_MAX);
     }
 }

@@ -455,8 +455,8 @@ impl OpenLayer {
         }
     }
 
-    /// Until [`OpenLayer::claim_snapshot`], the applier may release the snapshot to restart the WAL.
-    /// Transactions that overlap would prevent that for ever, all the more if they wait for it.
+    /// Until [`OpenLayer::claim_snapshot`], the applier may release the snapshot to restart the
+    /// WAL. Transactions that overlap would prevent that for ever.
     pub fn offer_snapshot(&mut self) {
         let with_held = |work: fn(&mut Held)| self.slot.held.lock().iter_mut().for_each(work);
         with_held(|held| held.is_offered = true);
