@@ -74,10 +74,19 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     services.begin(&mut cluster)?;
     cluster.awake().into_iter().for_each(|at| context.set_active(at, true));
 
+    // The old program raises the level by itself, a moment after the cluster has formed.
+    let level = retry(HEALTHY_LIMIT, || match cluster.status(0, "upgrade") {
+        Some(status) if status["level"] != status["level_newest"] => {
+            Err(format!("the old program does not reach its level: {status}"))
+        }
+        // The first release has no levels.
+        status => Ok(status.and_then(|status| status["level"].as_u64()).unwrap_or(1)),
+    })?;
+
     let start = if transactions { Clients::start_transactions } else { Clients::start };
     let crowd = start(&context, load.clients, &mut rng);
     let mut upgrade = Upgrade {
-        level: cluster.status(0, "upgrade.level").and_then(|level| level.as_u64()).unwrap_or(1),
+        level,
         builds: vec![Build::Old; cluster.members.len()],
         nemesis: Nemesis::new(&mut cluster, &context, rng),
         report: &mut setup.report,
