@@ -4,7 +4,7 @@
 use super::applier_thread::{ApplierInput, Committed};
 use super::clock::EntryClock;
 use super::handle::NodeError;
-use super::inbox::inbox;
+use super::inbox::{Inbox, inbox};
 use super::outbox::Outbox;
 use super::raft_peers::{PeerNetwork, PeerNotes};
 use super::raft_thread::{LogBounds, RaftInput, RaftThread};
@@ -54,6 +54,11 @@ fn bounds() -> LogBounds {
     }
 }
 
+fn raft_thread(inbox: Inbox<RaftInput>, outbox: Outbox, state: Arc<NodeState>) -> RaftThread {
+    let peers = PeerNotes::new(Box::new(NoPeers), false);
+    RaftThread::new(replica(), inbox, outbox, state, EntryClock::new(0, 0), bounds(), peers)
+}
+
 #[test]
 fn a_stop_with_full_inboxes_ends_and_answers_everybody() {
     const PROPOSALS: usize = 3;
@@ -81,15 +86,7 @@ fn a_stop_with_full_inboxes_ends_and_answers_everybody() {
 
     let state = Arc::new(NodeState::default());
     let outbox = Outbox::new(wal_tx, applier_tx);
-    let raft = RaftThread::new(
-        replica(),
-        raft_rx,
-        outbox,
-        state,
-        EntryClock::new(0, 0),
-        bounds(),
-        PeerNotes::new(Box::new(NoPeers), false),
-    );
+    let raft = raft_thread(raft_rx, outbox, state);
     let (ended_tx, ended_rx) = bounded(3);
     let raft_ended = ended_tx.clone();
     thread::spawn(move || {
@@ -122,15 +119,7 @@ fn a_read_index_covers_what_was_applied_before_the_replica_counts_it_as_committe
     let ((raft_tx, raft_rx), (wal_tx, wal_rx)) = (inbox(8), inbox(8));
     let (applier_tx, _applier_rx) = inbox(8);
     let state = Arc::new(NodeState::default());
-    let raft = RaftThread::new(
-        replica(),
-        raft_rx,
-        Outbox::new(wal_tx, applier_tx),
-        Arc::clone(&state),
-        EntryClock::new(0, 0),
-        bounds(),
-        PeerNotes::new(Box::new(NoPeers), false),
-    );
+    let raft = raft_thread(raft_rx, Outbox::new(wal_tx, applier_tx), Arc::clone(&state));
     thread::spawn(move || raft.run());
     let durable_tx = raft_tx.clone();
     thread::spawn(move || {
@@ -162,15 +151,7 @@ fn the_applier_is_asked_for_a_wake_up_again_after_it_has_given_one_during_a_step
     // With this inbox full, the raft thread keeps waiting for the others.
     assert!(wal_tx.try_send(WalInput::Stop).is_ok());
     let state = Arc::new(NodeState::default());
-    let mut raft = RaftThread::new(
-        replica(),
-        raft_rx,
-        Outbox::new(wal_tx, applier_tx),
-        Arc::clone(&state),
-        EntryClock::new(0, 0),
-        bounds(),
-        PeerNotes::new(Box::new(NoPeers), false),
-    );
+    let mut raft = raft_thread(raft_rx, Outbox::new(wal_tx, applier_tx), Arc::clone(&state));
     // It is refused at once, so `work` runs at the end of the round that takes it.
     fn in_round(work: impl FnOnce() + Send + 'static) -> RaftInput {
         RaftInput::Transfer { target: None, done: Box::new(|_| work()) }

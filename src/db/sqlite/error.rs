@@ -64,6 +64,11 @@ impl fmt::Display for SqliteError {
 
 impl std::error::Error for SqliteError {}
 
+/// For calls that give only a result code.
+pub(super) fn checked(code: c_int) -> Result<(), SqliteError> {
+    if code == ffi::SQLITE_OK { Ok(()) } else { Err(SqliteError::from_code(code)) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,7 @@
 //! Reads the pages of a snapshot without SQL. So its connection never parses the schema, and costs
 //! the same for any database. One thread at a time.
 
+use super::error::checked;
 use super::{Access, Connection, SqliteError, sharing_descriptors};
 use rusqlite::ffi;
 use std::ffi::c_int;
@@ -18,10 +19,6 @@ pub(crate) struct Snapshot {
     pub schema_version: c_int,
     pub pages: u32,
     pub page_bytes: u32,
-}
-
-fn checked(code: c_int) -> Result<(), SqliteError> {
-    if code == ffi::SQLITE_OK { Ok(()) } else { Err(SqliteError::from_code(code)) }
 }
 
 impl PageReader {

@@ -6,6 +6,7 @@
 //! loses the commits that were being squashed, and nothing before them: their checksums no longer
 //! form a chain, as after a power cut.
 
+use super::error::checked;
 use super::vfs::written;
 use super::wal_index::{Header, Index, checksum};
 use super::{Connection, SqliteError};
@@ -63,10 +64,6 @@ pub(crate) struct Squashed {
     pages: Vec<u32>,
     bytes: Vec<u8>,
     header: Header,
-}
-
-fn checked(code: c_int) -> Result<(), SqliteError> {
-    if code == ffi::SQLITE_OK { Ok(()) } else { Err(SqliteError::from_code(code)) }
 }
 
 impl<'a> Wal<'a> {
