@@ -42,15 +42,23 @@ const SQLITE_OPTIONS: &[&str] = &[
 /// leave that choice to the linker.
 const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno-lto"];
 
-/// The one change to SQLite's source: a call in `OP_NewRowid`, and the text before which it goes.
-/// SQLite has no interface for choosing a new rowid. `additions.c` has the function.
-const ROWID_HOOK: (&str, &str) = (
-    "extern int ferrolite_new_rowid(Vdbe *, Op *, VdbeCursor *, i64, i64 *);
-     rc = ferrolite_new_rowid(p, pOp, pC, v, &pOut->u.i);
-     if (rc == SQLITE_DONE) { rc = SQLITE_OK; break; }
-     if (rc != SQLITE_OK) goto abort_due_to_error;\n",
-    "#ifndef SQLITE_OMIT_AUTOINCREMENT\n    if( pOp->p3 ){\n      /* Assert that P3 is a valid",
-);
+/// The only changes to SQLite's source: calls into `additions.c`, each with the text before which
+/// it goes. SQLite has no interface for choosing a new rowid, nor for giving a function the
+/// declared type of a column.
+const HOOKS: [(&str, &str); 2] = [
+    (
+        "extern int ferrolite_new_rowid(Vdbe *, Op *, VdbeCursor *, i64, i64 *);
+         rc = ferrolite_new_rowid(p, pOp, pC, v, &pOut->u.i);
+         if (rc == SQLITE_DONE) { rc = SQLITE_OK; break; }
+         if (rc != SQLITE_OK) goto abort_due_to_error;\n",
+        "#ifndef SQLITE_OMIT_AUTOINCREMENT\n    if( pOp->p3 ){\n      /* Assert that P3 is a valid",
+    ),
+    (
+        "extern FuncDef *ferrolite_with_column_type(sqlite3 *, FuncDef *, Expr *);
+         if (nFarg > 0) pDef = ferrolite_with_column_type(db, pDef, pFarg->a[0].pExpr);\n",
+        "      if( pDef->funcFlags & SQLITE_FUNC_NEEDCOLL ){\n        if( !pColl ) pColl = db->",
+    ),
+];
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
@@ -97,14 +105,15 @@ fn compile_sqlite() {
     let (object, stamp) = (out.join("sqlite3.o"), out.join("sqlite3.stamp"));
     let modified = source.metadata().and_then(|source| source.modified());
     let additions = include_str!("src/db/sqlite/additions.c");
-    let inputs = format!("{compile:?} {source:?} {modified:?} {additions} {ROWID_HOOK:?}");
+    let inputs = format!("{compile:?} {source:?} {modified:?} {additions} {HOOKS:?}");
     if std::fs::read_to_string(&stamp).ok().as_ref() != Some(&inputs) {
         std::fs::write(&stamp, "").expect("OUT_DIR is writable");
-        let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
-        let (call, before) = ROWID_HOOK;
-        assert_eq!(text.matches(before).count(), 1, "the hook for rowids does not fit this SQLite");
-        std::fs::write(&patched, text.replace(before, &format!("{call}{before}")))
-            .expect("OUT_DIR is writable");
+        let mut text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
+        for (call, before) in HOOKS {
+            assert_eq!(text.matches(before).count(), 1, "a hook does not fit this SQLite: {call}");
+            text = text.replace(before, &format!("{call}{before}"));
+        }
+        std::fs::write(&patched, text).expect("OUT_DIR is writable");
         let status = compile.arg("-o").arg(&object).status().expect("a C compiler is installed");
         assert!(status.success(), "SQLite does not compile: {compile:?}");
         std::fs::write(&stamp, inputs).expect("OUT_DIR is writable");

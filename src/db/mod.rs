@@ -10,6 +10,7 @@
 //! | `spill` | the memory budget of those transactions, and the file to which they spill |
 //! | [`changes`] | reads the list of what has changed |
 //! | `rules` | what clients' SQL may do, and what keeps its results equal on all nodes |
+//! | `builtins` | SQL functions that SQLite lacks: vectors, `REGEXP`, `uuid4`, `sha256`, `median` |
 //! | [`extensions`] | shared libraries that extend SQLite |
 //! | `own_table` | the reserved table: the applied entry, and how the table is hidden from clients |
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |
@@ -26,6 +27,7 @@ pub(crate) mod applying;
 pub mod backup;
 mod bind;
 pub mod build;
+mod builtins;
 pub mod changes;
 #[cfg(test)]
 mod changes_tests;

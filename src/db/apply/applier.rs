@@ -19,6 +19,7 @@ use crate::db::apply::steps;
 use crate::db::apply::tally::Tally;
 use crate::db::apply::trail::Trail;
 use crate::db::apply::written::Written;
+use crate::db::builtins;
 use crate::db::extensions::add_for_writes;
 use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::extensions::InForce;
@@ -70,14 +71,20 @@ pub struct ExtensionsInUse {
     pub in_force: InForce,
     /// Functions and tables of theirs that may not be used in writes.
     pub refused: Vec<String>,
+    /// The connection has the built-in vector functions.
+    pub has_vectors: bool,
 }
 
 impl ExtensionsInUse {
-    fn load(connection: &Connection) -> Result<ExtensionsInUse, Fatal> {
+    /// Also adds the built-in functions. The connection is opened anew when the level rises.
+    fn load(connection: &Connection, level: Level) -> Result<ExtensionsInUse, Fatal> {
+        let failed = |error| Fatal::sqlite("loading extensions", &error);
         let in_force = InForce::read(connection)?;
-        let refused = add_for_writes(connection, &in_force.extensions)
-            .map_err(|error| Fatal::sqlite("loading extensions", &error))?;
-        Ok(ExtensionsInUse { in_force, refused })
+        let extensions = &in_force.extensions;
+        let refused = add_for_writes(connection, extensions).map_err(failed)?;
+        let has_vectors = level >= Level::FOURTH
+            && builtins::add_for_writes(connection, extensions, &refused).map_err(failed)?;
+        Ok(ExtensionsInUse { in_force, refused, has_vectors })
     }
 }
 
@@ -158,8 +165,8 @@ impl Applier {
              PRAGMA journal_size_limit = {WAL_BYTES_KEPT}; PRAGMA cache_size = -{CACHE_KIB}; PRAGMA mmap_size = 0; {CHECKS}"
         );
         connection.execute(&settings).map_err(failed)?;
-        let extensions = match found {
-            Some(_) => ExtensionsInUse::load(&connection)?,
+        let extensions = match &found {
+            Some(record) => ExtensionsInUse::load(&connection, record.level)?,
             None => ExtensionsInUse::default(),
         };
         let record = match found {
@@ -196,7 +203,7 @@ impl Applier {
         foreign_keys: bool,
     ) -> Result<Applier, Fatal> {
         connection.execute(CHECKS).map_err(|error| Fatal::sqlite("opening", &error))?;
-        let extensions = ExtensionsInUse::load(&connection)?;
+        let extensions = ExtensionsInUse::load(&connection, record.level)?;
         Applier::on(connection, record, extensions, foreign_keys, false)
     }
 

@@ -11,6 +11,7 @@ use crate::db::apply::run::Run;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::steps::{Limit, STEPS_PER_PORTION, UNLIMITED};
 use crate::db::apply::{added_column, disk_limit, new_trigger, rowids, supervision};
+use crate::db::builtins::vector_index;
 use crate::db::extensions;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
@@ -318,6 +319,9 @@ impl Applier {
             }
             (Ok(_), None) if meta.ddl && new_trigger::is_create_trigger(sql) => {
                 new_trigger::check(&self.connection)
+            }
+            (Ok(_), None) if meta.ddl && self.extensions.has_vectors => {
+                vector_index::check_new(&self.connection, sql)
             }
             _ => Ok(()),
         };

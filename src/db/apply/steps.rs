@@ -12,12 +12,13 @@
 //! nodes may end such a statement some steps apart. Both then undo all of it and answer the same.
 //! Only a statement that ends by itself between these two steps could have different results.
 //!
+//! The work of our own SQL functions counts as steps of the statement itself (`rules::work`).
 //! Steps do not show how much a statement writes: `disk_limit` has the limit for that.
 
 use crate::db::apply::disk_limit::{self, Bytes, bytes_max};
 use crate::db::apply::supervision;
 use crate::db::fatal::Fatal;
-use crate::db::rules::context;
+use crate::db::rules::{context, work};
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::sys::cancel;
 use std::cell::Cell;
@@ -127,24 +128,27 @@ impl Limit {
             c.steps_exceeded.set(false);
         });
         statement.forget_steps();
-        connection.set_progress_handler(STEPS_PER_PORTION as i32, count);
+        connection.set_progress_handler(STEPS_PER_PORTION as i32, |depth| {
+            count(depth == *OWN_DEPTH.get().expect("measured when the database was opened"))
+        });
+        work::start_metering(STEPS_PER_PORTION, || count(true));
     }
 
     /// The statement has ended; gives the steps that it took.
     pub fn end(self, connection: &Connection) -> u64 {
         connection.remove_progress_handler();
+        work::stop_metering();
         self.steps - context::with(|c| c.steps_left.get())
     }
 }
 
-/// The progress handler: true ends the statement.
-fn count(depth: usize) -> bool {
-    let own = *OWN_DEPTH.get().expect("measured when the database was opened");
+/// Counts a portion of steps. True ends the statement.
+fn count(is_own: bool) -> bool {
     context::with(|c| {
         if c.steps_exceeded.get() {
             return true;
         }
-        let counter = if depth == own { &c.steps_left } else { &c.inner_steps_left };
+        let counter = if is_own { &c.steps_left } else { &c.inner_steps_left };
         let left = counter.get();
         counter.set(left.saturating_sub(STEPS_PER_PORTION));
         // Only the statement of an open transaction runs on a thread that has a client.
@@ -154,7 +158,7 @@ fn count(depth: usize) -> bool {
         let exceeded = left < STEPS_PER_PORTION
             || disk_limit::is_passed(c)
             || is_unwanted
-            || supervision::count(depth == own);
+            || supervision::count(is_own);
         c.steps_exceeded.set(exceeded);
         exceeded
     })

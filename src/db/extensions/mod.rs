@@ -23,6 +23,7 @@ mod loaded;
 
 use crate::command::{Extension, Extensions};
 use crate::config::ExtensionsConfig;
+use crate::db::builtins;
 use crate::db::sqlite::{Access, Connection, Function, Library, SqliteError, replaced_collations};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -223,12 +224,13 @@ fn libraries_of(extensions: &Extensions) -> Vec<Library> {
     set.libraries.into_iter().map(|(_, library)| library).collect()
 }
 
-/// Adds everything to a connection that only reads.
+/// Adds everything to a connection that only reads, and then the built-in functions.
 ///
 /// # Errors
 /// A library cannot be used.
 pub fn add_for_reads(connection: &Connection, extensions: &Extensions) -> Result<(), SqliteError> {
-    libraries_of(extensions).into_iter().try_for_each(|library| connection.extend(library))
+    libraries_of(extensions).into_iter().try_for_each(|library| connection.extend(library))?;
+    builtins::add_for_reads(connection, extensions)
 }
 
 /// Adds to a connection what may be used in writes. The result depends only on the libraries. Gives

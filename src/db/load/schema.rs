@@ -8,6 +8,7 @@
 
 use super::upload::error_text;
 use crate::command::Extensions;
+use crate::db::builtins;
 use crate::db::extensions;
 use crate::db::limits;
 use crate::db::quote::literal;
@@ -163,6 +164,7 @@ fn recreate(
     limits::set_all(&empty, 0);
     empty.harden(false).map_err(error_text)?;
     let refused = extensions::add_for_writes(&empty, extensions).map_err(error_text)?;
+    builtins::add_for_writes(&empty, extensions, &refused).map_err(error_text)?;
     functions::install(&empty).map_err(error_text)?;
     empty.set_authorizer(authorizer::authorize_write);
     let mut ordered: Vec<_> = objects.iter().collect();

@@ -8,6 +8,7 @@
 use super::joined::{ADVICE, is_joined_database};
 use super::schema;
 use crate::command::{Extensions, LOAD_CHUNK_BYTES};
+use crate::db::builtins::vector_index;
 use crate::db::hash::{self, LogicalHash};
 use crate::db::own_table::record::Record;
 use crate::db::rules::functions;
@@ -340,6 +341,11 @@ fn check_integrity(connection: &Connection) -> Result<(), String> {
     let found = connection.query_texts("PRAGMA integrity_check(1)").map_err(error_text)?;
     match found.as_slice() {
         [ok] if ok == "ok" => Ok(()),
+        [_] if vector_index::is_of_libsql(connection).map_err(error_text)? => Err(format!(
+            "the database is damaged, or has a vector index of libSQL ({}): load its dump, or drop \
+             the vector indexes first",
+            found.join("; ")
+        )),
         found => Err(format!(
             "the database is damaged: {}",
             found.join("; ").trim_start_matches("*** in database main ***\n")

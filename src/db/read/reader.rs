@@ -16,6 +16,7 @@ use crate::db::read::pool::ReadError;
 use crate::db::read::step::StepSink;
 use crate::db::read::unlisted::Unlisted;
 use crate::db::read::{rules, sources};
+use crate::db::rules::work;
 use crate::db::session::statement as of_session;
 use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
@@ -163,6 +164,7 @@ struct Deadline;
 impl Deadline {
     fn set(deadline: Instant) -> Deadline {
         DEADLINE.set(Some(deadline));
+        work::start_metering(STEPS_PER_CHECK as u64, must_stop);
         Deadline
     }
 }
@@ -170,6 +172,7 @@ impl Deadline {
 impl Drop for Deadline {
     fn drop(&mut self) {
         DEADLINE.set(None);
+        work::stop_metering();
     }
 }
 
@@ -181,6 +184,10 @@ fn time_left() -> Duration {
 
 fn is_deadline_passed() -> bool {
     DEADLINE.get().is_some_and(|deadline| Instant::now() >= deadline)
+}
+
+fn must_stop() -> bool {
+    is_deadline_passed() || cancel::is_work_unwanted()
 }
 
 impl Reader {
@@ -207,9 +214,7 @@ impl Reader {
         ))?;
         extensions::add_for_reads(&connection, &options.extensions)?;
         rules::install(&connection)?;
-        connection.set_progress_handler(STEPS_PER_CHECK, |_| {
-            is_deadline_passed() || cancel::is_work_unwanted()
-        });
+        connection.set_progress_handler(STEPS_PER_CHECK, |_| must_stop());
         let (snapshot, _) = rules::without_client_rules(|| connection.prepare(HOLD_SNAPSHOT))?;
         let snapshot = snapshot.expect("our own SQL is a statement");
         let cache = StatementCache::new(CACHED_STATEMENTS_MAX);

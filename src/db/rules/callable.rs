@@ -202,16 +202,30 @@ const OF_ALTER_TABLE: &[&str] = &[
     "sqlite_rename_test",
 ];
 
+/// The functions of `db::builtins`, in order.
+pub const BUILT_IN: &[&str] = &[
+    "libsql_vector_idx",
+    "median",
+    "regexp",
+    "sha256",
+    "uuid4",
+    "vector",
+    "vector32",
+    "vector_distance_cos",
+    "vector_distance_l2",
+    "vector_extract",
+];
+
 /// `name` is spelled as SQLite has registered it. In the DEFAULT of a column it is spelled as the
 /// client has written it.
 pub fn is_callable(name: &str) -> bool {
     !is_among(REFUSED, name)
 }
 
-/// Whether a function can read tables that a statement does not name. A function that is not
-/// SQLite's own may do so.
+/// Whether a function can read tables that a statement does not name. A function of an extension
+/// may do so.
 pub fn may_read_tables(name: &str) -> bool {
-    let is_known = is_among(CALLABLE, name) || is_among(OF_ALTER_TABLE, name);
+    let is_known = [CALLABLE, OF_ALTER_TABLE, BUILT_IN].iter().any(|names| is_among(names, name));
     name.eq_ignore_ascii_case("rtreecheck") || !is_known
 }
 

@@ -11,3 +11,4 @@ pub mod pragma;
 pub mod random;
 pub mod settings;
 pub mod shadow;
+pub mod work;

@@ -118,7 +118,8 @@ impl Layer {
         Ok(layer)
     }
 
-    /// Begins another transaction. `None`: the schema has changed, and a new layer is needed.
+    /// Begins another transaction. `None`: the schema or the feature level has changed, and a new
+    /// layer is needed.
     pub fn reuse(mut self, start: Start) -> Result<Option<Layer>, Fatal> {
         fatal::forget_failures();
         let snapshot = self.source.lock().hold().map_err(failed)?;
@@ -128,8 +129,10 @@ impl Layer {
         self.overlay.reset(snapshot.pages).map_err(failed)?;
         self.applier.observers.full_tables = FullTables::of_layer(&self.applier.connection)?;
         self.session = session_of(start);
+        // The level decides which functions the connection has.
+        let level = self.applier.record.level;
         self.begin(start)?;
-        Ok(Some(self))
+        Ok((self.applier.record.level == level).then_some(self))
     }
 
     fn begin(&mut self, start: Start) -> Result<(), Fatal> {

@@ -108,3 +108,32 @@ int ferrolite_new_rowid(Vdbe *p, Op *op, VdbeCursor *cursor, i64 natural, i64 *o
     *out = rowid;
     return SQLITE_DONE;
 }
+
+// A vector index checks each value against the declared type of its column. So that call is
+// compiled with a copy of the function, which has the type behind it and is freed with the
+// statement.
+FuncDef *ferrolite_with_column_type(sqlite3 *db, FuncDef *function, Expr *first) {
+    if (first->op != TK_COLUMN || !first->y.pTab || IsVirtual(first->y.pTab)
+        || sqlite3StrICmp(function->zName, "libsql_vector_idx") != 0) {
+        return function;
+    }
+    const char *type = "INTEGER";
+    if (first->iColumn >= 0) type = sqlite3ColumnType(first->y.pTab->aCol + first->iColumn, "");
+    FuncDef *copy = sqlite3DbMallocRawNN(db, sizeof *copy + strlen(type) + 1);
+    if (!copy) return function;
+    *copy = *function;
+    copy->funcFlags |= SQLITE_FUNC_EPHEM;
+    strcpy((char *)(copy + 1), type);
+    return copy;
+}
+
+// Only for our own functions: SQLite makes such copies too, of those that virtual tables overload.
+const char *ferrolite_column_type(sqlite3_context *call) {
+    return call->pFunc->funcFlags & SQLITE_FUNC_EPHEM ? (const char *)(call->pFunc + 1) : 0;
+}
+
+// Keeps the planner from calling a function of ours to estimate a number of rows.
+void ferrolite_run_only(sqlite3 *db, const char *name, int arguments) {
+    FuncDef *function = sqlite3FindFunction(db, name, arguments, SQLITE_UTF8, 0);
+    if (function) function->funcFlags |= SQLITE_FUNC_RUNONLY;
+}

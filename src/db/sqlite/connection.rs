@@ -80,17 +80,33 @@ impl Connection {
                 vfs.map_or(ptr::null(), CStr::as_ptr),
             )
         };
-        let interrupt = Arc::new(InterruptTarget {
-            db: parking_lot::Mutex::new(SharedPointer(db)),
-            also: parking_lot::Mutex::new(None),
-        });
-        let connection = Connection { db, interrupt };
+        let connection = Connection::owning(db);
         if rc != ffi::SQLITE_OK {
             return Err(SqliteError::last(db, rc));
         }
         connection.remove_function(c"fts3_tokenizer", 1, ffi::SQLITE_UTF8)?;
         connection.remove_function(c"fts3_tokenizer", 2, ffi::SQLITE_UTF8)?;
         Ok(connection)
+    }
+
+    fn owning(db: *mut ffi::sqlite3) -> Connection {
+        let interrupt = Arc::new(InterruptTarget {
+            db: parking_lot::Mutex::new(SharedPointer(db)),
+            also: parking_lot::Mutex::new(None),
+        });
+        Connection { db, interrupt }
+    }
+
+    /// Lends the connection of a callback to `work`.
+    ///
+    /// # Safety
+    /// `db` is open and belongs to this thread. A panic in `work` aborts the process.
+    pub(super) unsafe fn lend<T>(db: *mut ffi::sqlite3, work: impl FnOnce(&Connection) -> T) -> T {
+        let mut connection = Connection::owning(db);
+        let result = work(&connection);
+        // Closing NULL does nothing.
+        connection.db = ptr::null_mut();
+        result
     }
 
     /// Removes a function that is registered for this encoding of texts.

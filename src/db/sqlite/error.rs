@@ -22,6 +22,11 @@ impl SqliteError {
         self.code & 0xff
     }
 
+    /// An error in a client's SQL that our own code has found.
+    pub(crate) fn in_sql(text: &str) -> SqliteError {
+        SqliteError { code: ffi::SQLITE_ERROR, text: bounded(text.as_bytes()) }
+    }
+
     /// Reads the connection's last error. `code` is what the failed call returned. The message
     /// belongs to that call only if no other call was made on the connection since.
     pub(super) fn last(db: *mut ffi::sqlite3, code: c_int) -> SqliteError {
@@ -38,7 +43,7 @@ impl SqliteError {
         }
     }
 
-    pub(super) fn from_code(code: c_int) -> SqliteError {
+    pub(crate) fn from_code(code: c_int) -> SqliteError {
         // SAFETY: sqlite3_errstr returns a static string for every code.
         let text =
             unsafe { CStr::from_ptr(ffi::sqlite3_errstr(code)) }.to_string_lossy().into_owned();

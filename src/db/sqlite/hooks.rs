@@ -100,11 +100,26 @@ pub type ScalarFunction = fn(&Arguments<'_>);
 
 /// The arguments of one call, and the place for its result.
 pub struct Arguments<'a> {
-    context: *mut ffi::sqlite3_context,
-    values: &'a [*mut ffi::sqlite3_value],
+    pub(super) context: *mut ffi::sqlite3_context,
+    pub(super) values: &'a [*mut ffi::sqlite3_value],
 }
 
 impl Arguments<'_> {
+    /// # Safety
+    /// These are the parameters of a call from SQLite, and the result does not outlive that call.
+    pub(super) unsafe fn of(
+        context: *mut ffi::sqlite3_context,
+        count: c_int,
+        values: *mut *mut ffi::sqlite3_value,
+    ) -> Self {
+        let values = match usize::try_from(count) {
+            // SAFETY: SQLite passes `count` values. If there are none, the pointer is not read.
+            Ok(count) if count > 0 => unsafe { slice::from_raw_parts(values, count) },
+            _ => &[],
+        };
+        Arguments { context, values }
+    }
+
     /// Argument `index` as SQLite converts it to an integer (NULL is 0).
     pub fn integer(&self, index: usize) -> i64 {
         // SAFETY: SQLite passes as many valid values as the function was registered for.
@@ -396,15 +411,10 @@ unsafe extern "C" fn scalar(
     count: c_int,
     values: *mut *mut ffi::sqlite3_value,
 ) {
-    // SAFETY: `user_data` is what `create_function` stored. SQLite passes `count` values. If there
-    // are none, the pointer must not be read.
+    // SAFETY: `user_data` is what `create_function` stored.
     unsafe {
         let function: ScalarFunction = mem::transmute(ffi::sqlite3_user_data(context));
-        let values = match usize::try_from(count) {
-            Ok(count) if count > 0 => slice::from_raw_parts(values, count),
-            _ => &[],
-        };
-        function(&Arguments { context, values });
+        function(&Arguments::of(context, count, values));
     }
 }
 

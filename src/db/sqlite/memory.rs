@@ -5,6 +5,7 @@
 //! column of the previous one twice. Without a budget, such a statement would end the process, and
 //! end it again at each start.
 
+use super::SqliteError;
 use crate::sys::budget;
 use rusqlite::ffi;
 use std::cell::Cell;
@@ -228,6 +229,31 @@ impl Drop for Budget {
         if let Some(Account { kind: Kind::SmallRead(taken @ 1..), .. }) = account {
             budget::return_common(&SMALL_READS_USED, taken);
         }
+    }
+}
+
+/// Memory that a function of ours holds outside of SQLite. It counts for the budget of the running
+/// statement until this value is dropped.
+#[derive(Default)]
+pub(crate) struct Held(i64);
+
+impl Held {
+    /// Counts so many bytes more.
+    ///
+    /// # Errors
+    /// `SQLITE_NOMEM` if the budget does not have them.
+    pub(crate) fn add(&mut self, bytes: usize) -> Result<(), SqliteError> {
+        if !take(bytes as i64) {
+            return Err(SqliteError::from_code(ffi::SQLITE_NOMEM));
+        }
+        self.0 += bytes as i64;
+        Ok(())
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        give_back(self.0);
     }
 }
 

@@ -6,6 +6,7 @@
 //! client's SQL error or a failure of this machine.
 
 mod cache;
+mod calls;
 mod connection;
 mod definitions;
 mod descriptors;
@@ -20,6 +21,7 @@ pub(crate) mod pages;
 pub(crate) mod read_files;
 mod rowid_hook;
 mod statement;
+mod table_function;
 mod temporary;
 mod vfs;
 pub(crate) mod wal;
@@ -27,6 +29,7 @@ mod wal_index;
 mod writeback;
 
 pub use cache::{Cached, Script, StatementCache};
+pub(crate) use calls::{Aggregate, format_real};
 pub use connection::{Access, Connection, Interrupter, Limit};
 pub use definitions::is_complete;
 pub(crate) use descriptors::sharing_descriptors;
@@ -34,6 +37,7 @@ pub use error::SqliteError;
 pub use extension::{Function, Library, replaced_collations};
 pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Volatility};
 pub use statement::{PreparedStatement, Step};
+pub(crate) use table_function::TableFunction;
 pub(crate) use temporary::keep_temporary_files_in;
 #[cfg(test)]
 pub(crate) use vfs::HAS_SYNCED;

@@ -281,7 +281,7 @@ pub(super) unsafe fn value_of<'a>(value: *mut ffi::sqlite3_value) -> ValueRef<'a
 
 /// # Safety
 /// `pointer` is NULL, or points to `length` bytes that are valid for `'a`.
-unsafe fn bytes_of<'a>(pointer: *const u8, length: c_int) -> &'a [u8] {
+pub(super) unsafe fn bytes_of<'a>(pointer: *const u8, length: c_int) -> &'a [u8] {
     match usize::try_from(length) {
         // SAFETY: by the contract above.
         Ok(length) if length > 0 && !pointer.is_null() => unsafe {

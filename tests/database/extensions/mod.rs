@@ -2,6 +2,7 @@
 //! all nodes of a cluster use the same ones at the same place of the log.
 
 mod agreement;
+mod built_in;
 mod later;
 mod log;
 mod sources;

@@ -101,6 +101,13 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
     if (sqlite3_table_column_metadata(db, "main", "remembered", 0, 0, 0, 0, 0, 0) == SQLITE_OK)
         sqlite3_create_function(db, "remembered", 0, same, 0, edition, 0, 0);
 #endif
+#ifdef NAMESAKES
+    sqlite3_create_function(db, "regexp", 2, same, 0, edition, 0, 0);
+    sqlite3_create_function(db, "median", -1, same, 0, edition, 0, 0);
+    sqlite3_create_function(db, "vector_distance_cos", 2, same, 0, edition, 0, 0);
+    sqlite3_create_function(db, "sha256", 1, SQLITE_UTF8, 0, edition, 0, 0);
+    sqlite3_create_function(db, "uuid4", 0, SQLITE_UTF8, 0, edition, 0, 0);
+#endif
 #ifdef REPLACES
     sqlite3_create_function(db, "upper", 1, same, 0, rot13, 0, 0);
 #endif
