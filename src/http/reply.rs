@@ -1,6 +1,6 @@
 //! Makes and sends the answers of the API.
 
-use super::engine::{Dialog, Responder, Response, ResponseBody};
+use super::engine::{Dialog, PROXY_BUFFERING, Responder, Response, ResponseBody};
 use super::headers::{self, CommonHeaders};
 use crate::telemetry::metrics::Endpoint;
 use std::fmt::Display;
@@ -51,6 +51,10 @@ impl ApiReply {
         responder.resume(move |responder| work(ApiReply { responder, common, endpoint, started }));
     }
 
+    pub(super) fn is_http_1_0(&self) -> bool {
+        self.responder.is_http_1_0()
+    }
+
     /// Accepts a WebSocket.
     pub(super) fn upgrade(self, mut response: Response, dialog: Box<dyn Dialog>) {
         self.common.add_to(&mut response);
@@ -81,6 +85,11 @@ pub fn text_error(status: u16, message: impl Display) -> Response {
     let mut response = body(status, headers::TEXT, format!("{message}\n"));
     response.headers.push((headers::CONTENT_TYPE_OPTIONS, "nosniff".to_owned()));
     response
+}
+
+/// Asks a proxy to pass on each piece of the answer at once.
+pub(super) fn unbuffered(response: Response) -> Response {
+    with(response, PROXY_BUFFERING, "no")
 }
 
 /// The answer with one more header.

@@ -9,3 +9,4 @@ mod hostile;
 mod https;
 mod import;
 mod limits;
+mod proxies;

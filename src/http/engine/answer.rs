@@ -41,6 +41,10 @@ impl Conn {
         }
         let delimited = reply::delimited(&response, self.mode);
         self.mode.keep_alive &= delimited != Delimited::Close && !worker.shared.is_stopping();
+        if delimited == Delimited::Close {
+            // An orderly close would be taken for the end of the body.
+            self.socket.reset_on_close(true);
+        }
         worker.output.clear();
         reply::encode_head(&response, self.mode, &mut worker.date, &mut worker.output);
         let body = match response.body {
@@ -158,7 +162,7 @@ impl Conn {
             }
             Err(_) => count(&worker.shared.counters.handler_panics),
         }
-        // The last chunk is missing, so that the client notices that the answer is not complete.
+        // The missing last chunk, or the reset, shows the client that the answer is not complete.
         count(&worker.shared.counters.cut);
         NextStep::Close
     }
@@ -168,6 +172,9 @@ impl Conn {
         if self.mode.keep_alive {
             self.stage = ConnStage::Head(HeadScan::default(), None);
             return NextStep::Again;
+        }
+        if self.mode.is_http_1_0 {
+            self.socket.reset_on_close(false);
         }
         let unread = self.refused || self.flow.readable || !worker.input.filled().is_empty();
         if self.flow.ended || !unread {

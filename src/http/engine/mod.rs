@@ -73,6 +73,7 @@ pub use frames::fuzz_websocket;
 pub(crate) use frames::{Closing, accept, is_upgrade, write_text};
 pub use fuzz::{fuzz_head, fuzz_stream};
 pub(crate) use poller::Poller;
+pub(crate) use reply::PROXY_BUFFERING;
 #[cfg(not(feature = "tiny-http"))]
 pub use server::Engine;
 /// Our own engine. With this feature, `Engine` is the one on tiny_http.
@@ -243,4 +244,5 @@ pub struct HeadView<'a> {
 /// Sends the answer to one request. If it is dropped without an answer, the client gets status 500.
 pub struct Responder {
     target: Option<responder::Target>,
+    is_http_1_0: bool,
 }

@@ -169,7 +169,8 @@ impl Conn {
     }
 
     fn call(&mut self, worker: &mut Worker, handle: impl FnOnce(Responder)) -> NextStep {
-        let responder = Responder::to_connection(Arc::clone(&worker.shared), self.token);
+        let responder =
+            Responder::to_connection(Arc::clone(&worker.shared), self.token, self.mode.is_http_1_0);
         worker.enter_handler();
         let mut panicked = false;
         let answer = run_handler(self.token, || {

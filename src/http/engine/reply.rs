@@ -6,6 +6,9 @@ use crate::sys::descriptors::{self, Exhausted};
 use crate::text::time::imf_fixdate;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// Tells nginx whether it may hold a response back until its buffer is full.
+pub(crate) const PROXY_BUFFERING: &str = "X-Accel-Buffering";
+
 /// How the request and the connection change the head of an answer.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyMode {
@@ -24,7 +27,7 @@ pub enum Delimited {
     Nothing,
     Length,
     Chunked,
-    /// The connection is closed after it (streams to HTTP/1.0).
+    /// The connection is closed after it, and reset if it is cut off (streams to HTTP/1.0).
     Close,
 }
 
@@ -67,6 +70,13 @@ pub fn encode_head(response: &Response, mode: ReplyMode, date: &mut DateCache, o
                 out.extend_from_slice(b"Content-Length: ");
                 push_number(out, bytes.len() as u64);
                 out.extend_from_slice(b"\r\n");
+            }
+            // Without buffering, nginx may read again after a reset, and take that for the end.
+            ResponseBody::Stream(_)
+                if mode.is_http_1_0
+                    && !response.headers.iter().any(|(name, _)| *name == PROXY_BUFFERING) =>
+            {
+                out.extend_from_slice(format!("{PROXY_BUFFERING}: yes\r\n").as_bytes());
             }
             ResponseBody::Stream(_) | ResponseBody::Feed(_) if mode.is_http_1_0 => {}
             ResponseBody::Stream(_) | ResponseBody::Feed(_) => {

@@ -84,8 +84,21 @@ fn is_handled_here(token: ConnToken) -> bool {
 }
 
 impl Responder {
-    pub(super) fn to_connection(shared: Arc<EngineShared>, token: ConnToken) -> Responder {
-        Responder { target: Some(Target::Connection(shared, token)) }
+    fn to(target: Option<Target>) -> Responder {
+        Responder { target, is_http_1_0: false }
+    }
+
+    pub(super) fn to_connection(
+        shared: Arc<EngineShared>,
+        token: ConnToken,
+        is_http_1_0: bool,
+    ) -> Responder {
+        Responder { target: Some(Target::Connection(shared, token)), is_http_1_0 }
+    }
+
+    /// Whether the request is known to use HTTP/1.0.
+    pub(crate) fn is_http_1_0(&self) -> bool {
+        self.is_http_1_0
     }
 
     /// A responder for another engine. `take` gets the answer, unless the thread that runs the
@@ -95,7 +108,7 @@ impl Responder {
         token: ConnToken,
         take: impl FnOnce(Answer) + Send + 'static,
     ) -> Responder {
-        Responder { target: Some(Target::Queue(token, Box::new(take))) }
+        Responder::to(Some(Target::Queue(token, Box::new(take))))
     }
 
     /// A responder that calls a function with the answer. For tests of handlers.
@@ -105,7 +118,7 @@ impl Responder {
             Answer::Make(make) => take(make()),
             Answer::Resume(_) | Answer::Upgrade(..) => take(plain(501)),
         };
-        Responder { target: Some(Target::Queue(NO_REQUEST, Box::new(take))) }
+        Responder::to(Some(Target::Queue(NO_REQUEST, Box::new(take))))
     }
 
     /// Answers. Any thread may call it, and it never waits for the client. If the handler itself
@@ -136,7 +149,7 @@ impl Responder {
         match self.target.take() {
             Some(target @ Target::Connection(..)) => target.give(Answer::Resume(Box::new(work))),
             target => {
-                let responder = Responder { target };
+                let responder = Responder::to(target);
                 Executor::default().run(Box::new(move || work(responder)));
             }
         }
@@ -156,6 +169,6 @@ impl Drop for Responder {
         if let Target::Connection(shared, _) = &target {
             count(&shared.counters.unanswered);
         }
-        Responder { target: Some(target) }.send(plain(500));
+        Responder::to(Some(target)).send(plain(500));
     }
 }

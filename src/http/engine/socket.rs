@@ -6,9 +6,10 @@ use crate::tls::Session;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::{AsFd, BorrowedFd};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, recv};
+use rustix::net::{RecvFlags, recv, sockopt};
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
 
 pub enum Socket {
     Plain(TcpStream),
@@ -131,6 +132,12 @@ impl Socket {
         if let Socket::Tls(session) = self {
             session.close_write();
         }
+    }
+
+    /// While this is on, closing the connection resets it, and so does the end of the process.
+    pub fn reset_on_close(&self, is_on: bool) {
+        // An error means that the connection is closed already.
+        let _ = sockopt::set_socket_linger(self.descriptor(), is_on.then_some(Duration::ZERO));
     }
 
     /// Tells the client that nothing more will be sent. Reading is still possible.

@@ -1,7 +1,7 @@
 //! `GET /db/backup`: streams the database as a file or as SQL.
 //!
 //! Errors before the first byte are normal answers. If a backup fails later, the connection is
-//! closed, so that the client reports an incomplete answer. The error is also logged, because the
+//! broken, so that the client reports an incomplete answer. The error is also logged, because the
 //! client may be a script whose output nobody reads.
 
 use crate::coordinator::{BackupRequest, BackupStart, BackupStream, Error};

@@ -85,7 +85,7 @@ fn stream(feed: Box<dyn Feed>, rights: Rights) -> Response {
     let feed = ResponseBody::Feed(Box::new(Guarded { feed, rights }));
     let answer = Response { body: feed, ..reply::empty(200) };
     let answer = reply::with(answer, headers::CONTENT_TYPE, headers::EVENTS);
-    reply::with(answer, headers::CACHE_CONTROL, "no-store")
+    reply::unbuffered(reply::with(answer, headers::CACHE_CONTROL, "no-store"))
 }
 
 /// Reads `INDEX-NUMBER`: behind that change, or `INDEX`: behind all changes of that entry.

@@ -11,6 +11,15 @@ use std::io::Write;
 use std::sync::LazyLock;
 
 const CONSOLE: &str = "/console/";
+const PROXY_HEADERS: [&str; 7] = [
+    "Forwarded",
+    "Via",
+    "X-Forwarded-For",
+    "X-Forwarded-Host",
+    "X-Forwarded-Prefix",
+    "X-Forwarded-Proto",
+    "X-Real-IP",
+];
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
@@ -158,12 +167,12 @@ impl File {
 
 /// The path `/`.
 pub fn root(call: ApiCall, reply: ApiReply) {
-    reply.send(redirect(&call, 302, "Found"));
+    redirect(&call, reply, 302, "Found");
 }
 
 /// The path `/console`.
 pub fn without_slash(call: ApiCall, reply: ApiReply) {
-    reply.send(redirect(&call, 301, "Moved Permanently"));
+    redirect(&call, reply, 301, "Moved Permanently");
 }
 
 /// All other paths that begin with `/console`.
@@ -179,13 +188,20 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     });
 }
 
-fn redirect(call: &ApiCall, status: u16, phrase: &str) -> Response {
+/// Only a relative target stays within the sub-path of a proxy. But rqlite's is absolute, so a
+/// program that shows no sign of a proxy gets that. nginx's only sign is HTTP/1.0.
+fn redirect(call: &ApiCall, reply: ApiReply, status: u16, phrase: &str) {
+    let asked = &call.request.headers;
+    let is_relative = reply.is_http_1_0()
+        || asked.get("Accept").is_some_and(|types| types.contains("text/html"))
+        || PROXY_HEADERS.iter().any(|name| asked.get(name).is_some());
+    let target = if is_relative { &CONSOLE[1..] } else { CONSOLE };
     let answer = match call.request.method.as_str() {
-        "GET" => reply::body(status, HTML, format!("<a href=\"{CONSOLE}\">{phrase}</a>.\n\n")),
+        "GET" => reply::body(status, HTML, format!("<a href=\"{target}\">{phrase}</a>.\n\n")),
         "HEAD" => reply::with(reply::empty(status), headers::CONTENT_TYPE, HTML),
         _ => reply::empty(status),
     };
-    reply::with(answer, headers::LOCATION, CONSOLE)
+    reply.send(reply::with(answer, headers::LOCATION, target));
 }
 
 #[cfg(test)]

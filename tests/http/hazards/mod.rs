@@ -427,9 +427,14 @@ fn clients_can_tell_a_failed_stream_from_a_complete_one() {
         let mut client = Client::connect(server.address);
         client.say(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n"));
         assert!(client.try_answer(true).is_err(), "{path}");
+        // Without chunks, only a reset can show it.
+        let mut client = Client::connect(server.address);
+        client.say(format!("GET {path} HTTP/1.0\r\n\r\n"));
+        let error = client.try_answer(true).unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "{path}");
     }
-    server.wait_for("cut", |count| count == 2);
-    server.wait_for("panics", |count| count == 1);
+    server.wait_for("cut", |count| count == 4);
+    server.wait_for("panics", |count| count == 2);
     server.check_nothing_left();
 }
 

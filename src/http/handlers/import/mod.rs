@@ -107,7 +107,7 @@ fn answer(call: &ApiCall, import: Import) -> Response {
             let (_, report) = import.run(out);
             writeln!(out, "{report}")
         }));
-        return answer;
+        return reply::unbuffered(answer);
     }
     let (status, mut report) = import.run(&mut io::sink());
     if let Some(time) = call.time() {
