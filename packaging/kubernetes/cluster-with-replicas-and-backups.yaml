@@ -112,7 +112,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       securityContext:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
@@ -144,6 +144,7 @@ spec:
             - -disco-mode=dns
             - '-disco-config={"name":"ferrolite-headless.$(POD_NAMESPACE).svc.cluster.local"}'
             - -raft-reap-read-only-node-timeout=24h
+            - -http-shutdown-delay=5s
             - -bootstrap-expect=3
             - -auto-backup=/etc/ferrolite/backup.json
           env:
@@ -172,10 +173,6 @@ spec:
               port: api
               scheme: HTTP
             timeoutSeconds: 5
-          # Time for the service to stop sending requests here.
-          lifecycle:
-            preStop:
-              exec: {command: [sleep, "3"]}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -230,7 +227,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       securityContext:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
@@ -262,6 +259,7 @@ spec:
             - -disco-mode=dns
             - '-disco-config={"name":"ferrolite-headless.$(POD_NAMESPACE).svc.cluster.local"}'
             - -raft-reap-read-only-node-timeout=24h
+            - -http-shutdown-delay=5s
             - -raft-non-voter
             - -raft-cluster-remove-shutdown
           env:
@@ -290,10 +288,6 @@ spec:
               port: api
               scheme: HTTP
             timeoutSeconds: 5
-          # Time for the service to stop sending requests here.
-          lifecycle:
-            preStop:
-              exec: {command: [sleep, "3"]}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

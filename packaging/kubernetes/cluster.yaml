@@ -77,7 +77,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       securityContext:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
@@ -109,6 +109,7 @@ spec:
             - -disco-mode=dns
             - '-disco-config={"name":"ferrolite-headless.$(POD_NAMESPACE).svc.cluster.local"}'
             - -raft-reap-read-only-node-timeout=24h
+            - -http-shutdown-delay=5s
             - -bootstrap-expect=3
           env:
             - name: POD_NAME
@@ -136,10 +137,6 @@ spec:
               port: api
               scheme: HTTP
             timeoutSeconds: 5
-          # Time for the service to stop sending requests here.
-          lifecycle:
-            preStop:
-              exec: {command: [sleep, "3"]}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

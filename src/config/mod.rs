@@ -75,6 +75,8 @@ pub(crate) struct AddedConfig {
     pub memory_budget: Option<u64>,
     /// `-http-max-body-size` is given.
     pub has_body_limit: bool,
+    /// `-http-shutdown-delay`. `None`: the node stops without a drain.
+    pub shutdown_delay: Option<Duration>,
 }
 
 /// How long a transaction may keep the write lock from others.
@@ -113,6 +115,7 @@ impl AddedConfig {
             write_timeout: interval(raw, "db-write-timeout"),
             memory_budget: size::parse(raw.text("memory-budget")),
             has_body_limit: raw.is_given("http-max-body-size"),
+            shutdown_delay: interval(raw, "http-shutdown-delay"),
         }
     }
 }

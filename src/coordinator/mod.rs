@@ -33,6 +33,7 @@ pub mod read;
 pub(crate) mod readiness;
 pub(crate) mod relay;
 mod reminders;
+mod restart;
 mod session;
 pub mod space;
 pub mod status;
@@ -151,6 +152,7 @@ pub struct Coordinator {
     node: OnceLock<NodeHandle>,
     /// The node has no data and looks for its cluster.
     seeking: AtomicBool,
+    restart: restart::Restart,
     /// Why the store stays closed.
     barred: OnceLock<String>,
     /// The log from which an operator recovers this node, for other nodes that are recovered too.
@@ -186,6 +188,7 @@ impl Coordinator {
             timer,
             node: OnceLock::new(),
             seeking: AtomicBool::new(false),
+            restart: Default::default(),
             barred: OnceLock::new(),
             recovering: Mutex::default(),
             term: OnceLock::new(),

@@ -114,6 +114,12 @@ pub trait ReportStatus {
     /// the start is applied, the nodes had time to agree on extensions, and it is not known to be
     /// further behind than a read would wait.
     fn is_ready(&self) -> bool;
+
+    /// Whether this node is about to stop. It still serves, but wants no more clients.
+    #[doc(hidden)]
+    fn is_draining(&self) -> bool {
+        false
+    }
 }
 
 impl ReportStatus for Coordinator {
@@ -208,6 +214,10 @@ impl ReportStatus for Coordinator {
 
     fn is_ready(&self) -> bool {
         self.can_serve()
+    }
+
+    fn is_draining(&self) -> bool {
+        self.restart.is_draining.load(Ordering::Acquire)
     }
 }
 

@@ -32,6 +32,8 @@ use std::time::{Duration, Instant};
 /// A body of up to this many bytes is read even if the request is refused, so that the connection
 /// stays open.
 const BODY_READ_ANYWAY_BYTES: u64 = 64 * 1024;
+/// How often a request that waits for the store checks whether it is open.
+const REOPENING_POLL: Duration = Duration::from_millis(20);
 
 /// What all handlers share.
 pub struct Api {
@@ -197,6 +199,25 @@ impl Front {
     }
 }
 
+fn dispatch(streams: &Arc<Streams>, route: &'static Route, call: ApiCall, reply: ApiReply) {
+    let coordinator = &streams.coordinator;
+    if coordinator.is_reopening()
+        && !route.is_for_monitoring()
+        && call.started.elapsed() < call.params.timeout
+    {
+        let streams = Arc::clone(streams);
+        coordinator.timer().after(REOPENING_POLL, move || {
+            reply.resume(move |reply| dispatch(&streams, route, call, reply));
+        });
+    } else if Streams::takes(route, &call) {
+        streams.handle(route, call, reply);
+    } else if route.is_activity() {
+        activity::handle(coordinator, call, reply);
+    } else {
+        (route.handle)(call, reply);
+    }
+}
+
 impl Refused {
     /// An answer without a body, but with the content type of the endpoint.
     fn by(route: &'static Route, status: u16) -> Refused {
@@ -258,13 +279,8 @@ impl Handler for Front {
                 let api = self.api.clone();
                 let call = ApiCall { api, request, params, caller, started, turn: None };
                 match &self.streams {
-                    Some(streams) if Streams::takes(route, &call) => {
-                        streams.handle(route, call, reply)
-                    }
-                    Some(streams) if route.is_activity() => {
-                        activity::handle(&streams.coordinator, call, reply)
-                    }
-                    _ => (route.handle)(call, reply),
+                    Some(streams) => dispatch(streams, route, call, reply),
+                    None => (route.handle)(call, reply),
                 }
             }
         }

@@ -49,6 +49,8 @@ static REQUEST: Endpoint = Endpoint::new("request");
 static BACKUP: Endpoint = Endpoint::new("backup");
 static LOAD: Endpoint = Endpoint::new("load");
 pub static OTHER: Endpoint = Endpoint::new("other");
+/// `/metrics` leaves it out: a probe that gets status 503 has its answer, and is no server error.
+static PROBE: Endpoint = Endpoint::new("probe");
 
 impl Route {
     pub fn allows(&self, method: &str) -> bool {
@@ -69,6 +71,11 @@ impl Route {
     /// Whether it lists or cancels activities. That needs the permission `activity`.
     pub(super) fn is_activity(&self) -> bool {
         self.permissions.is_empty() && self.path.starts_with(ACTIVITY)
+    }
+
+    /// Whether it only reports on the node.
+    pub(super) fn is_for_monitoring(&self) -> bool {
+        matches!(self.permissions, [Ready | Status])
     }
 
     /// Whether a request can only cancel another one of the same client.
@@ -183,7 +190,7 @@ static ROUTES: &[Route] = &[
     route("/status", Prefix, GET, &[Status], status::handle).typed(JSON).counted(&vars::http::NUM_STATUS),
     route("/nodes", Prefix, GET, &[Status], nodes::handle).typed(JSON),
     route("/leader", Exact, GET_POST, &[LeaderOps], leader::handle).typed(JSON),
-    route("/readyz", Prefix, GET, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ),
+    route("/readyz", Prefix, GET, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ).measured(&PROBE),
     route("/licenses", Exact, GET, &[Status], licenses::handle).typed(TEXT),
     route("/openapi.json", Exact, GET, &[Status], openapi::handle).typed(JSON),
     route("/metrics", Exact, GET, &[Status], metrics::handle),

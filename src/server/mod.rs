@@ -4,6 +4,7 @@
 
 pub(crate) mod check;
 mod directory;
+mod drain;
 pub mod opening;
 mod optional;
 mod slips;
@@ -136,6 +137,9 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
             systemd::stopping();
+            if let Some(delay) = added.shutdown_delay {
+                server.drain(&placed, delay, &events.second_signal);
+            }
         }
         server.stop(&placed);
         if matches!(event, Event::Signal(_)) {
@@ -163,14 +167,17 @@ struct Events {
     /// A signal also ends the waiting of a node that is still starting. The flag says whether a
     /// signal has come.
     waiting: Arc<Mutex<(Cancel, bool)>>,
+    second_signal: Cancel,
 }
 
 impl Events {
-    /// The first signal that stops the node counts. SIGHUP only reads files again.
+    /// The first signal stops the node, and the second skips the drain. SIGHUP only reads files
+    /// again.
     fn watch(mut signals: Signals, reloader: Reloader) -> io::Result<Events> {
         // One signal, and one claim by the node that runs.
         let (tx, rx) = bounded(2);
-        let events = Events { tx: tx.clone(), rx, waiting: Arc::default() };
+        let (waiting, second_signal) = (Arc::default(), Cancel::default());
+        let events = Events { tx: tx.clone(), rx, waiting, second_signal: second_signal.clone() };
         let waiting = Arc::clone(&events.waiting);
         Builder::new().name("signals".into()).stack_size(128 * 1024).spawn(move || {
             let mut stops = signals.forever().filter(|signal| {
@@ -187,6 +194,9 @@ impl Events {
             let mut waiting = waiting.lock();
             waiting.1 = true;
             waiting.0.cancel();
+            drop(waiting);
+            stops.next();
+            second_signal.cancel();
         })?;
         Ok(events)
     }
@@ -219,6 +229,8 @@ impl Events {
 /// Everything that runs.
 struct Server {
     engine: Engine,
+    streams: Arc<Streams>,
+    coordinator: Arc<Coordinator>,
     queue: QueueHandle,
     queue_thread: JoinHandle<()>,
     backups: Option<Backups>,
@@ -292,6 +304,9 @@ fn start(
         },
         timer.handle(),
     );
+    if added.shutdown_delay.is_some() && !is_new {
+        coordinator.hold_requests_until_open();
+    }
     let files = reloader.clone();
     coordinator.board().watch(Alarm::Reload, move || files.rejections());
     watch_expiry(&coordinator, https.clone(), tls.clone());
@@ -416,6 +431,8 @@ fn start(
     announce(config);
     Ok(Server {
         engine,
+        streams,
+        coordinator,
         queue,
         queue_thread,
         backups,
@@ -540,7 +557,7 @@ impl Server {
         let leave_time = if leaves { cluster::LEAVE_TIME_MAX } else { Duration::ZERO };
         // The process ends because somebody wants it. If it must be killed, no entry is the reason.
         blame_machine();
-        let hands_over = config.raft.shutdown_stepdown && !leaves;
+        let hands_over = hands_over(config);
         if let Some(archiving) = self.archiving.as_ref().filter(|_| hands_over) {
             archiving.send_last();
         }
@@ -553,6 +570,8 @@ impl Server {
         if cut > 0 {
             log::warn!(target: "http", "{cut} requests were cut off at the stop");
         }
+        // This rolls back the transactions that are still open.
+        drop(self.streams);
         self.queue.stop();
         let _ = self.queue_thread.join();
         // While this node still leads, it can send the last entries.
@@ -588,6 +607,11 @@ impl Server {
         self.timer.stop();
         log::info!(target: "store", "store closed with node ID {}, listening on {}", config.node_id, config.raft.addr);
     }
+}
+
+/// Whether a leader transfers the leadership before it stops. One that leaves does so by itself.
+fn hands_over(config: &Config) -> bool {
+    config.raft.shutdown_stepdown && !config.raft.cluster_remove_shutdown
 }
 
 impl Server {

@@ -147,6 +147,7 @@ impl Socket {
             match self.0.read() {
                 // This process was stopped for a while.
                 Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Ok(Message::Ping(_)) => {}
                 message => return message.expect("a message"),
             }
         }

@@ -15,6 +15,7 @@ mod memory;
 mod migrations;
 mod modes;
 mod pipelines;
+mod restarts;
 mod sessions;
 mod sockets;
 mod temporary;

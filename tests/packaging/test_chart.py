@@ -136,6 +136,13 @@ class Values(Case):
     def objects(self, values: str) -> dict[str, Any]:
         return {item["kind"]: item for item in yaml.safe_load_all(self.template(values)) if item}
 
+    def test_the_grace_period_follows_the_shutdown_delay(self) -> None:
+        for values, grace, flags in [("{}", 65, ["5s"]), ("shutdownDelaySeconds: 30", 90, ["30s"]), ("shutdownDelaySeconds: 0", 60, [])]:
+            pod = self.objects(values)["StatefulSet"]["spec"]["template"]["spec"]
+            container = pod["containers"][0]
+            delays = [word.split("=")[1] for word in container["args"] if word.startswith("-http-shutdown-delay=")]
+            self.assertEqual((pod["terminationGracePeriodSeconds"], delays, "lifecycle" in container), (grace, flags, not flags))
+
     def test_numbers_stay_as_typed(self) -> None:
         objects = self.objects("""
             image: {tag: 20261226}

@@ -66,6 +66,10 @@ livenessProbe: {}
 # Empty: there is none. Otherwise it is merged over the chart's liveness probe.
 startupProbe: {}
 
+# How long a stopping pod keeps serving while its clients move: see docs/proxies.md. The grace period is 60 s longer.
+# 0 leaves the flag out, which an image older than 0.3.0 needs.
+shutdownDelaySeconds: 5
+
 # Of the StatefulSets. With {type: OnDelete}, a pod is updated only when you delete it.
 updateStrategy: {}
 # `helm upgrade` is refused while stopping one more voter would lose the quorum. This allows it.

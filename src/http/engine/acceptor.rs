@@ -5,6 +5,7 @@
 use super::budget::Charge;
 use super::config::{WORKER_STACK_BYTES, count};
 use super::conn::{Conn, ConnStage, SURPLUS_WAIT_MS};
+use super::drain::{HANDSHAKE_WAIT_MS, ignore_new_connections};
 use super::handshake::Handshake;
 use super::poller::Poller;
 use super::pool::{Advice, LOOK_FAST_MS, PoolWatch};
@@ -45,6 +46,8 @@ pub struct Acceptor {
     watch: PoolWatch,
     workers_named: usize,
     swept_ms: u64,
+    /// During a drain: when the listeners are closed.
+    closes_ms: Option<u64>,
 }
 
 impl Acceptor {
@@ -66,6 +69,7 @@ impl Acceptor {
             watch: PoolWatch::new(),
             workers_named: 0,
             swept_ms: 0,
+            closes_ms: None,
         })
     }
 
@@ -86,6 +90,8 @@ impl Acceptor {
         while !self.shared.is_ending() {
             if self.shared.is_stopping() && !self.listeners.is_empty() {
                 self.listeners.clear();
+            } else if self.shared.drain.turns_clients_away() && !self.listeners.is_empty() {
+                self.close_gently();
             }
             match self.poller.wait(self.timeout_ms()) {
                 Some(event) if event.token != WATCHER => self.accept(event.token as usize),
@@ -100,13 +106,30 @@ impl Acceptor {
         }
     }
 
+    /// Closing a listener resets the connections that it has not handed over, and their clients
+    /// cannot know that it is safe to send the request elsewhere. So the listener first ignores new
+    /// clients, who are refused when they try again.
+    fn close_gently(&mut self) {
+        let now_ms = self.shared.now_ms();
+        let closes_ms = *self.closes_ms.get_or_insert_with(|| {
+            self.listeners.iter().for_each(ignore_new_connections);
+            now_ms + HANDSHAKE_WAIT_MS
+        });
+        if now_ms >= closes_ms {
+            (0..self.listeners.len()).for_each(|number| self.accept(number));
+            self.listeners.clear();
+            self.shared.drain.port_is_closed();
+        }
+    }
+
     fn timeout_ms(&self) -> Option<u64> {
         if PoolWatch::is_fast(&self.shared.pool) {
             return Some(LOOK_FAST_MS);
         }
         let quiet = self.shared.slots.in_use() == 0
             && self.shared.pool.alive() == self.shared.config.workers_base.max(1)
-            && !self.shared.is_stopping();
+            && !self.shared.is_stopping()
+            && self.closes_ms.is_none();
         if quiet { None } else { Some(SWEEP_MS) }
     }
 
@@ -157,6 +180,7 @@ impl Acceptor {
         let mut conn =
             Box::new(Conn::new(Socket::Plain(stream), peer, token, Charge::none(&shared.memory)));
         (conn.is_surplus, conn.descriptor) = (is_surplus, descriptor);
+        conn.is_awaited = shared.drain.has_begun();
         let deadlines = &shared.config.deadlines;
         conn.deadline_ms =
             shared.now_ms() + if is_surplus { SURPLUS_WAIT_MS } else { deadlines.idle_ms };

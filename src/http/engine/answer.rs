@@ -40,7 +40,9 @@ impl Conn {
             return NextStep::Close;
         }
         let delimited = reply::delimited(&response, self.mode);
-        self.mode.keep_alive &= delimited != Delimited::Close && !worker.shared.is_stopping();
+        self.mode.keep_alive &= delimited != Delimited::Close
+            && !worker.shared.is_stopping()
+            && !worker.shared.drain.has_begun();
         if delimited == Delimited::Close {
             // An orderly close would be taken for the end of the body.
             self.socket.reset_on_close(true);

@@ -121,7 +121,7 @@ pub struct Deadlines {
     /// Between two requests, and before the first.
     pub idle_ms: u64,
     /// While a body arrives or an answer is sent, [`Deadlines::window_bytes`] must be transferred
-    /// in each period of this length.
+    /// in each period of this length. A WebSocket that is silent for as long gets a ping.
     pub window_ms: u64,
     /// See [`Deadlines::window_ms`].
     pub window_bytes: u64,

@@ -48,6 +48,8 @@ pub struct Conn {
     pub(super) closes_if_idle: bool,
     /// There were too many connections. This one only gets the answer to a probe, or status 503.
     pub(super) is_surplus: bool,
+    /// It was opened during a drain, which waits for its only request.
+    pub(super) is_awaited: bool,
     /// The last request is a health probe.
     pub(super) is_probe: bool,
     /// Signals that the spare worker has left to the others.
@@ -144,6 +146,7 @@ impl Conn {
             refused: false,
             closes_if_idle: false,
             is_surplus: false,
+            is_awaited: false,
             is_probe: false,
             deferred: 0,
             descriptor: None,
@@ -162,6 +165,7 @@ impl Conn {
             ConnStage::Handshake(handshake) if handshake.is_queued => Phase::Head,
             // To close it would make no room for another.
             ConnStage::Handshake(_) | ConnStage::Head(..) if self.is_surplus => Phase::Head,
+            ConnStage::Handshake(_) | ConnStage::Head(..) if self.is_awaited => Phase::Head,
             ConnStage::Handshake(_) => Phase::Idle,
             ConnStage::Head(..) if self.parked.is_empty() => Phase::Idle,
             ConnStage::Head(..) => Phase::Head,

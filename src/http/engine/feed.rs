@@ -191,7 +191,8 @@ impl Conn {
             unreachable!("only called in this stage")
         };
         for _ in 0..TURN_PIECES_MAX {
-            if worker.shared.is_stopping() && !feeding.is_over && !feeding.is_blocked {
+            let must_end = worker.shared.is_stopping() || worker.shared.drain.turns_clients_away();
+            if must_end && !feeding.is_over && !feeding.is_blocked {
                 feeding.end();
             }
             let wait = if feeding.is_over || feeding.is_blocked {

@@ -69,6 +69,10 @@ pub(crate) fn write_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(text);
 }
 
+pub(super) fn write_ping(out: &mut Vec<u8>) {
+    write_header(out, OpCode::Control(Control::Ping), 0);
+}
+
 fn write_header(out: &mut Vec<u8>, opcode: OpCode, bytes: usize) {
     let header = FrameHeader { opcode, ..FrameHeader::default() };
     header.format(bytes as u64, out).expect("a vector takes everything");

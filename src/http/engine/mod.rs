@@ -22,7 +22,8 @@
 //! - formats, as pure functions: `head`, `chunked`, `reply`, `frames`
 //! - limits: `config`, `budget`; and where bodies and answers wait when they are large: `body`,
 //!   `output`
-//! - `server` starts and stops everything; `executor` runs work that belongs to no connection
+//! - `server` starts and stops everything, and `drain` sends the clients away before a stop
+//! - `executor` runs work that belongs to no connection
 //!
 //! With the cargo feature `tiny-http`, [`Engine`] is built on the crate of that name instead
 //! (`tiny`).
@@ -34,6 +35,7 @@ mod budget;
 mod chunked;
 pub mod config;
 mod conn;
+mod drain;
 mod executor;
 mod feed;
 mod frames;
@@ -81,7 +83,7 @@ pub use server::Engine;
 pub use server::Engine as OwnEngine;
 #[cfg(feature = "tiny-http")]
 pub use tiny::Engine;
-pub(crate) use websocket::{Dialog, DialogState, Line};
+pub(crate) use websocket::{Dialog, DialogState, DialogUsage, Line};
 
 pub(super) use crate::text::percent;
 

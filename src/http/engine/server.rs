@@ -5,7 +5,7 @@ use super::acceptor::Acceptor;
 use super::config::{CounterValues, EngineConfig};
 use super::executor::Executor;
 use super::shared::{EngineShared, WorkerJob};
-use super::slots::{CUT, Phase, STOP};
+use super::slots::{CUT, Phase, STOP, WRITABLE};
 use crate::sys::descriptors;
 use rustix::net::sockopt;
 use std::io;
@@ -75,6 +75,30 @@ impl Engine {
     #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     pub(crate) fn executor(&self) -> Executor {
         Executor::of(&self.shared)
+    }
+
+    /// Begins a drain: from now on, each response ends its connection.
+    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
+    pub(crate) fn end_keep_alive(&self) {
+        self.shared.drain.begin();
+    }
+
+    /// Closes the port, and ends feeds and unused WebSockets. The other connections are still
+    /// served, and so is the work of the [`Executor`].
+    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
+    pub(crate) fn close_port(&self) {
+        self.shared.drain.turn_clients_away();
+        self.shared.pool.watcher.wake();
+        for (token, _) in self.shared.slots.each().filter(|(_, slot)| slot.is_phase(Phase::Busy)) {
+            self.shared.post(WorkerJob::Signal(token, WRITABLE));
+        }
+    }
+
+    /// Whether the port is closed, and no connection has a request or is expected to bring one.
+    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
+    pub(crate) fn is_drained(&self) -> bool {
+        self.shared.drain.is_port_closed()
+            && !self.is_any(|phase| !matches!(phase, Phase::Idle | Phase::Linger))
     }
 
     /// The counters since the start.

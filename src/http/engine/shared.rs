@@ -10,6 +10,7 @@ use super::budget::{ByteBudget, ScratchFiles};
 use super::config::{
     Counters, DISK_WRITERS_MAX, EngineConfig, REFUSALS_MAX, SCRATCH_BYTES_MAX, count,
 };
+use super::drain::Drain;
 use super::executor::Work;
 use super::handshake::Turns;
 use super::intake::Intake;
@@ -61,6 +62,7 @@ pub struct EngineShared {
     /// A worker was woken for the queue of jobs and has not emptied it yet.
     worker_is_coming: AtomicBool,
     jobs_waker: Waker,
+    pub(super) drain: Drain,
     /// The engine takes no new requests.
     pub stopping: AtomicBool,
     /// The engine sends no more answers.
@@ -94,6 +96,7 @@ impl EngineShared {
             jobs: Mutex::new(VecDeque::new()),
             worker_is_coming: AtomicBool::new(false),
             jobs_waker,
+            drain: Drain::default(),
             stopping: AtomicBool::new(false),
             cutting: AtomicBool::new(false),
             ending: AtomicBool::new(false),

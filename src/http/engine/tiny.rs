@@ -79,6 +79,15 @@ impl Engine {
         super::Executor::default()
     }
 
+    /// The crate gives no access to its connections, so they end only with the stop.
+    pub(crate) fn end_keep_alive(&self) {}
+
+    pub(crate) fn close_port(&self) {}
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.connections() == 0
+    }
+
     /// Serves `handler` on the listeners until [`Engine::stop`].
     ///
     /// # Errors

@@ -5,12 +5,12 @@ use super::Response;
 use super::budget::Charge;
 use super::config::count;
 use super::conn::{Conn, ConnStage, NextStep, TransferWindow, TurnUsage};
-use super::frames::{Closing, Incoming, MessageReader};
+use super::frames::{Closing, Incoming, MessageReader, write_ping};
 use super::output::{Output, Progress};
 use super::presence::working_for;
 use super::reply::{self, ReplyMode};
 use super::shared::{EngineShared, WorkerJob};
-use super::slots::{ConnToken, NEVER, RESUME};
+use super::slots::{ConnToken, RESUME};
 use super::socket::Socket;
 use super::worker::Worker;
 use std::io;
@@ -25,6 +25,11 @@ const STRANGER_BYTES_MAX: u64 = 32 << 10;
 /// How often a message that waits for memory tries again. Nothing signals that memory is free.
 const MEMORY_POLL_MS: u64 = 100;
 const NO_MEMORY: &str = "busy with other large messages (-memory-budget)";
+/// Clients may rely on this text: a request that has no answer yet has not run.
+const STOPPING: &str = "the node is stopping";
+
+/// During a drain, a client that is silent for this long is unlikely to be sending a request.
+const PAUSE_MS: u64 = 1_000;
 
 /// The protocol that is spoken over a WebSocket. One worker at a time calls it, and it must not
 /// wait for other nodes. It is dropped when the connection ends.
@@ -37,6 +42,18 @@ pub trait Dialog: Send {
     fn collect(&mut self, line: &Line) -> Vec<u8>;
 
     fn state(&self) -> DialogState;
+
+    fn usage(&self) -> DialogUsage;
+}
+
+/// What a client would lose with its connection, in rising order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DialogUsage {
+    Nothing,
+    /// Streams that it can open again.
+    Streams,
+    /// A request or a transaction.
+    Work,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +118,10 @@ pub(super) struct Talking {
     moved: u64,
     /// While the server waits for the client.
     window: Option<TransferWindow>,
+    /// When `moved` last changed, and its value.
+    silent_since: (u64, u64),
+    /// It has had streams since the drain began to turn clients away.
+    was_used_in_drain: bool,
     /// The last frame is written, or in `output`.
     is_over: bool,
 }
@@ -127,7 +148,7 @@ impl Talking {
         loop {
             let bytes_max = match (self.dialog.state(), worker.shared.is_stopping()) {
                 (DialogState::Greeting | DialogState::Idle, true) => {
-                    return Err(Closing::new(Closing::GOING_AWAY, "the node is stopping"));
+                    return Err(Closing::new(Closing::GOING_AWAY, STOPPING));
                 }
                 (DialogState::Failed, _) => {
                     return Err(Closing::new(Closing::INTERNAL, "internal error"));
@@ -212,19 +233,42 @@ impl Talking {
         Ok(progress == Progress::Done)
     }
 
-    /// An idle client has no deadline: the kernel finds out whether its machine is still there.
+    /// Whether a drain should close the connection now. The protocol cannot announce that, so it
+    /// picks a moment at which a request is unlikely: after the last stream, or in a pause.
+    fn suits_drain(&mut self, shared: &EngineShared) -> bool {
+        if !shared.drain.turns_clients_away() || self.window.is_some() {
+            return false;
+        }
+        let usage = self.dialog.usage();
+        self.was_used_in_drain |= usage != DialogUsage::Nothing;
+        usage == DialogUsage::Nothing && self.was_used_in_drain
+            || usage != DialogUsage::Work && shared.now_ms() >= self.silent_since.0 + PAUSE_MS
+    }
+
+    /// A silent connection gets pings, because proxies would close it.
+    fn ping_at_ms(&self, shared: &EngineShared) -> u64 {
+        self.silent_since.0 + shared.config.deadlines.window_ms
+    }
+
+    /// An idle client need not answer: the kernel finds out whether its machine is still there.
     fn deadline_ms(&mut self, shared: &EngineShared) -> u64 {
+        let now = shared.now_ms();
+        if self.silent_since.1 != self.moved {
+            self.silent_since = (now, self.moved);
+        }
         if self.memory_wait_ends_ms.is_some() && self.output.is_none() {
-            return shared.now_ms() + MEMORY_POLL_MS;
+            return now + MEMORY_POLL_MS;
         }
         let is_awaited = self.output.is_some()
             || self.reader.held_bytes() > 0
             || self.dialog.state() == DialogState::Greeting;
         if !is_awaited {
             self.window = None;
-            return NEVER;
+            let pause_ms = self.silent_since.0 + PAUSE_MS;
+            let awaits_pause = shared.drain.turns_clients_away() && now < pause_ms;
+            return if awaits_pause { pause_ms } else { self.ping_at_ms(shared) };
         }
-        let ends_ms = shared.now_ms() + shared.config.deadlines.window_ms;
+        let ends_ms = now + shared.config.deadlines.window_ms;
         self.window.get_or_insert(TransferWindow { ends_ms, start_moved: self.moved }).ends_ms
     }
 }
@@ -250,6 +294,8 @@ impl Conn {
             output: None,
             moved: 0,
             window: None,
+            silent_since: (worker.shared.now_ms(), 0),
+            was_used_in_drain: false,
             is_over: false,
         };
         if talking.send(&mut self.socket, worker, head).is_err() {
@@ -296,6 +342,9 @@ impl Conn {
         self.deadline_ms = talking.deadline_ms(&worker.shared);
         match wants_input {
             true if self.flow.readable => self.read_more(worker, turn),
+            true if talking.suits_drain(&worker.shared) => {
+                self.close_talking(worker, &Closing::new(Closing::GOING_AWAY, STOPPING))
+            }
             false if self.flow.hangup => NextStep::Close,
             _ => NextStep::Park,
         }
@@ -303,6 +352,10 @@ impl Conn {
 
     /// Ends a WebSocket whose unread messages were dropped.
     pub(super) fn talking_lacks_memory(&mut self, worker: &mut Worker) -> NextStep {
+        self.close_talking(worker, &Closing::new(Closing::LATER, NO_MEMORY))
+    }
+
+    fn close_talking(&mut self, worker: &mut Worker, closing: &Closing) -> NextStep {
         let ConnStage::Talking(talking) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
@@ -310,7 +363,7 @@ impl Conn {
             return NextStep::Close;
         }
         let mut out = Vec::new();
-        Closing::new(Closing::LATER, NO_MEMORY).write(&mut out);
+        closing.write(&mut out);
         talking.is_over = true;
         talking.send(&mut self.socket, worker, out).map_or(NextStep::Close, |()| NextStep::Again)
     }
@@ -330,6 +383,81 @@ impl Conn {
             count(&worker.shared.counters.deadlines_missed);
             return NextStep::Close;
         }
+        let is_silent = talking.output.is_none() && talking.silent_since.1 == talking.moved;
+        if is_silent
+            && !talking.is_over
+            && worker.shared.now_ms() >= talking.ping_at_ms(&worker.shared)
+        {
+            let mut ping = Vec::new();
+            write_ping(&mut ping);
+            if talking.send(&mut self.socket, worker, ping).is_err() {
+                return NextStep::Close;
+            }
+        }
         NextStep::Again
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::server::Engine;
+    use super::super::{Deadlines, EngineConfig, Handler, HttpRequest, Responder, ResponseBody};
+    use super::super::{accept, write_text};
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+    use std::time::Duration;
+    use tungstenite::Message;
+
+    struct Echo(Vec<u8>);
+
+    impl Handler for Echo {
+        fn handle(&self, request: HttpRequest, responder: Responder) {
+            let headers = accept(&request.headers).unwrap().into();
+            let response = Response { status: 101, headers, body: ResponseBody::Empty };
+            responder.upgrade(response, Box::new(Echo(Vec::new())));
+        }
+    }
+
+    impl Dialog for Echo {
+        fn receive(&mut self, text: &str, _: &Line) -> Result<(), Closing> {
+            write_text(&mut self.0, text.as_bytes());
+            Ok(())
+        }
+
+        fn collect(&mut self, _: &Line) -> Vec<u8> {
+            std::mem::take(&mut self.0)
+        }
+
+        fn state(&self) -> DialogState {
+            DialogState::Idle
+        }
+
+        fn usage(&self) -> DialogUsage {
+            DialogUsage::Nothing
+        }
+    }
+
+    #[test]
+    fn a_silent_websocket_gets_pings_and_stays_usable() {
+        let deadlines = Deadlines { window_ms: 50, window_bytes: 0, ..Deadlines::default() };
+        let config = EngineConfig { deadlines, ..EngineConfig::default() };
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let engine = Engine::start(vec![listener], config, Arc::new(Echo(Vec::new()))).unwrap();
+        let stream = TcpStream::connect(engine.addresses()[0]).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        let (mut socket, _) = tungstenite::client("ws://localhost/", stream).unwrap();
+        let read = |socket: &mut tungstenite::WebSocket<TcpStream>| loop {
+            match socket.read() {
+                Err(tungstenite::Error::Io(error))
+                    if error.kind() == io::ErrorKind::Interrupted => {}
+                message => break message.unwrap(),
+            }
+        };
+        for _ in 0..3 {
+            assert!(read(&mut socket).is_ping());
+        }
+        socket.send(Message::text("hello")).unwrap();
+        let echo = std::iter::repeat_with(|| read(&mut socket)).find(|message| !message.is_ping());
+        assert_eq!(echo, Some(Message::text("hello")));
     }
 }

@@ -91,7 +91,11 @@ fn budgets(text: &mut Text) {
 
 fn requests(text: &mut Text) {
     let name = "ferrolite_http_requests_total";
-    text.family(name, "counter", "Responses by endpoint and status class.");
+    text.family(
+        name,
+        "counter",
+        "Responses by endpoint and status class, without those of /readyz.",
+    );
     for endpoint in ENDPOINTS.into_iter().chain(SESSION_ENDPOINTS) {
         for (code, count) in endpoint.answers().filter(|(_, count)| *count > 0) {
             text.sample(name, &[("endpoint", endpoint.name), ("code", code)], count);
@@ -183,7 +187,7 @@ fn services(text: &mut Text, api: &Api) {
     text.gauge(
         "ferrolite_ready",
         "1 if the node can serve: it knows a leader, has applied its log, and is not known to lag.",
-        u8::from(api.backend.is_ready()),
+        u8::from(api.backend.is_ready() && !api.backend.is_draining()),
     );
     text.gauge(
         "ferrolite_alarms",

@@ -36,6 +36,9 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     if check.call.params.has(Flag::Alarms) {
         return check.alarms();
     }
+    if check.call.api.backend.is_draining() {
+        return check.fail("node is stopping".to_owned());
+    }
     let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);
     backend.leader_commit(timeout, Box::new(move |commit| check.leader_answered(commit)));
 }

@@ -30,6 +30,7 @@ use crate::net::AnswerSender;
 use crate::sys::admission::Turn;
 use crate::sys::budget;
 use registry::Registry;
+use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
 /// What all streams of a node share.
@@ -96,6 +97,11 @@ impl Streams {
                 relay::receive(streams, caller, request, reply);
             }
         }));
+    }
+
+    /// The HTTP streams that only this node can continue.
+    pub fn held(&self) -> HashSet<ticket::StreamId> {
+        self.registry.held()
     }
 
     /// Whether a request that has passed the checks of `front` is for [`Streams::handle`].

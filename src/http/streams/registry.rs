@@ -6,7 +6,7 @@ use crate::auth::Credentials;
 use crate::coordinator::Session;
 use crate::coordinator::timer::TimerHandle;
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -79,6 +79,10 @@ impl Registry {
             is_sweeping: false,
         };
         Arc::new(Registry { state: Mutex::new(state), timer })
+    }
+
+    pub fn held(&self) -> HashSet<StreamId> {
+        self.state.lock().held.keys().copied().collect()
     }
 
     /// Uses up a baton of the kind `Free`.

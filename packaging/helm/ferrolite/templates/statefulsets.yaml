@@ -8,6 +8,8 @@
 {{- /* With `sync`, a rolling update waits until the node has caught up. A restart does not help a node that has no leader. */}}
 {{- $ready := dict "httpGet" (dict "path" "/readyz?sync&timeout=4s" "port" "api" "scheme" $scheme) "periodSeconds" 5 "timeoutSeconds" 5 }}
 {{- $alive := dict "httpGet" (dict "path" "/readyz?noleader" "port" "api" "scheme" $scheme) "timeoutSeconds" 5 "failureThreshold" 6 }}
+{{- /* With --reuse-values, the values of an older chart lack the key. */}}
+{{- $delay := ternary .Values.shutdownDelaySeconds 5 (hasKey .Values "shutdownDelaySeconds") | int }}
 {{- range $role := include "ferrolite.roles" . | splitList " " }}
 {{- $votes := eq $role "voter" }}
 {{- $name := print $cluster (ternary "" "-read" $votes) }}
@@ -49,7 +51,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ add $delay 60 }}
       securityContext:
         {{- toYaml $.Values.podSecurityContext | nindent 8 }}
       {{- range $key, $value := pick $.Values "imagePullSecrets" "serviceAccountName" "nodeSelector" "tolerations" "affinity" }}
@@ -79,6 +81,9 @@ spec:
             - -disco-mode=dns
             - '-disco-config={"name":"{{ $cluster }}-headless.{{ $domain }}"}'
             - -raft-reap-read-only-node-timeout=24h
+            {{- if $delay }}
+            - -http-shutdown-delay={{ $delay }}s
+            {{- end }}
             {{- if $votes }}
             - -bootstrap-expect={{ int $.Values.replicas }}
             {{- if hasKey $secrets "backup.json" }}
@@ -122,10 +127,12 @@ spec:
           startupProbe:
             {{- include "ferrolite.probe" (list $alive .) | nindent 12 }}
           {{- end }}
+          {{- if not $delay }}
           # Time for the service to stop sending requests here.
           lifecycle:
             preStop:
               exec: {command: [sleep, "3"]}
+          {{- end }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

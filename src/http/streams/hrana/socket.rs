@@ -8,7 +8,7 @@ use super::encode::{Encoder, boolean};
 use super::{Fault, Shape, Task, Texts, first_state};
 use crate::auth::{Credentials, Origin, Verdict};
 use crate::coordinator::{Answer, Progress, ReadOptions, Session};
-use crate::http::engine::{self, Charge, Closing, Dialog, DialogState, Line};
+use crate::http::engine::{self, Charge, Closing, Dialog, DialogState, DialogUsage, Line};
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
 use crate::http::streams::{Streams, admission};
@@ -193,6 +193,17 @@ impl Dialog for Connection {
             _ if outbox.pending_bytes > SCARCE_BYTES_MAX && is_common_scarce() => DialogState::Full,
             _ => DialogState::Busy,
         }
+    }
+
+    fn usage(&self) -> DialogUsage {
+        if self.state() != DialogState::Idle {
+            return DialogUsage::Work;
+        }
+        let usages = self.lanes.values().map(|lane| match &lane.lock().idle {
+            Some((session, None)) if session.is_autocommit() => DialogUsage::Streams,
+            _ => DialogUsage::Work,
+        });
+        usages.max().unwrap_or(DialogUsage::Nothing)
     }
 }
 

@@ -1,0 +1,95 @@
+//! How far the engine has drained, that is, sent its clients to other nodes before it stops.
+//! `server` takes the steps, and the acceptor and the connections follow.
+
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+/// How long a listener waits for the TCP handshakes that have begun, before it closes.
+pub(super) const HANDSHAKE_WAIT_MS: u64 = 200;
+
+const BEGUN: u8 = 1;
+const TURNING_AWAY: u8 = 2;
+const PORT_CLOSED: u8 = 3;
+
+#[derive(Default)]
+pub(super) struct Drain(AtomicU8);
+
+impl Drain {
+    pub fn begin(&self) {
+        self.0.fetch_max(BEGUN, Ordering::AcqRel);
+    }
+
+    pub fn turn_clients_away(&self) {
+        self.0.fetch_max(TURNING_AWAY, Ordering::AcqRel);
+    }
+
+    pub fn port_is_closed(&self) {
+        self.0.fetch_max(PORT_CLOSED, Ordering::AcqRel);
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.0.load(Ordering::Acquire) >= BEGUN
+    }
+
+    pub fn turns_clients_away(&self) -> bool {
+        self.0.load(Ordering::Acquire) >= TURNING_AWAY
+    }
+
+    pub fn is_port_closed(&self) -> bool {
+        self.0.load(Ordering::Acquire) >= PORT_CLOSED
+    }
+}
+
+/// Has the kernel drop the packets that open a connection. Handshakes that have begun go on.
+#[cfg(target_os = "linux")]
+pub(super) fn ignore_new_connections(listener: &TcpListener) {
+    use libc::{BPF_ABS, BPF_B, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET};
+    use std::os::fd::AsRawFd;
+    const TCP_FLAGS_OFFSET: u32 = 13;
+    const SYN: u32 = 0x02;
+    let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    // A filter returns how many bytes of the packet to keep.
+    let mut steps = [
+        step(BPF_LD | BPF_B | BPF_ABS, 0, TCP_FLAGS_OFFSET),
+        step(BPF_JMP | BPF_JSET | BPF_K, 1, SYN),
+        step(BPF_RET | BPF_K, 0, 0),
+        step(BPF_RET | BPF_K, 0, u32::MAX),
+    ];
+    let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    // SAFETY: the call copies the program, which outlives it, and the descriptor is open. If it
+    // fails, a client that connects just as the port closes may get a reset.
+    unsafe {
+        libc::setsockopt(
+            listener.as_raw_fd(),
+            libc::SOL_SOCKET,
+            libc::SO_ATTACH_FILTER,
+            (&raw const program).cast(),
+            size_of::<libc::sock_fprog>() as libc::socklen_t,
+        );
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn ignore_new_connections(_listener: &TcpListener) {}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use std::io::{ErrorKind, Read, Write};
+    use std::net::TcpStream;
+    use std::time::Duration;
+
+    #[test]
+    fn a_listener_that_ignores_new_connections_serves_those_that_wait() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut early = TcpStream::connect(address).unwrap();
+        ignore_new_connections(&listener);
+        let late = TcpStream::connect_timeout(&address, Duration::from_millis(100));
+        assert_eq!(late.unwrap_err().kind(), ErrorKind::TimedOut);
+        early.write_all(b"x").unwrap();
+        let mut received = [0];
+        listener.accept().unwrap().0.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"x");
+    }
+}

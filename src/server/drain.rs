@@ -1,0 +1,78 @@
+//! Moves the clients to other nodes before a stop, so that no request fails
+//! (`-http-shutdown-delay`). Runs on the main thread.
+
+use super::{Server, hands_over};
+use crate::config::Config;
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
+use crossbeam_channel::{TryRecvError, bounded};
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Server {
+    /// Each wait after `delay` takes `-http-shutdown-timeout` at most. `skip` ends them all.
+    pub(super) fn drain(&self, config: &Config, delay: Duration, skip: &Cancel) {
+        let (began, timeout) = (Instant::now(), config.http.shutdown_timeout);
+        self.engine.end_keep_alive();
+        self.coordinator.begin_drain();
+        log::info!(
+            target: "http",
+            "/readyz fails from now on, and the node serves for another {delay:?} (-http-shutdown-delay). A second signal skips that"
+        );
+        if hands_over(config) {
+            self.hand_over_between_transactions(began + delay + timeout, skip);
+        }
+        skip.sleep(delay.saturating_sub(began.elapsed()));
+
+        // The clients of these transactions may know no other node, so the port stays open.
+        let open = self.streams.held();
+        if !open.is_empty() {
+            log::info!(target: "http", "the port stays open for {} transactions", open.len());
+        }
+        poll(began + delay + timeout, skip, || self.streams.held().is_disjoint(&open));
+
+        // A proxy without health checks brings new transactions until it is refused. Other nodes
+        // forward the rest of their requests.
+        log::info!(target: "http", "closing the HTTP port");
+        self.engine.close_port();
+        let is_drained = || self.engine.is_drained() && self.streams.held().is_empty();
+        if !poll(Instant::now() + timeout, skip, is_drained) {
+            let why =
+                if skip.is_cancelled() { "a second signal" } else { "-http-shutdown-timeout" };
+            log::warn!(target: "http", "{why} has ended the wait for open transactions and requests");
+        }
+    }
+
+    /// A change of the leader takes the write lock from its holder, whose commit may then conflict.
+    /// So this node first takes the lock itself.
+    fn hand_over_between_transactions(&self, until: Instant, skip: &Cancel) {
+        let node = self.node.handle();
+        if !node.is_leader() || node.members().len() < 2 {
+            return;
+        }
+        if let Some(archiving) = &self.archiving {
+            archiving.send_last();
+        }
+        let Ok(id) = random::u64() else { return self.cluster.hand_over() };
+        let (answered_tx, answered_rx) = bounded::<()>(0);
+        node.take_turn(id, Box::new(move |_| drop(answered_tx)));
+        log::info!(target: "store", "waiting for the write lock, to transfer the leadership");
+        poll(until, skip, || {
+            node.keep_turn(id, true);
+            answered_rx.try_recv() == Err(TryRecvError::Disconnected)
+        });
+        self.cluster.hand_over();
+        node.keep_turn(id, false);
+    }
+}
+
+/// Returns false if it gives up.
+fn poll(until: Instant, skip: &Cancel, is_done: impl Fn() -> bool) -> bool {
+    while !is_done() {
+        if Instant::now() >= until || skip.sleep(POLL_INTERVAL) {
+            return false;
+        }
+    }
+    true
+}

@@ -1,0 +1,151 @@
+//! Planned restarts with `-http-shutdown-delay`. `tests/outside/proxies` has them under load.
+
+use crate::kit::{LIMIT, Server, Socket, Stream, create_table, execute, integer};
+use crate::support::fault::hold_writes;
+use crate::support::group::Group;
+use crate::support::{Node, poll};
+use serde_json::json;
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+
+/// Only transactions hold up the stop.
+const PATIENT: [&str; 2] = ["-http-shutdown-delay=1ms", "-http-shutdown-timeout=1h"];
+const WAITING: &str = "the port stays open for";
+
+fn wait_until_refused(node: &Node) {
+    poll("the port is closed", LIMIT, || {
+        let error = TcpStream::connect(("127.0.0.1", node.port())).err()?;
+        (error.kind() == ErrorKind::ConnectionRefused).then_some(())
+    });
+}
+
+fn assert_exits(node: &mut Node) -> String {
+    let exit = node.wait_exit();
+    assert_eq!(exit.code, Some(0), "{}", exit.log);
+    exit.log
+}
+
+#[test]
+fn a_draining_node_fails_its_probe_and_serves_until_a_second_signal() {
+    let mut server = Server::start(&["-http-shutdown-delay=1h"]);
+    let mut client = server.node.client();
+    assert_eq!(client.get("/readyz").unwrap().header("connection"), None);
+    server.node.signal(libc::SIGTERM);
+    let probe =
+        poll("the probe fails", LIMIT, || client.get("/readyz").ok().filter(|it| it.status != 200));
+    assert_eq!((probe.status, &*probe.text()), (503, "[+]node ok\n[+]node is stopping"));
+    assert_eq!(client.get("/readyz?noleader").unwrap().status, 200);
+    let written = client.post("/db/execute", r#"["INSERT INTO t VALUES(1)"]"#).unwrap();
+    assert_eq!((written.header("connection"), server.count()), (Some("close"), 1));
+    let metrics = client.get("/metrics").unwrap().text();
+    assert!(metrics.contains("\nferrolite_ready 0\n") && !metrics.contains("5xx"), "{metrics}");
+    server.node.signal(libc::SIGINT);
+    assert_exits(&mut server.node);
+}
+
+#[test]
+fn a_single_node_lets_its_open_transactions_end() {
+    let mut server = Server::start(&PATIENT);
+    let port = server.node.port();
+    let (mut stream, mut socket, mut idle) =
+        (Stream::of(&server.node), Socket::open(port), Socket::open(port));
+    socket.ask(0, execute("BEGIN"));
+    stream.run("BEGIN");
+    stream.run("INSERT INTO t VALUES(1)");
+    server.node.signal(libc::SIGTERM);
+    server.node.wait_for_log(WAITING);
+    // The client of this connection is slow to send its request.
+    let mut late = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    socket.ask(0, execute("SELECT 1"));
+    stream.run("COMMIT");
+    wait_until_refused(&server.node);
+    socket.ask(0, execute("INSERT INTO t VALUES(2)"));
+    assert_eq!(idle.close_code(), 1001);
+    socket.ask(0, execute("COMMIT"));
+    assert_eq!(socket.close_code(), 1001);
+
+    let mut response = String::new();
+    late.write_all(b"GET /db/query?q=SELECT+count(*)+FROM+t HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+    late.read_to_string(&mut response).unwrap();
+    assert!(response.contains("[[2]]"), "{response}");
+    assert!(!assert_exits(&mut server.node).contains("has ended the wait"));
+}
+
+#[test]
+fn the_timeout_ends_the_wait_for_a_transaction() {
+    let mut server = Server::start(&["-http-shutdown-delay=1ms", "-http-shutdown-timeout=50ms"]);
+    // Unlike an HTTP stream, it never expires.
+    let mut socket = Socket::open(server.node.port());
+    socket.ask(0, execute("BEGIN"));
+    socket.ask(0, execute("INSERT INTO t VALUES(1)"));
+    server.node.signal(libc::SIGTERM);
+    assert!(assert_exits(&mut server.node).contains("-http-shutdown-timeout has ended the wait"));
+    server.node = server.node.launch().start();
+    assert_eq!(server.count(), 0);
+}
+
+#[test]
+fn other_nodes_forward_the_rest_of_a_transaction_after_the_port_has_closed() {
+    let mut group = Group::start("drain-relay", 3, &PATIENT);
+    create_table(group.node(0));
+    let (leader, stopping) = (group.leader(), group.follower());
+    let node = group.node(stopping);
+    let (mut early, mut late) = (Stream::of(node), Stream::of(node));
+    early.run("BEGIN");
+    node.signal(libc::SIGTERM);
+    node.wait_for_log(WAITING);
+    late.run("BEGIN");
+    late.run("INSERT INTO t VALUES(1)");
+    early.run("COMMIT");
+    wait_until_refused(node);
+    let mut moved = Stream::of(group.node(leader));
+    moved.baton = late.baton;
+    moved.run("INSERT INTO t VALUES(2)");
+    moved.run("COMMIT");
+    assert_exits(group.nodes[stopping].as_mut().unwrap());
+    assert_eq!(group.node(leader).number("SELECT count(*) FROM t"), 2);
+}
+
+#[test]
+fn a_draining_leader_hands_over_without_a_conflict_or_a_failed_write() {
+    let flags = ["-http-shutdown-delay=1h", "-write-lock-idle=10s"];
+    let group = Group::start("drain-leader", 3, &flags);
+    create_table(group.node(0));
+    let (leader, other) = (group.leader(), group.node(group.follower()));
+    other.execute(r#"["INSERT INTO t VALUES(0)"]"#);
+    let mut holder = Stream::of(other);
+    holder.run("BEGIN IMMEDIATE");
+    let seen = integer(&holder.run("SELECT a FROM t"));
+    group.node(leader).signal(libc::SIGTERM);
+    group.node(leader).wait_for_log("waiting for the write lock");
+    std::thread::scope(|scope| {
+        scope.spawn(|| other.execute(&json!(["UPDATE t SET a = a + 10"]).to_string()));
+        for _ in 0..20 {
+            holder.run("SELECT 1");
+            assert_eq!(group.leader(), leader);
+        }
+        holder.run(&format!("UPDATE t SET a = {}", seen + 1));
+        holder.run("COMMIT");
+    });
+    poll("another node leads", LIMIT, || (group.leader() != leader).then_some(()));
+    assert_eq!(group.node(leader).number("SELECT a FROM t"), 11);
+}
+
+#[test]
+fn after_a_restart_requests_wait_until_the_store_is_open() {
+    let mut server = Server::start(&PATIENT);
+    server.node.terminate();
+    let hold = server.dir.path().join("hold");
+    std::fs::write(&hold, "").unwrap();
+    let (launch, armed) = hold_writes(server.node.launch().clone(), "db.sqlite", &hold);
+    let node = launch.spawn();
+    poll("the start is held up", LIMIT, || armed.fired());
+    std::thread::scope(|scope| {
+        scope.spawn(|| Stream::of(&node).run("INSERT INTO t VALUES(1)"));
+        let hasty = node.client().get("/db/query?q=SELECT+1&timeout=200ms").unwrap();
+        assert!(hasty.text().contains("store not open"), "{}", hasty.text());
+        assert_eq!(node.client().get("/readyz").unwrap().status, 503);
+        std::fs::remove_file(&hold).unwrap();
+    });
+    assert_eq!(node.number("SELECT count(*) FROM t"), 1);
+}
