@@ -11,11 +11,14 @@
 //! | `number`, `date`, `literal` | the spellings of values |
 //! | `survey`, `evidence` | the first pass: which records are rows, and what each column holds |
 //! | `infer`, `column`, `plan` | the decisions |
-//! | `load` | the second pass |
+//! | `load`, `batches`, `target` | the second pass |
+//! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
 
+mod batches;
 mod column;
 mod date;
 mod dialect;
+mod dump;
 mod evidence;
 mod fuzz;
 mod infer;
@@ -32,14 +35,18 @@ mod read;
 mod record;
 mod sample;
 mod survey;
+mod target;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use batches::Outcome;
+pub(crate) use dump::{Dump, DumpPlan, refusal as dump_refusal};
 pub use fuzz::fuzz_file;
 pub(crate) use layout::TableColumn;
 pub(crate) use literal::is_blob;
-pub(crate) use load::{Outcome, Sql, Target, WriteError, load};
+pub(crate) use load::load;
 pub(crate) use message::{Message, Spelling};
 pub(crate) use options::Options;
 pub(crate) use plan::Plan;
 pub(crate) use read::{Input, Source};
+pub(crate) use target::{Database, Sql, Target, WriteError};

@@ -29,6 +29,8 @@ pub enum Format {
     Csv,
     Json,
     Xlsx,
+    Postgres,
+    Mysql,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -51,8 +53,13 @@ pub enum Type {
 }
 
 impl Named for Format {
-    const NAMES: &[(&str, Self)] =
-        &[("csv", Self::Csv), ("json", Self::Json), ("xlsx", Self::Xlsx)];
+    const NAMES: &[(&str, Self)] = &[
+        ("csv", Self::Csv),
+        ("json", Self::Json),
+        ("xlsx", Self::Xlsx),
+        ("postgresql", Self::Postgres),
+        ("mysql", Self::Mysql),
+    ];
 }
 
 impl Named for Quote {

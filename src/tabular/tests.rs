@@ -383,7 +383,7 @@ fn a_failed_import_says_what_is_stored() {
     let outcome = load(&mut source, &plan, &mut memory, &mut |_, _| Ok(()));
     assert_eq!(memory.values.len(), 5000);
     assert_eq!(
-        outcome.state("t"),
+        outcome.state(Some("t")),
         "t has got 5000 rows, up to line 5001. Whether lines 5002 to 10001 are stored is unknown"
     );
 }

@@ -455,6 +455,34 @@ def files_are_read_as_people_save_them(page, node):
 
 
 @story
+def a_dump_of_another_database_fills_its_tables(page, node):
+    client = node.client()
+    client.execute(["CREATE TABLE countries(code TEXT)"])
+    import_file(page, "shop.sql.gz", gzip.compress(sample("postgres-dump.sql")))
+    expect(page.get_by_role("alert")).to_contain_text("countries has no column name")
+    found = Axe().run(page)
+    assert found.violations_count == 0, found.generate_report()
+    page.get_by_role("button", name="type=countries.name:skip").click()
+    expect(page.get_by_text("customers.tags has the type text[]")).to_be_visible()
+    page.get_by_role("button", name="Import", exact=True).click()
+    expect(page.get_by_text("10 rows imported")).to_be_visible()
+    assert client.query("SELECT zip, hex(pic) FROM customers WHERE id = 1") == [["02134", "00FF10"]]
+    client.execute(["DROP TABLE orders", "DROP TABLE customers", "DROP TABLE countries"])
+
+
+@story
+def several_dropped_files_are_not_taken_for_one(page, node):
+    page.goto(page.url.split("#")[0] + "#/")
+    page.locator("input[type=file]").first.wait_for(state="attached")
+    page.evaluate("""() => {
+        const dataTransfer = new DataTransfer();
+        for (const name of ["a.csv", "b.csv"]) dataTransfer.items.add(new File(["x\\n1\\n"], name));
+        dispatchEvent(new DragEvent("drop", { dataTransfer }));
+    }""")
+    expect(page.get_by_text("takes one file at a time, and these are 2")).to_be_visible()
+
+
+@story
 def a_late_preview_does_not_change_the_name_that_is_being_typed(page, node):
     held = []
     page.route(lambda url: "dry_run" in url, lambda route: held.append(route))

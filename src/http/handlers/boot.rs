@@ -1,6 +1,6 @@
 //! `POST /boot`: replaces the database of a cluster of one node with the backup in the body.
 
-use super::{cannot_read_body, source, start};
+use super::{cannot_read_body, foreign_dump, source, start};
 use crate::coordinator::{ADVICE_JOINED, Error, has_magic, is_dump, is_joined_database};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
@@ -22,7 +22,10 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
                 format_args!("invalid SQLite data: {ADVICE_JOINED}"),
             ));
         }
-        Ok(_) => return reply.send(reply::text_error(400, "invalid SQLite data")),
+        Ok(_) => {
+            let invalid = || reply::text_error(400, "invalid SQLite data");
+            return reply.send(foreign_dump(sent).unwrap_or_else(invalid));
+        }
         Err(error) => return reply.send(cannot_read_body(&error)),
     }
     let source = source(&mut call);

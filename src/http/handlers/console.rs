@@ -58,6 +58,7 @@ const MODULES: &[(&str, &str)] = modules![
     "chart",
     "upload",
     "preview",
+    "dump",
     "profile",
     "builds",
     "activity",

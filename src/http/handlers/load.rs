@@ -1,7 +1,7 @@
 //! `POST /db/load`: executes the SQL in the body, or replaces the database with the SQLite file in
 //! the body. The first bytes show which of them it is.
 
-use super::{body, cannot_read_body, source, start, write_options};
+use super::{body, cannot_read_body, foreign_dump, source, start, write_options};
 use crate::command::{Request, Statement};
 use crate::coordinator::{
     ADVICE_JOINED, Error, LoadRequest, LoadSource, LoadStart, Written, is_database, is_joined_text,
@@ -56,6 +56,9 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
 }
 
 fn load_sql(mut call: ApiCall, reply: ApiReply) {
+    if let Some(refusal) = foreign_dump(&call.request.body) {
+        return reply.send(refusal);
+    }
     if call.request.body.start(2).is_ok_and(|start| is_packed(&start)) {
         call.request.body = match source(&mut call).unpacked(&call.api.config.data_dir) {
             Ok(LoadSource::Memory(bytes)) => Body::Memory(bytes),

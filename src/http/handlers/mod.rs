@@ -37,8 +37,9 @@ use crate::coordinator::{
     AdminOptions, LoadSource, PACKED_START_BYTES, ReadOptions, ReadPurpose, unpacked_start,
 };
 use crate::sys::{admission, budget};
+use crate::tabular::dump_refusal;
 use crate::text::script;
-use std::io;
+use std::io::{self, Seek};
 use std::os::unix::fs::FileExt;
 
 /// Most bytes of a body that is one small JSON object.
@@ -120,6 +121,18 @@ fn cannot_read_body(error: &io::Error) -> Response {
 /// The first bytes of a body that may be a database, also a compressed one.
 fn start(body: &Body) -> io::Result<Vec<u8>> {
     body.start(PACKED_START_BYTES).map(unpacked_start)
+}
+
+/// Why the body must not be loaded, if it is the dump of another database.
+fn foreign_dump(body: &Body) -> Option<Response> {
+    let refusal = match body {
+        Body::Memory(bytes) => dump_refusal(bytes.as_slice()),
+        Body::File { file, .. } => {
+            let mut file: &std::fs::File = file;
+            file.rewind().ok().and_then(|()| dump_refusal(file))
+        }
+    };
+    refusal.map(|text| reply::text_error(400, text))
 }
 
 /// Takes the body without reading it into memory.

@@ -8,14 +8,13 @@ mod text;
 mod workbook;
 
 pub use csv::Dialect;
-pub use input::Input;
+pub use input::{Content, Input, UNPACKED_BYTES_MAX};
+pub use text::Text;
 
 use super::message::{Message, shown};
 use super::options::{Format, Options};
 use super::record::Visit;
 use encoding_rs::Encoding;
-use input::Content;
-use text::Text;
 use workbook::Workbook;
 use zip::ZipArchive;
 
@@ -89,7 +88,9 @@ impl Choice {
         &self.names[self.at]
     }
 
-    fn note(&self) -> Option<Message> {
+    /// Says what was chosen, if that was a guess.
+    pub fn note(&self) -> Option<Message> {
+        self.is_guess.then_some(())?;
         let mut others = self.names.clone();
         let text =
             format!("the rows are those of the {} {}", self.option, shown(&others.remove(self.at)));
@@ -166,7 +167,7 @@ impl Source {
             choices.push(choice);
             Reader::Sheet(Box::new(workbook))
         };
-        notes.extend(choices.iter().filter(|choice| choice.is_guess).filter_map(Choice::note));
+        notes.extend(choices.iter().filter_map(Choice::note));
         Ok(Source { reader, input, choices, notes, dialect })
     }
 
@@ -218,7 +219,7 @@ impl Source {
 }
 
 /// `None`: the file is a workbook.
-fn unpack(
+pub fn unpack(
     input: &Input,
     options: &Options,
     choices: &mut Vec<Choice>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 impl Place {
     /// Copies a file into the directory, and gives its bytes.
-    fn input(&self, name: &str) -> Vec<u8> {
+    pub(super) fn input(&self, name: &str) -> Vec<u8> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/inputs").join(name);
         let bytes = std::fs::read(path).expect("the file is part of the project");
         self.write(name, &bytes);

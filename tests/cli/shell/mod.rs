@@ -1,6 +1,7 @@
 //! `ferrolite shell` against real nodes: as a script, as rqlite's shell, and in a terminal.
 
 mod conversation;
+mod dumps;
 mod import;
 mod inputs;
 mod rqlite;

@@ -5,6 +5,7 @@ use crate::cli::shell::nodes::Call;
 use crate::cli::shell::script::Script;
 use crate::cli::shell::session::{Manner, Session};
 use crate::coordinator::{is_dump, is_packed};
+use crate::tabular::dump_refusal;
 use crate::text::file::{not_utf8, utf16};
 use crate::text::quote;
 use crate::text::script::{decode, has_cr_lines};
@@ -105,8 +106,15 @@ fn download(session: &mut Session, path: &str, name: &str) -> Done {
     })
 }
 
-/// The first bytes of a file.
+/// Fails for the dump of another database. A pipe is not read, because it can be read only once.
+fn refuse_foreign_dump(name: &str) -> Done {
+    let file = Path::new(name).is_file().then(|| File::open(name).ok()).flatten();
+    file.and_then(dump_refusal).map_or(Ok(()), |text| Err(format!("{name}: {text}")))
+}
+
+/// The first bytes of a file that is to be loaded.
 fn start(name: &str) -> Result<Vec<u8>, String> {
+    refuse_foreign_dump(name)?;
     let mut begin = Vec::new();
     File::open(name)
         .and_then(|file| file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut begin))
@@ -158,6 +166,7 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Done {
 
 pub fn read(session: &mut Session, arguments: &[String]) -> Done {
     let name = arguments.first().ok_or("please specify an input file to read from")?;
+    refuse_foreign_dump(name)?;
     let file = File::open(name).map_err(|error| format!("{name}: {error}"))?;
     if session.depth == DEPTH_MAX {
         return Err(format!("{} is read by itself", quote(name)));
@@ -173,8 +182,15 @@ pub fn read(session: &mut Session, arguments: &[String]) -> Done {
 /// Runs a script to its end, or to `.quit`.
 ///
 /// # Errors
-/// It cannot be read, or is neither UTF-8 nor UTF-16.
+/// It cannot be read, is neither UTF-8 nor UTF-16, or is the dump of another database.
 pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<()> {
+    let first = lines.fill_buf()?;
+    if first.is_empty() {
+        return Ok(());
+    }
+    if let Some(text) = dump_refusal(first) {
+        return Err(io::Error::other(text));
+    }
     let mut start = Vec::new();
     lines.read_until(b'\n', &mut start)?;
     let is_converted = utf16(&start).is_some() || has_cr_lines(&start);

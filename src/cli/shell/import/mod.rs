@@ -1,13 +1,16 @@
 //! `.import`: the command line and the reports of [`tabular`]. The file is read here, and `target`
 //! sends it as ordinary statements, which every server understands.
 
+mod dump;
 mod target;
 
 use super::answer::Value as Cell;
 use super::session::Session;
 use crate::command::Value;
 use crate::sys::machine::disk::unnamed_file;
-use crate::tabular::{self, Input, Message, Options, Plan, Source, Spelling, TableColumn};
+use crate::tabular::{
+    self, Dump, Input, Message, Options, Outcome, Plan, Source, Spelling, TableColumn,
+};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::fs::File;
 use std::io;
@@ -22,8 +25,11 @@ table is made: the header names the columns, and the values decide the types. If
 the table exists, every line is a row: --skip 1 leaves out a header. Without TABLE,
 the name of the file is that of the table. What no option says, the file decides.
 
+A plain dump of pg_dump or mysqldump fills all its tables, or only TABLE, and makes
+those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
+
   --dry-run               show the decisions and the first rows, and store nothing
-  --csv, --json           the format
+  --csv, --json           the format; or --format postgresql|mysql
   --member, --sheet, --key NAME
                           the file of a zip, the sheet, the key of a JSON array
   --encoding NAME         such as windows-1251 or shift_jis
@@ -54,7 +60,7 @@ const USUAL: [&str; 7] = [
 
 struct Wish<'a> {
     file: &'a str,
-    table: &'a str,
+    table: Option<&'a str>,
     options: Options,
     is_dry: bool,
 }
@@ -82,11 +88,8 @@ fn wish(arguments: &[String]) -> Result<Wish<'_>, String> {
         }
     }
     let (file, table) = match rest[..] {
-        [file] => {
-            let name = Path::new(file).file_name();
-            (file, name.and_then(|name| name.to_str()?.split('.').next()).unwrap_or("data"))
-        }
-        [file, table] => (file, table),
+        [file] => (file, None),
+        [file, table] => (file, Some(table)),
         _ => return Err("usage: .import FILE TABLE. \".help import\" explains it".to_owned()),
     };
     Ok(Wish { file, table, options, is_dry })
@@ -128,14 +131,21 @@ fn progress(
     }
 }
 
+fn located(file: &str, message: Message) -> String {
+    let line = message.line.map(|line| format!(":{line}")).unwrap_or_default();
+    format!("{file}{line}: {}", message.spelled(Spelling::Flag))
+}
+
 pub fn run(session: &mut Session, arguments: &[String]) -> Result<(), String> {
     let began = Instant::now();
     let Wish { file, table, options, is_dry } = wish(arguments)?;
-    let told = |message: Message| {
-        let line = message.line.map(|line| format!(":{line}")).unwrap_or_default();
-        format!("{file}{line}: {}", message.spelled(Spelling::Flag))
-    };
+    let told = |message| located(file, message);
     let input = open(file).map_err(|error| told(error.into()))?;
+    if let Some(dump) = Dump::open(&input, &options).map_err(told)? {
+        return dump::run(session, dump, file, table, is_dry);
+    }
+    let stem = || Path::new(file).file_name()?.to_str()?.split('.').next();
+    let table = table.or_else(stem).unwrap_or("data");
     let mut source = Source::open(input, file, &options).map_err(told)?;
     let existing = columns_of(session, table)?;
     let plan =
@@ -159,19 +169,39 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<(), String> {
 
     session.schema_is_old |= plan.is_new;
     let mut bar = progress(session, "writing");
-    let mut outcome = tabular::load(&mut source, &plan, &mut session.nodes, &mut bar);
+    let outcome = tabular::load(&mut source, &plan, &mut session.nodes, &mut bar);
     drop(bar);
-    outcome.refusals.drain(..).for_each(|refusal| session.say(told(refusal)));
-    if let Some(error) = outcome.error.take() {
-        return Err(format!("{}. {}", told(error), outcome.state(table)));
+    let summary = summary(&plan, &USUAL);
+    finish(
+        session,
+        outcome,
+        file,
+        Some(table),
+        &format!("({:.1} s): {summary}", began.elapsed().as_secs_f64()),
+    )
+}
+
+/// Says what has become of the rows. A dump has no single table.
+fn finish(
+    session: &mut Session,
+    outcome: Outcome,
+    file: &str,
+    table: Option<&str>,
+    details: &str,
+) -> Result<(), String> {
+    let state = outcome.state(table);
+    let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;
+    refusals.into_iter().chain(notes).for_each(|message| session.say(located(file, message)));
+    if let Some(error) = error {
+        return Err(format!("{}. {state}", located(file, error)));
     }
-    if outcome.ignored > 0 {
-        let rows = outcome.ignored;
-        session.say(format_args!("{rows} rows went to a conflict clause or a trigger of {table}"));
+    let table = table.unwrap_or("the database");
+    if ignored > 0 {
+        session
+            .say(format_args!("{ignored} rows went to a conflict clause or a trigger of {table}"));
     }
-    let (rows, time) = (outcome.stored, began.elapsed().as_secs_f64());
-    session.say(format_args!("{rows} rows into {table} ({time:.1} s): {}", summary(&plan, &USUAL)));
-    match outcome.refused {
+    session.say(format_args!("{stored} rows into {table} {details}"));
+    match refused {
         0 => Ok(()),
         refused => Err(format!("{refused} rows were refused")),
     }

@@ -1,10 +1,10 @@
 //! Sends the batches of an import to `/db/execute`.
 
-use crate::cli::shell::answer::{self, Done, Failure, Results, Value as Cell};
+use crate::cli::shell::answer::{self, Collected, Done, Failure, Results, Value as Cell};
 use crate::cli::shell::format::hexadecimal;
 use crate::cli::shell::nodes::{Call, Nodes, UNAUTHORIZED};
 use crate::command::Value;
-use crate::tabular::{Sql, Target, WriteError};
+use crate::tabular::{Database, Message, Sql, Target, WriteError};
 use std::io;
 
 impl Target for Nodes {
@@ -42,11 +42,27 @@ impl Target for Nodes {
         let answer = (self.send(&Call::statements(path, body)))
             .map_err(|text| WriteError { may_have_run: text != UNAUTHORIZED, text })?;
         let mut counts = Counts(Vec::new());
-        match answer::read(answer, false, &mut counts) {
-            Ok(()) => Ok(counts.0),
-            Err(Failure::Request(text) | Failure::Answer(text)) => Err(WriteError::of_text(text)),
-            Err(Failure::Receiver(error)) => Err(WriteError::of_text(error.to_string())),
-        }
+        answer::read(answer, false, &mut counts).map_err(|it| WriteError::of_text(cause(it)))?;
+        Ok(counts.0)
+    }
+}
+
+impl Database for Nodes {
+    fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
+        let body = Self::encode(vec![Sql { text: sql.to_owned(), values: &[] }]);
+        let answer = self.send(&Call::statements("db/query", body)).map_err(Message::new)?;
+        let mut results = Collected::default();
+        answer::read(answer, false, &mut results).map_err(|it| Message::new(cause(it)))?;
+        let text = |cell| if let Cell::Text(text) = cell { Some(text) } else { None };
+        let rows = results.rows.into_iter().map(|row| row.into_iter().filter_map(text).collect());
+        results.error.map_or_else(|| Ok(rows.collect()), |text| Err(Message::new(text)))
+    }
+}
+
+fn cause(failure: Failure) -> String {
+    match failure {
+        Failure::Request(text) | Failure::Answer(text) => text,
+        Failure::Receiver(error) => error.to_string(),
     }
 }
 

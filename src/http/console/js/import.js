@@ -1,12 +1,15 @@
-// Imports a file that somebody drops on the page: rows into a table, a script, or a whole SQLite
-// database.
+// Imports a file that somebody drops on the page: rows into a table, the dump of another database,
+// a script, or a whole SQLite database.
 
 import { call } from "./api.js";
 import { confirm, dialog, h, say } from "./dom.js";
+import { engineOf, previewDump } from "./dump.js";
 import { previewImport } from "./preview.js";
 import { schemaChanged } from "./schema.js";
 import { openFile } from "./unpack.js";
 import { bytes } from "./values.js";
+
+const TABLE_ENDINGS = /\.(csv|tsv|json|jsonl|ndjson|xml)$/i;
 
 /** Lets people drop files anywhere on the page. */
 export function prepareImport() {
@@ -23,7 +26,9 @@ export function prepareImport() {
     if (!isFile(event)) return;
     event.preventDefault();
     hint.hidden = true;
-    importFile(event.dataTransfer.files[0]);
+    const { files } = event.dataTransfer;
+    if (files.length > 1) say(`The import takes one file at a time, and these are ${files.length}.`);
+    else importFile(files[0]);
   });
 }
 
@@ -32,7 +37,7 @@ export function importButton(text, attributes = {}) {
   const input = h("input", {
     type: "file",
     hidden: true,
-    accept: ".csv,.tsv,.txt,.json,.jsonl,.ndjson,.xlsx,.gz,.zip,.db,.sqlite,.sqlite3,.sql",
+    accept: ".csv,.tsv,.txt,.json,.jsonl,.ndjson,.xlsx,.gz,.zip,.db,.sqlite,.sqlite3,.sql,.dump",
     onchange: () => {
       if (input.files[0]) importFile(input.files[0]);
       input.value = "";
@@ -46,7 +51,10 @@ export async function importFile(file) {
   try {
     // If it cannot be unpacked here, the node can do it, or says why not.
     const opened = await openFile(file).catch(() => null);
-    if (opened && (opened.isDatabase || /\.sql$/i.test(opened.name))) loadWhole(opened);
+    const mayBeDump = opened && !opened.isDatabase && !TABLE_ENDINGS.test(opened.name);
+    const engine = mayBeDump && (await engineOf(opened.start).catch(() => null));
+    if (engine) await previewDump(file, engine);
+    else if (opened && (opened.isDatabase || /\.sql$/i.test(opened.name))) loadWhole(opened);
     else await previewImport(file);
   } catch (error) {
     say(error.message);

@@ -21,6 +21,7 @@ import { count, name, rows } from "./values.js";
  * @property {Message[]} [notes]
  * @property {Message[]} [refusals]
  * @property {{ name: string, type: string }[]} [columns]
+ * @property {{ name: string, new: boolean, rows_in_file: number }[]} [tables]
  * @property {(string | null)[][]} [preview]
  * @property {Record<string, string>} [decisions]
  * @property {Record<string, string[]>} [choices]
@@ -54,19 +55,23 @@ export async function upload(file, query, signal, show) {
 /** @param {Message} message */
 export const sentence = ({ line, text }) => `${line === null ? "" : `Line ${line}: `}${text}.`;
 
+/** @param {Message[]} notes */
+export const remarks = (notes) => notes.map((note) => h("p", { class: "remark" }, sentence(note)));
+
 /**
  * Imports the file. Unless every row is stored, the dialog stays and says what is.
  * @param {File} file
- * @param {string} table
+ * @param {string | null} table A dump has none.
  * @param {string} query
+ * @param {number} shownNotes How many notes the user has seen. The dialog stays for further ones.
  */
-export async function runImport(file, table, query) {
+export async function runImport(file, table, query, shownNotes = Infinity) {
   const stop = new AbortController();
   const bar = h("progress", { "aria-label": "Imported" });
   const note = h("p", { role: "status" }, "Sending…");
   const button = h("button", { onclick: () => stop.abort() }, "Stop");
   const actions = h("div", { class: "actions" }, button);
-  const content = [h("h2", {}, `Importing into ${table}`), bar, note, actions];
+  const content = [h("h2", {}, table ? `Importing into ${table}` : `Importing ${file.name}`), bar, note, actions];
   const box = dialog("Import", () => content, "small");
   box.addEventListener("cancel", (/** @type {Event} */ event) => event.preventDefault());
   const began = performance.now();
@@ -89,7 +94,8 @@ export async function runImport(file, table, query) {
     const seconds = ((performance.now() - began) / 1000).toFixed(1);
     const success = `${rows(report.rows)} imported in ${seconds} s.`;
     const { cause, refused, ignored, refusals = [], state = "Nothing was imported" } = report;
-    if (cause || refused || ignored) {
+    const news = remarks((report.notes ?? []).slice(shownNotes));
+    if (cause || refused || ignored || news.length > 0) {
       const causes = cause ? [...refusals, cause] : refusals;
       const texts = [
         cause ? `${state}.` : success,
@@ -97,15 +103,16 @@ export async function runImport(file, table, query) {
         ignored ? `${rows(ignored)} went to a conflict clause or a trigger.` : "",
       ];
       const errors = causes.map((message) => failure(new Error(sentence(message))));
-      const end = stay(...errors, h("p", {}, texts.join(" ")));
-      if (report.created) actions.append(undoButton(table, () => end.close()));
+      const end = stay(...errors, ...news, h("p", {}, texts.join(" ")));
+      if (report.created && table) actions.append(undoButton(table, () => end.close()));
     } else {
       box.close();
       say(success);
-      location.hash = tableAddress(table);
+      location.hash = table ? tableAddress(table) : "#/";
     }
   } catch (error) {
-    const text = `The node had confirmed ${rows(written)}. It may have stored more: see ${table}.`;
+    const where = table ?? "the tables";
+    const text = `The node had confirmed ${rows(written)}. It may have stored more: see ${where}.`;
     stay(failure(stop.signal.aborted ? new Error("Stopped.") : error), h("p", {}, text));
   }
   schemaChanged();

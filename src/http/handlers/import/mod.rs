@@ -1,6 +1,6 @@
-//! `POST /db/import`: loads the file in the body into a table. This node reads it, and `target`
-//! writes the rows like any client, so the leader need not know the endpoint. The worker serves
-//! only this import until it ends, as for a load.
+//! `POST /db/import`: loads the file in the body into a table, or a dump into its tables. This node
+//! reads it, and `target` writes the rows like any client, so the leader need not know the
+//! endpoint. The worker serves only this import until it ends, as for a load.
 
 mod report;
 mod target;
@@ -14,7 +14,7 @@ use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers, json as encoding};
 use crate::sys::admission::IMPORTS;
 use crate::sys::cancel::is_work_unwanted;
-use crate::tabular::{self, Input, Message, Options, Plan, Source, TableColumn};
+use crate::tabular::{self, Dump, Input, Message, Options, Outcome, Plan, Source, TableColumn};
 use crate::text::quote;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -39,6 +39,8 @@ struct Wish {
 struct Import {
     wish: Wish,
     input: Input,
+    /// `Ok(None)`: the file has the rows of one table.
+    dump: Result<Option<Dump>, Message>,
     existing: Vec<TableColumn>,
     cluster: Cluster,
 }
@@ -63,9 +65,6 @@ fn wish(call: &ApiCall) -> Result<Wish, String> {
             name => return Err(format!("unknown parameter {}", quote(name))),
         }
     }
-    if wish.table.is_empty() {
-        return Err("the parameter table is missing: /db/import?table=NAME".to_owned());
-    }
     Ok(wish)
 }
 
@@ -78,6 +77,11 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Body::Memory(bytes) => Input::memory(bytes),
         Body::File { file, bytes } => Input::file(file, bytes),
     };
+    let dump = Dump::open(&input, &wish.options);
+    if wish.table.is_empty() && matches!(dump, Ok(None)) {
+        let text = "the parameter table is missing: /db/import?table=NAME";
+        return reply.send(reply::text_error(400, text));
+    }
     let (backend, options) = (call.api.backend.clone(), read_options(&call, ReadPurpose::Query));
     // Once begun, an import follows the leader, and each batch is applied once.
     let cluster = Cluster::new(
@@ -87,7 +91,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let done = Box::new(move |permit: Result<_, _>| {
         reply.send_with(move || {
             match permit.and_then(|permit| cluster.columns(&permit, &wish.table)) {
-                Ok(existing) => answer(&call, Import { wish, input, existing, cluster }),
+                Ok(existing) => answer(&call, Import { wish, input, dump, existing, cluster }),
                 Err(error) => errors::admin_endpoint(&call, &error, ""),
             }
         });
@@ -121,13 +125,39 @@ fn answer(call: &ApiCall, import: Import) -> Response {
 impl Import {
     /// Writes lines of progress to `out`. Gives the status and the report.
     fn run(mut self, out: &mut dyn Write) -> (u16, Value) {
-        let mut report = json!({ "table": self.wish.table, "rows": 0 });
-        let Err(error) = self.work(&mut report, out) else { return (200, report) };
+        let mut report = json!({ "rows": 0 });
+        if !self.wish.table.is_empty() {
+            report["table"] = self.wish.table.clone().into();
+        }
+        let done = match std::mem::replace(&mut self.dump, Ok(None)) {
+            Ok(Some(dump)) => self.import_dump(dump, &mut report, out),
+            Ok(None) => self.import_table(&mut report, out),
+            Err(error) => Err(error),
+        };
+        let Err(error) = done else { return (200, report) };
         report::add_error(&mut report, &error);
         (self.cluster.failure_status.unwrap_or(400), report)
     }
 
-    fn work(&mut self, report: &mut Value, out: &mut dyn Write) -> Result<(), Message> {
+    fn import_dump(
+        &mut self,
+        mut dump: Dump,
+        report: &mut Value,
+        out: &mut dyn Write,
+    ) -> Result<(), Message> {
+        report["decisions"] = json!({ "format": dump.format() });
+        let only = Some(self.wish.table.as_str()).filter(|table| !table.is_empty());
+        let plan = dump.plan(only, &mut self.cluster, &mut progress("reading", out))?;
+        if self.wish.is_dry {
+            report::add_dump(report, &plan, None);
+            return plan.obstacle.map_or(Ok(()), Err);
+        }
+        let outcome = dump.load(&plan, &mut self.cluster, &mut progress("writing", out));
+        report::add_dump(report, &plan, Some(&outcome));
+        finish(report, outcome, None)
+    }
+
+    fn import_table(&mut self, report: &mut Value, out: &mut dyn Write) -> Result<(), Message> {
         let Wish { table, name, options, is_dry, .. } = &self.wish;
         let mut source = Source::open(self.input.clone(), name, options)?;
         report::add_choices(report, &source);
@@ -152,13 +182,17 @@ impl Import {
         }
         let outcome =
             tabular::load(&mut source, &plan, &mut self.cluster, &mut progress("writing", out));
-        report::add_outcome(report, &outcome, table);
-        if let (Some(error), 1..) = (&outcome.error, outcome.stored) {
-            // The client may have gone.
-            log::warn!(target: "http", "an import has ended early: {}. {}", error.text, outcome.state(table));
-        }
-        outcome.error.map_or(Ok(()), Err)
+        finish(report, outcome, Some(table))
     }
+}
+
+fn finish(report: &mut Value, outcome: Outcome, table: Option<&str>) -> Result<(), Message> {
+    report::add_outcome(report, &outcome, table);
+    if let (Some(error), 1..) = (&outcome.error, outcome.stored) {
+        // The client may have gone.
+        log::warn!(target: "http", "an import has ended early: {}. {}", error.text, outcome.state(table));
+    }
+    outcome.error.map_or(Ok(()), Err)
 }
 
 fn progress(phase: &str, out: &mut dyn Write) -> impl FnMut(u64, u64) -> Result<(), Message> {

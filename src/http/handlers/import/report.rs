@@ -2,7 +2,7 @@
 
 use crate::command;
 use crate::json::write_literal;
-use crate::tabular::{Message, Outcome, Plan, Source, Spelling};
+use crate::tabular::{DumpPlan, Message, Outcome, Plan, Source, Spelling};
 use serde_json::{Value, json};
 
 fn message(message: &Message) -> Value {
@@ -27,6 +27,27 @@ pub fn add_plan(report: &mut Value, plan: &Plan) {
     report["rows_in_file"] = plan.rows.into();
 }
 
+/// Without an outcome, this is a dry run.
+pub fn add_dump(report: &mut Value, plan: &DumpPlan, outcome: Option<&Outcome>) {
+    let tables = plan.tables().map(|(number, table)| {
+        let columns = table.targets().map(|it| json!({ "name": it.name, "type": it.type_name }));
+        json!({
+            "name": table.name,
+            "new": table.is_new(),
+            "columns": columns.collect::<Value>(),
+            "rows_in_file": table.rows,
+            "rows": outcome.and_then(|it| it.stored_in.get(&number)).unwrap_or(&0),
+        })
+    });
+    report["tables"] = tables.collect();
+    let notes = plan.notes.iter().chain(outcome.iter().flat_map(|outcome| &outcome.notes));
+    report["notes"] = notes.map(message).collect();
+    report["rows_in_file"] = plan.rows.into();
+    if outcome.is_none() {
+        report["statements"] = json!(plan.statements);
+    }
+}
+
 /// Values are SQL literals, as with the parameter `exact`.
 pub fn add_preview(report: &mut Value, rows: &[Vec<command::Value>]) {
     let literal = |value: &command::Value| {
@@ -37,7 +58,7 @@ pub fn add_preview(report: &mut Value, rows: &[Vec<command::Value>]) {
     report["preview"] = rows.iter().map(|row| row.iter().map(literal).collect::<Value>()).collect();
 }
 
-pub fn add_outcome(report: &mut Value, outcome: &Outcome, table: &str) {
+pub fn add_outcome(report: &mut Value, outcome: &Outcome, table: Option<&str>) {
     report["created"] = outcome.has_created.into();
     report["rows"] = outcome.stored.into();
     if outcome.ignored > 0 {

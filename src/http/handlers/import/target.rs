@@ -2,7 +2,7 @@
 
 use crate::command::{Parameter, Request, Statement, StatementResult, Value};
 use crate::coordinator::{Backend, Error, ReadOptions, ReadPermit};
-use crate::tabular::{Sql, TableColumn, Target, WriteError};
+use crate::tabular::{Database, Message, Sql, TableColumn, Target, WriteError};
 use crossbeam_channel::bounded;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,16 +24,19 @@ impl Cluster {
     /// The columns of a table; none if it does not exist.
     pub fn columns(&self, permit: &ReadPermit, table: &str) -> Result<Vec<TableColumn>, Error> {
         let values = &[Value::Text(table.into())];
-        let request = Self::encode(vec![Sql { text: TableColumn::QUERY.to_owned(), values }]);
+        let rows = self.read(permit, Sql { text: TableColumn::QUERY.to_owned(), values })?;
+        Ok(rows.into_iter().filter_map(TableColumn::from_row).collect())
+    }
+
+    /// The texts of each row.
+    fn read(&self, permit: &ReadPermit, sql: Sql) -> Result<Vec<Vec<String>>, Error> {
         let mut results: Vec<StatementResult> = Vec::new();
-        self.backend.read(permit, &request, &self.options, &mut results)?;
+        self.backend.read(permit, &Self::encode(vec![sql]), &self.options, &mut results)?;
         let text =
             |value| if let Value::Text(text) = value { String::from_utf8(text).ok() } else { None };
-        let column =
-            |row: Vec<Value>| TableColumn::from_row(row.into_iter().filter_map(text).collect());
         match results.pop() {
             Some(StatementResult::Rows { rows, .. }) => {
-                Ok(rows.into_iter().filter_map(column).collect())
+                Ok(rows.into_iter().map(|row| row.into_iter().filter_map(text).collect()).collect())
             }
             Some(StatementResult::Error { text, .. }) => Err(Error::Request(text)),
             _ => Ok(Vec::new()),
@@ -62,6 +65,22 @@ impl Cluster {
     }
 }
 
+impl Database for Cluster {
+    fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
+        self.wait_for_leader();
+        let (permit_tx, permit_rx) = bounded(1);
+        self.backend.permit_read(&self.options, Box::new(move |it| drop(permit_tx.send(it))));
+        let permit = permit_rx.recv().unwrap_or_else(|_| Err(stopping()));
+        let sql = Sql { text: sql.to_owned(), values: &[] };
+        let rows = permit.and_then(|permit| self.read(&permit, sql));
+        rows.map_err(|error| Message::new(self.failed(&error).text))
+    }
+}
+
+fn stopping() -> Error {
+    Error::Request("the node is stopping".to_owned())
+}
+
 impl Target for Cluster {
     type Request = Request;
 
@@ -86,9 +105,7 @@ impl Target for Cluster {
         let (done_tx, done_rx) = bounded(1);
         let done = Box::new(move |written| drop(done_tx.send(written)));
         self.backend.execute(Request { transaction, ..request }, &self.options, done);
-        let written = done_rx
-            .recv()
-            .unwrap_or_else(|_| Err(Error::Request("the node is stopping".to_owned())));
+        let written = done_rx.recv().unwrap_or_else(|_| Err(stopping()));
         let count = |result| match result {
             StatementResult::Write { rows_affected, .. } => Ok(i64::unsigned_abs(rows_affected)),
             StatementResult::Rows { .. } | StatementResult::Batch(_) => Ok(0),

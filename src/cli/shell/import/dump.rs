@@ -1,0 +1,50 @@
+//! `.import` of a dump of PostgreSQL or MySQL.
+
+use super::{finish, located, progress};
+use crate::cli::shell::session::Session;
+use crate::tabular::{Dump, DumpPlan};
+use std::time::Instant;
+
+/// `only` names the one table to import.
+pub fn run(
+    session: &mut Session,
+    mut dump: Dump,
+    file: &str,
+    only: Option<&str>,
+    is_dry: bool,
+) -> Result<(), String> {
+    let began = Instant::now();
+    let mut bar = progress(session, "reading");
+    let plan = dump.plan(only, &mut session.nodes, &mut bar);
+    drop(bar);
+    let mut plan = plan.map_err(|error| located(file, error))?;
+    plan.notes.drain(..).for_each(|note| session.say(located(file, note)));
+    let format = dump.format();
+    if is_dry {
+        for statement in &plan.statements {
+            session.say(format_args!("{statement};"));
+        }
+        let tables = listed(&plan, |_, rows| rows);
+        session.say(format_args!(
+            "{} rows would go into the database: format {format}; {tables}",
+            plan.rows
+        ));
+        return plan.obstacle.map_or(Ok(()), |obstacle| Err(located(file, obstacle)));
+    }
+    session.schema_is_old = true;
+    let mut bar = progress(session, "writing");
+    let outcome = dump.load(&plan, &mut session.nodes, &mut bar);
+    drop(bar);
+    let tables = listed(&plan, |number, _| outcome.stored_in.get(&number).copied().unwrap_or(0));
+    let details = format!("({:.1} s): format {format}; {tables}", began.elapsed().as_secs_f64());
+    finish(session, outcome, file, None, &details)
+}
+
+/// `customers 4 (new), orders 3`. `count` gets the number of a table and its rows in the dump.
+fn listed(plan: &DumpPlan, count: impl Fn(usize, u64) -> u64) -> String {
+    let tables = plan.tables().map(|(number, table)| {
+        let mark = if table.is_new() { " (new)" } else { "" };
+        format!("{} {}{mark}", table.name, count(number, table.rows))
+    });
+    tables.collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,195 @@
+//! Writes the SQL that creates the missing tables of a dump, and that continues their ids.
+
+use super::definitions::Definitions;
+use super::destination::{Destination, Target, free_name};
+use super::engine::Engine;
+use super::schema::{ForeignKey, Index, Table};
+use super::value::Type;
+use super::words::Name;
+use crate::tabular::layout;
+use crate::tabular::message::Message;
+use crate::tabular::target::{quoted, string};
+use std::collections::HashSet;
+
+pub struct Creator<'a> {
+    pub engine: Engine,
+    pub found: &'a Definitions,
+    /// One for each table of the dump. `None`: it is not imported.
+    pub destinations: &'a [Option<Destination>],
+    /// The names of all tables and indexes, in lower case.
+    pub taken: HashSet<String>,
+    pub statements: Vec<String>,
+    pub notes: Vec<Message>,
+    /// The sequences that the ids of a table continue.
+    pub continued: HashSet<Name>,
+}
+
+/// What these columns of the dump are in the database. `None`: one of them is left out.
+fn targets<'a, 'b>(
+    table: &Table,
+    destination: &'a Destination,
+    names: impl IntoIterator<Item = &'b String>,
+) -> Option<Vec<&'a Target>> {
+    names.into_iter().map(|name| destination.columns[table.position(name)?].as_ref()).collect()
+}
+
+fn listed(targets: &[&Target]) -> String {
+    targets.iter().map(|target| quoted(&target.name)).collect::<Vec<_>>().join(", ")
+}
+
+impl Creator<'_> {
+    pub fn add(&mut self, table: &Table, destination: &Destination) {
+        let id = match &destination.existing {
+            None => self.create(table, destination),
+            Some(existing) => {
+                let key = existing.primary_key.first().filter(|_| existing.has_autoincrement);
+                key.cloned()
+            }
+        };
+        let Some(id) = id else { return };
+        // A dump of data alone does not say whose a sequence is, but PostgreSQL's name for it does.
+        let usual = Name { bare: format!("{}_{id}_seq", table.name.bare), ..table.name.clone() };
+        let own = table.position(&id).and_then(|at| table.columns[at].sequence.clone());
+        let sequence = own.unwrap_or(usual);
+        let last = self.found.sequences.get(&sequence).and_then(|(_, last)| *last);
+        self.continued.insert(sequence);
+        if let Some(last) = last.or(table.last_id).filter(|last| *last > 0) {
+            let name = string(&destination.name);
+            self.statements.push(match destination.is_new() {
+                true => format!("INSERT INTO sqlite_sequence(name, seq) VALUES({name}, {last})"),
+                false => format!(
+                    "UPDATE sqlite_sequence SET seq = max(seq, {last}) WHERE name = {name}; \
+                     INSERT INTO sqlite_sequence(name, seq) SELECT {name}, {last} \
+                     WHERE {name} NOT IN (SELECT name FROM sqlite_sequence)"
+                ),
+            });
+        }
+    }
+
+    fn leave_out(&mut self, line: u64, destination: &Destination, what: String) {
+        self.notes.push(Message::at(line, format!("left out of {}: {what}", destination.name)));
+    }
+
+    /// Gives the name of the column with `AUTOINCREMENT`, if there is one.
+    fn create(&mut self, table: &Table, destination: &Destination) -> Option<String> {
+        let key = targets(table, destination, &table.primary_key).unwrap_or_else(|| {
+            self.leave_out(table.line, destination, "the primary key, which lacks a column".into());
+            Vec::new()
+        });
+        let (mut items, mut id) = (Vec::new(), None);
+        for (column, target) in table.columns.iter().zip(&destination.columns) {
+            let Some(target) = target else { continue };
+            let is_key = key.iter().any(|part| part.name == target.name);
+            let is_rowid = is_key && key.len() == 1 && target.conversion == Type::Integer;
+            let mut item = format!("{} {}", quoted(&target.name), target.type_name);
+            item.truncate(item.trim_end().len());
+            // A column that was computed gets no value in new rows.
+            if column.is_required && !column.is_generated || is_key {
+                item += " NOT NULL";
+            }
+            if is_key && key.len() == 1 {
+                item += " PRIMARY KEY";
+            }
+            if column.is_serial && is_rowid {
+                item += " AUTOINCREMENT";
+                id = Some(column.name.clone());
+            } else if column.is_serial {
+                let what = format!(
+                    "the numbering of {}: SQLite numbers only an INTEGER PRIMARY KEY",
+                    target.name
+                );
+                self.leave_out(table.line, destination, what);
+            }
+            let default =
+                column.default.as_ref().and_then(|it| it.sql(self.engine, target.conversion));
+            items.push(default.map_or_else(|| item.clone(), |sql| format!("{item} DEFAULT {sql}")));
+        }
+        items.extend((key.len() > 1).then(|| format!("PRIMARY KEY ({})", listed(&key))));
+        for foreign in &table.foreign_keys {
+            match self.foreign_key(table, destination, foreign) {
+                Ok(item) => items.push(item),
+                Err(why) => {
+                    let (columns, parent) = (foreign.columns.join(", "), &foreign.parent);
+                    let what = format!("the foreign key ({columns}) to {parent}, because {why}");
+                    self.leave_out(foreign.line, destination, what);
+                }
+            }
+        }
+        let name = quoted(&destination.name);
+        self.statements.push(format!("CREATE TABLE {name}(\n  {}\n)", items.join(",\n  ")));
+        table.indexes.iter().for_each(|index| self.index(table, destination, index));
+        id
+    }
+
+    fn index(&mut self, table: &Table, destination: &Destination, index: &Index) {
+        let names = || index.columns.iter().map(|(name, _)| name);
+        let own = index.name.clone().unwrap_or_else(|| format!("{}_key", index.columns[0].0));
+        let Some(columns) = targets(table, destination, names()) else {
+            return self.leave_out(
+                index.line,
+                destination,
+                format!("the index {own}, which lacks a column"),
+            );
+        };
+        // In MySQL the name of an index belongs to its table, and is often that of a column.
+        let is_local = self.engine == Engine::Mysql || index.name.is_none();
+        let wanted = match is_local && !own.starts_with(&destination.name) {
+            true => format!("{}_{own}", destination.name),
+            false => own,
+        };
+        let terms = columns.iter().zip(&index.columns).map(|(target, (_, descends))| {
+            quoted(&target.name) + if *descends { " DESC" } else { "" }
+        });
+        self.statements.push(format!(
+            "CREATE {}INDEX {} ON {}({})",
+            if index.is_unique { "UNIQUE " } else { "" },
+            quoted(&free_name(&mut self.taken, &wanted)),
+            quoted(&destination.name),
+            terms.collect::<Vec<_>>().join(", ")
+        ));
+    }
+
+    fn foreign_key(
+        &self,
+        table: &Table,
+        destination: &Destination,
+        foreign: &ForeignKey,
+    ) -> Result<String, &'static str> {
+        let (no_parent, no_column) = ("that table is not imported", "it lacks a column");
+        let at = self.found.schema.find(&foreign.parent).ok_or(no_parent)?;
+        let parent = &self.found.schema.tables[at];
+        let other = self.destinations[at].as_ref().ok_or(no_parent)?;
+        let names = if foreign.parent_columns.is_empty() {
+            &parent.primary_key
+        } else {
+            &foreign.parent_columns
+        };
+        let own = targets(table, destination, &foreign.columns).ok_or(no_column)?;
+        let theirs = match &other.existing {
+            // A table without rows in the dump has no targets.
+            Some(existing) => {
+                let find = |name: &String| layout::find(&existing.columns, name);
+                names
+                    .iter()
+                    .map(|name| Some(quoted(&existing.columns[find(name)?].name)))
+                    .collect::<Option<Vec<_>>>()
+                    .map(|names| names.join(", "))
+            }
+            None => targets(parent, other, names).map(|targets| listed(&targets)),
+        };
+        let theirs =
+            theirs.filter(|_| names.len() == own.len() && !own.is_empty()).ok_or(no_column)?;
+        // MySQL allows any indexed columns. SQLite would refuse every write to the table.
+        let is_same = |key: Vec<&String>| {
+            key.len() == names.len()
+                && names.iter().all(|name| key.iter().any(|it| it.eq_ignore_ascii_case(name)))
+        };
+        let unique = parent.indexes.iter().filter(|index| index.is_unique);
+        let mut keys = unique.map(|index| index.columns.iter().map(|(name, _)| name).collect());
+        if !is_same(parent.primary_key.iter().collect()) && !keys.any(is_same) {
+            return Err("its columns there are not unique");
+        }
+        let (own, name) = (listed(&own), quoted(&other.name));
+        Ok(format!("FOREIGN KEY ({own}) REFERENCES {name}({theirs}){}", foreign.clauses))
+    }
+}

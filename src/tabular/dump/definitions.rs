@@ -1,0 +1,293 @@
+//! Follows the statements of a dump that hold no rows. None of them is run: it adds to the schema,
+//! concerns only the session that loads the dump, or is reported as left out.
+
+use super::engine::Engine;
+use super::lexer::Kind;
+use super::reader::Statement;
+use super::schema::{Column, Role, Schema};
+use super::table::Context;
+use super::value::Type;
+use super::words::{Name, Namespace, Words};
+use crate::tabular::message::{Message, Sighting, counted};
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// All statements that leave something in memory, counted as in `Statement::bytes`.
+const DEFINITIONS_BYTES_MAX: usize = 128 << 20;
+const OF_SESSION: [&str; 11] = [
+    "set",
+    "use",
+    "lock",
+    "unlock",
+    "begin",
+    "start transaction",
+    "commit",
+    "reset",
+    "drop",
+    "create database",
+    "create schema",
+];
+/// What the report names a `CREATE` by, if it has one of these words.
+const OBJECTS: [&str; 6] =
+    ["materialized view", "view", "trigger", "function", "procedure", "event"];
+
+#[derive(Default)]
+pub struct Definitions {
+    pub schema: Schema,
+    /// Where each sequence is first named, and the last number that it has handed out.
+    pub sequences: HashMap<Name, (u64, Option<i64>)>,
+    /// MySQL compares the texts of some table without regard to case.
+    pub ignores_case: bool,
+    types: HashMap<String, Type>,
+    omissions: Vec<Message>,
+    reported: HashSet<String>,
+    /// Statements that come by the thousand are only counted.
+    counted: BTreeMap<&'static str, Sighting>,
+    bytes: usize,
+}
+
+impl Definitions {
+    pub fn follow(
+        &mut self,
+        engine: Engine,
+        statement: &Statement,
+        namespace: &Namespace,
+    ) -> Result<(), Message> {
+        let (mut words, line) = (Words(&statement.tokens), statement.line);
+        if words.is_empty() || words.eat_any(&OF_SESSION).is_some() {
+            return Ok(());
+        }
+        if let Some(kind) = counted_kind(words) {
+            self.counted.entry(kind).or_default().add(line, "");
+            return Ok(());
+        }
+        let types = std::mem::take(&mut self.types);
+        let context = Context { engine, line, namespace, types: &types };
+        let (mut new_type, verb) = (None, words);
+        let is_followed = if words.eat_any(&["create table", "create unlogged table"]).is_some() {
+            if !statement.is_whole() {
+                return Err(Message::at(line, "the definition of this table is too long"));
+            }
+            self.create_table(&context, words)?
+        } else if words.eat("alter table") {
+            self.alter_table(&context, words).is_some()
+        } else if words.eat_any(&["create index", "create unique index"]).is_some() {
+            self.create_index(&context, verb.starts("create unique"), words).is_some()
+        } else if words.eat_any(&["create sequence", "create unlogged sequence"]).is_some() {
+            let name = words.name(namespace);
+            name.map(|name| self.sequences.insert(name, (line, None))).is_some()
+        } else if words.eat_any(&["create domain", "create type"]).is_some() {
+            let (name, _) = (words.path().pop(), words.eat("as"));
+            new_type = name.zip(Some(context.type_of(words)));
+            false
+        } else if words.eat("select") {
+            self.select(&context, words).is_some()
+        } else {
+            words.starts("alter sequence") && words.has("owned by")
+                || words.starts("alter index") && words.has("attach partition")
+        };
+        self.types = types;
+        self.types.extend(new_type);
+        let kept = if is_followed { statement.bytes } else { self.leave_out(statement, namespace) };
+        self.bytes += kept;
+        if self.bytes > DEFINITIONS_BYTES_MAX {
+            return Err(Message::at(
+                line,
+                "the dump has too many definitions: dump fewer tables at a time",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The statements that are left out, apart from the parts of tables.
+    pub fn take_omissions(&mut self) -> Vec<Message> {
+        let groups = self.counted.iter().map(|(kind, seen)| {
+            Message::at(
+                seen.line,
+                format!("left out: {kind} ({})", counted(seen.count, "statement")),
+            )
+        });
+        std::mem::take(&mut self.omissions).into_iter().chain(groups).collect()
+    }
+
+    /// Gives about the memory that the note takes.
+    fn leave_out(&mut self, statement: &Statement, namespace: &Namespace) -> usize {
+        let mut words = Words(&statement.tokens);
+        let mut what = words.to_string();
+        if words.eat("create") {
+            let mut start =
+                words.until(|mut rest| rest.symbol(b'(') || rest.starts("as") || rest.starts("on"));
+            let modifiers = start.until(|rest| OBJECTS.iter().any(|object| rest.starts(object)));
+            if let Some(object) = start.eat_any(&OBJECTS).filter(|_| !modifiers.has("table"))
+                && let Some(name) = start.name(namespace)
+            {
+                what = format!("the {object} {name}");
+                let table = self.schema.find(&name).map(|at| &mut self.schema.tables[at]);
+                if let Some(table) = table.filter(|table| object == "view" && table.rows == 0) {
+                    table.role = Role::View;
+                }
+            }
+        }
+        if !self.reported.insert(what.clone()) {
+            return 0;
+        }
+        self.omissions.push(Message::at(statement.line, format!("left out: {what}")));
+        2 * what.len() + 256
+    }
+
+    fn create_table(&mut self, context: &Context, mut words: Words) -> Result<bool, Message> {
+        words.eat("if not exists");
+        let Some(name) = words.name(context.namespace) else { return Ok(false) };
+        if self.schema.find(&name).is_some() {
+            let text = format!("{name} is defined twice, or behind its rows");
+            return Err(Message::at(context.line, text));
+        }
+        let find = |schema: &Schema, mut words: Words| schema.find(&words.name(context.namespace)?);
+        let whole = words.eat("partition of").then(|| find(&self.schema, words)).flatten();
+        let Some(items) = whole.map_or_else(|| words.group(), |_| Some(Words(&[]))) else {
+            return Ok(false);
+        };
+        let parents = words.eat("inherits").then(|| words.group()).flatten().into_iter();
+        let parents = parents.flat_map(Words::list).filter_map(|item| find(&self.schema, item));
+        let parents: Vec<usize> = parents.chain(whole).collect();
+        let at = self.schema.add_table(name, context.line);
+        for parent in parents {
+            for position in 0..self.schema.tables[parent].columns.len() {
+                let inherited = self.schema.tables[parent].columns[position].without_evidence();
+                self.put_column(at, inherited)?;
+            }
+            let what = format!("that it inherits from {}", self.schema.tables[parent].name.bare);
+            self.schema.tables[at].leave_out(context.line, what);
+        }
+        for item in items.list().filter(|item| !context.is_constraint(*item)) {
+            match context.column(&mut self.schema.tables[at], item) {
+                Some(column) => self.put_column(at, column)?,
+                None => self.schema.tables[at].leave_out(context.line, item),
+            }
+        }
+        let table = &mut self.schema.tables[at];
+        let constraints = items.list().filter(|item| context.is_constraint(*item));
+        constraints.for_each(|item| context.constraint(table, item));
+        table.defined_columns = Some(table.columns.len());
+        table.role = whole.map_or(Role::Table, Role::PartitionOf);
+        table.last_id = last_id(words);
+        if words.has("partition by") {
+            table.leave_out(context.line, "its partitioning: it gets the rows of all partitions");
+        }
+        if words.has("comment") {
+            table.leave_out(context.line, "its comment");
+        }
+        let is_binary = words.0.iter().any(|it| it.text().ends_with("_bin") || it.is("binary"));
+        let has_text = table.columns.iter().any(|column| column.declared == Some(Type::Text));
+        self.ignores_case |= context.engine == Engine::Mysql && has_text && !is_binary;
+        Ok(true)
+    }
+
+    /// A column that is inherited and also defined keeps its position.
+    fn put_column(&mut self, table: usize, column: Column) -> Result<(), Message> {
+        match self.schema.tables[table].columns.iter_mut().find(|it| it.name == column.name) {
+            Some(inherited) => *inherited = column,
+            None => self.schema.add_column(table, column)?,
+        }
+        Ok(())
+    }
+
+    fn alter_table(&mut self, context: &Context, mut words: Words) -> Option<()> {
+        words.eat("if exists");
+        words.eat("only");
+        let name = words.name(context.namespace)?;
+        // `pg_dump --clean` drops what it is about to define.
+        let is_cleaning = words.starts("drop") || words.starts("alter") && words.has("drop");
+        let switches = ["disable keys", "enable keys", "disable trigger all", "enable trigger all"];
+        let at = self.schema.find(&name);
+        if is_cleaning && at.is_none() || words.eat_any(&switches).is_some() {
+            return Some(());
+        }
+        let at = at.filter(|at| self.schema.tables[*at].defined_columns.is_some())?;
+        for action in words.list() {
+            if self.alter(context, at, action).is_none() {
+                self.schema.tables[at].leave_out(context.line, action);
+            }
+        }
+        Some(())
+    }
+
+    fn alter(&mut self, context: &Context, at: usize, mut words: Words) -> Option<()> {
+        if words.eat("attach partition") {
+            let part = self.schema.find(&words.name(context.namespace)?)?;
+            let is_free = self.schema.root(part) == part && self.schema.root(at) != part;
+            let part = Some(&mut self.schema.tables[part]).filter(|it| is_free && it.rows == 0)?;
+            part.role = Role::PartitionOf(at);
+            return Some(());
+        }
+        let table = &mut self.schema.tables[at];
+        if words.starts("auto_increment") {
+            table.last_id = last_id(words);
+        } else if words.eat("add") {
+            context.is_constraint(words).then(|| context.constraint(table, words))?;
+        } else if words.eat("modify") {
+            // phpMyAdmin adds AUTO_INCREMENT so, behind the rows.
+            let column = context.column(table, words)?;
+            let position = table.position(&column.name)?;
+            table.columns[position].is_serial = column.is_serial;
+        } else {
+            words.eat_any(&["alter column", "alter"])?;
+            let position = table.position(&words.identifier()?)?;
+            let column = &mut table.columns[position];
+            match words.eat_any(&["set default", "set not null", "add"])? {
+                "set default" => context.set_default(column, words).then_some(())?,
+                "add" => context.set_generated(column, words, &mut words).then_some(())?,
+                _ => column.is_required = true,
+            }
+        }
+        Some(())
+    }
+
+    fn create_index(&mut self, context: &Context, is_unique: bool, mut words: Words) -> Option<()> {
+        words.eat("if not exists");
+        let name = words.identifier();
+        words.eat_any(&["on only", "on"])?;
+        let at = self.schema.find(&words.name(context.namespace)?)?;
+        let table = &mut self.schema.tables[at];
+        let index = context.index(table, name, is_unique, words)?;
+        table.indexes.push(index);
+        Some(())
+    }
+
+    fn select(&mut self, context: &Context, mut words: Words) -> Option<()> {
+        let function = words.path().pop()?;
+        if function == "setval" {
+            let mut arguments = words.group()?.list();
+            let name = arguments.next()?.of_kind(Kind::Text)?.text();
+            let value = arguments.next()?.integer()?;
+            let last = value - i64::from(arguments.next().is_some_and(|it| it.starts("false")));
+            let entry = self.sequences.entry(Name::in_string(name, context.namespace)?);
+            entry.or_insert((context.line, None)).1 = Some(last);
+        }
+        matches!(function.as_str(), "setval" | "set_config").then_some(())
+    }
+}
+
+/// MySQL's option `AUTO_INCREMENT=4` names the next id.
+fn last_id(mut options: Words) -> Option<i64> {
+    (options.seek("auto_increment") && options.symbol(b'='))
+        .then(|| Some(options.integer()? - 1))?
+}
+
+fn counted_kind(mut words: Words) -> Option<&'static str> {
+    match words.eat_any(&[
+        "grant",
+        "revoke",
+        "alter default privileges",
+        "comment",
+        "alter",
+        "select",
+    ])? {
+        "comment" => Some("comments"),
+        "alter" => words.has("owner to").then_some("owners and privileges"),
+        "select" => {
+            let function = words.path().pop()?;
+            (function.starts_with("lo_") || function == "lowrite").then_some("large objects")
+        }
+        _ => Some("owners and privileges"),
+    }
+}

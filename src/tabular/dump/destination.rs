@@ -1,0 +1,268 @@
+//! Decides where the values of one table of a dump go, and as which types.
+
+use super::catalog::Existing;
+use super::engine::Engine;
+use super::evidence::{Affinity, Values};
+use super::schema::{Column, Table};
+use super::value::Type;
+use crate::tabular::layout;
+use crate::tabular::message::{Message, Sighting, counted, shown};
+use crate::tabular::options::{self, Options};
+use std::collections::HashSet;
+
+/// A table of the database that gets rows of the dump.
+pub struct Destination {
+    pub name: String,
+    pub rows: u64,
+    /// One for each column of the dump. `None`: it is left out.
+    pub(super) columns: Vec<Option<Target>>,
+    pub(super) existing: Option<Existing>,
+}
+
+pub struct Target {
+    pub name: String,
+    pub type_name: String,
+    pub(super) conversion: Type,
+}
+
+impl Destination {
+    pub fn is_new(&self) -> bool {
+        self.existing.is_none()
+    }
+
+    pub fn targets(&self) -> impl Iterator<Item = &Target> {
+        self.columns.iter().flatten()
+    }
+}
+
+/// Makes a name that none of `taken` is. SQLite ignores the case of ASCII letters in names.
+pub fn free_name(taken: &mut HashSet<String>, wanted: &str) -> String {
+    let wanted = wanted.replace('\0', "");
+    // A number that starts at the count of names is soon a free one.
+    let numbers = [2, 3].into_iter().chain(taken.len()..);
+    let mut names = [wanted.clone()].into_iter().chain(numbers.map(|at| format!("{wanted}_{at}")));
+    names.find(|name| taken.insert(name.to_ascii_lowercase())).unwrap_or_default()
+}
+
+pub struct Matcher<'a> {
+    pub engine: Engine,
+    pub options: &'a Options,
+    pub notes: Vec<Message>,
+    pub obstacle: Option<Message>,
+}
+
+impl Matcher<'_> {
+    pub fn destination(
+        &mut self,
+        table: &Table,
+        name: String,
+        existing: Option<Existing>,
+    ) -> Destination {
+        let name = existing.as_ref().map_or(name, |existing| existing.name.clone());
+        let columns = match &existing {
+            Some(existing) => self.existing_columns(table, existing),
+            None => self.new_columns(table, &name),
+        };
+        if table.rows > 0 && columns.iter().all(Option::is_none) {
+            let error = Message::at(table.line, format!("{name} has no column to import"));
+            self.refuse(error.hint("type", format!("{name}:skip"), "leaves the table out"));
+        }
+        Destination { name, rows: table.rows, columns, existing }
+    }
+
+    fn refuse(&mut self, error: Message) {
+        self.obstacle.get_or_insert(error);
+    }
+
+    fn note(&mut self, line: u64, text: String) {
+        self.notes.push(Message::at(line, text));
+    }
+
+    /// The type that the user asks for. The outer `None`: the column is to be left out.
+    fn chosen(&self, path: &str) -> Option<Option<Type>> {
+        match self.options.type_of(path) {
+            Some(options::Type::Skip) => None,
+            Some(options::Type::Integer) => Some(Some(Type::Integer)),
+            Some(options::Type::Real) => Some(Some(Type::Float)),
+            Some(options::Type::Text) => Some(Some(Type::Text)),
+            None => Some(None),
+        }
+    }
+
+    fn new_columns(&mut self, table: &Table, name: &str) -> Vec<Option<Target>> {
+        self.notes.extend(table.omissions.iter().cloned());
+        if table.defined_columns.is_none() {
+            let names = if table.is_positional { "numbered columns" } else { "no keys" };
+            let text = format!(
+                "neither the dump nor the database defines {name}, so it is created with {names} \
+                 and with the types of its values"
+            );
+            self.note(table.line, text);
+        }
+        let mut taken = HashSet::new();
+        let target = |column: &Column| {
+            let path = format!("{name}.{}", column.name);
+            let chosen = self.chosen(&path)?;
+            if column.is_generated && column.seen.fields == 0 {
+                self.note(table.line, format!("left out: the computed column {path}"));
+                return None;
+            }
+            let inferred = || column.seen.inferred(self.engine, table.is_copied, None);
+            let mut conversion = chosen.or(column.declared).unwrap_or_else(inferred);
+            let inexact = column.seen.inexact.named.first();
+            if let Some((line, value)) =
+                inexact.filter(|_| conversion.is_number() && chosen.is_none())
+            {
+                let text = format!("{path} is TEXT, because {value} would lose digits as a number");
+                let note = Message::at(*line, text);
+                self.notes.push(note.hint("type", format!("{path}:REAL"), "stores numbers"));
+                conversion = Type::Text;
+            }
+            let own = free_name(&mut taken, &column.name);
+            if own != column.name {
+                self.note(
+                    table.line,
+                    format!("{path} is called {own}: SQLite ignores case in names"),
+                );
+            }
+            self.report_values(table, column, &path, conversion, conversion.sql());
+            Some(Target { name: own, type_name: conversion.sql().to_owned(), conversion })
+        };
+        table.columns.iter().map(target).collect()
+    }
+
+    fn existing_columns(&mut self, table: &Table, existing: &Existing) -> Vec<Option<Target>> {
+        let (name, all) = (&existing.name, &existing.columns);
+        let stored: Vec<usize> =
+            (0..all.len()).filter(|at| !existing.generated.contains(at)).collect();
+        let order = match table.columns.len() {
+            _ if !table.is_positional => Vec::new(),
+            count if count == stored.len() => stored.clone(),
+            count if count == all.len() => (0..count).collect(),
+            count => {
+                let (values, columns) =
+                    (counted(count as u64, "value"), counted(all.len() as u64, "column"));
+                let text =
+                    format!("the rows have {values}, and {name} has {columns}. {}", self.naming());
+                self.refuse(Message::at(table.line, text));
+                return table.columns.iter().map(|_| None).collect();
+            }
+        };
+        if table.is_positional {
+            let text =
+                format!("the values go into the columns of {name} by position. {}", self.naming());
+            self.note(table.line, text);
+        } else if table.defined_columns.is_some() {
+            self.note(
+                table.line,
+                format!("{name} exists, so it keeps its definition and its rows"),
+            );
+        }
+        let mut filled = HashSet::new();
+        let target = |(position, column): (usize, &Column)| {
+            let at = order.get(position).copied().or_else(|| layout::find(all, &column.name));
+            let shown_name =
+                at.filter(|_| table.is_positional).map_or(&column.name, |at| &all[at].name);
+            let path = format!("{name}.{shown_name}");
+            let chosen = self.chosen(&path)?;
+            if column.seen.fields == 0 || at.is_some_and(|at| existing.generated.contains(&at)) {
+                return None;
+            }
+            let Some(own) = at.filter(|at| filled.insert(*at)).map(|at| &all[at]) else {
+                let error =
+                    Message::at(table.line, format!("{name} has no column {}", column.name));
+                self.refuse(error.hint("type", format!("{path}:skip"), "leaves it out"));
+                return None;
+            };
+            let affinity = Affinity::of(&own.type_name);
+            let inferred = || column.seen.inferred(self.engine, table.is_copied, Some(affinity));
+            let conversion = match chosen.or(column.declared).unwrap_or_else(inferred) {
+                number if number.is_number() && affinity == Affinity::Text => Type::Text,
+                other => other,
+            };
+            self.report_values(table, column, &path, conversion, &own.type_name);
+            Some(Target { name: own.name.clone(), type_name: own.type_name.clone(), conversion })
+        };
+        let targets = table.columns.iter().enumerate().map(target).collect();
+        let unfilled = stored.iter().filter(|at| !filled.contains(at)).map(|at| &*all[*at].name);
+        let unfilled = unfilled.collect::<Vec<_>>().join(", ");
+        if table.rows > 0 && !unfilled.is_empty() {
+            self.note(
+                table.line,
+                format!("these columns of {name} get their default values: {unfilled}"),
+            );
+        }
+        targets
+    }
+
+    fn naming(&self) -> &'static str {
+        match self.engine {
+            Engine::Postgres => "pg_dump --column-inserts names the columns",
+            Engine::Mysql => "mysqldump --complete-insert names the columns",
+        }
+    }
+
+    /// Notes the values that do not arrive as what they were.
+    fn report_values(
+        &mut self,
+        table: &Table,
+        column: &Column,
+        path: &str,
+        conversion: Type,
+        type_name: &str,
+    ) {
+        let (seen, affinity) = (&column.seen, Affinity::of(type_name));
+        if matches!(conversion, Type::Boolean | Type::Bits | Type::Bytes) {
+            return;
+        }
+        if conversion == Type::Unmatched {
+            let (of, engine) = (&column.type_name, self.engine.name());
+            self.note(
+                table.line,
+                format!("{path} has the type {of}, and keeps the text that {engine} writes"),
+            );
+        }
+        if affinity.is_numeric() || conversion == Type::AsWritten || conversion.is_number() {
+            self.each(&seen.inexact, path, "loses digits as a number");
+        }
+        if affinity == Affinity::Real {
+            self.each(&seen.wide, path, "can lose digits as a REAL");
+        }
+        if affinity.is_numeric() {
+            self.each(&seen.respelled, path, "becomes a number, and loses its spelling");
+        }
+        let expects_numbers = matches!(affinity, Affinity::Integer | Affinity::Real)
+            || column.declared.is_some_and(Type::is_number) && conversion.is_number();
+        if expects_numbers {
+            self.first(&seen.not_numbers, path, "is no number, and is stored as it is");
+        }
+        self.first(&seen.bad_times, path, "stays a text that SQLite's date functions do not read");
+        if self.first(&seen.undecodable, path, "is not valid text, and is stored as a BLOB")
+            && let Some(note) = self.notes.pop()
+        {
+            self.notes.push(note.hint(
+                "encoding",
+                "windows-1252",
+                "or the like names another encoding",
+            ));
+        }
+    }
+
+    fn each(&mut self, values: &Values, path: &str, fate: &str) {
+        for (line, value) in &values.named {
+            self.note(*line, format!("{path}: {value:?} {fate}"));
+        }
+        let more = values.count - values.named.len() as u64;
+        if let Some((line, _)) = values.named.last().filter(|_| more > 0) {
+            self.note(*line, format!("{path}: each of {more} later values {fate}"));
+        }
+    }
+
+    fn first(&mut self, seen: &Sighting, path: &str, fate: &str) -> bool {
+        if seen.any() {
+            let (value, count) = (shown(&seen.sample), counted(seen.count, "such value"));
+            self.note(seen.line, format!("{path}: {value} {fate} ({count})"));
+        }
+        seen.any()
+    }
+}

@@ -1,0 +1,181 @@
+//! Imports the plain dumps of `pg_dump` and `mysqldump`.
+//!
+//! None of their SQL is run. As for other files, a first pass sees every value and makes a plan,
+//! and a second pass writes ordinary INSERTs. No SQL parser from a library is used, because those
+//! hold a whole statement in memory and fail at the first one that they do not know.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `engine`, `charset` | recognise a dump and its encoding |
+//! | `lexer`, `words`, `reader` | turn it into statements and rows |
+//! | `definitions`, `table`, `default`, `schema` | find the tables in the statements |
+//! | `value`, `evidence`, `survey` | the types, and what the first pass learns from the values |
+//! | `catalog`, `destination`, `create`, `plan` | the decisions |
+//! | `load` | the second pass |
+
+mod catalog;
+mod charset;
+mod create;
+mod default;
+mod definitions;
+mod destination;
+mod engine;
+mod evidence;
+mod lexer;
+mod load;
+mod plan;
+mod reader;
+mod schema;
+mod survey;
+mod table;
+#[cfg(test)]
+mod tests;
+mod value;
+mod words;
+
+pub use engine::refusal;
+pub use plan::DumpPlan;
+
+use super::batches::{Outcome, write_rows};
+use super::message::Message;
+use super::options::{Format, Named, Options};
+use super::read::{self, Choice, Content, Input, Text};
+use super::survey::Progress;
+use super::target::{Database, run_all};
+use crate::text::file::utf16;
+use encoding_rs::{Encoding, UTF_8};
+use engine::{Engine, Recognised, TEXT_ARCHIVE, recognise};
+use reader::Reader;
+use std::io::{self, Read};
+
+pub struct Dump {
+    engine: Engine,
+    input: Input,
+    content: Content,
+    options: Options,
+    /// PowerShell saves the output of a program so.
+    utf16: Option<&'static Encoding>,
+    notes: Vec<Message>,
+}
+
+impl Dump {
+    /// `None`: the file is no dump, or the options name another format.
+    pub fn open(input: &Input, options: &Options) -> Result<Option<Dump>, Message> {
+        let named = match options.format {
+            Some(Format::Postgres) => Some(Engine::Postgres),
+            Some(Format::Mysql) => Some(Engine::Mysql),
+            Some(_) => return Ok(None),
+            None => None,
+        };
+        let mut choices = Vec::new();
+        let Some(mut content) = read::unpack(input, options, &mut choices)? else {
+            return Ok(None);
+        };
+        let engine = match (recognise(content.open()?)?, named) {
+            (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),
+            (_, Some(engine)) | (Some(Recognised::Dump(engine)), None) => engine,
+            (Some(Recognised::PortableInserts), None) => Engine::Mysql,
+            (None, None) => return Ok(None),
+        };
+        let utf16 = utf16(&content.start()?);
+        if let Some(encoding) =
+            options.encoding.filter(|it| utf16.is_none() && !charset::is_readable(it))
+        {
+            let name = encoding.name();
+            return Err(Message::new(format!("a dump in {name} cannot be read: make it in UTF-8")));
+        }
+        let notes = choices.iter().filter_map(Choice::note).collect();
+        Ok(Some(Dump {
+            engine,
+            input: input.clone(),
+            content,
+            options: options.clone(),
+            utf16,
+            notes,
+        }))
+    }
+
+    /// The value of the option `format`.
+    pub fn format(&self) -> &'static str {
+        match self.engine {
+            Engine::Postgres => Format::Postgres.name(),
+            Engine::Mysql => Format::Mysql.name(),
+        }
+    }
+
+    fn reader(&mut self) -> io::Result<Reader<'_>> {
+        match self.utf16 {
+            Some(encoding) => {
+                let text = Decoded(Text::new(&mut self.content, encoding)?, Vec::new());
+                Reader::new(Box::new(text), self.engine, Some(UTF_8))
+            }
+            None => Reader::new(self.content.open()?, self.engine, self.options.encoding),
+        }
+    }
+
+    /// Reads the whole dump. `only` names the one table to import.
+    pub fn plan(
+        &mut self,
+        only: Option<&str>,
+        database: &mut impl Database,
+        progress: &mut Progress,
+    ) -> Result<DumpPlan, Message> {
+        let (engine, input, mut notes) = (self.engine, self.input.clone(), self.notes.clone());
+        let mut reader = self.reader()?;
+        let found = survey::survey(engine, &mut reader, &mut || {
+            let (done, total) = input.progress();
+            progress(done, total)
+        })?;
+        if reader.lacks_trailer() {
+            let text = "the dump lacks the comment that ends a complete one, so it may be cut off";
+            notes.push(Message::at(reader.line(), text));
+        }
+        if reader.encoding() != UTF_8 {
+            notes.push(Message::new(format!("it is read as {}", reader.encoding().name())));
+        }
+        drop(reader);
+        let mut plan = DumpPlan::make(engine, found, &self.options, only, database)?;
+        plan.notes.splice(..0, notes);
+        Ok(plan)
+    }
+
+    /// Creates the missing tables, and writes the rows. `progress` counts rows.
+    pub fn load<D: Database>(
+        &mut self,
+        plan: &DumpPlan,
+        database: &mut D,
+        progress: &mut Progress,
+    ) -> Outcome {
+        let mut outcome = Outcome::default();
+        let (engine, keeps_going) = (self.engine, self.options.keeps_going);
+        let mut work = || {
+            plan.obstacle.clone().map_or(Ok(()), Err)?;
+            run_all(database, plan.statements.clone())?;
+            outcome.has_created = plan.tables().any(|(_, table)| table.is_new());
+            write_rows(database, &mut outcome, plan.rows, progress, |batcher| {
+                load::read_rows(engine, &mut self.reader()?, plan, keeps_going, batcher)
+            })
+        };
+        outcome.error = work().err();
+        if outcome.error.is_none() {
+            outcome.notes = load::check_foreign_keys(plan, database);
+        }
+        outcome
+    }
+}
+
+/// A text as UTF-8, and the bytes of it that wait to be read.
+struct Decoded<'a>(Text<'a>, Vec<u8>);
+
+impl Read for Decoded<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Decoded(text, waiting) = self;
+        while waiting.is_empty() && (!text.rest().is_empty() || text.extend()?) {
+            waiting.extend_from_slice(text.rest().as_bytes());
+            text.advance(waiting.len());
+        }
+        let count = waiting.as_slice().read(buffer)?;
+        waiting.drain(..count);
+        Ok(count)
+    }
+}

@@ -1,0 +1,205 @@
+//! The tables that a dump defines or fills, as the first pass finds them.
+
+use super::default::DefaultValue;
+use super::evidence::Evidence;
+use super::reader::{Head, OnConflict};
+use super::value::Type;
+use super::words::Name;
+use crate::tabular::message::{Message, counted};
+use std::collections::HashMap;
+
+/// The columns of all tables. Each takes some hundred bytes of memory.
+const COLUMNS_MAX: usize = 200_000;
+
+#[derive(Default)]
+pub struct Column {
+    pub name: String,
+    /// `None`: the dump has values for the column, but no definition.
+    pub declared: Option<Type>,
+    /// The type as the dump spells it.
+    pub type_name: String,
+    pub is_required: bool,
+    pub default: Option<DefaultValue>,
+    /// A sequence or `AUTO_INCREMENT` numbers the new rows.
+    pub is_serial: bool,
+    pub sequence: Option<Name>,
+    pub is_generated: bool,
+    pub seen: Evidence,
+}
+
+impl Column {
+    pub fn without_evidence(&self) -> Column {
+        Column {
+            name: self.name.clone(),
+            type_name: self.type_name.clone(),
+            default: self.default.clone(),
+            sequence: self.sequence.clone(),
+            seen: Evidence::default(),
+            ..*self
+        }
+    }
+}
+
+pub struct Index {
+    pub line: u64,
+    pub name: Option<String>,
+    pub is_unique: bool,
+    /// Each column, and whether it descends.
+    pub columns: Vec<(String, bool)>,
+}
+
+pub struct ForeignKey {
+    pub line: u64,
+    pub columns: Vec<String>,
+    pub parent: Name,
+    /// Empty for the primary key.
+    pub parent_columns: Vec<String>,
+    /// Its actions and its deferral, which SQLite spells alike.
+    pub clauses: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Role {
+    #[default]
+    Table,
+    /// Its rows belong to the table with this number.
+    PartitionOf(usize),
+    /// Older versions of mysqldump define a table that a view replaces later.
+    View,
+}
+
+pub struct Table {
+    pub name: Name,
+    pub line: u64,
+    pub role: Role,
+    pub columns: Vec<Column>,
+    /// How many columns the definition has. `None`: the dump has only rows.
+    pub defined_columns: Option<usize>,
+    pub primary_key: Vec<String>,
+    pub indexes: Vec<Index>,
+    pub foreign_keys: Vec<ForeignKey>,
+    /// The highest id that the table has handed out, if the definition says so.
+    pub last_id: Option<i64>,
+    /// The parts of the definition that are left out.
+    pub omissions: Vec<Message>,
+    pub rows: u64,
+    pub is_copied: bool,
+    /// Neither a definition nor the rows name the columns.
+    pub is_positional: bool,
+    pub on_conflict: OnConflict,
+}
+
+impl Table {
+    pub fn position(&self, name: &str) -> Option<usize> {
+        let exact = self.columns.iter().position(|column| column.name == name);
+        exact.or_else(|| self.columns.iter().position(|it| it.name.eq_ignore_ascii_case(name)))
+    }
+
+    pub fn leave_out(&mut self, line: u64, what: impl std::fmt::Display) {
+        self.omissions.push(Message::at(line, format!("left out of {}: {what}", self.name.bare)));
+    }
+}
+
+/// Where the fields of some rows go: the number of a table, and those of its columns.
+pub struct Route {
+    pub table: usize,
+    pub columns: Vec<usize>,
+}
+
+#[derive(Default)]
+pub struct Schema {
+    pub tables: Vec<Table>,
+    numbers: HashMap<Name, usize>,
+    columns: usize,
+}
+
+impl Schema {
+    pub fn find(&self, name: &Name) -> Option<usize> {
+        self.numbers.get(name).copied()
+    }
+
+    pub fn add_table(&mut self, name: Name, line: u64) -> usize {
+        self.numbers.insert(name.clone(), self.tables.len());
+        self.tables.push(Table {
+            name,
+            line,
+            role: Role::Table,
+            columns: Vec::new(),
+            defined_columns: None,
+            primary_key: Vec::new(),
+            indexes: Vec::new(),
+            foreign_keys: Vec::new(),
+            last_id: None,
+            omissions: Vec::new(),
+            rows: 0,
+            is_copied: false,
+            is_positional: false,
+            on_conflict: OnConflict::Fail,
+        });
+        self.tables.len() - 1
+    }
+
+    pub fn add_column(&mut self, table: usize, column: Column) -> Result<(), Message> {
+        self.columns += 1;
+        if self.columns > COLUMNS_MAX {
+            return Err(Message::new(format!(
+                "the dump exceeds the limit of {COLUMNS_MAX} columns"
+            )));
+        }
+        self.tables[table].columns.push(column);
+        Ok(())
+    }
+
+    /// The table that holds the rows of this one. Partitions form no cycle.
+    pub fn root(&self, mut table: usize) -> usize {
+        while let Role::PartitionOf(parent) = self.tables[table].role {
+            table = parent;
+        }
+        table
+    }
+
+    /// Adds the table and the columns that rows of `width` fields need, if they are not known.
+    pub fn declare(&mut self, head: &Head, width: usize, line: u64) -> Result<(), Message> {
+        let table = self.find(&head.table);
+        let table = table.unwrap_or_else(|| self.add_table(head.table.clone(), line));
+        let own = &mut self.tables[table];
+        let names = match &head.columns {
+            Some(names) => names.clone(),
+            None if own.columns.is_empty() && own.defined_columns.is_none() => {
+                own.is_positional = true;
+                (1..=width).map(|number| format!("column{number}")).collect()
+            }
+            None => own.columns.iter().map(|column| column.name.clone()).collect(),
+        };
+        let root = self.root(table);
+        for name in names {
+            if self.tables[root].position(&name).is_none() {
+                self.add_column(root, Column { name, ..Column::default() })?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn route(&self, head: &Head, width: usize, line: u64) -> Result<Route, Message> {
+        let changed = || Message::at(line, "the file has changed during the import");
+        let own = self.find(&head.table).ok_or_else(changed)?;
+        let (table, own) = (self.root(own), &self.tables[own]);
+        let names: Vec<&String> = match &head.columns {
+            Some(names) => names.iter().collect(),
+            None => {
+                let count = own.defined_columns.unwrap_or(own.columns.len());
+                own.columns[..count].iter().map(|column| &column.name).collect()
+            }
+        };
+        if names.len() != width {
+            let (values, columns) =
+                (counted(width as u64, "value"), counted(names.len() as u64, "column"));
+            return Err(Message::at(
+                line,
+                format!("a row of {} has {values} for {columns}", head.table),
+            ));
+        }
+        let columns = names.into_iter().map(|name| self.tables[table].position(name));
+        Ok(Route { table, columns: columns.collect::<Option<_>>().ok_or_else(changed)? })
+    }
+}

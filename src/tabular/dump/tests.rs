@@ -1,0 +1,103 @@
+//! Recognition, and damaged dumps. `tests/cli/shell/dumps.rs` imports dumps into real nodes.
+
+use super::engine::{Engine, Recognised, recognise};
+use super::reader::Reader;
+use super::survey::survey;
+use crate::tabular::fuzz_file;
+use std::io::{self, Read};
+
+const SAMPLES: [&[u8]; 4] = [
+    include_bytes!("../../../tests/inputs/postgres-dump.sql"),
+    include_bytes!("../../../tests/inputs/postgres-schema.sql"),
+    include_bytes!("../../../tests/inputs/mysql-dump.sql"),
+    include_bytes!("../../../tests/inputs/mysql-schema.sql"),
+];
+
+#[test]
+fn only_dumps_are_recognised() {
+    let (postgres, mysql) = (Recognised::Dump(Engine::Postgres), Recognised::Dump(Engine::Mysql));
+    for (start, expected) in [
+        ("\u{feff}--\r\n-- PostgreSQL database dump\r\n", Some(postgres)),
+        ("SET session_replication_role = replica;", Some(postgres)),
+        ("COPY public.t (a) FROM stdin;\n", Some(postgres)),
+        ("mysqldump: [Warning] Using a password\n-- MySQL dump 10.13", Some(mysql)),
+        ("/*!40101 SET @saved_cs_client = 1 */;", Some(mysql)),
+        ("INSERT INTO `t` VALUES (1,'a'),(2,'it\\'s');", Some(mysql)),
+        ("INSERT INTO `t` VALUES (1,'a');", Some(Recognised::PortableInserts)),
+        ("INSERT INTO `t` VALUES (1,'C:\\temp');", None),
+        ("PGDMP\u{1}", Some(Recognised::Archive)),
+        ("-- converted from a MySQL dump 10.13\nCREATE TABLE `t`(a);", None),
+        ("CREATE TABLE t(a);\n-- PostgreSQL database dump\n", None),
+        ("SET,COPY\n1,2\n", None),
+        ("", None),
+    ] {
+        assert_eq!(recognise(start.as_bytes()).expect("it is in memory"), expected, "{start}");
+    }
+}
+
+/// The rows that the first pass finds, or its error.
+fn rows(engine: Engine, dump: impl Read) -> Result<u64, String> {
+    let mut reader = Reader::new(Box::new(dump), engine, None).expect("it is in memory");
+    let found = survey(engine, &mut reader, &mut || Ok(())).map_err(|error| error.text)?;
+    Ok(found.schema.tables.iter().map(|table| table.rows).sum())
+}
+
+#[test]
+fn a_dump_that_ends_within_its_rows_is_refused() {
+    for (engine, rows_part) in [
+        (Engine::Postgres, "COPY t (a, b) FROM stdin;\n1\ta\\nb\n2\t\\N\n\\."),
+        (
+            Engine::Postgres,
+            "INSERT INTO t VALUES (1, 'a''b'), (-2.5e+3, NULL) ON CONFLICT DO NOTHING;",
+        ),
+        (Engine::Mysql, "INSERT INTO `t` VALUES (1,_binary 'a\\'b'),(NULL,0x00FF);"),
+    ] {
+        let dump = format!("\n{rows_part}");
+        assert_eq!(rows(engine, dump.as_bytes()), Ok(2));
+        for end in 2..dump.len() {
+            assert!(rows(engine, &dump.as_bytes()[..end]).is_err(), "{}", &dump[..end]);
+        }
+    }
+}
+
+#[test]
+fn tokens_may_straddle_the_pieces_in_which_a_dump_is_read() {
+    for sample in SAMPLES {
+        let Ok(Some(Recognised::Dump(engine))) = recognise(sample) else { panic!("it is a dump") };
+        let expected = rows(engine, sample).expect("it is valid");
+        for before_border in (0..sample.len() as u64).step_by(41) {
+            let padding = b"/*".chain(io::repeat(b' ').take((64 << 10) - 4 - before_border));
+            assert_eq!(rows(engine, padding.chain(&b"*/"[..]).chain(sample)), Ok(expected));
+        }
+    }
+}
+
+#[test]
+fn a_value_or_a_row_past_the_limits_is_refused() {
+    let value = b"INSERT INTO t VALUES ('".chain(io::repeat(b'a'));
+    let fields =
+        b"COPY t FROM stdin;\n".chain(io::repeat(b'\t').take(20_000)).chain(&b"\n\\.\n"[..]);
+    for error in [rows(Engine::Mysql, value), rows(Engine::Postgres, fields)] {
+        assert!(error.expect_err("it is too large").contains("exceeds the limit"));
+    }
+}
+
+#[test]
+fn both_passes_agree_on_damaged_dumps() {
+    let mut state = 1u64;
+    let mut below = |limit: usize| {
+        state =
+            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) as usize % limit
+    };
+    for round in 0..2000 {
+        let mut dump = SAMPLES[round % SAMPLES.len()].to_vec();
+        for _ in 0..=below(3) {
+            let (from, to, count) =
+                (below(dump.len() - 20), 40 + below(dump.len() - 60), below(20));
+            let piece = dump[from..from + below(20)].to_vec();
+            dump.splice(to..to + count, piece);
+        }
+        fuzz_file(&dump);
+    }
+}

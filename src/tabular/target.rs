@@ -1,0 +1,65 @@
+//! The database that an import writes to: a node's own cluster, or the server of the shell.
+
+use super::message::Message;
+use crate::command::Value;
+
+/// A statement with its parameters.
+pub struct Sql<'a> {
+    pub text: String,
+    pub values: &'a [Value],
+}
+
+/// A request has failed as a whole.
+pub struct WriteError {
+    pub text: String,
+    pub may_have_run: bool,
+}
+
+impl WriteError {
+    /// Without more knowledge, only a deferred constraint has certainly stored nothing.
+    pub fn of_text(text: String) -> WriteError {
+        WriteError { may_have_run: !text.ends_with("constraint failed"), text }
+    }
+}
+
+/// The database that takes the rows.
+pub trait Target {
+    type Request: Send;
+
+    fn encode(statements: Vec<Sql>) -> Self::Request;
+
+    /// Gives for each statement the number of changed rows, or its error. A transaction ends with
+    /// its first error.
+    fn write(
+        &mut self,
+        request: Self::Request,
+        is_transaction: bool,
+    ) -> Result<Vec<Result<u64, String>>, WriteError>;
+}
+
+/// A target that can be read too.
+pub trait Database: Target {
+    /// The rows of a query whose values are all texts.
+    fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message>;
+}
+
+/// Runs statements without parameters in one transaction.
+pub fn run_all<T: Target>(target: &mut T, statements: Vec<String>) -> Result<(), Message> {
+    if statements.is_empty() {
+        return Ok(());
+    }
+    let statements = statements.into_iter().map(|text| Sql { text, values: &[] });
+    let results = target.write(T::encode(statements.collect()), true);
+    let results = results.map_err(|error| Message::new(error.text))?;
+    results.into_iter().try_for_each(|result| result.map(drop).map_err(Message::new))
+}
+
+/// An identifier of SQL.
+pub fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// A string of SQL.
+pub fn string(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
