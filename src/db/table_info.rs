@@ -6,6 +6,7 @@
 
 use super::quote::literal;
 use super::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use crate::command::ValueRef;
 
 /// A column of a table.
 pub struct Column {
@@ -68,22 +69,34 @@ pub fn parents(connection: &Connection, table: &str) -> Result<Vec<String>, Sqli
     })
 }
 
-/// The columns of each foreign key from `table` to `parent` that deletes or changes its row when
-/// the parent is deleted.
-pub(crate) fn keys_with_delete_action(
+/// A foreign key, as its child table declares it.
+pub(crate) struct ForeignKey {
+    pub columns: Vec<String>,
+    /// Empty: the key refers to the primary key.
+    pub parent_columns: Vec<String>,
+    /// It deletes or changes its row when the parent is deleted.
+    pub has_delete_action: bool,
+}
+
+/// The foreign keys from `table` to `parent`.
+pub(crate) fn foreign_keys(
     connection: &Connection,
     table: &str,
     parent: &str,
-) -> Result<Vec<Vec<String>>, SqliteError> {
+) -> Result<Vec<ForeignKey>, SqliteError> {
     let parts = ask(connection, "main.foreign_key_list", table, |row| {
-        let acts = row.column_bytes(2).eq_ignore_ascii_case(parent.as_bytes())
-            && !matches!(row.column_bytes(6), b"NO ACTION" | b"RESTRICT");
-        let column = String::from_utf8_lossy(row.column_bytes(3)).into_owned();
-        acts.then_some((row.column_integer(0), column))
+        let name = |at| String::from_utf8_lossy(row.column_bytes(at)).into_owned();
+        let acts = !matches!(row.column_bytes(6), b"NO ACTION" | b"RESTRICT");
+        let target = (row.column(4) != ValueRef::Null).then(|| name(4));
+        name(2).eq_ignore_ascii_case(parent).then(|| (row.column_integer(0), name(3), target, acts))
     })?;
     let parts: Vec<_> = parts.into_iter().flatten().collect();
-    let keys = parts.chunk_by(|(one, _), (other, _)| one == other);
-    Ok(keys.map(|key| key.iter().map(|(_, column)| column.clone()).collect()).collect())
+    let keys = parts.chunk_by(|one, other| one.0 == other.0).map(|key| ForeignKey {
+        columns: key.iter().map(|(_, column, ..)| column.clone()).collect(),
+        parent_columns: key.iter().filter_map(|(_, _, target, _)| target.clone()).collect(),
+        has_delete_action: key[0].3,
+    });
+    Ok(keys.collect())
 }
 
 /// Whether virtual tables can use this module.

@@ -13,7 +13,7 @@ use crate::command::{
 use crate::db::apply::alter_column::AlterColumn;
 use crate::db::apply::applier::{Applier, SavepointStep};
 use crate::db::apply::disk_limit::TEXT_DISK_LIMIT;
-use crate::db::apply::drop_table::DropTable;
+use crate::db::apply::drop_table::{DropPlan, DropTable, Dropped};
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::{Run, RunEntry, Used};
 use crate::db::apply::schema::StatementInfo;
@@ -30,7 +30,7 @@ use crate::db::rules::settings::{PragmaSetting, PragmaSettings};
 use crate::db::session::kind::{self, Control, Kind};
 use crate::db::session::statement;
 use crate::db::slow;
-use crate::db::sqlite::{Cached, Script, code};
+use crate::db::sqlite::{Cached, Script, SqliteError, code};
 use crate::db::tokens::Leading;
 
 const TEXT_FORM: &str = "this form of the statement is not supported";
@@ -52,6 +52,8 @@ pub struct SessionRun {
     total_changes: i64,
     /// The open savepoints by name. One without a name stands for BEGIN.
     savepoints: Vec<Option<String>>,
+    /// What the COMMIT must check.
+    dropped: Vec<Dropped>,
     /// A statement that may write has run.
     pub has_written: bool,
     /// Without it, a COMMIT that would succeed fails.
@@ -87,6 +89,7 @@ impl SessionRun {
             statements: 0,
             total_changes: 0,
             savepoints: Vec::new(),
+            dropped: Vec::new(),
             has_written: false,
             may_commit: true,
             is_whole: false,
@@ -115,6 +118,7 @@ impl SessionRun {
     /// This error has rolled back our transaction.
     pub(super) fn lose(&mut self, error: SqlError) -> Stepped {
         self.savepoints.clear();
+        self.dropped.clear();
         self.state.defers_foreign_keys = false;
         if self.is_alone { Stepped::Lost(error) } else { Stepped::NeedsAlone }
     }
@@ -331,10 +335,17 @@ impl Applier {
         if let Some(alter) = AlterColumn::parse(&step.sql) {
             return self.run_alter_column(session, step, &alter);
         }
-        match DropTable::parse(&step.sql) {
-            Some(drop) if self.pragmas.foreign_keys => self.run_drop_table(session, step, &drop),
-            _ => self.run_in_sqlite(session, step, only_reads),
+        if let Some(drop) = DropTable::parse(&step.sql).filter(|_| self.pragmas.foreign_keys) {
+            return self.run_drop_table(session, step, &drop);
         }
+        let stepped = self.run_in_sqlite(session, step, only_reads)?;
+        if matches!(stepped, Stepped::Done(Ok(_))) && !session.dropped.is_empty() {
+            let depth = session.savepoints.len();
+            let renamed = session.dropped.iter().filter_map(|it| it.after_rename(&step.sql, depth));
+            let renamed: Vec<_> = renamed.collect();
+            session.dropped.extend(renamed);
+        }
+        Ok(stepped)
     }
 
     /// `only_reads`: the step may be left out of the log, so it must have no effect.
@@ -435,23 +446,37 @@ impl Applier {
         if !session.is_alone {
             return Ok(Stepped::NeedsAlone);
         }
+        let depth = session.savepoints.len();
+        let planned = self.run_check(session, |applier, run, dropped| {
+            applier.plan_drop(run, drop, depth, dropped)
+        })?;
+        let dropped = match planned {
+            Ok(DropPlan::AsInSqlite) => return self.run_in_sqlite(session, step, false),
+            Ok(DropPlan::Rebuild) => None,
+            Ok(DropPlan::Deferred(dropped)) => Some(dropped),
+            Err(refused) => return Ok(refused),
+        };
+        let settings = self.pragmas.settings;
+        self.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0))?;
+        let stepped = self.run_in_sqlite(session, step, false)?;
+        session.dropped.extend(dropped.filter(|_| matches!(stepped, Stepped::Done(Ok(_)))));
+        self.switch_settings(settings).map(|()| stepped)
+    }
+
+    /// Runs queries of our own within the session's limits. Their error is that of the step.
+    fn run_check<T>(
+        &mut self,
+        session: &mut SessionRun,
+        check: impl FnOnce(&mut Applier, &mut Run<'_>, &[Dropped]) -> Result<T, SqliteError>,
+    ) -> Result<Result<T, Stepped>, Fatal> {
         let mut run = session.run();
-        let judged = match self.judge_drop(&mut run, drop) {
-            Ok(is_rebuild) => Ok(is_rebuild),
+        let checked = match check(self, &mut run, &session.dropped) {
+            Ok(value) => Ok(value),
             Err(error) => Err(self.sql_error(&mut run, error)?),
         };
-        let judged = judged.map_err(|text| error_of(&run, text));
+        let checked = checked.map_err(|text| error_of(&run, text));
         session.used = run.used;
-        match judged {
-            Ok(true) => {
-                let settings = self.pragmas.settings;
-                self.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0))?;
-                let stepped = self.run_in_sqlite(session, step, false)?;
-                self.switch_settings(settings).map(|()| stepped)
-            }
-            Ok(false) => self.run_in_sqlite(session, step, false),
-            Err(refused) => Ok(refused),
-        }
+        Ok(checked)
     }
 
     /// Makes `last_insert_rowid()` and `changes()` those of the session.
@@ -528,6 +553,11 @@ impl Applier {
             if self.violates_foreign_keys() {
                 return Ok(failed(Code::FOREIGN_KEY, TEXT_FOREIGN_KEY));
             }
+            if !session.dropped.is_empty()
+                && let Err(refused) = self.run_check(session, Applier::check_dropped)?
+            {
+                return Ok(refused);
+            }
             if !session.is_whole
                 && let Some(error) = self.refuse_leftovers(&session.state, Ending::Commit)?
             {
@@ -542,6 +572,11 @@ impl Applier {
                 self.roll_back()?;
                 return Ok(failed(Code::ERROR, text));
             }
+        }
+        if steps == [Release] && at > 0 {
+            session.dropped.iter_mut().for_each(|dropped| dropped.depth = dropped.depth.min(at));
+        } else {
+            session.dropped.retain(|dropped| dropped.depth <= at);
         }
         match control {
             Control::Begin(_) => session.savepoints.push(None),

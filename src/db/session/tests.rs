@@ -2,6 +2,7 @@
 //! only if its results still hold.
 
 mod capacity;
+mod rebuilds;
 mod results;
 mod spilling;
 

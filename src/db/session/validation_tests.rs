@@ -338,3 +338,23 @@ fn a_reused_layer_knows_of_a_table_that_has_got_the_largest_rowid() {
     assert_eq!(verdict(&leader.node.one(Action::Commit(commit.without_reads(None)))), Ok(()));
     assert_eq!(leader.node.writer.take_deviation(), None);
 }
+
+#[test]
+fn a_rebuild_loses_against_a_new_child_of_a_row_that_it_leaves_out() {
+    let mut leader = Leader::new();
+    leader.node.execute(&["INSERT INTO late VALUES (1)"]);
+    let rebuild = leader.commit(&[
+        "CREATE TABLE other(id INTEGER PRIMARY KEY)",
+        "INSERT INTO other SELECT id FROM account WHERE id < 3",
+        "DROP TABLE account",
+        "ALTER TABLE other RENAME TO account",
+    ]);
+    for (parent, verdict) in [(3, Err(Code::BUSY)), (2, Ok(()))] {
+        let child = leader.commit(&[&format!("INSERT INTO late VALUES ({parent})")]);
+        assert_eq!(leader.judge(&[child, rebuild.clone()]), [Ok(()), verdict]);
+    }
+    let entry = command(rebuild.without_reads(None), None);
+    assert_eq!(verdict(&apply(&mut leader.node, entry)), Ok(()));
+    assert_eq!(leader.node.writer.take_deviation(), None);
+    assert_eq!(leader.node.integer("SELECT count(*) FROM late JOIN account ON id = account"), 1);
+}

@@ -3,7 +3,7 @@
 use super::*;
 use crate::command::{Level, Settings};
 
-fn at_level(level: Level, schema: &[&str]) -> Db {
+pub(super) fn at_level(level: Level, schema: &[&str]) -> Db {
     let mut db = Db::new(schema);
     db.node.one(Action::Configure(Settings::new(level, false)));
     db
