@@ -19,14 +19,14 @@ RUN_MAX_S = 240
 EXAMPLE = re.compile(r"^```(?:js|python)\n(?://|#) ([\w.-]+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
-def install(work):
-    """Installs the pinned packages into `work`, unless they are there."""
-    wanted, marker = "".join((HERE / name).read_text() for name in PINS), work / "installed"
+def install(work, pins=HERE):
+    """Installs the packages that the directory `pins` lists into `work`, unless they are there."""
+    wanted, marker = "".join((pins / name).read_text() for name in PINS), work / "installed"
     if marker.exists() and marker.read_text() == wanted:
         return
     work.mkdir(parents=True, exist_ok=True)
     for name in PINS:
-        shutil.copy(HERE / name, work)
+        shutil.copy(pins / name, work)
     with concurrent.futures.ThreadPoolExecutor() as pool:
         npm = pool.submit(subprocess.run, ["npm", "ci", "--silent", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=work, check=True)
         subprocess.run([sys.executable, "-m", "venv", "--clear", work / "venv"], check=True)
