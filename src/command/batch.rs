@@ -125,6 +125,9 @@ pub struct SessionState {
     pub(crate) has_failed_commit: bool,
     /// The session serves our own API, and binds parameters as `/db/request` does.
     pub(crate) is_native: bool,
+    /// The steps are a script, whose rows nobody gets (feature level 4). Only a log entry has it
+    /// set, and a session while it runs such steps.
+    pub(crate) ignores_rows: bool,
 }
 
 impl SessionState {
@@ -153,7 +156,8 @@ impl SessionState {
         bytes[16..20].copy_from_slice(&self.pragmas);
         bytes[20] = u8::from(self.defers_foreign_keys)
             | (u8::from(self.has_failed_commit) << 1)
-            | (u8::from(self.is_native) << 2);
+            | (u8::from(self.is_native) << 2)
+            | (u8::from(self.ignores_rows) << 3);
         bytes
     }
 
@@ -167,6 +171,7 @@ impl SessionState {
             defers_foreign_keys: bytes[20] & 1 != 0,
             has_failed_commit: bytes[20] & 2 != 0,
             is_native: bytes[20] & 4 != 0,
+            ignores_rows: false,
         }
     }
 }

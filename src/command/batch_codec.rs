@@ -74,9 +74,9 @@ impl Batch {
 
 pub(super) fn decode_state(input: &mut Input<'_>) -> Result<SessionState, DecodeError> {
     let bytes = input.array()?;
-    let state = SessionState::decode(bytes);
-    let unknown_flags = DecodeError::Tag(bytes[SessionState::BYTES - 1]);
-    if state.encode() == bytes { Ok(state) } else { Err(unknown_flags) }
+    let flags = bytes[SessionState::BYTES - 1];
+    let state = SessionState { ignores_rows: flags & 8 != 0, ..SessionState::decode(bytes) };
+    if state.encode() == bytes { Ok(state) } else { Err(DecodeError::Tag(flags)) }
 }
 
 fn encode_condition(out: &mut Vec<u8>, condition: &Condition) {

@@ -538,6 +538,7 @@ mod tests {
             digest: u128::MAX - 1,
             is_read: number == 7,
             has_failed: number == 8,
+            ignores_rows: false,
             rowids: (number == 8)
                 .then(|| vec![RowidRange { table: "tä".to_owned(), first: 5, count: 2 }]),
         };

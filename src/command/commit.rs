@@ -6,7 +6,8 @@
 //! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `batch_codec`):
 //! seed u64, time i64, base u64, follows u64 (0: nothing), flags u8 (1 resent, 2 asked for the
 //! lock, 4 concurrent), state 21 bytes, vm_steps_max u64, steps len, each: flags u8 (1 read, 2
-//! failed, 4 rowids follow), number u32, digest u128, statement, rowids as in `reservation`.
+//! failed, 4 rowids follow, 8 rows ignored), number u32, digest u128, statement, rowids as in
+//! `reservation`.
 
 use super::batch_codec::decode_state;
 use super::bytes::{Input, encode_length};
@@ -56,6 +57,8 @@ pub(crate) struct CommitStep {
     /// No later step depends on whether it runs.
     pub is_read: bool,
     pub has_failed: bool,
+    /// It is part of a script, so its result has no rows.
+    pub ignores_rows: bool,
     /// The reserved rowids that it has used. `None`: it gets its rowids as a plain write does.
     pub rowids: Option<Vec<RowidRange>>,
 }
@@ -116,7 +119,8 @@ impl Commit {
         out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
         encode_length(out, self.steps.len());
         for step in &self.steps {
-            out.push(encode_flags([step.is_read, step.has_failed, step.rowids.is_some()]));
+            let has_rowids = step.rowids.is_some();
+            out.push(encode_flags([step.is_read, step.has_failed, has_rowids, step.ignores_rows]));
             out.extend_from_slice(&step.number.to_le_bytes());
             out.extend_from_slice(&step.digest.to_le_bytes());
             encode_statement(out, &step.statement);
@@ -138,11 +142,19 @@ impl Commit {
         let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
         let mut steps = Vec::new();
         for _ in 0..input.count(STEP_BYTES_MIN)? {
-            let [is_read, has_failed, has_rowids] = decode_flags(input)?;
+            let [is_read, has_failed, has_rowids, ignores_rows] = decode_flags(input)?;
             let (number, digest) = (input.u32()?, u128::from_le_bytes(input.array()?));
             let statement = decode_statement(input)?;
             let rowids = has_rowids.then(|| RowidRange::decode_all(input)).transpose()?;
-            steps.push(CommitStep { statement, number, digest, is_read, has_failed, rowids });
+            steps.push(CommitStep {
+                statement,
+                number,
+                digest,
+                is_read,
+                has_failed,
+                ignores_rows,
+                rowids,
+            });
         }
         Ok(Commit {
             seed,
@@ -159,13 +171,13 @@ impl Commit {
     }
 }
 
-fn encode_flags(flags: [bool; 3]) -> u8 {
+fn encode_flags<const N: usize>(flags: [bool; N]) -> u8 {
     flags.into_iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(flag))
 }
 
-fn decode_flags(input: &mut Input<'_>) -> Result<[bool; 3], DecodeError> {
+fn decode_flags<const N: usize>(input: &mut Input<'_>) -> Result<[bool; N], DecodeError> {
     match input.u8()? {
-        flags @ 0..=7 => Ok([1, 2, 4].map(|bit| flags & bit != 0)),
+        flags if flags >> N == 0 => Ok(std::array::from_fn(|bit| flags >> bit & 1 != 0)),
         flags => Err(DecodeError::Tag(flags)),
     }
 }

@@ -142,7 +142,7 @@ impl Coordinator {
         let (db_timeout, idempotency_key) = (call.timeout, Some(call.key.into()));
         let options = ReadOptions { db_timeout, callers, idempotency_key, ..Default::default() };
         if call.is_step {
-            let result = self.read_step_here(request.statements.first()?, &options);
+            let result = self.read_step_here(request.statements.first()?, false, &options);
             collected.count(result.as_ref().map_or(0, |rows| rows.bytes())).ok()?;
             let result = BatchResult { steps: vec![Some(result)], state: SessionState::default() };
             collected.results.push(StatementResult::Batch(Box::new(result)));

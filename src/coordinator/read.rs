@@ -151,12 +151,17 @@ impl Coordinator {
     }
 
     /// Runs a step of a session that only reads.
-    pub(super) fn read_step_here(&self, step: &Statement, options: &ReadOptions) -> StepResult {
+    pub(super) fn read_step_here(
+        &self,
+        step: &Statement,
+        ignores_rows: bool,
+        options: &ReadOptions,
+    ) -> StepResult {
         let node = self.readable_node()?;
         let activity =
             node.state().added().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
-        node.readers().step(step, self.read_deadline(options))?
+        node.readers().step(step, ignores_rows, self.read_deadline(options))?
     }
 
     /// The end of a read that begins now.

@@ -96,6 +96,11 @@ pub fn find(path: &str) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.matches(path))
 }
 
+/// The same for a request with this method. Only `/` has a route that depends on it.
+pub(super) fn find_for(method: &str, path: &str) -> Option<&'static Route> {
+    if (method, path) == ("POST", "/") { Some(&STATEMENTS) } else { find(path) }
+}
+
 /// Whether the body of a request to this path may be a whole database.
 pub fn takes_database(path: &str) -> bool {
     find(path).is_some_and(|route| route.permissions.contains(&Permission::Load))
@@ -156,6 +161,8 @@ use Permission::{
     Backup, Changes, Execute, LeaderOps, Load, Query, Ready, Remove, Snapshot, Status, Ui,
 };
 
+static STATEMENTS: Route = route("/", Exact, POST, &[], streams::unavailable).measured(&HRANA);
+
 /// The first match is used, so that the order matters.
 #[rustfmt::skip]
 static ROUTES: &[Route] = &[
@@ -182,6 +189,10 @@ static ROUTES: &[Route] = &[
     route("/v1", Exact, GET, &[], streams::version),
     route("/v2", Exact, GET, &[], streams::version),
     route("/v3", Exact, GET, &[], streams::version),
+    route("/version", Exact, GET, &[], streams::server_version),
+    route("/info", Exact, GET, &[], streams::replica_info),
+    route("/export/", Prefix, GET, &[], streams::refuse_replica),
+    route("/sync/", Prefix, GET_POST, &[], streams::refuse_replica),
     route("/boot", Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
     route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),
     route("/reap", Exact, POST, &[Snapshot], admin::reap).counted(&vars::http::USER_REAPS),

@@ -49,6 +49,12 @@ pub fn integer(response: &Value) -> i64 {
     value.and_then(|digits| digits.parse().ok()).unwrap_or_else(|| panic!("no integer: {response}"))
 }
 
+/// Removes `query_duration_ms` from the result of a statement, and returns it.
+pub fn take_duration(result: &mut Value) -> f64 {
+    let duration = result.as_object_mut().and_then(|result| result.remove("query_duration_ms"));
+    duration.and_then(|it| it.as_f64()).unwrap_or_else(|| panic!("no duration: {result}"))
+}
+
 /// A stream over HTTP. Each request goes to the next of its nodes, as behind a load balancer.
 pub struct Stream {
     clients: Vec<Client>,

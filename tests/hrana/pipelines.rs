@@ -1,7 +1,9 @@
 //! Hrana over HTTP on one node: the forms of answers, and batons.
 
-use crate::kit::{LIMIT, Server, Stream, execute, integer, open_transactions};
-use crate::support::{Node, Reply, poll};
+use crate::kit::{
+    LIMIT, Server, Stream, execute, integer, open_transactions, take_duration, unstable_extension,
+};
+use crate::support::{Node, Reply, TempDir, poll};
 use serde_json::{Value, json};
 
 #[test]
@@ -9,15 +11,22 @@ fn values_columns_and_counts_have_the_forms_that_drivers_read() {
     let server = Server::start(&[]);
     let mut stream = Stream::of(&server.node);
     stream.run("CREATE TABLE v(id INTEGER PRIMARY KEY, x VarChar(9))");
-    let inserted =
-        json!({"cols": [], "rows": [], "affected_row_count": 1, "last_insert_rowid": "5"});
-    assert_eq!(stream.run("INSERT INTO v VALUES(5, 'a')")["result"], inserted);
+    let mut timeless = |sql| {
+        let mut result = stream.run(sql)["result"].take();
+        take_duration(&mut result);
+        result
+    };
+    let inserted = json!({
+        "cols": [], "rows": [], "affected_row_count": 1, "last_insert_rowid": "5",
+        "rows_read": 0, "rows_written": 1,
+    });
+    assert_eq!(timeless("INSERT INTO v VALUES(5, 'a')"), inserted);
     let read = json!({
         "cols": [{"name": "x", "decltype": "VarChar(9)"}, {"name": "y", "decltype": null}],
         "rows": [[{"type": "text", "value": "a"}, {"type": "null"}]],
-        "affected_row_count": 0, "last_insert_rowid": null,
+        "affected_row_count": 0, "last_insert_rowid": null, "rows_read": 1, "rows_written": 0,
     });
-    assert_eq!(stream.run("SELECT x, NULL AS y FROM v;")["result"], read);
+    assert_eq!(timeless("SELECT x, NULL AS y FROM v;"), read);
     let values = r#"[{"type":"integer","value":"-9223372036854775808"},{"type":"float","value":3.0},
         {"type":"float","value":-1e999},{"type":"text","value":"é\u0000\n"},{"type":"blob","base64":"//8"}]"#;
     let values: Value = serde_json::from_str(values).expect("JSON");
@@ -35,6 +44,44 @@ fn values_columns_and_counts_have_the_forms_that_drivers_read() {
         "is_explain": false, "is_readonly": true,
     });
     assert_eq!(results[2]["response"], json!({"type": "describe", "result": described}));
+}
+
+#[test]
+fn every_result_has_the_duration_of_its_statement() {
+    let dir = TempDir::new("hrana-durations");
+    let flags = unstable_extension(&dir);
+    let server = Server::start(&flags.each_ref().map(String::as_str));
+    let mut stream = Stream::of(&server.node);
+    let (read, write) = ("SELECT pause(30)", "INSERT INTO t SELECT random() + pause(30) * 0");
+    for script in [&[read, read][..], &[write, write], &["BEGIN"], &[read, write], &["COMMIT"]] {
+        let steps: Vec<_> = script.iter().map(|sql| json!({"stmt": {"sql": sql}})).collect();
+        let began = std::time::Instant::now();
+        let mut results = stream.send(json!([{"type": "batch", "batch": {"steps": steps}}]));
+        let elapsed = began.elapsed().as_secs_f64() * 1000.0;
+        let results = results[0]["response"]["result"]["step_results"].as_array_mut();
+        let durations: Vec<_> = results.expect("a list").iter_mut().map(take_duration).collect();
+        assert!(durations.iter().sum::<f64>() <= elapsed, "{script:?}: {durations:?}");
+        assert!(script.len() == 1 || durations.iter().all(|it| *it >= 30.0), "{durations:?}");
+    }
+}
+
+#[test]
+fn explain_takes_unbound_parameters() {
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    let plan = "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = ? OR a = :other";
+    let steps = ["INSERT INTO t VALUES(1)", plan].map(|sql| json!({"stmt": {"sql": sql}}));
+    let results = stream.send(json!([{"type": "batch", "batch": {"steps": steps}}]));
+    assert_eq!(results[0]["response"]["result"]["step_errors"], json!([null, null]));
+    for _ in ["outside of a transaction", "inside"] {
+        assert!(stream.run(plan).to_string().contains("USING COVERING INDEX"));
+        stream.run("EXPLAIN DELETE FROM t WHERE a = ?2");
+        assert_eq!(stream.error("SELECT ?")["code"], "ARGS_INVALID");
+        let args = json!([{"type": "null"}]);
+        let surplus = json!({"type": "execute", "stmt": {"sql": "EXPLAIN SELECT 1", "args": args}});
+        assert_eq!(stream.send(json!([surplus]))[0]["error"]["code"], "ARGS_INVALID");
+        stream.send(json!([execute("BEGIN")]));
+    }
 }
 
 #[test]
@@ -130,7 +177,11 @@ fn a_pipeline_with_an_idempotency_key_writes_once() {
     let send = || {
         let headers = [("Idempotency-Key", "order-17")];
         let reply = server.node.client().call("POST", "/v2/pipeline", &headers, body.as_bytes());
-        reply.expect("the node answers").json()
+        let mut answer = reply.expect("the node answers").json();
+        for at in 0..2 {
+            take_duration(&mut answer["results"][at]["response"]["result"]);
+        }
+        answer
     };
     assert_eq!(send(), send());
     assert_eq!(server.count(), 2);

@@ -40,7 +40,9 @@ fn over_http_a_stream_needs_a_user_and_belongs_to_it() {
     for (mut stranger, code) in
         [(Stream::of(&node), "AUTH_JWT_MISSING"), (stream(&node, "ann:x"), "AUTH_JWT_INVALID")]
     {
-        for path in ["/v2/pipeline", "/v3/cursor", "/v1/execute", "/v1/batch", "/db/transactions"] {
+        for path in
+            ["/", "/v2/pipeline", "/v3/cursor", "/v1/execute", "/v1/batch", "/db/transactions"]
+        {
             let reply = stranger.post(path, &json!({}));
             assert_eq!(
                 (reply.status, reply.header("content-type")),
@@ -65,6 +67,10 @@ fn over_http_a_stream_needs_a_user_and_belongs_to_it() {
     );
     let mut reader = stream(&node, "reader:r");
     assert_eq!(reader.error("DELETE FROM t")["code"], "SQLITE_AUTH");
+    let answer = reader.post("/", &json!({"statements": ["SELECT 1", "DELETE FROM t"]})).json();
+    assert_eq!(answer[0]["results"]["rows"], json!([[1]]));
+    assert_eq!(answer[1]["code"], "SQLITE_AUTH");
+    assert_eq!(node.client().get("/version").expect("the node answers").status, 200);
     reader.run("BEGIN");
     assert_eq!(integer(&reader.run("SELECT count(*) FROM t")), 2);
     assert_eq!(reader.error("DELETE FROM t")["code"], "SQLITE_AUTH");

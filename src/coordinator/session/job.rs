@@ -10,8 +10,8 @@ use crate::auth::Operation;
 use crate::command::outcome::VALUES_BYTES_MAX;
 use crate::command::request_id::TEXT_EXPIRED;
 use crate::command::{
-    self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId, SqlError,
-    StatementResult, Step, StepResult, StepRows,
+    self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId,
+    SessionState, SqlError, StatementResult, Step, StepResult, StepRows,
 };
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
@@ -23,7 +23,7 @@ use crate::sys::clock;
 use crate::telemetry::metrics::Ending;
 use raft::Index;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// See the module.
 pub struct Job {
@@ -31,6 +31,10 @@ pub struct Job {
     steps: Vec<Step>,
     kinds: Vec<Kind>,
     results: Vec<Option<StepResult>>,
+    /// Of the results so far, and when the last of them came.
+    durations: Vec<Duration>,
+    timed_until: Instant,
+    ignores_rows: bool,
     result_bytes: usize,
     /// See [`Answer::Steps`].
     has_written: bool,
@@ -117,12 +121,16 @@ impl Job {
         to_describe: Option<String>,
         options: ReadOptions,
     ) -> Box<Job> {
+        let began = clock::now();
         let mut job = Box::new(Job {
             election: session.coordinator.election_wait(),
             session,
             kinds: steps.iter().map(|step| Kind::of(&step.statement.sql)).collect(),
             results: Vec::with_capacity(steps.len()),
             steps,
+            durations: Vec::new(),
+            timed_until: began,
+            ignores_rows: false,
             result_bytes: 0,
             has_written: false,
             has_used_key: false,
@@ -131,7 +139,7 @@ impl Job {
             permit: None,
             unlogged_until: 0,
             need: Need::Permit,
-            began: clock::now(),
+            began,
         });
         job.turn_of_request().inspect(|turn| turn.begin_request());
         if let Stage::Open(transaction) = &mut job.session.stage {
@@ -143,6 +151,11 @@ impl Job {
             job.fail_until(job.steps.len(), &SqlError::new(Code::ERROR, text));
         }
         job
+    }
+
+    pub fn ignoring_rows(mut self: Box<Self>) -> Box<Self> {
+        self.ignores_rows = true;
+        self
     }
 
     pub fn advance(mut self: Box<Self>, mut event: Option<Event>) -> Progress {
@@ -319,7 +332,11 @@ impl Job {
             statement: statement.clone(),
         };
         let steps = self.steps[self.results.len()..end].iter().map(step).collect();
-        Batch { steps, state: self.session.state, vm_steps_max: self.vm_steps_max(), told: None }
+        let knows_scripts = |node: &NodeHandle| node.level() >= command::Level::FOURTH;
+        let ignores_rows =
+            self.ignores_rows && self.session.coordinator.node().is_ok_and(knows_scripts);
+        let state = SessionState { ignores_rows, ..self.session.state };
+        Batch { steps, state, vm_steps_max: self.vm_steps_max(), told: None }
     }
 
     fn vm_steps_max(&self) -> u64 {
@@ -353,7 +370,7 @@ impl Job {
                 Ok(BatchResult { steps, state }) => {
                     // Without results, a transaction was left open: it needs a layer.
                     self.unlogged_until = self.results.len() + 1;
-                    self.session.state = state;
+                    self.session.state = SessionState { ignores_rows: false, ..state };
                     steps.into_iter().for_each(|result| self.push(result));
                 }
                 Err(error) => self.fail_until(end, &error),
@@ -424,14 +441,29 @@ impl Job {
         result
     }
 
-    fn push(&mut self, result: Option<StepResult>) {
-        if let Some(Ok(rows)) = &result {
+    fn push(&mut self, mut result: Option<StepResult>) {
+        if let Some(Ok(rows)) = &mut result {
+            if self.ignores_rows {
+                *rows = StepRows::default();
+            }
             let columns = rows.columns.iter();
             let columns = columns.map(|it| size_of_val(it) + it.name.len() + it.decl_type.len());
             self.result_bytes += rows.bytes() + columns.sum::<usize>();
             self.has_written |= self.kinds.get(self.results.len()).is_some_and(Kind::writes);
         }
         self.results.push(result);
+    }
+
+    /// Divides the time since the last results among the new ones.
+    fn time_results(&mut self) {
+        let new = self.results[self.durations.len()..].iter().flatten().count();
+        if let Ok(new @ 1..) = u32::try_from(new) {
+            let now = clock::now();
+            let share = (now - std::mem::replace(&mut self.timed_until, now)) / new;
+            self.durations.resize(self.results.len(), share);
+        } else {
+            self.durations.resize(self.results.len(), Duration::ZERO);
+        }
     }
 
     fn fail_until(&mut self, end: usize, error: &SqlError) {
@@ -464,7 +496,9 @@ impl Job {
         if self.steps.is_empty() {
             self.session.keep_alive();
         }
-        while let Some(step) = self.steps.get(self.results.len()) {
+        loop {
+            self.time_results();
+            let Some(step) = self.steps.get(self.results.len()) else { break };
             if !step.is_due(&self.results, self.session.is_autocommit()) {
                 self.push(None);
                 continue;
@@ -475,6 +509,7 @@ impl Job {
                 Err(Stop::Needs(need)) => return Err(need),
             }
         }
+        self.session.durations = std::mem::take(&mut self.durations);
         Ok(Answer::Steps {
             results: std::mem::take(&mut self.results),
             has_written: self.has_written,
@@ -630,13 +665,16 @@ impl Job {
             Kind::Control(control) => Err(no_transaction(&control).into()),
             Kind::Read if !self.session.state.has_unusual_pragmas() => {
                 let delegate = |index| coordinator.delegate_step(index, statement, &self.options);
-                if let Some(result) = self.lacks()?.and_then(delegate) {
+                // The leader would collect the rows of a script.
+                if let Some(result) =
+                    self.lacks()?.filter(|_| !self.ignores_rows).and_then(delegate)
+                {
                     // The step may have seen more than the permit asks for, and so must the next.
                     self.permit = None;
                     return Ok(result?);
                 }
                 self.require_permit()?;
-                Ok(coordinator.read_step_here(statement, &self.options)?)
+                Ok(coordinator.read_step_here(statement, self.ignores_rows, &self.options)?)
             }
             Kind::Read | Kind::OfSession => {
                 self.require_permit()?;
@@ -646,6 +684,7 @@ impl Job {
                 let activity =
                     registry.begin(ActivityKind::Read, self.options.client(), [&*statement.sql]);
                 let _watching = activity.watch();
+                layer.ignores_rows = self.ignores_rows;
                 let result = layer.run(statement)?;
                 if layer.has_written {
                     let text = "this form of the statement is not supported";
@@ -676,17 +715,23 @@ impl Job {
             return Err(Stop::Needs(Need::Snapshot));
         }
         let (statement, left) = (self.steps[at].statement.clone(), self.steps.len() - at);
-        let (result, layer) =
-            match transaction.run(coordinator, &self.options.callers, statement, kind, left) {
-                Ok(Some(ran)) => ran,
-                Ok(None) => return Err(Stop::Needs(Need::Rowids)),
-                Err(error) => {
-                    // The step is taken again, by the rules for a transaction that is aborted.
-                    let error = transaction.ended().unwrap_or(error);
-                    self.abort(error);
-                    return self.step(at);
-                }
-            };
+        let (result, layer) = match transaction.run(
+            coordinator,
+            &self.options.callers,
+            statement,
+            kind,
+            self.ignores_rows,
+            left,
+        ) {
+            Ok(Some(ran)) => ran,
+            Ok(None) => return Err(Stop::Needs(Need::Rowids)),
+            Err(error) => {
+                // The step is taken again, by the rules for a transaction that is aborted.
+                let error = transaction.ended().unwrap_or(error);
+                self.abort(error);
+                return self.step(at);
+            }
+        };
         *state = layer.state;
         match (layer.is_autocommit, &result) {
             (false, _) => {}

@@ -25,6 +25,7 @@ use crate::db::split;
 use job::Job;
 use raft::Index;
 use std::sync::Arc;
+use std::time::Duration;
 use transaction::Transaction;
 
 /// See the module. Dropping it rolls its transaction back.
@@ -38,6 +39,8 @@ pub struct Session {
     asks_since: Index,
     /// False: BEGIN means what it says, whatever `-transaction-mode` is.
     uses_transaction_mode: bool,
+    /// Of the steps of the last call.
+    durations: Vec<Duration>,
 }
 
 enum Stage {
@@ -56,7 +59,16 @@ impl Session {
     ) -> Session {
         let (stage, asks_since) = (Stage::Autocommit, Index(0));
         let (raft_index, uses_transaction_mode) = (None, true);
-        Session { coordinator, access, state, stage, raft_index, asks_since, uses_transaction_mode }
+        Session {
+            coordinator,
+            access,
+            state,
+            stage,
+            raft_index,
+            asks_since,
+            uses_transaction_mode,
+            durations: Vec::new(),
+        }
     }
 
     /// With false, neither `-transaction-mode` nor the user's mode applies to this session.
@@ -74,6 +86,17 @@ impl Session {
     /// Without steps, it only keeps an open transaction from being idle.
     pub fn run(self, steps: Vec<Step>, options: ReadOptions) -> Progress {
         Job::new(self, steps, None, options).advance(None)
+    }
+
+    /// As [`Session::run`], but the results have no rows, so that no limit of their size applies.
+    pub(crate) fn run_script(self, steps: Vec<Step>, options: ReadOptions) -> Progress {
+        Job::new(self, steps, None, options).ignoring_rows().advance(None)
+    }
+
+    /// How long each step of the last call has taken, with its waits. The steps of one log entry
+    /// have equal shares of its time.
+    pub(crate) fn take_durations(&mut self) -> Vec<Duration> {
+        std::mem::take(&mut self.durations)
     }
 
     /// Prepares a statement without running it. Ends with [`Answer::Described`].

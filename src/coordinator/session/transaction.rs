@@ -104,6 +104,7 @@ impl Transaction {
                 digest: Told::digest(&Ok(StepRows::default())),
                 is_read: false,
                 has_failed: false,
+                ignores_rows: false,
                 rowids: None,
             }),
             work: Duration::ZERO,
@@ -204,6 +205,7 @@ impl Transaction {
         callers: &Callers,
         statement: Statement,
         kind: &Kind,
+        ignores_rows: bool,
         steps_left: usize,
     ) -> Result<Option<(StepResult, &OpenLayer)>, SqlError> {
         let _watching = self.activity.watch();
@@ -216,7 +218,7 @@ impl Transaction {
         }
         let supply = (*kind == Kind::Write && self.reserves_rowids()).then(|| self.rowids.supply());
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
-        layer.supply = supply;
+        (layer.supply, layer.ignores_rows) = (supply, ignores_rows);
         let began = clock::now();
         let (result, mut step) = match self.turn.as_ref().filter(|_| kind.writes()) {
             Some(turn) => turn.timing(layer.has_changed_schema, || layer.record(statement))?,

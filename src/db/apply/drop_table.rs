@@ -99,8 +99,8 @@ impl Reference {
 }
 
 impl Applier {
-    /// The entry must be alone. `depth` savepoints are open, and the transaction has `dropped` these
-    /// tables.
+    /// The entry must be alone. `depth` savepoints are open, and the transaction has `dropped`
+    /// these tables.
     ///
     /// # Errors
     /// The statement is not part of a rebuild, and would change rows of another table.

@@ -20,6 +20,8 @@ pub struct Run<'a> {
     pub changes_set: bool,
     /// From feature level 4 on: the `changes()` of the session whose step this is.
     pub(super) session_changes: Option<i64>,
+    /// The step belongs to a session's script.
+    pub(super) ignores_rows: bool,
     pub used: Used,
     /// Steps of the requests before this one, if the entry holds queued writes.
     pub earlier_steps: u64,
@@ -175,6 +177,7 @@ impl<'a> Run<'a> {
             statements: 0,
             changes_set: false,
             session_changes: None,
+            ignores_rows: false,
             used: Used::nothing(),
             earlier_steps: 0,
             string: StringRun::default(),

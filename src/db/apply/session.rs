@@ -134,6 +134,7 @@ impl SessionRun {
             session: Some(!self.is_autocommit()),
         });
         (run.statements, run.used, run.changes_set) = (self.statements, self.used, true);
+        run.ignores_rows = self.state.ignores_rows;
         run
     }
 }
@@ -361,7 +362,12 @@ impl Applier {
             Err(stepped) => return Ok(stepped),
         };
         let meta = cached.meta;
-        let bind = if session.state.is_native { statement::bind_natively } else { statement::bind };
+        let is_fourth = self.record.level >= Level::FOURTH;
+        let bind = match (session.state.is_native, is_fourth) {
+            (true, _) => statement::bind_natively,
+            (false, true) => statement::bind,
+            (false, false) => statement::bind_all,
+        };
         if let Err(error) = bind(&mut cached.statement, &step.parameters) {
             return Ok(Stepped::Done(Err(error)));
         }
@@ -378,7 +384,6 @@ impl Applier {
         self.show_counters(&session.state);
         // These are what requests without a session see of the entries before them.
         let shown = (self.record.last_insert_id, self.record.rows_affected);
-        let is_fourth = self.record.level >= Level::FOURTH;
         if is_fourth {
             // They stay like this if the statement fails before it runs.
             self.record.last_insert_id = session.state.last_insert_rowid;

@@ -519,9 +519,9 @@ fn step_through(
 }
 
 /// `/db/request` answers the rows of every statement. `/db/execute` answers the rows of writes that
-/// return some. `/db/load` and queued writes answer none.
+/// return some. `/db/load`, queued writes and the scripts of sessions answer none.
 fn answers_rows(run: &Run<'_>, meta: StatementInfo) -> bool {
-    let is_silent = run.entry.is_script || run.entry.request.queued;
+    let is_silent = run.entry.is_script || run.entry.request.queued || run.ignores_rows;
     !is_silent && (run.entry.rows_from_reads || meta.dml)
 }
 

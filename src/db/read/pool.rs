@@ -256,11 +256,12 @@ impl Readers {
     pub(crate) fn step(
         &self,
         statement: &Statement,
+        ignores_rows: bool,
         deadline: Instant,
     ) -> Result<StepResult, ReadError> {
         vars::QUERIES.add(1);
         let mut lease = self.lend(deadline)?;
-        lease.reader().step(statement, deadline).inspect_err(|_| lease.discard())
+        lease.reader().step(statement, ignores_rows, deadline).inspect_err(|_| lease.discard())
     }
 
     /// Prepares a statement of a session without running it.

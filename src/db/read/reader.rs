@@ -306,11 +306,12 @@ impl Reader {
     pub(super) fn step(
         &mut self,
         statement: &command::Statement,
+        ignores_rows: bool,
         deadline: Instant,
     ) -> Result<StepResult, ReadError> {
         let _deadline = Deadline::set(deadline);
         HOLDS_TRANSACTIONS.set(false);
-        let mut sink = StepSink::new();
+        let mut sink = StepSink::new(ignores_rows);
         let outcome = match of_session::check_single(&statement.sql)
             .map_err(Failure::Coded)
             .and_then(|()| Ok(self.begin()?))

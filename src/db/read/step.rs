@@ -9,14 +9,16 @@ use crate::sys::admission::{self, LARGE_RESULT_BYTES};
 /// See the module.
 pub struct StepSink {
     pub result: StepResult,
+    /// The step is part of a script.
+    ignores_rows: bool,
     bytes: usize,
     /// The rows became large, and there was no memory for them in time.
     is_busy: bool,
 }
 
 impl StepSink {
-    pub fn new() -> StepSink {
-        StepSink { result: Ok(StepRows::default()), bytes: 0, is_busy: false }
+    pub fn new(ignores_rows: bool) -> StepSink {
+        StepSink { result: Ok(StepRows::default()), ignores_rows, bytes: 0, is_busy: false }
     }
 }
 
@@ -27,6 +29,9 @@ impl ResultSink for StepSink {
     }
 
     fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
+        if self.ignores_rows {
+            return Ok(());
+        }
         self.bytes += ValueRef::counted_bytes(values);
         self.is_busy = self.bytes > LARGE_RESULT_BYTES && !admission::hold_large_rows();
         match &mut self.result {

@@ -93,6 +93,37 @@ pub fn any_reads(steps: &[Step]) -> bool {
     steps.iter().any(|step| Kind::of(&step.statement.sql).reads())
 }
 
+/// Whether a transaction is open after these statements, if all succeed.
+pub(crate) fn leaves_transaction_open<'a>(statements: impl Iterator<Item = &'a str>) -> bool {
+    // One without a name stands for BEGIN.
+    let mut savepoints: Vec<Option<String>> = Vec::new();
+    for sql in statements {
+        let Kind::Control(control) = Kind::of(sql) else { continue };
+        let find = |name: &str| {
+            let is_it =
+                |it: &Option<String>| it.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
+            savepoints.iter().rposition(is_it)
+        };
+        let open = match control {
+            Control::Begin(_) => {
+                savepoints.push(None);
+                continue;
+            }
+            Control::Savepoint(name) => {
+                savepoints.push(Some(name));
+                continue;
+            }
+            Control::Commit | Control::Rollback => Some(0),
+            Control::Release(name) => find(&name),
+            Control::RollbackTo(name) => find(&name).map(|at| at + 1),
+        };
+        // Nothing runs after a statement that names a missing savepoint.
+        let Some(open) = open else { return false };
+        savepoints.truncate(open);
+    }
+    !savepoints.is_empty()
+}
+
 /// The word that says what the statement does: the first, or the one behind WITH and its tables.
 fn verb(sql: &str) -> Option<Token<'_>> {
     let mut tokens = tokens_of(sql);

@@ -304,6 +304,8 @@ pub struct OpenLayer {
     has_just_written: bool,
     /// Set it before a write that takes its rowids from a reservation, and take it afterwards.
     pub supply: Option<Supply>,
+    /// The next steps are part of a script. Before feature level 4, they answer rows nevertheless.
+    pub ignores_rows: bool,
     /// These three are as after the last step.
     pub state: SessionState,
     pub is_autocommit: bool,
@@ -340,6 +342,7 @@ impl OpenLayer {
                 number: 0,
                 has_just_written: false,
                 supply: None,
+                ignores_rows: false,
                 state: start.state,
                 is_autocommit: true,
                 has_written: false,
@@ -395,12 +398,20 @@ impl OpenLayer {
         let digest = if self.base.level >= Level::FOURTH { digest_of_data } else { digest };
         let (digest, has_failed) = (digest(&statement.sql, &result), result.is_err());
         let is_read = !self.has_just_written && only_reads(&statement.sql);
-        Ok((result, CommitStep { statement, number, digest, is_read, has_failed, rowids: None }))
+        let (ignores_rows, rowids) = (self.discards_rows(), None);
+        let step =
+            CommitStep { statement, number, digest, is_read, has_failed, ignores_rows, rowids };
+        Ok((result, step))
+    }
+
+    fn discards_rows(&self) -> bool {
+        self.ignores_rows && self.base.level >= Level::FOURTH
     }
 
     /// Runs a recorded step again, and says whether its result is the same.
     pub fn repeat(&mut self, step: &CommitStep) -> Result<bool, SqlError> {
         (self.number, self.supply) = (step.number, Supply::of(step));
+        self.ignores_rows = step.ignores_rows;
         let result = self.run(&step.statement)?;
         let has_rowids = self.supply.take().is_none_or(|supply| supply.missing.is_empty());
         Ok(has_rowids && has_digest(&step.statement.sql, &result, step.digest))
@@ -421,8 +432,9 @@ impl OpenLayer {
             }
             let session = &mut held.layer.session;
             (session.statements, session.has_written) = (self.number.into(), false);
-            session.supply = supply.take();
+            (session.supply, session.state.ignores_rows) = (supply.take(), self.discards_rows());
             let result = held.layer.run(step)?;
+            held.layer.session.state.ignores_rows = false;
             supply = held.layer.session.supply.take();
             if supply.as_ref().is_some_and(|supply| !supply.missing.is_empty()) {
                 held.statements -= 1;

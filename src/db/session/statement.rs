@@ -51,8 +51,25 @@ pub fn no_statement() -> SqlError {
 }
 
 /// Gives each placeholder its value: by position, or by its name with or without the prefix. Every
-/// placeholder needs a value, and every value a placeholder.
+/// value needs a placeholder, and every placeholder a value, except in EXPLAIN.
 pub fn bind(statement: &mut PreparedStatement, parameters: &[Parameter]) -> Result<(), SqlError> {
+    let may_lack_values = statement.is_explain();
+    bind_values(statement, parameters, may_lack_values)
+}
+
+/// As [`bind`], but EXPLAIN needs its values too, as at feature level 3.
+pub fn bind_all(
+    statement: &mut PreparedStatement,
+    parameters: &[Parameter],
+) -> Result<(), SqlError> {
+    bind_values(statement, parameters, false)
+}
+
+fn bind_values(
+    statement: &mut PreparedStatement,
+    parameters: &[Parameter],
+    may_lack_values: bool,
+) -> Result<(), SqlError> {
     let invalid = |text: String| SqlError::new(Code::ARGUMENTS, text);
     let wanted = statement.parameter_count();
     let miscounted =
@@ -65,12 +82,17 @@ pub fn bind(statement: &mut PreparedStatement, parameters: &[Parameter]) -> Resu
         let name = statement.parameter_name(number);
         let named = |name: &str| parameters.iter().position(|p| p.name.as_deref() == Some(name));
         let at = match (parameters.get(number - 1), name) {
-            (Some(Parameter { name: None, .. }), _) => number - 1,
-            (Some(parameter), _) if parameter.name.as_deref() == name => number - 1,
-            (_, Some(name)) => named(name)
-                .or_else(|| named(&name[1..]))
-                .ok_or_else(|| invalid(format!("the parameter {name} has no value")))?,
-            (_, None) => return Err(miscounted()),
+            (Some(Parameter { name: None, .. }), _) => Some(number - 1),
+            (Some(parameter), _) if parameter.name.as_deref() == name => Some(number - 1),
+            (_, name) => name.and_then(|name| named(name).or_else(|| named(&name[1..]))),
+        };
+        let at = match (at, name) {
+            (Some(at), _) => at,
+            _ if may_lack_values => continue,
+            (None, Some(name)) => {
+                return Err(invalid(format!("the parameter {name} has no value")));
+            }
+            (None, None) => return Err(miscounted()),
         };
         is_used[at] = true;
         statement.bind(number, parameters[at].value.as_ref())?;

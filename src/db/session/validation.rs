@@ -16,7 +16,7 @@ pub struct Validation<'a> {
 
 enum Stage {
     New,
-    Open(OpenLayer),
+    Open(Box<OpenLayer>),
     /// The layer does not hold what the next transaction would find in the log.
     Closed,
 }
@@ -33,7 +33,7 @@ impl<'a> Validation<'a> {
         let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
         let (mut layer, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {
             Stage::New => match OpenLayer::begin_validation(self.readers, start) {
-                Ok(layer) => (layer, true),
+                Ok(layer) => (Box::new(layer), true),
                 Err(error) => return Some(Err(error.into())),
             },
             Stage::Open(mut layer) => (layer.begin_next(start).then_some(layer)?, false),

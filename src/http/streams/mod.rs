@@ -198,6 +198,25 @@ pub(super) fn version(_: ApiCall, reply: ApiReply) {
     reply.send(reply::body(200, "text/plain", "This is Hrana over HTTP, with JSON.\n"));
 }
 
+/// `GET /version`. DBeaver's driver sends no token, and expects a name, a number and a remark.
+pub(super) fn server_version(_: ApiCall, reply: ApiReply) {
+    let version = concat!("ferrolite ", env!("CARGO_PKG_VERSION"), " (SQLite)");
+    reply.send(reply::body(200, "text/plain", version));
+}
+
+/// `GET /info`, the first request of an embedded replica. After an error here, some drivers change
+/// to gRPC, where they report every refusal as a timeout. So the next request is refused.
+pub(super) fn replica_info(_: ApiCall, reply: ApiReply) {
+    reply.send(reply::json("{\"current_generation\":1}"));
+}
+
+/// The downloads and uploads of an embedded replica. Drivers would retry after a status of 5xx.
+pub(super) fn refuse_replica(_: ApiCall, reply: ApiReply) {
+    let text = "Ferrolite does not support embedded replicas: remove syncUrl or sync_url, and \
+                connect to this URL directly";
+    reply.send(reply::body(404, "text/plain", text));
+}
+
 impl Asked {
     fn options(&self) -> ReadOptions {
         let (callers, idempotency_key) = (self.caller.clone().into(), self.key.clone());

@@ -152,6 +152,7 @@ fn commit(seed: u64, base: Index, is_resent: bool) -> Action {
         digest: 0,
         is_read: false,
         has_failed: false,
+        ignores_rows: false,
         rowids: None,
     };
     Action::Commit(Commit { seed, base, is_resent, steps: vec![step], ..Commit::default() })

@@ -267,3 +267,10 @@ test("retry recognises a conflict that Prisma's adapter has wrapped", async () =
   }).finally(() => connection.dispose());
   assert.equal(attempts, 2);
 });
+
+if (config.url.startsWith("http")) {
+  test("an embedded replica is refused", async () => {
+    const replicate = async () => createClient({ url: "file:replica.db", syncUrl: config.url, authToken: config.authToken }).sync();
+    await assert.rejects(replicate, /does not support embedded replicas/);
+  });
+}

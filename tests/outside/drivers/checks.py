@@ -81,6 +81,10 @@ class Libsql(unittest.TestCase):
         self.assertEqual([db.execute("PRAGMA foreign_keys").fetchall() for db in (self.db, connect())], [[(0,)], [(1,)]])
         self.db.commit()
 
+    def test_an_embedded_replica_is_refused(self):
+        with self.assertRaisesRegex(ValueError, "does not support embedded replicas"):
+            libsql.connect("replica.db", sync_url=os.environ["FERROLITE_URL"], auth_token=TOKEN)
+
     if "READER_TOKEN" in os.environ:
         def test_users_have_their_permissions(self):
             self.assertRaisesRegex(ValueError, "401", names, connect(""))

@@ -35,6 +35,15 @@ WAIT_MAX_S = 60
 UNKNOWN = "outcome unknown"
 NOT_DONE = "SQLITE_BUSY|UNAVAILABLE|STREAM_EXPIRED|TRANSACTION_TIMEOUT"
 NETWORK = "fetch failed|terminated|HRANA_WEBSOCKET_ERROR|http error|connection (closed|error|reset)|error reading a body"
+SCRIPT_AFTER_A_LOSS = """
+import sys, libsql
+db = libsql.connect(sys.argv[1])
+try:
+    db.execute("SELECT 1").fetchall()
+except ValueError:
+    print("lost")
+db.cursor().executescript("CREATE TABLE t(a); INSERT INTO t VALUES(1)")
+"""
 
 
 class Cluster:
@@ -182,6 +191,16 @@ def lost_responses(project, cluster):
             progress()
 
 
+def script_after_a_lost_response(project: Project, cluster: Cluster) -> None:
+    """`executescript` is the one call before which Python's driver sends no request that would give it a new baton."""
+    balancer = Balancer([cluster.port])
+    # The driver describes a query, and then runs it.
+    balancer.losses = range(1, 2)
+    project.write("script.py", SCRIPT_AFTER_A_LOSS)
+    expect(project.run("script.py", cluster.url("http", balancer.port)), "lost\n")
+    expect(cluster.query("SELECT a FROM t"), [[1]])
+
+
 def failover_at_follower(project, cluster):
     """The clients' own node survives, so `retry` hides everything but a commit that was under way."""
     leader = wait("a leader", cluster.leader)
@@ -263,7 +282,7 @@ MIGRATIONS = [(migrations.drizzle_migrate, "http"), (migrations.alembic, "http")
 PUSHES = [(migrations.drizzle_push, "http"), (migrations.drizzle_push_as_sqlite, "http")]
 FAULTS = [(lost_responses, "http"), (failover_at_follower, "http"), (failover_at_balancer, "http")]
 SETUPS = {
-    "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), *DRIVERS, *PUSHES, *MIGRATIONS]),
+    "one node": ({"count": 1}, [(readme, "http"), (examples, "http"), (script_after_a_lost_response, "http"), *DRIVERS, *PUSHES, *MIGRATIONS]),
     "HTTPS and users": ({"count": 1, "users": True, "https": True}, DRIVERS),
     "three nodes": ({"count": 3, "users": True}, [*DRIVERS, *MIGRATIONS, *FAULTS]),
     "concurrent mode": ({"count": 3, "users": True, "mode": "concurrent"},

@@ -172,6 +172,7 @@ fn kept_steps_spill_and_large_commits_take_turns() {
             digest,
             is_read,
             has_failed: number.is_multiple_of(3),
+            ignores_rows: number.is_multiple_of(5),
             rowids: None,
         }
     };

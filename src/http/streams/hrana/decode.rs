@@ -21,7 +21,7 @@ pub(super) enum Unreadable {
     Protocol(Cow<'static, str>),
 }
 
-type Read<T> = Result<T, Unreadable>;
+pub(super) type Read<T> = Result<T, Unreadable>;
 
 /// SQL, or the number under which it was stored.
 #[derive(Debug, PartialEq)]
@@ -35,6 +35,8 @@ pub(super) struct Batch {
     pub steps: Vec<Step>,
     /// The steps whose SQL is still empty, and the numbers of their texts.
     pub stored: Vec<(usize, i32)>,
+    /// No step wants rows, as when libSQL's Rust driver sends a script.
+    pub is_script: bool,
 }
 
 /// A request that needs SQL to be run or prepared.
@@ -80,18 +82,23 @@ pub(super) enum Message<'a> {
 
 /// Reads a pipeline. With `single`, the body has one statement or batch instead of a list.
 pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
-    let mut reader = Reader { scanner: Scanner::new(text), items: 0 };
+    let mut reader = Reader::new(text);
     let (mut baton, mut requests) = (None, None);
     reader.object("the body", |reader, key| {
         let run = |shape, batch| Some(vec![Request::Order(Order::Run(shape, batch))]);
         match (key, single) {
-            ("baton", _) => baton = Some(reader.string("baton")?),
+            ("baton", _) if single != Some(Shape::Statements) => {
+                baton = Some(reader.string("baton")?)
+            }
             ("requests", None) => {
                 requests = Some(reader.list("requests", |reader| Ok(reader.request()?.1))?);
             }
             ("stmt", Some(Shape::Execute)) => requests = run(Shape::Execute, reader.lone_step()?),
-            ("batch", Some(shape)) if shape != Shape::Execute => {
-                requests = run(shape, reader.batch()?)
+            ("batch", Some(shape @ (Shape::Batch | Shape::Cursor))) => {
+                requests = run(shape, reader.batch()?);
+            }
+            ("statements", Some(shape @ Shape::Statements)) => {
+                requests = run(shape, reader.plain_statements()?);
             }
             _ => reader.scanner.skip()?,
         }
@@ -101,13 +108,14 @@ pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
     let name = match single {
         None => "requests",
         Some(Shape::Execute) => "stmt",
+        Some(Shape::Statements) => "statements",
         Some(_) => "batch",
     };
     Ok(Body { baton, requests: needed(requests, name)? })
 }
 
 pub(super) fn message(text: &str) -> Read<Message<'_>> {
-    let mut reader = Reader { scanner: Scanner::new(text), items: 0 };
+    let mut reader = Reader::new(text);
     let (mut kind, mut token, mut id, mut request) = (None, None, None, None);
     reader.object("a message", |reader, key| {
         match key {
@@ -130,12 +138,18 @@ pub(super) fn message(text: &str) -> Read<Message<'_>> {
     }
 }
 
-struct Reader<'a> {
-    scanner: Scanner<'a>,
+pub(super) struct Reader<'a> {
+    pub scanner: Scanner<'a>,
     items: usize,
+    /// The statements of the current batch that want no rows.
+    rowless: usize,
 }
 
 impl<'a> Reader<'a> {
+    fn new(text: &'a str) -> Reader<'a> {
+        Reader { scanner: Scanner::new(text), items: 0, rowless: 0 }
+    }
+
     /// With its `stream_id`.
     fn request(&mut self) -> Read<(Option<i32>, Request)> {
         self.count_item()?;
@@ -181,7 +195,7 @@ impl<'a> Reader<'a> {
     fn lone_step(&mut self) -> Read<Batch> {
         let (statement, stored) = self.statement()?;
         let stored = stored.map(|id| (0, id)).into_iter().collect();
-        Ok(Batch { steps: vec![Step::new(statement)], stored })
+        Ok(Batch { steps: vec![Step::new(statement)], stored, is_script: false })
     }
 
     fn batch(&mut self) -> Read<Batch> {
@@ -191,13 +205,14 @@ impl<'a> Reader<'a> {
                 return Ok(reader.scanner.skip()?);
             }
             let (mut stored, mut at) = (Vec::new(), 0);
+            reader.rowless = 0;
             let steps = reader.list("steps", |reader| {
                 let (step, id) = reader.step()?;
                 stored.extend(id.map(|id| (at, id)));
                 at += 1;
                 Ok(step)
             })?;
-            batch = Some(Batch { steps, stored });
+            batch = Some(Batch { is_script: reader.rowless == steps.len(), steps, stored });
             Ok(())
         })?;
         needed(batch, "steps")
@@ -244,8 +259,8 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// With the number of its stored text. `want_rows` is ignored: some drivers ask for no rows
-    /// and then read them.
+    /// With the number of its stored text. `want_rows` suppresses nothing: some drivers ask for no
+    /// rows and then read them.
     fn statement(&mut self) -> Read<(Statement, Option<i32>)> {
         let (mut text, mut id, mut parameters, mut named) = (None, None, Vec::new(), Vec::new());
         self.object("stmt", |reader, key| {
@@ -256,6 +271,10 @@ impl<'a> Reader<'a> {
                     parameters = reader.list("args", |reader| {
                         Ok(Parameter { name: None, value: reader.value()? })
                     })?;
+                }
+                "want_rows" if reader.scanner.peek() == Some(b'f') => {
+                    reader.scanner.word("false")?;
+                    reader.rowless += 1;
                 }
                 "named_args" => named = reader.list("named_args", Reader::named_value)?,
                 _ => reader.scanner.skip()?,
@@ -310,16 +329,13 @@ impl<'a> Reader<'a> {
                 let text = string.ok_or_else(|| fault("a text needs a string as its value"))?;
                 Ok(Value::Text(text.into_owned().into_bytes()))
             }
-            "blob" => {
-                let bytes = STANDARD_NO_PAD.decode(needed(base64, "base64")?.trim_end_matches('='));
-                bytes.map(Value::Blob).map_err(|_| fault("a blob is not valid base64"))
-            }
+            "blob" => blob(&needed(base64, "base64")?),
             other => Err(unknown("value", other)),
         }
     }
 
     /// `member` must read or skip the value.
-    fn object(
+    pub fn object(
         &mut self,
         name: &str,
         mut member: impl FnMut(&mut Self, &str) -> Read<()>,
@@ -338,7 +354,11 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn list<T>(&mut self, name: &str, mut item: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
+    pub fn list<T>(
+        &mut self,
+        name: &str,
+        mut item: impl FnMut(&mut Self) -> Read<T>,
+    ) -> Read<Vec<T>> {
         self.expect(b'[', name, "a list")?;
         self.scanner.take(b'[')?;
         let mut items = Vec::new();
@@ -348,7 +368,7 @@ impl<'a> Reader<'a> {
         Ok(items)
     }
 
-    fn string(&mut self, name: &str) -> Read<Cow<'a, str>> {
+    pub fn string(&mut self, name: &str) -> Read<Cow<'a, str>> {
         self.expect(b'"', name, "a string")?;
         Ok(self.scanner.string()?)
     }
@@ -367,7 +387,7 @@ impl<'a> Reader<'a> {
         Err(fault(format!("{name} must be {kind}")))
     }
 
-    fn count_item(&mut self) -> Read<()> {
+    pub fn count_item(&mut self) -> Read<()> {
         self.items += 1;
         match self.items > ITEMS_MAX {
             true => Err(fault(format!("more than {ITEMS_MAX} requests and steps at once"))),
@@ -380,6 +400,11 @@ impl<'a> Reader<'a> {
     }
 }
 
+pub(super) fn blob(base64: &str) -> Read<Value> {
+    let bytes = STANDARD_NO_PAD.decode(base64.trim_end_matches('='));
+    bytes.map(Value::Blob).map_err(|_| fault("a blob is not valid base64"))
+}
+
 fn sql(text: Option<String>, id: Option<i32>) -> Read<Sql> {
     match (text, id) {
         (Some(text), None) => Ok(Sql::Text(text)),
@@ -388,7 +413,7 @@ fn sql(text: Option<String>, id: Option<i32>) -> Read<Sql> {
     }
 }
 
-fn needed<T>(value: Option<T>, name: &str) -> Read<T> {
+pub(super) fn needed<T>(value: Option<T>, name: &str) -> Read<T> {
     value.ok_or_else(|| fault(format!("{name} is missing")))
 }
 
@@ -396,7 +421,7 @@ fn unknown(what: &str, kind: &str) -> Unreadable {
     fault(format!("unknown type of {what}: {kind:.40}"))
 }
 
-fn fault(text: impl Into<Cow<'static, str>>) -> Unreadable {
+pub(super) fn fault(text: impl Into<Cow<'static, str>>) -> Unreadable {
     Unreadable::Protocol(text.into())
 }
 

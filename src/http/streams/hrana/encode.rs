@@ -6,9 +6,10 @@ use crate::command::{Code, Column, Description, SqlError, StepResult, StepRows, 
 use crate::coordinator::Answer;
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::{headers, reply};
-use crate::json::{with_limit, write_array, write_i64, write_string, write_u64};
+use crate::json::{with_limit, write_array, write_f64, write_i64, write_string, write_u64};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use std::time::Duration;
 
 /// `@libsql/client` reads an error only if its content type is exactly this.
 pub(super) const JSON: &str = "application/json";
@@ -108,24 +109,34 @@ impl Encoder<'_> {
     ///
     /// # Errors
     /// The request has failed. The caller must remove what was written.
-    pub fn response(&mut self, shape: Shape, answer: Answer) -> Result<(), Fault> {
+    pub fn response(
+        &mut self,
+        shape: Shape,
+        answer: Answer,
+        durations: &[Duration],
+    ) -> Result<(), Fault> {
         self.put(match shape {
             Shape::Execute => "{\"type\":\"execute\",\"result\":",
             Shape::Batch => "{\"type\":\"batch\",\"result\":",
             Shape::Describe => "{\"type\":\"describe\",\"result\":",
             Shape::Sequence => "{\"type\":\"sequence\"",
-            Shape::Cursor => unreachable!("a cursor has lines instead"),
+            Shape::Cursor | Shape::Statements => unreachable!("these have forms of their own"),
         });
-        self.result(shape, answer)?;
+        self.result(shape, answer, durations)?;
         self.put("}");
         Ok(())
     }
 
-    /// Writes the value of `result`, or the lines of a cursor.
+    /// Writes the value of `result`, or the lines of a cursor. Each step has one of `durations`.
     ///
     /// # Errors
     /// As for `response`.
-    pub fn result(&mut self, shape: Shape, answer: Answer) -> Result<(), Fault> {
+    pub fn result(
+        &mut self,
+        shape: Shape,
+        answer: Answer,
+        durations: &[Duration],
+    ) -> Result<(), Fault> {
         let (mut steps, has_written) = match answer {
             Answer::Steps { results, has_written } => (results, has_written),
             Answer::Described(description) => {
@@ -139,24 +150,25 @@ impl Encoder<'_> {
             self.bytes_max = usize::MAX;
         }
         match shape {
-            Shape::Batch => self.batch(steps),
-            Shape::Cursor => self.cursor(steps),
+            Shape::Batch => self.batch(steps, durations),
+            Shape::Cursor => self.cursor(steps, durations),
+            Shape::Statements => self.plain_results(steps, durations),
             Shape::Sequence => steps.into_iter().flatten().try_for_each(|step| step.map(drop))?,
             Shape::Execute | Shape::Describe => {
                 let step = steps.pop().flatten().expect("a step without a condition runs");
-                self.rows(&step?)?;
+                self.rows(&step?, durations[0])?;
             }
         }
         Ok(())
     }
 
-    fn batch(&mut self, steps: Vec<Option<StepResult>>) {
+    fn batch(&mut self, steps: Vec<Option<StepResult>>, durations: &[Duration]) {
         let mut faults = Vec::with_capacity(steps.len());
         self.put("{\"step_results\":[");
-        for step in steps {
+        for (number, step) in steps.into_iter().enumerate() {
             self.put(if faults.is_empty() { "" } else { "," });
             let start = self.out.len();
-            let written = step.map(|step| self.rows(&step?));
+            let written = step.map(|step| self.rows(&step?, durations[number]));
             if !matches!(written, Some(Ok(()))) {
                 self.out.truncate(start);
                 self.put("null");
@@ -172,12 +184,13 @@ impl Encoder<'_> {
     }
 
     /// One line for each entry.
-    fn cursor(&mut self, steps: Vec<Option<StepResult>>) {
+    fn cursor(&mut self, steps: Vec<Option<StepResult>>, durations: &[Duration]) {
         for (number, step) in steps.into_iter().enumerate() {
             let Some(step) = step else { continue };
             let start = self.out.len();
-            if let Err(fault) =
-                step.map_err(Fault::from).and_then(|rows| self.entries(number, &rows))
+            if let Err(fault) = step
+                .map_err(Fault::from)
+                .and_then(|rows| self.entries(number, &rows, durations[number]))
             {
                 self.out.truncate(start);
                 self.put("{\"type\":\"step_error\",\"step\":");
@@ -189,7 +202,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn entries(&mut self, number: usize, rows: &StepRows) -> Result<(), Fault> {
+    fn entries(&mut self, number: usize, rows: &StepRows, duration: Duration) -> Result<(), Fault> {
         self.put("{\"type\":\"step_begin\",\"step\":");
         write_u64(self.out, number as u64);
         self.put(",\"cols\":");
@@ -204,12 +217,12 @@ impl Encoder<'_> {
             self.put("}\n");
         }
         self.put("{\"type\":\"step_end\",");
-        self.counts(rows);
+        self.counts(rows, duration);
         self.put("}\n");
         Ok(())
     }
 
-    fn rows(&mut self, rows: &StepRows) -> Result<(), Fault> {
+    fn rows(&mut self, rows: &StepRows, duration: Duration) -> Result<(), Fault> {
         self.put("{\"cols\":");
         self.columns(&rows.columns);
         if !rows.columns.is_empty() {
@@ -221,7 +234,7 @@ impl Encoder<'_> {
             self.row(row)?;
         }
         self.put("],");
-        self.counts(rows);
+        self.counts(rows, duration);
         self.put("}");
         Ok(())
     }
@@ -231,7 +244,7 @@ impl Encoder<'_> {
         self.check_size()
     }
 
-    fn check_size(&self) -> Result<(), Fault> {
+    pub fn check_size(&self) -> Result<(), Fault> {
         if self.out.len() <= self.bytes_max {
             return Ok(());
         }
@@ -243,15 +256,28 @@ impl Encoder<'_> {
         Err(Fault::new(Code::TOO_LARGE.name(), text))
     }
 
-    fn counts(&mut self, rows: &StepRows) {
+    fn counts(&mut self, rows: &StepRows, duration: Duration) {
         self.put("\"affected_row_count\":");
         write_u64(self.out, rows.rows_affected.unwrap_or(0));
-        let Some(rowid) = rows.last_insert_rowid else {
-            return self.put(",\"last_insert_rowid\":null");
-        };
-        self.put(",\"last_insert_rowid\":\"");
-        write_i64(self.out, rowid);
-        self.put("\"");
+        match rows.last_insert_rowid {
+            None => self.put(",\"last_insert_rowid\":null"),
+            Some(rowid) => {
+                self.put(",\"last_insert_rowid\":\"");
+                write_i64(self.out, rowid);
+                self.put("\"");
+            }
+        }
+        self.statistics(rows, duration);
+    }
+
+    /// SQLite does not count the rows that it visits, so `rows_read` are those of the result.
+    pub fn statistics(&mut self, rows: &StepRows, duration: Duration) {
+        self.put(",\"rows_read\":");
+        write_u64(self.out, rows.rows.len() as u64);
+        self.put(",\"rows_written\":");
+        write_u64(self.out, rows.rows_affected.unwrap_or(0));
+        self.put(",\"query_duration_ms\":");
+        write_f64(self.out, duration.as_micros() as f64 / 1000.0);
     }
 
     fn columns(&mut self, columns: &[Column]) {
@@ -309,6 +335,27 @@ pub(super) fn write_optional(out: &mut Vec<u8>, text: Option<&str>) {
     }
 }
 
+/// JSON has no word for infinity, but parsers read `1e999` as one.
+pub(super) fn write_real(out: &mut Vec<u8>, real: f64) {
+    let mut buffer = zmij::Buffer::new();
+    let digits = match real {
+        f64::INFINITY => "1e999",
+        f64::NEG_INFINITY => "-1e999",
+        finite => buffer.format_finite(finite),
+    };
+    out.extend_from_slice(digits.as_bytes());
+}
+
+/// Without padding: Go's driver reads a padded blob as NULL.
+pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(b'"');
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    let written = STANDARD_NO_PAD.encode_slice(bytes, &mut out[start..]);
+    out.truncate(start + written.expect("room for the padded length was made"));
+    out.push(b'"');
+}
+
 fn write_value(out: &mut Vec<u8>, value: &Value) {
     match value {
         Value::Integer(integer) => {
@@ -318,14 +365,7 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
         }
         Value::Real(real) if !real.is_nan() => {
             out.extend_from_slice(b"{\"type\":\"float\",\"value\":");
-            let mut buffer = zmij::Buffer::new();
-            // JSON has no word for infinity, but parsers read these as one.
-            let digits = match *real {
-                f64::INFINITY => "1e999",
-                f64::NEG_INFINITY => "-1e999",
-                finite => buffer.format_finite(finite),
-            };
-            out.extend_from_slice(digits.as_bytes());
+            write_real(out, *real);
         }
         Value::Null | Value::Real(_) => out.extend_from_slice(b"{\"type\":\"null\""),
         Value::Text(text) => {
@@ -333,13 +373,8 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
             write_string(out, text);
         }
         Value::Blob(bytes) => {
-            // Without padding: Go's driver reads a padded blob as NULL.
-            out.extend_from_slice(b"{\"type\":\"blob\",\"base64\":\"");
-            let start = out.len();
-            out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-            let written = STANDARD_NO_PAD.encode_slice(bytes, &mut out[start..]);
-            out.truncate(start + written.expect("room for the padded length was made"));
-            out.push(b'"');
+            out.extend_from_slice(b"{\"type\":\"blob\",\"base64\":");
+            write_base64(out, bytes);
         }
     }
     out.push(b'}');

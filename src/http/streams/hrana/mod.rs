@@ -1,12 +1,14 @@
 //! Hrana, the protocol of libSQL's drivers, with JSON.
 //!
 //! `decode` reads requests and `texts` puts stored SQL into them. `pipeline` (HTTP) and `socket`
-//! (WebSocket) hand them to sessions, and `encode` writes the results.
+//! (WebSocket) hand them to sessions, and `encode` writes the results. `statements` has the forms
+//! of `POST /`.
 
 mod decode;
 mod encode;
 pub(super) mod pipeline;
 pub(super) mod socket;
+mod statements;
 mod texts;
 
 pub(super) use encode::Fault;
@@ -28,6 +30,8 @@ enum Shape {
     Sequence,
     Describe,
     Cursor,
+    /// `POST /`, the API that libSQL's server had before Hrana.
+    Statements,
 }
 
 /// Work for a session.
@@ -40,6 +44,9 @@ enum Task {
 impl Task {
     fn start(self, session: Session, options: ReadOptions) -> (Shape, Progress) {
         match self {
+            Task::Run(shape @ Shape::Sequence, steps) => {
+                (shape, session.run_script(steps, options))
+            }
             Task::Run(shape, steps) => (shape, session.run(steps, options)),
             Task::Describe(sql) => (Shape::Describe, session.describe(sql, options)),
         }
@@ -55,7 +62,7 @@ pub fn fuzz_hrana(bytes: &[u8]) {
     let budget = crate::http::engine::ByteBudget::new(1 << 20);
     let mut texts = Texts::new(&budget);
     let mut is_taken = decode::message(text).is_ok();
-    for form in [None, Some(Shape::Execute), Some(Shape::Batch)] {
+    for form in [None, Some(Shape::Execute), Some(Shape::Batch), Some(Shape::Statements)] {
         let Ok(body) = decode::body(text, form) else { continue };
         is_taken = true;
         let _ = pipeline::actions(body.requests, &mut texts);

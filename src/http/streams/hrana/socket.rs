@@ -18,6 +18,7 @@ use crate::sys::budget::is_common_scarce;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The best one first. Each has all requests of the one after it, and all are served alike.
 const PROTOCOLS: [&str; 3] = ["hrana3", "hrana2", "hrana1"];
@@ -440,7 +441,7 @@ impl Runner {
 
     /// Answers a task and gives the runner back. `None`: it waits, and a worker goes on later.
     fn follow(mut self, receipt: Receipt, shape: Shape, progress: Progress) -> Option<Runner> {
-        let (session, answer) = match progress {
+        let (mut session, answer) = match progress {
             Progress::Done(session, answer) => (session, answer),
             Progress::Waits(waiting) => {
                 let line = self.line.clone();
@@ -457,15 +458,16 @@ impl Runner {
                 return None;
             }
         };
+        let durations = session.take_durations();
         self.session = Some(session);
         if shape == Shape::Cursor {
-            let opened = Cursor::new(&self.shared.streams, answer).map(|cursor| {
+            let opened = Cursor::new(&self.shared.streams, answer, &durations).map(|cursor| {
                 self.cursor = Some(cursor);
                 "open_cursor"
             });
             self.reply_plain(receipt, opened);
         } else {
-            self.reply(receipt, |encoder| encoder.response(shape, answer));
+            self.reply(receipt, |encoder| encoder.response(shape, answer, &durations));
         }
         Some(self)
     }
@@ -493,10 +495,13 @@ impl Drop for Runner {
 }
 
 impl Cursor {
-    fn new(streams: &Streams, answer: Answer) -> Result<Cursor, Fault> {
+    fn new(streams: &Streams, answer: Answer, durations: &[Duration]) -> Result<Cursor, Fault> {
         let mut lines = Vec::new();
-        Encoder { out: &mut lines, bytes_max: streams.result_bytes_max }
-            .result(Shape::Cursor, answer)?;
+        Encoder { out: &mut lines, bytes_max: streams.result_bytes_max }.result(
+            Shape::Cursor,
+            answer,
+            durations,
+        )?;
         let mut charge = Charge::none(&streams.cursors);
         if !charge.set(lines.len() as u64) {
             let text = "the batch has run, but this node has no room for the rows of another cursor \

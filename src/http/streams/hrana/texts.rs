@@ -92,7 +92,7 @@ impl Texts {
             }
         };
         Ok(match order {
-            Order::Run(shape, Batch { mut steps, stored }) => {
+            Order::Run(shape, Batch { mut steps, stored, .. }) => {
                 for (at, id) in stored {
                     steps[at].statement.sql = text(Sql::Stored(id))?;
                 }

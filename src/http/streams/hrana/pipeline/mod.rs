@@ -1,4 +1,5 @@
 //! Hrana over HTTP: `/v2/pipeline`, `/v3/pipeline`, `/v3/cursor`, `/v1/execute` and `/v1/batch`.
+//! `POST /` is served like the last two.
 
 mod recovery;
 
@@ -17,6 +18,7 @@ use crate::net::CallError;
 use crate::sys::random;
 use raft::Index;
 use std::sync::Arc;
+use std::time::Duration;
 
 const TEXT: &str = "text/plain";
 
@@ -34,6 +36,7 @@ impl Form {
     fn envelope(self, baton: Option<&str>, results: &[u8]) -> Response {
         let mut body = Vec::with_capacity(results.len() + 160);
         let (content_type, before, after) = match self {
+            Form::Single(Shape::Statements) => (JSON, "", ""),
             Form::Single(_) => (JSON, "{\"result\":", "}"),
             Form::Pipeline => (JSON, ",\"base_url\":null,\"results\":[", "]}"),
             Form::Cursor => (TEXT, ",\"base_url\":null}\n", ""),
@@ -81,6 +84,7 @@ struct Pipeline {
 
 pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
     let (form, single) = match asked.path.as_str() {
+        "/" => (Form::Single(Shape::Statements), Some(Shape::Statements)),
         "/v1/execute" => (Form::Single(Shape::Execute), Some(Shape::Execute)),
         "/v1/batch" => (Form::Single(Shape::Batch), Some(Shape::Batch)),
         "/v3/cursor" => (Form::Cursor, Some(Shape::Cursor)),
@@ -208,13 +212,13 @@ impl Pipeline {
                 }
                 Action::Task(task) => {
                     match task.start(session, self.next_options()) {
-                        (shape, Progress::Done(session, answer)) => {
-                            self.record_answer(shape, answer);
+                        (shape, Progress::Done(mut session, answer)) => {
+                            self.record_answer(shape, answer, &session.take_durations());
                             stream = Some(session);
                         }
                         (shape, waits) => {
-                            return when_done(waits, back, move |session, answer, back| {
-                                self.record_answer(shape, answer);
+                            return when_done(waits, back, move |mut session, answer, back| {
+                                self.record_answer(shape, answer, &session.take_durations());
                                 self.advance(Some(session), back);
                             });
                         }
@@ -227,7 +231,8 @@ impl Pipeline {
                 }
                 Action::Forget(shape, count) => {
                     let results = vec![Some(Ok(StepRows::default())); count];
-                    self.record_answer(shape, Answer::Steps { results, has_written: false });
+                    let answer = Answer::Steps { results, has_written: false };
+                    self.record_answer(shape, answer, &vec![Duration::ZERO; count]);
                 }
                 Action::GetAutocommit => self.record(|encoder| {
                     encoder.autocommit(session.is_autocommit());
@@ -254,12 +259,13 @@ impl Pipeline {
         self.record(|encoder| kind.map(|kind| encoder.plain(kind)));
     }
 
-    fn record_answer(&mut self, shape: Shape, answer: Answer) {
+    fn record_answer(&mut self, shape: Shape, answer: Answer, durations: &[Duration]) {
         if self.form == Form::Pipeline {
-            return self.record(|encoder| encoder.response(shape, answer));
+            return self.record(|encoder| encoder.response(shape, answer, durations));
         }
         let bytes_max = self.streams.result_bytes_max;
-        self.fault = Encoder { out: &mut self.results, bytes_max }.result(shape, answer).err();
+        self.fault =
+            Encoder { out: &mut self.results, bytes_max }.result(shape, answer, durations).err();
     }
 
     /// Adds one result of a pipeline.

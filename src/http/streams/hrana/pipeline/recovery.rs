@@ -6,18 +6,22 @@ use crate::coordinator::Answer;
 use crate::db::tokens::Tokens;
 use crate::http::engine::Response;
 use crate::http::streams::Back;
-use crate::http::streams::hrana::decode::Request;
+use crate::http::streams::hrana::decode::{Order, Request};
 use crate::http::streams::hrana::{Fault, Shape, Task, first_state};
 use crate::http::streams::registry::Refusal;
 use crate::http::streams::ticket::{Kind, Ticket};
 
 impl Pipeline {
     /// A client that has missed a response has only the baton that it has used, and some drivers go
-    /// on with it. They get a new stream through requests that are harmless if they are repeated.
+    /// on with it. They get a new stream through requests that are harmless if they are repeated,
+    /// and through a script outside of a transaction, before which they send no such request.
     pub(super) fn continue_used(mut self, requests: Vec<Request>, back: Back) {
+        let is_script = is_script(&requests);
         let actions = actions(requests, &mut self.texts).unwrap_or_default();
         match self.ticket {
-            Some(Ticket { kind: Kind::Free, .. }) if only_prepares(&actions) => {
+            Some(Ticket { kind: Kind::Free, .. })
+                if only_prepares(&actions) || is_script && !actions.is_empty() =>
+            {
                 self.start_anew(actions, back);
             }
             Some(ticket @ Ticket { kind: Kind::Held, .. })
@@ -44,7 +48,7 @@ impl Pipeline {
             && is_whole_rollback(sql)
         {
             let description = Description { is_readonly: true, ..Description::default() };
-            self.record_answer(Shape::Describe, Answer::Described(Ok(description)));
+            self.record_answer(Shape::Describe, Answer::Described(Ok(description)), &[]);
             return back
                 .send(self.form.envelope(Some(&ticket.encode(&self.caller)), &self.results));
         }
@@ -78,6 +82,19 @@ fn only_prepares(actions: &[Action]) -> bool {
         [Action::Task(Task::Run(Shape::Batch, steps)), Action::GetAutocommit] => {
             matches!(&steps[..], [step] if is_begin(&step.statement.sql))
         }
+        _ => false,
+    }
+}
+
+/// Whether the requests are a script as libSQL's Rust driver sends it.
+fn is_script(requests: &[Request]) -> bool {
+    match requests {
+        [Request::Order(Order::Run(Shape::Batch, batch)), Request::GetAutocommit]
+        | [
+            Request::Order(Order::Run(Shape::Batch, batch)),
+            Request::GetAutocommit,
+            Request::Close,
+        ] => batch.is_script,
         _ => false,
     }
 }
