@@ -50,7 +50,7 @@ impl Answer {
             excerpt = excerpt.replace(secret, "...");
         }
         let words: Vec<&str> =
-            excerpt.split(|c: char| c.is_whitespace() || c.is_control()).collect();
+            excerpt.split(|c: char| c.is_whitespace() || crate::text::is_control(c)).collect();
         let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
         let text = format!("{}: HTTP status {}: {}", self.place, self.status, words.join(" "));
         let text = text.trim_end_matches([':', ' ']);

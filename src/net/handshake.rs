@@ -266,7 +266,10 @@ impl Welcome {
 
 /// A text of another node, made safe for one line of the log.
 pub fn printable(text: &str) -> String {
-    text.chars().take(REFUSAL_CHARS_MAX).map(|c| if c.is_control() { '?' } else { c }).collect()
+    text.chars()
+        .take(REFUSAL_CHARS_MAX)
+        .map(|c| if crate::text::is_control(c) { '?' } else { c })
+        .collect()
 }
 
 /// The text of a refusal. The bytes may be anything.

@@ -13,6 +13,13 @@ pub mod time;
 
 use std::borrow::Cow;
 
+/// Whether a character commands a terminal, or changes the direction in which text is shown.
+pub(crate) fn is_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
+        || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Puts `text` in double quotes and escapes it, like Go's `%q`. Error texts are then the same as
 /// rqlite's, and control characters from a client never reach a terminal.
 pub fn quote(text: &str) -> String {
@@ -32,7 +39,7 @@ pub fn quote(text: &str) -> String {
             c if c.is_control() && (c as u32) < 0x80 => {
                 out.push_str(&format!("\\x{:02x}", c as u32))
             }
-            c if c.is_control() => out.push_str(&format!("\\u{:04x}", c as u32)),
+            c if is_control(c) => out.push_str(&format!("\\u{:04x}", c as u32)),
             c => out.push(c),
         }
     }
@@ -50,7 +57,7 @@ pub(crate) fn blob_literal(text: &str) -> Option<Vec<u8>> {
 /// Writes control characters as `\x1b`, except those that are `kept`, so that a text cannot command
 /// a terminal.
 pub(crate) fn escape_controls<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
-    let is_harmful = |c: char| c.is_control() && !kept.contains(&c);
+    let is_harmful = |c: char| is_control(c) && !kept.contains(&c);
     if !text.contains(is_harmful) {
         return Cow::Borrowed(text);
     }
@@ -74,5 +81,6 @@ mod tests {
         assert_eq!(quote(""), "\"\"");
         assert_eq!(quote("a\"b\\c\n\t\u{1b}[0m'µ"), "\"a\\\"b\\\\c\\n\\t\\x1b[0m'µ\"");
         assert_eq!(quote("\u{7f}\u{85}"), "\"\\x7f\\u0085\"");
+        assert_eq!(quote("א\u{202e}\u{2067}\u{200f}"), "\"א\\u202e\\u2067\\u200f\"");
     }
 }

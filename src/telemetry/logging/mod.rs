@@ -241,8 +241,9 @@ mod tests {
     }
 
     #[test]
-    fn newlines_in_a_message_are_escaped() {
+    fn newlines_and_changes_of_direction_in_a_message_are_escaped() {
         assert!(line("http", Level::Info, "a\r\n[raft] forged").ends_with("a\\r\\n[raft] forged"));
+        assert!(line("http", Level::Info, "a\u{202e}b").ends_with("a\\u202eb"));
     }
 
     #[test]

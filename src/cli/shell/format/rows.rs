@@ -166,9 +166,28 @@ impl Format for Rows {
     }
 }
 
-/// A cell in which nothing is HTML, a link or an image.
+/// A cell that is rendered as the text itself: nothing in it is HTML, a link or emphasis.
 fn markdown(text: &str) -> String {
-    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    let text = text.replace('\\', "\\\\").replace('|', "\\|").replace("](", "]\\(");
-    text.replace("\r\n", "\n").replace(['\n', '\r'], "<br>")
+    let text = text.replace("\r\n", "\n");
+    let has_formula = text.matches('$').count() > 1;
+    let has_link = text.contains(']');
+    let mut cell = String::with_capacity(text.len());
+    for (at, c) in text.char_indices() {
+        let is_in_word = || {
+            text[..at].ends_with(char::is_alphanumeric)
+                && text[at + 1..].starts_with(char::is_alphanumeric)
+        };
+        match c {
+            '&' => cell.push_str("&amp;"),
+            '<' => cell.push_str("&lt;"),
+            '>' => cell.push_str("&gt;"),
+            '\n' | '\r' => cell.push_str("<br>"),
+            '_' if is_in_word() => cell.push(c),
+            '[' if !has_link => cell.push(c),
+            '$' if !has_formula => cell.push(c),
+            '\\' | '|' | '*' | '_' | '`' | '~' | '[' | '$' => cell.extend(['\\', c]),
+            _ => cell.push(c),
+        }
+    }
+    cell
 }

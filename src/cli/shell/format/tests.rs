@@ -42,6 +42,30 @@ fn awkward() -> Vec<Vec<Value>> {
 }
 
 #[test]
+fn markdown_renders_a_value_as_it_is() {
+    for (value, cell) in [
+        ("2*3*4", r"2\*3\*4"),
+        ("__init__.py", r"\_\_init\_\_.py"),
+        ("unit_price $3", "unit_price $3"),
+        ("`a` ~~b~~ ![c](d) $e$", r"\`a\` \~\~b\~\~ !\[c](d) \$e\$"),
+        (r"\* &lt;", r"\\\* &amp;lt;"),
+    ] {
+        let expected = format!("| {cell} |\n|---|\n| {cell} |\n");
+        assert_eq!(printed(&look(Mode::Markdown), &[value], &[vec![text(value)]]), expected);
+    }
+}
+
+#[test]
+fn no_mode_lets_a_value_reverse_the_text_on_a_screen() {
+    let rows = [vec![text("a\u{202e}b\u{2067}")]];
+    for mode in [Mode::Table, Mode::Csv, Mode::Json, Mode::Line, Mode::Markdown, Mode::Insert] {
+        let shown = printed(&Look { width: Some(80), ..look(mode) }, &["\u{202e}"], &rows);
+        assert!(!shown.contains(['\u{202e}', '\u{2067}']), "{mode:?}: {shown}");
+    }
+    assert_eq!(printed(&look(Mode::List), &["a"], &rows), "a\u{202e}b\u{2067}\n");
+}
+
+#[test]
 fn every_mode_tells_null_from_an_empty_text() {
     for (mode, expected) in [
         (Mode::Csv, "a,b\n9007199254740993,\"it's, \"\"so\"\"\n|x\"\n,\"\"\nx'00ff',007\n"),
