@@ -16,6 +16,20 @@ pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     })
 }
 
+/// The text from its first statement on. What MySQL runs in `/*! ... */` counts as a statement.
+pub(crate) fn after_comments(mut sql: &str) -> &str {
+    loop {
+        sql = sql.trim_start();
+        let end = match sql.as_bytes() {
+            [b'-', b'-', ..] | [b'#', ..] => "\n",
+            [b'/', b'*', b'!', ..] | [b'/', b'*', b'M', b'!', ..] => return sql,
+            [b'/', b'*', ..] => "*/",
+            _ => return sql,
+        };
+        sql = sql.split_once(end).map_or("", |(_, rest)| rest);
+    }
+}
+
 /// Whether the first line ends with CR alone. SQLite ends no comment there.
 pub fn has_cr_lines(sql: &[u8]) -> bool {
     memchr::memchr2(b'\r', b'\n', sql)

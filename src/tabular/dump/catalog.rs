@@ -2,7 +2,7 @@
 
 use crate::tabular::layout::TableColumn;
 use crate::tabular::message::Message;
-use crate::tabular::target::{Database, string};
+use crate::tabular::target::{Database, quoted, string};
 use std::collections::HashMap;
 
 pub struct Existing {
@@ -13,6 +13,7 @@ pub struct Existing {
     pub primary_key: Vec<String>,
     /// `sqlite_sequence` has its highest id.
     pub has_autoincrement: bool,
+    pub has_rows: bool,
 }
 
 /// Tables, views and indexes, by their names in lower case.
@@ -44,7 +45,9 @@ impl Catalog {
              CAST(hidden AS TEXT) FROM pragma_table_xinfo({}) WHERE hidden <> 1",
             string(&entry[0])
         );
+        let any_row = format!("SELECT '' FROM {} LIMIT 1", quoted(&entry[0]));
         let mut table = Existing {
+            has_rows: !database.query(&any_row)?.is_empty(),
             name: entry[0].clone(),
             columns: Vec::new(),
             generated: Vec::new(),

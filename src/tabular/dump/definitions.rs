@@ -5,7 +5,7 @@ use super::engine::Engine;
 use super::lexer::Kind;
 use super::reader::Statement;
 use super::schema::{Column, Role, Schema};
-use super::table::Context;
+use super::table::{Context, steps_by_one};
 use super::value::Type;
 use super::words::{Name, Namespace, Words};
 use crate::tabular::message::{Message, Sighting, counted};
@@ -53,6 +53,18 @@ impl Definitions {
         namespace: &Namespace,
     ) -> Result<(), Message> {
         let (mut words, line) = (Words(&statement.tokens), statement.line);
+        // A stray line makes one statement of itself and the rows behind it.
+        let holds_rows = words.has("from stdin")
+            || words.has("insert into") && !words.starts("create") && !words.starts("insert");
+        if holds_rows {
+            return Err(Message::at(
+                line,
+                format!("the dump is damaged before some rows: {words}"),
+            ));
+        }
+        if words.starts("set time_zone") && !is_utc(words) {
+            self.leave_out(statement, namespace);
+        }
         if words.is_empty() || words.eat_any(&OF_SESSION).is_some() {
             return Ok(());
         }
@@ -75,6 +87,7 @@ impl Definitions {
         } else if words.eat_any(&["create sequence", "create unlogged sequence"]).is_some() {
             let name = words.name(namespace);
             name.map(|name| self.sequences.insert(name, (line, None))).is_some()
+                && steps_by_one(words)
         } else if words.eat_any(&["create domain", "create type"]).is_some() {
             let (name, _) = (words.path().pop(), words.eat("as"));
             new_type = name.zip(Some(context.type_of(words)));
@@ -173,12 +186,18 @@ impl Definitions {
         if words.has("partition by") {
             table.leave_out(context.line, "its partitioning: it gets the rows of all partitions");
         }
+        if words.has("system versioning") {
+            table.leave_out(context.line, "its system versioning");
+        }
         if words.has("comment") {
             table.leave_out(context.line, "its comment");
         }
         let is_binary = words.0.iter().any(|it| it.text().ends_with("_bin") || it.is("binary"));
         let has_text = table.columns.iter().any(|column| column.declared == Some(Type::Text));
-        self.ignores_case |= context.engine == Engine::Mysql && has_text && !is_binary;
+        let names_one =
+            items.0.iter().any(|it| it.kind == Kind::Word && it.text().ends_with("_ci"));
+        self.ignores_case |=
+            context.engine == Engine::Mysql && (has_text && !is_binary || names_one);
         Ok(true)
     }
 
@@ -271,6 +290,12 @@ impl Definitions {
 fn last_id(mut options: Words) -> Option<i64> {
     (options.seek("auto_increment") && options.symbol(b'='))
         .then(|| Some(options.integer()? - 1))?
+}
+
+/// Restoring the zone of the session, from a variable, counts too.
+fn is_utc(setting: Words) -> bool {
+    let mut zones = setting.0.iter().filter(|token| token.kind == Kind::Text);
+    zones.all(|zone| matches!(zone.text(), "+00:00" | "UTC"))
 }
 
 fn counted_kind(mut words: Words) -> Option<&'static str> {

@@ -25,6 +25,12 @@ pub struct Target {
     pub(super) conversion: Type,
 }
 
+impl Target {
+    pub(super) fn is_time(&self) -> bool {
+        self.conversion == Type::Time || self.type_name.contains("TIME")
+    }
+}
+
 impl Destination {
     pub fn is_new(&self) -> bool {
         self.existing.is_none()
@@ -153,10 +159,19 @@ impl Matcher<'_> {
                 format!("the values go into the columns of {name} by position. {}", self.naming());
             self.note(table.line, text);
         } else if table.defined_columns.is_some() {
-            self.note(
-                table.line,
-                format!("{name} exists, so it keeps its definition and its rows"),
+            self.note(table.line, format!("{name} exists, so it keeps its definition"));
+        }
+        if table.rows > 0 && existing.has_rows {
+            let text = format!(
+                "{name} has rows already, whose keys may collide with those of the dump. If a \
+                 migration has made them, delete them first"
             );
+            self.note(table.line, text);
+        }
+        if table.rows > 0 && !["public", ""].contains(&&*table.name.namespace.schema) {
+            let note =
+                Message::at(table.line, format!("the rows of {} go into {name}", table.name));
+            self.notes.push(note.hint("type", format!("{name}:skip"), "leaves them out"));
         }
         let mut filled = HashSet::new();
         let target = |(position, column): (usize, &Column)| {
@@ -165,7 +180,14 @@ impl Matcher<'_> {
                 at.filter(|_| table.is_positional).map_or(&column.name, |at| &all[at].name);
             let path = format!("{name}.{shown_name}");
             let chosen = self.chosen(&path)?;
-            if column.seen.fields == 0 || at.is_some_and(|at| existing.generated.contains(&at)) {
+            if column.seen.fields == 0 {
+                return None;
+            }
+            if at.is_some_and(|at| existing.generated.contains(&at)) {
+                self.note(
+                    table.line,
+                    format!("left out: the values of {path}, which SQLite computes"),
+                );
                 return None;
             }
             let Some(own) = at.filter(|at| filled.insert(*at)).map(|at| &all[at]) else {
@@ -178,6 +200,13 @@ impl Matcher<'_> {
             let inferred = || column.seen.inferred(self.engine, table.is_copied, Some(affinity));
             let conversion = match chosen.or(column.declared).unwrap_or_else(inferred) {
                 number if number.is_number() && affinity == Affinity::Text => Type::Text,
+                Type::Text if own.type_name == "CHAR(32)" && column.seen.has_only_uuids() => {
+                    self.note(
+                        table.line,
+                        format!("{path} gets its UUIDs without hyphens, to fit CHAR(32)"),
+                    );
+                    Type::HexUuid
+                }
                 other => other,
             };
             self.report_values(table, column, &path, conversion, &own.type_name);

@@ -2,6 +2,7 @@
 
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
+use crate::text::script::after_comments;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -36,7 +37,7 @@ const HEADERS: [(&str, Engine); 5] = [
 ];
 
 /// How the first statement of a dump without comments begins.
-const STATEMENTS: [(&str, Engine); 20] = [
+const STATEMENTS: [(&str, Engine); 23] = [
     ("\\restrict ", Engine::Postgres),
     ("\\connect ", Engine::Postgres),
     ("SET statement_timeout ", Engine::Postgres),
@@ -47,6 +48,9 @@ const STATEMENTS: [(&str, Engine); 20] = [
     ("SELECT pg_catalog.", Engine::Postgres),
     ("CREATE TABLE public.", Engine::Postgres),
     ("INSERT INTO public.", Engine::Postgres),
+    ("DROP TABLE IF EXISTS \"public\".", Engine::Postgres),
+    ("CREATE TABLE \"public\".", Engine::Postgres),
+    ("INSERT INTO \"public\".", Engine::Postgres),
     ("/*M!", Engine::Mysql),
     ("LOCK TABLES ", Engine::Mysql),
     ("SET NAMES ", Engine::Mysql),
@@ -59,9 +63,18 @@ const STATEMENTS: [(&str, Engine); 20] = [
     ("INSERT  IGNORE INTO `", Engine::Mysql),
 ];
 
+/// SQLite reads these too.
+const INSERTS: [&str; 2] = ["INSERT INTO `", "REPLACE INTO `"];
+
 /// The starts of lines that the dump programs print on stderr, which a terminal mixes into a dump.
-pub const CHATTER: [&str; 5] =
-    ["mysqldump: ", "mariadb-dump: ", "pg_dump: ", "Warning: ", "Enter password: "];
+pub const CHATTER: [&str; 6] = [
+    "mysqldump: ",
+    "mariadb-dump: ",
+    "pg_dump: ",
+    "Warning: ",
+    "In order to ensure ",
+    "Enter password: ",
+];
 
 impl Engine {
     pub fn name(self) -> &'static str {
@@ -90,23 +103,36 @@ pub fn recognise(mut content: impl Read) -> io::Result<Option<Recognised>> {
         return Ok(Some(Recognised::Archive));
     }
     let text = utf16(&start).unwrap_or(encoding_rs::UTF_8).decode(&start).0;
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        if line.starts_with("--") || CHATTER.iter().any(|chatter| line.starts_with(chatter)) {
-            let comment = line.trim_start_matches(['-', ' ']);
-            match HEADERS.iter().find(|(header, _)| comment.starts_with(header)) {
-                Some((_, engine)) => return Ok(Some(Recognised::Dump(*engine))),
-                None => continue,
-            }
-        }
-        if line.starts_with("INSERT INTO `") || line.starts_with("REPLACE INTO `") {
-            return by_first_escape(BufReader::new(start.as_slice().chain(content)));
-        }
-        return Ok(of_statement(line).map(Recognised::Dump));
+    let text =
+        text.lines().filter(|line| !has_start(line, &CHATTER)).collect::<Vec<_>>().join("\n");
+    let sql = after_comments(&text);
+    let mut comments =
+        text[..text.len() - sql.len()].lines().filter_map(|it| it.strip_prefix("--"));
+    let named = comments.find_map(|comment| {
+        let comment = comment.trim_start_matches(['-', ' ']);
+        HEADERS.iter().find(|(header, _)| comment.starts_with(header))
+    });
+    if let Some(engine) = named.map(|(_, engine)| *engine).or_else(|| of_statement(sql)) {
+        return Ok(Some(Recognised::Dump(engine)));
     }
-    Ok(None)
+    match has_start(sql, &INSERTS) {
+        true => by_first_escape(BufReader::new(start.as_slice().chain(content))),
+        false => Ok(None),
+    }
 }
 
-fn of_statement(line: &str) -> Option<Engine> {
+fn has_start(text: &str, starts: &[&str]) -> bool {
+    starts.iter().any(|start| text.starts_with(start))
+}
+
+fn of_statement(sql: &str) -> Option<Engine> {
+    let line = sql.lines().next()?.trim_end();
+    let has_blob = || [",0x", "(0x", "_binary '"].iter().any(|blob| sql.contains(blob));
+    if has_start(line, &["DROP TABLE ", "CREATE TABLE "]) && sql.contains(") ENGINE=")
+        || has_start(line, &INSERTS) && has_blob()
+    {
+        return Some(Engine::Mysql);
+    }
     let version = line.strip_prefix("/*!");
     if version.is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit())) {
         return Some(Engine::Mysql);

@@ -3,7 +3,7 @@
 
 use super::engine::Engine;
 use super::reader::{Field, Literal};
-use super::value::{Type, is_readable_time, number, zoned};
+use super::value::{Type, is_readable_time, is_uuid, number, zoned};
 use crate::command::Value;
 use crate::tabular::message::Sighting;
 
@@ -76,6 +76,7 @@ pub struct Evidence {
     byteas: u64,
     bits: u64,
     zoned: u64,
+    uuids: u64,
     /// Numbers that neither INTEGER nor REAL keeps.
     pub inexact: Values,
     /// Integers that REAL does not keep.
@@ -103,6 +104,7 @@ impl Evidence {
             return;
         }
         self.values += 1;
+        self.uuids += u64::from(is_uuid(bytes));
         match declared {
             Some(Type::Bytes | Type::Bits | Type::Boolean) => return,
             Some(Type::Time) if !is_readable_time(bytes) => sight(&mut self.bad_times, line, bytes),
@@ -158,6 +160,10 @@ impl Evidence {
             u64::from(bytes.len() < 40 && zoned(bytes).is_some() && is_readable_time(bytes));
     }
 
+    pub fn has_only_uuids(&self) -> bool {
+        self.uuids > 0 && self.uuids == self.values
+    }
+
     /// The type of a column that the dump does not define. `target` is the affinity of the column
     /// that exists for it. `is_copied`: the values come from `COPY`, which has no quotes.
     pub fn inferred(&self, engine: Engine, is_copied: bool, target: Option<Affinity>) -> Type {
@@ -197,6 +203,10 @@ fn is_exact(spelled: &[u8], real: f64) -> bool {
     match () {
         () if spelled.ends_with(b"Infinity") => true,
         () if !has(b".eE") || !real.is_finite() => false,
+        // A column of numbers turns this REAL into an INTEGER, which shows all its digits.
+        () if (9e15..1e19).contains(&real.abs()) => {
+            digits(spelled) == digits(format!("{real:.0}").as_bytes())
+        }
         () if spelled.len() <= SAFE_DIGITS && !has(b"eE") => true,
         () => digits(spelled) == digits(format!("{real:e}").as_bytes()),
     }

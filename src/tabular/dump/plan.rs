@@ -3,9 +3,9 @@
 use super::catalog::Catalog;
 use super::create::Creator;
 use super::definitions::Definitions;
-use super::destination::{Destination, Matcher, free_name};
+use super::destination::{Destination, Matcher, Target, free_name};
 use super::engine::Engine;
-use super::schema::{Role, Schema, Table};
+use super::schema::{Column, Role, Schema, Table};
 use crate::tabular::message::{Message, shown};
 use crate::tabular::options::{Options, Type};
 use crate::tabular::target::Database;
@@ -79,12 +79,7 @@ impl DumpPlan {
             notes.extend(unused.map(note).chain(omissions));
         }
         notes.sort_by_key(|note| note.line);
-        if found.ignores_case && destinations.iter().flatten().any(Destination::is_new) {
-            notes.push(Message::new(
-                "left out: collations. MySQL ignores case when it compares texts and checks \
-                 unique keys, and the new tables do not",
-            ));
-        }
+        notes.extend(general_notes(&found, &destinations));
         let rows = destinations.iter().flatten().map(|destination| destination.rows).sum();
         let (obstacle, schema) = (matcher.obstacle, found.schema);
         Ok(DumpPlan { rows, statements, notes, obstacle, schema, destinations })
@@ -95,6 +90,40 @@ impl DumpPlan {
         let numbered = self.destinations.iter().enumerate();
         numbered.filter_map(|(at, destination)| Some((at, destination.as_ref()?)))
     }
+}
+
+/// What concerns so many columns that it is said once.
+fn general_notes(found: &Definitions, destinations: &[Option<Destination>]) -> Vec<Message> {
+    let mut notes = Vec::new();
+    let imported = || {
+        found
+            .schema
+            .tables
+            .iter()
+            .zip(destinations)
+            .filter_map(|(table, it)| Some((table, it.as_ref()?)))
+    };
+    let has_limit =
+        |column: &Column| column.type_name.contains('(') || column.type_name.ends_with("unsigned");
+    if imported().any(|(table, it)| it.is_new() && table.columns.iter().any(has_limit)) {
+        notes.push(Message::new(
+            "left out: the limits of types, such as lengths and the values of an enum. SQLite \
+                 does not check them",
+        ));
+    }
+    if imported().any(|(_, it)| !it.is_new() && it.targets().any(Target::is_time)) {
+        notes.push(Message::new(
+            "times arrive as text, such as 2024-01-05 10:00:00.5+00:00. If the application \
+                 writes them in another form in SQLite, convert them, or comparisons go wrong",
+        ));
+    }
+    if found.ignores_case && imported().any(|(_, it)| it.is_new()) {
+        notes.push(Message::new(
+            "left out: collations. MySQL ignores case when it compares texts and checks \
+                 unique keys, and the new tables do not",
+        ));
+    }
+    notes
 }
 
 fn is_of_server(table: &Table) -> bool {
@@ -114,7 +143,8 @@ fn names(schema: &Schema) -> Vec<Option<String>> {
     let (mut names, mut taken) = (vec![None; schema.tables.len()], HashSet::new());
     order.retain(|at| {
         let bare = &schema.tables[*at].name.bare;
-        let is_free = !taken.contains(&bare.to_ascii_lowercase());
+        let lower = bare.to_ascii_lowercase();
+        let is_free = !taken.contains(&lower) && !lower.starts_with("sqlite_");
         names[*at] = is_free.then(|| free_name(&mut taken, bare));
         !is_free
     });
@@ -136,7 +166,7 @@ fn naming_note(schema: &Schema, table: &Table, name: Option<&String>) -> Option<
         (Role::Table, None) => format!("left out: the table {own}"),
         (Role::Table, Some(name)) if *name == own.bare => return None,
         (Role::Table, Some(name)) => {
-            format!("{own} becomes {name}, because another table has its name")
+            format!("{own} becomes {name}, because its name is taken")
         }
     };
     Some(Message::at(table.line, text))

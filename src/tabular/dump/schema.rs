@@ -184,6 +184,10 @@ impl Schema {
         let changed = || Message::at(line, "the file has changed during the import");
         let own = self.find(&head.table).ok_or_else(changed)?;
         let (table, own) = (self.root(own), &self.tables[own]);
+        // COPY writes an empty line for a row of a table without columns.
+        if own.defined_columns == Some(0) && width == 1 {
+            return Ok(Route { table, columns: Vec::new() });
+        }
         let names: Vec<&String> = match &head.columns {
             Some(names) => names.iter().collect(),
             None => {

@@ -36,6 +36,10 @@ pub fn survey(
         };
         let mut route = last.take().filter(|(last, _)| *last == head).map(|(_, route)| route);
         let is_copied = reader.is_in_copy();
+        // A table without rows still claims its name.
+        if let Some(columns) = head.columns.as_ref().filter(|_| is_copied) {
+            found.schema.declare(&head, columns.len(), reader.line() - 1)?;
+        }
         while let Some(row) = reader.row()? {
             step()?;
             let width = row.fields().len();

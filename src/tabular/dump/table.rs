@@ -46,6 +46,11 @@ fn phrase<'a>(words: &mut Words<'a>) -> Words<'a> {
     words.until(|rest| rest.0.len() < count && OPTIONS.iter().any(|option| rest.starts(option)))
 }
 
+/// Whether these options of a sequence count as SQLite's ids do.
+pub fn steps_by_one(mut options: Words) -> bool {
+    !options.seek("increment by") || options.integer() == Some(1)
+}
+
 impl Context<'_> {
     pub fn type_of(&self, mut words: Words) -> Type {
         let declaration = phrase(&mut words);
@@ -68,6 +73,13 @@ impl Context<'_> {
             ["serial", "bigserial", "smallserial"].iter().any(|it| declaration.starts(it));
         let (declared, type_name) = (Some(declared), declaration.to_string());
         let mut column = Column { name, declared, type_name, is_serial, ..Column::default() };
+        if declaration.has("citext") || declaration.has("zerofill") {
+            let what = format_args!(
+                "the type {declaration} of {}: its values are plain ones",
+                column.name
+            );
+            table.leave_out(self.line, what);
+        }
         while !words.is_empty() {
             let (before, own) = (words, || vec![column.name.clone()]);
             let is_carried = match words.eat_any(&OPTIONS) {
@@ -116,6 +128,13 @@ impl Context<'_> {
     /// `false`: the default is not a simple one.
     pub fn set_default(&self, column: &mut Column, expression: Words) -> bool {
         column.default = DefaultValue::parse(expression);
+        if let Some(DefaultValue::Computed(sql @ "CURRENT_TIMESTAMP")) = &mut column.default {
+            match column.type_name.split(' ').next() {
+                Some("date") => *sql = "CURRENT_DATE",
+                Some("time") => *sql = "CURRENT_TIME",
+                _ => {}
+            }
+        }
         if let Some(DefaultValue::Sequence(name)) = &column.default {
             (column.is_serial, column.sequence) = (true, Name::in_string(name, self.namespace));
         }
@@ -123,7 +142,7 @@ impl Context<'_> {
     }
 
     /// `whole` begins with `GENERATED` or `AS`, and `words` goes behind the clause. `false`: the
-    /// column is computed, and no identity.
+    /// column is computed, or an identity with another step than 1.
     pub fn set_generated<'a>(
         &self,
         column: &mut Column,
@@ -135,10 +154,11 @@ impl Context<'_> {
         let is_identity = words.eat("identity");
         let mut group = words.group().unwrap_or(Words(&[]));
         (column.is_serial, column.is_generated) = (is_identity, !is_identity);
+        let is_plain = is_identity && steps_by_one(group);
         if is_identity && group.seek("sequence name") {
             column.sequence = group.name(self.namespace);
         }
-        is_identity
+        is_plain
     }
 
     pub fn constraint(&self, table: &mut Table, item: Words) {
@@ -184,7 +204,7 @@ impl Context<'_> {
             words.eat_any(&["btree", "hash"])?;
         }
         words.eat("nulls not distinct");
-        let mut has_prefix = false;
+        let (mut has_prefix, mut has_options) = (false, false);
         let column = |mut item: Words| {
             let name = item.identifier().filter(|name| table.position(name).is_some())?;
             // MySQL can index the first characters of a column.
@@ -192,15 +212,18 @@ impl Context<'_> {
                 has_prefix = true;
                 matches!(length.0, [only] if only.kind == Kind::Number).then_some(())?;
             }
-            Some((name, item.has("desc")))
+            let order = item.eat_any(&["asc", "desc"]);
+            item.eat_any(&["nulls first", "nulls last"]);
+            has_options |= !item.is_empty();
+            Some((name, order == Some("desc") || item.has("desc")))
         };
         let columns: Vec<_> = words.group()?.list().map(column).collect::<Option<_>>()?;
         if words.has("where") || words.has("without overlaps") || columns.is_empty() {
             return None;
         }
         let is_stricter = has_prefix || whole.has("nulls not distinct") || words.has("deferrable");
-        if is_unique && is_stricter {
-            table.leave_out(self.line, format_args!("the options of the unique key {whole}"));
+        if is_unique && is_stricter || has_options || words.has("include") {
+            table.leave_out(self.line, format_args!("the options of the index {whole}"));
         }
         Some(Index { line: self.line, name, is_unique, columns })
     }

@@ -24,6 +24,8 @@ pub enum Type {
     /// A date, a time of day, or both.
     Time,
     Text,
+    /// A UUID for a column of 32 characters, where Django and SQLAlchemy leave out its hyphens.
+    HexUuid,
     /// SQLite has nothing like it, so it keeps the text that the dump has.
     Unmatched,
     /// Nothing but the spelling of each value says what it is.
@@ -68,7 +70,7 @@ impl Type {
             Type::Float | Type::Fixed => "REAL",
             Type::Decimal => "NUMERIC",
             Type::Bytes => "BLOB",
-            Type::Time | Type::Text | Type::Unmatched => "TEXT",
+            Type::Time | Type::Text | Type::HexUuid | Type::Unmatched => "TEXT",
             Type::AsWritten => "",
         }
     }
@@ -88,7 +90,10 @@ impl Type {
             (Type::Bits, Literal::Text | Literal::Binary) => bits(bytes),
             (Type::Boolean, _) if matches!(bytes, b"t" | b"true") => Some(Value::Integer(1)),
             (Type::Boolean, _) if matches!(bytes, b"f" | b"false") => Some(Value::Integer(0)),
-            (Type::Text, _) => None,
+            (Type::HexUuid, _) if is_uuid(bytes) => {
+                Some(Value::Text(bytes.iter().copied().filter(|byte| *byte != b'-').collect()))
+            }
+            (Type::Text | Type::HexUuid, _) => None,
             (_, Literal::Binary) => Some(Value::Blob(bytes.to_vec())),
             (Type::Time, _) => in_utc(bytes).map(|text| Value::Text(text.into_bytes())),
             (Type::Unmatched, _) | (Type::AsWritten, Literal::Text) => None,
@@ -110,6 +115,14 @@ pub fn number(bytes: &[u8]) -> Option<Value> {
         return None;
     }
     text.parse().map(Value::Integer).ok().or_else(|| text.parse().map(Value::Real).ok())
+}
+
+pub fn is_uuid(bytes: &[u8]) -> bool {
+    let is_right = |(at, byte): (usize, &u8)| match at {
+        8 | 13 | 18 | 23 => *byte == b'-',
+        _ => byte.is_ascii_hexdigit(),
+    };
+    bytes.len() == 36 && bytes.iter().enumerate().all(is_right)
 }
 
 /// All 64 bits are kept: the highest one makes the integer negative.

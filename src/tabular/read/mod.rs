@@ -14,6 +14,7 @@ pub use text::Text;
 use super::message::{Message, shown};
 use super::options::{Format, Options};
 use super::record::Visit;
+use crate::text::script::after_comments;
 use encoding_rs::Encoding;
 use workbook::Workbook;
 use zip::ZipArchive;
@@ -25,6 +26,9 @@ const OTHER_WORKBOOK: &str =
 const OTHER_PACKING: &str = "compressed twice, or not with gzip or zip: unpack it first";
 const MARKUP: &str = "XML or a web page: save the table as CSV";
 const SQL: &str = "SQL: run it with .read or /db/load";
+/// How SQL begins behind its comments.
+const SQL_STARTS: [&str; 6] =
+    ["CREATE TABLE ", "CREATE DATABASE ", "DROP TABLE ", "INSERT INTO ", "PRAGMA ", "BEGIN;"];
 /// The first bytes of files that people mistake for tables, and what they are.
 const FOREIGN: [(&[u8], &str); 19] = [
     (b"SQLite format 3\0", "a SQLite database: load it with .restore or /db/load"),
@@ -260,8 +264,15 @@ fn refuse_foreign(start: &[u8], options: &Options) -> Result<(), Message> {
     };
     let is_tar = has(257, b"ustar\0") || has(257, b"ustar  \0");
     let found = FOREIGN.iter().find(|(magic, _)| has(0, magic)).map(|(_, what)| *what);
+    let text = String::from_utf8_lossy(start);
+    let is_sql = SQL_STARTS.iter().any(|sql| after_comments(&text).starts_with(sql));
+    let found = found.or(is_sql.then_some(SQL));
     let found = found.filter(|what| options.format.is_none() || ![SQL, MARKUP].contains(what));
     match found.or(is_tar.then_some("a tar archive: unpack it first")) {
+        Some(SQL) => {
+            let error = Message::new(format!("this is {SQL}"));
+            Err(error.hint("format", "mysql", "or postgresql imports it as a dump"))
+        }
         Some(what) => Err(Message::new(format!("this is {what}"))),
         None => Ok(()),
     }

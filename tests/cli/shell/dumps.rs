@@ -54,7 +54,11 @@ fn a_dump_of_postgresql_arrives_with_its_values_through_each_way() {
             assert_eq!((&report["rows"], &report["tables"][1]["rows"]), (&json!(10), &json!(4)));
             assert_notes(
                 &report,
-                &["tags has the type text[]", "owners and privileges (4 statements)"],
+                &[
+                    "tags has the type text[]",
+                    "owners and privileges (4 statements)",
+                    "limits of types",
+                ],
             );
         } else {
             place.print(&[".import postgres-dump.sql"], "");
@@ -132,6 +136,7 @@ fn keys_and_defaults_of_postgresql_follow_and_the_rest_is_reported() {
             "left out of log: its partitioning",
             "the definition of public.log_1, whose rows go into public.log",
             "audit.kids becomes audit_kids",
+            "left out: the limits of types",
             "Parents.big is TEXT, because 1234567890.0123456789 would lose digits",
             "Parents.due: \"infinity\" stays a text",
             "kids has 1 row without a parent in Parents",
@@ -172,6 +177,7 @@ fn keys_and_defaults_of_mysql_follow_and_the_rest_is_reported() {
             "left out: the trigger t",
             "left out: the view v",
             "left out: collations",
+            "left out: the limits of types",
             "a.at: \"0000-00-00 00:00:00\" stays a text",
         ],
     );
@@ -219,7 +225,11 @@ fn rows_go_into_the_tables_of_a_migration_in_any_order() {
     let report = place.import_dump("type=parent.extra:skip", DATA_ONLY.as_bytes());
     assert_notes(
         &report,
-        &["child.code: \"007\" becomes a number", "\"0.1234567890123456789\" loses digits"],
+        &[
+            "child.code: \"007\" becomes a number",
+            "\"0.1234567890123456789\" loses digits",
+            "times arrive as text",
+        ],
     );
     let sql = "SELECT letter, quote(raw), at || '', ok, parentId FROM child";
     assert_eq!(place.list(sql), "t|X'00FF'|2024-01-05 10:00:00+00:00|1|7\n");
@@ -250,6 +260,37 @@ fn rows_without_a_table_get_one_with_the_types_of_their_values() {
     let row = "(1,7,1,'2024-01-05 10:00:00+00:00',x'00ff','007','0.1234567890123456789','t')";
     assert_eq!(content(&place, "child"), format!("{columns}{row}"));
     assert_eq!(content(&place, "parent"), "id INTEGER,extra INTEGER(7,9007199254740993)");
+}
+
+#[test]
+fn what_could_mislead_an_application_is_noted() {
+    let place = Place::new();
+    let users = "CREATE TABLE users(id char(32), twice AS (id || id), n decimal)";
+    place.print(&[users, "INSERT INTO users(id) VALUES('old')"], "");
+    let dump = "CREATE TABLE public.nothing ();\nCOPY public.nothing  FROM stdin;\n\n\\.
+COPY auth.users (id, twice, n) FROM stdin;
+a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11\tx\t1152921504606846000.0\n\\.
+CREATE TABLE public.sqlite_days (day date DEFAULT now(), mail public.citext,
+    id integer GENERATED ALWAYS AS IDENTITY (INCREMENT BY 10) PRIMARY KEY);
+CREATE INDEX i ON public.sqlite_days USING btree (mail text_pattern_ops);\n";
+    assert_notes(
+        &place.import_dump("", dump.as_bytes()),
+        &[
+            "left out: the table public.nothing",
+            "users has rows already",
+            "the rows of auth.users go into users",
+            "users.id gets its UUIDs without hyphens",
+            "the values of users.twice, which SQLite computes",
+            "\"1152921504606846000.0\" loses digits",
+            "public.sqlite_days becomes public_sqlite_days",
+            "the type public.citext of mail",
+            "INCREMENT BY 10",
+            "the options of the index USING btree (mail text_pattern_ops)",
+        ],
+    );
+    assert_eq!(place.list("SELECT id FROM users"), "old\na0eebc999c0b4ef8bb6d6bb9bd380a11\n");
+    place.print(&["INSERT INTO public_sqlite_days DEFAULT VALUES"], "");
+    assert_eq!(place.list("SELECT length(day) FROM public_sqlite_days"), "10\n");
 }
 
 #[test]
@@ -303,6 +344,12 @@ fn a_damaged_dump_stores_nothing_and_names_the_cause() {
             "SET NAMES utf8;\nINSERT INTO t VALUES (1),\n(now());".into(),
             "line 3: this INSERT holds more",
         ),
+        (
+            "",
+            dump.replace("COPY public.orders", "stray\nCOPY public.orders"),
+            "damaged before some rows",
+        ),
+        ("table=t", "-- made by hand\nDROP TABLE t;\n".into(), "format=mysql or postgresql"),
         ("table=users", dump.clone(), "only countries, customers, orders"),
         ("type=orders.nope:TEXT", dump.clone(), "no such TABLE.COLUMN"),
         ("", "a,b\n1,2\n".into(), "the parameter table is missing"),
