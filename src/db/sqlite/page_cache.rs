@@ -5,6 +5,8 @@
 //!   it the memory of sorts and of VACUUM.
 //! - Its pages do not count for the memory budget of a statement.
 //! - [`changed_pages_exceed`] gives the same answer whether pages have spilled or not.
+//!
+//! The same wrapper lets a long scan of a read bypass its cache: see [`scanning`].
 
 use super::{Connection, SqliteError, memory, vfs};
 use rusqlite::ffi;
@@ -16,16 +18,22 @@ use std::sync::OnceLock;
 /// What SQLite allocates for a page besides its content, rounded up.
 const PAGE_OVERHEAD_BYTES: usize = 288;
 
+/// A scan that reads more pages than this fits into no cache of a reader.
+const SCAN_PAGES_KEPT: u32 = 2048;
+
+type Unpin = unsafe extern "C" fn(*mut ffi::sqlite3_pcache, *mut ffi::sqlite3_pcache_page, c_int);
 type Resize = unsafe extern "C" fn(*mut ffi::sqlite3_pcache, c_int);
 type Fetch =
     unsafe extern "C" fn(*mut ffi::sqlite3_pcache, c_uint, c_int) -> *mut ffi::sqlite3_pcache_page;
 
 /// The methods of SQLite's own cache that ours call.
-static INNER: OnceLock<(Resize, Fetch)> = OnceLock::new();
+static INNER: OnceLock<(Resize, Fetch, Unpin)> = OnceLock::new();
 
 thread_local! {
     /// The cache whose size SQLite has last set on this thread.
     static RESIZED: Cell<*mut ffi::sqlite3_pcache> = const { Cell::new(ptr::null_mut()) };
+    /// How many more pages the scan on this thread may add to its cache.
+    static SCAN: Cell<Option<u32>> = const { Cell::new(None) };
     static ENTERED: Cell<Option<PageCache>> = const { Cell::new(None) };
 }
 
@@ -36,15 +44,19 @@ pub(super) fn install() -> bool {
     unsafe {
         let mut methods: ffi::sqlite3_pcache_methods2 = std::mem::zeroed();
         ffi::sqlite3_config(ffi::SQLITE_CONFIG_GETPCACHE2, &raw mut methods);
-        let Some(inner) = methods.xCachesize.zip(methods.xFetch) else { return false };
-        INNER.get_or_init(|| inner);
+        let (Some(a), Some(b), Some(c)) = (methods.xCachesize, methods.xFetch, methods.xUnpin)
+        else {
+            return false;
+        };
+        INNER.get_or_init(|| (a, b, c));
+        methods.xUnpin = Some(unpin);
         methods.xCachesize = Some(resize);
         methods.xFetch = Some(fetch);
         ffi::sqlite3_config(ffi::SQLITE_CONFIG_PCACHE2, &raw mut methods) == ffi::SQLITE_OK
     }
 }
 
-fn inner() -> (Resize, Fetch) {
+fn inner() -> (Resize, Fetch, Unpin) {
     *INNER.get().expect("set at installation")
 }
 
@@ -59,7 +71,7 @@ unsafe extern "C" fn fetch(
     page: c_uint,
     create: c_int,
 ) -> *mut ffi::sqlite3_pcache_page {
-    let (_, inner) = inner();
+    let (_, inner, _) = inner();
     // SAFETY: as above. With 0, it only searches.
     unsafe {
         match inner(cache, page, 0) {
@@ -67,9 +79,31 @@ unsafe extern "C" fn fetch(
             _ if ENTERED.get().is_some_and(|entered| entered.cache == cache) => {
                 memory::uncounted(|| inner(cache, page, create))
             }
-            _ => inner(cache, page, create),
+            _ => {
+                SCAN.set(SCAN.get().map(|left| left.saturating_sub(1)));
+                inner(cache, page, create)
+            }
         }
     }
+}
+
+unsafe extern "C" fn unpin(
+    cache: *mut ffi::sqlite3_pcache,
+    page: *mut ffi::sqlite3_pcache_page,
+    discard: c_int,
+) {
+    // SAFETY: SQLite unpins only pages that it can read again, and a cache may always drop those.
+    unsafe { inner().2(cache, page, discard | c_int::from(SCAN.get() == Some(0))) }
+}
+
+/// Runs work that reads each page once. If it is a client's read and outgrows the cache, each
+/// further page is dropped after use. The next one then takes its memory, which the processor
+/// still has in its own cache.
+pub(super) fn scanning<T>(work: impl FnOnce() -> T) -> T {
+    SCAN.set(memory::is_read_running().then_some(SCAN_PAGES_KEPT));
+    let result = work();
+    SCAN.set(None);
+    result
 }
 
 /// The cache of a connection's main database. It must be kept together with that connection.

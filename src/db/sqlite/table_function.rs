@@ -4,7 +4,7 @@
 
 use super::error::checked;
 use super::statement::value_of;
-use super::{Arguments, Connection, PreparedStatement, SqliteError, Step};
+use super::{Arguments, Connection, PreparedStatement, SqliteError, Step, page_cache};
 use crate::command::ValueRef;
 use rusqlite::ffi;
 use std::ffi::{CStr, c_char, c_int, c_void};
@@ -16,7 +16,8 @@ pub(crate) struct TableFunction {
     /// A CREATE TABLE with a hidden column for each argument, and then the column of the result.
     pub declaration: &'static CStr,
     pub arguments: c_int,
-    /// Prepares the statement. It gets fewer arguments if the call lacks some.
+    /// Prepares the statement, which scans a table before its first row. It gets fewer arguments if
+    /// the call lacks some.
     pub query: fn(&Connection, &[ValueRef<'_>]) -> Result<PreparedStatement, SqliteError>,
 }
 
@@ -154,7 +155,7 @@ unsafe extern "C" fn start(
             Ok(rows) => cursor.rows = Some(rows),
             Err(error) => return cursor.fail(&error),
         }
-        next(base)
+        page_cache::scanning(|| next(base))
     }
 }
 

@@ -117,3 +117,20 @@ fn a_read_ends_at_its_deadline_although_its_calls_are_few() {
     let answer = query(&node, "db_timeout=1ms", &format!("SELECT {calls}"));
     assert_eq!(answer["results"][0]["error"], "query timeout", "{answer}");
 }
+
+#[test]
+fn a_search_that_outgrows_the_page_cache_finds_rows_all_over_the_table() {
+    let dir = TempDir::new("built-in-scan");
+    let node = Node::start(dir.path(), &[]);
+    let rows =
+        "INSERT INTO t WITH RECURSIVE c(n) AS (VALUES(1) UNION ALL SELECT n + 1 FROM c LIMIT 4000)
+                SELECT zeroblob(3000), vector('[' || (n % 1000) || ']') FROM c";
+    let index = "CREATE INDEX i ON t(libsql_vector_idx(e, 'metric=l2'))";
+    node.execute(&json!(["CREATE TABLE t(padding, e F32_BLOB(1))", index, rows]).to_string());
+    let search =
+        "SELECT id, length(padding) FROM vector_top_k('i', '[7]', 4) JOIN t ON t.rowid = id";
+    for _ in 0..2 {
+        let expected = [7, 1007, 2007, 3007].map(|id| [id, 3000]);
+        assert_eq!(read(&node, search)["values"], json!(expected));
+    }
+}
