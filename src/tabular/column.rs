@@ -3,7 +3,7 @@
 use super::date::{self, Date, Order};
 use super::literal::{blob, is_missing};
 use super::number::{self, Mark};
-use super::options::Options;
+use super::options::{Options, Type};
 use super::record::{Cell, Kind};
 use crate::command::Value;
 
@@ -39,7 +39,7 @@ impl Column {
         let converted = match (&self.conversion, cell.kind) {
             (_, kind) if kind == Kind::Null || options.is_null(cell.text) => Some(Value::Null),
             (_, Kind::Timestamp) if !self.has_time => cell.text.split(' ').next().map(text),
-            (Conversion::Number { .. } | Conversion::Untyped, Kind::Number) => {
+            (Conversion::Number { .. } | Conversion::Untyped, Kind::Number | Kind::Boolean) => {
                 to_number(cell.text, Mark::Point)
             }
             (Conversion::Number { mark, unit }, _) => {
@@ -59,12 +59,20 @@ impl Column {
         match converted {
             Some(Value::Null) if self.is_required => text(cell.text),
             Some(value) => value,
-            None => {
-                let may_be_blob =
-                    matches!(cell.kind, Kind::Bare | Kind::String) || self.type_name == "BLOB";
-                blob(cell.text).filter(|_| may_be_blob).map_or_else(|| text(cell.text), Value::Blob)
-            }
+            None => self.blob(cell, options).map_or_else(|| text(cell.text), Value::Blob),
         }
+    }
+
+    fn blob(&self, cell: Cell, options: &Options) -> Option<Vec<u8>> {
+        let is_declared = self.type_name == "BLOB";
+        // As PostgreSQL writes bytes.
+        if is_declared && let Some(digits) = cell.text.strip_prefix("\\x") {
+            return hex::decode(digits).ok();
+        }
+        blob(cell.text).filter(|_| {
+            (is_declared || matches!(cell.kind, Kind::Bare | Kind::String))
+                && options.type_of(&self.name) != Some(Type::Text)
+        })
     }
 }
 

@@ -2,9 +2,9 @@
 //! that gives the most regular table.
 
 use super::message::{Message, shown};
-use super::number::is_number;
+use super::number::{is_number, small_integer};
 use super::options::{Named, Options, Quote};
-use super::read::Source;
+use super::read::{Backslashes, Dialect, Source};
 use super::record::{Cell, Kind, Record};
 use super::sample::{Sample, is_typed};
 use std::cmp::Reverse;
@@ -13,32 +13,137 @@ use std::cmp::Reverse;
 const SEPARATORS: [u8; 4] = *b",|;\t";
 
 /// Sets the dialect of `source`. `has_columns`: it is known to have several.
-pub fn detect(source: &mut Source, options: &Options, has_columns: bool) {
+pub fn detect(source: &mut Source, options: &Options, has_columns: bool) -> Result<(), Message> {
     let separator = options.separator.or(source.dialect.separator.map(Some));
-    let found = separator.unwrap_or_else(|| {
-        let scores = SEPARATORS.into_iter().filter_map(|separator| {
-            let sample = try_separator(source, options, Some(separator));
-            Some((separator, score(&sample, has_columns)?))
-        });
-        scores.max_by_key(|(_, score)| *score).map(|(separator, _)| separator)
-    });
-    let sample = try_separator(source, options, found);
-    source.dialect.trims = options.trim.unwrap_or_else(|| match found {
+    let seen = if options.escapes == Some(false) {
+        Backslashes::default()
+    } else {
+        source.backslashes()?
+    };
+    let read = |source: &mut Source, escapes: bool| {
+        source.dialect.escapes = escapes;
+        source.dialect.keeps_cr = seen.has_line_feeds;
+        let found = separator.map_or_else(|| best_separator(source, options, has_columns), Ok)?;
+        Ok::<_, Message>((try_separator(source, options, found), source.dialect))
+    };
+    let mut chosen = read(source, options.escapes == Some(true))?;
+    if options.escapes.is_none() && seen.any {
+        if !seen.foreign && (seen.doubled || !seen.paths) {
+            let escaped = read(source, true).ok().filter(|it| shows_escapes(&seen, &chosen, it));
+            chosen = escaped.unwrap_or(chosen);
+        }
+        source.notes.extend(backslash_note(&seen, chosen.1, options));
+    }
+    let (sample, dialect) = chosen;
+    source.dialect = dialect;
+    if options.quote.is_none() && dialect.quote == Quote::Single && !starts_quoted(&sample) {
+        let note = Message::new("the single quotes around some fields are removed");
+        source.notes.push(note.hint("quote", "double", "keeps them"));
+    }
+    source.dialect.trims = options.trim.unwrap_or_else(|| match dialect.separator {
+        _ if dialect.escapes => false,
         Some(b' ') => is_aligned(&sample),
         _ => is_padded(&sample),
     });
     let cells = || sample.from(sample.top().unwrap_or(0)).flat_map(Record::cells);
     source.dialect.quotes_all = options.has_default_nulls()
+        && !dialect.escapes
         && cells().all(|cell| cell.kind == Kind::Quoted)
         && cells().any(|cell| is_number(cell.text));
     if separator.is_none() && sample.from(0).all(|record| record.filled().count() == 1) {
         source.notes.extend(unused_separator(&sample));
     }
+    Ok(())
+}
+
+/// `None`: the file has one column.
+fn best_separator(
+    source: &mut Source,
+    options: &Options,
+    has_columns: bool,
+) -> Result<Option<u8>, Message> {
+    let (mut scores, mut exceeded) = (Vec::new(), None);
+    for separator in SEPARATORS {
+        let sample = try_separator(source, options, Some(separator));
+        match score(&sample, has_columns) {
+            Some(score) => scores.push((separator, score, faults(&sample) == 0)),
+            None => exceeded = exceeded.or(sample.error.filter(|error| error.is_limit)),
+        }
+    }
+    // One field of a regular table may have more commas than a row may have fields.
+    match (scores.into_iter().max_by_key(|(_, score, _)| *score), exceeded) {
+        (None, Some(error)) if error.hints.is_empty() => {
+            Err(error.hint("separator", "none", "reads each line as one value"))
+        }
+        (None, Some(error)) => Err(error),
+        (Some((separator, _, false)), Some(error)) => {
+            Err(error.hint("separator", Some(separator).name(), "divides it in another way"))
+        }
+        (best, _) => Ok(best.map(|(separator, ..)| separator)),
+    }
+}
+
+/// Whether a file whose backslashes may all be escapes shows that they are.
+fn shows_escapes(
+    seen: &Backslashes,
+    (plain, without): &(Sample, Dialect),
+    (escaped, with): &(Sample, Dialect),
+) -> bool {
+    let is_signed = seen.nulls
+        || seen.doubled && (seen.letters || seen.delimiters) && with.separator == Some(b'\t')
+        || seen.quotes && with.quote == Quote::Single && without.quote != Quote::Single;
+    // Without quoting, `\"` is a sign of JSON that nobody has escaped.
+    !(seen.quotes && with.quote == Quote::None)
+        && (is_signed && faults(escaped) <= faults(plain)
+            || seen.delimiters && faults(escaped) == 0 && faults(plain) > 0)
+}
+
+fn backslash_note(seen: &Backslashes, dialect: Dialect, options: &Options) -> Option<Message> {
+    let origin = "as from PostgreSQL's COPY or MySQL's INTO OUTFILE";
+    if dialect.escapes {
+        let text = format!("backslashes are read as escapes, {origin}, and \\N as NULL");
+        return Some(Message::new(text).hint("escapes", "no", "keeps them"));
+    }
+    let has_nulls = seen.nulls && !options.is_null("\\N");
+    let note = Message::new(format!("backslashes stay in the text, but may be escapes, {origin}"))
+        .hint("escapes", "yes", "reads them so");
+    match has_nulls {
+        true => Some(note.hint("null", "\\N", "only makes that NULL")),
+        false => (!seen.foreign && !seen.quotes && !seen.nulls).then_some(note),
+    }
+}
+
+/// How many records have a stray quote, or not the most frequent number of fields.
+fn faults(sample: &Sample) -> usize {
+    let rows = || sample.from(sample.top().unwrap_or(0));
+    let fitting = regular(rows()).max(rows().filter(|record| record.len() == 1).count());
+    rows().count() - fitting
+        + rows().filter(|record| record.has_stray_quote).count()
+        + usize::from(sample.error.is_some())
+}
+
+/// Whether each field of the first record is in quotes.
+fn starts_quoted(sample: &Sample) -> bool {
+    sample.from(0).next().is_some_and(|first| first.cells().all(|it| it.kind == Kind::Quoted))
+}
+
+/// Whether quotes enclose the fields of a file with escapes. By default, no server writes any.
+/// `bare` is the sample as it is read without quoting.
+fn has_quoting(sample: &Sample, bare: &Sample) -> bool {
+    let is_enclosed = |text: &str| text.len() > 1 && text.starts_with('"') && text.ends_with('"');
+    let is_always_enclosed = |column: usize| {
+        let cells = || bare.from(0).map(|it| it.get(column)).filter(|it| it.kind != Kind::Null);
+        cells().count() > 1 && cells().all(|cell| is_enclosed(cell.text))
+    };
+    faults(sample) < faults(bare)
+        || (0..bare.from(0).next().map_or(0, Record::len)).any(is_always_enclosed)
 }
 
 /// Sets the separator and the quotes that suit it, and gives the sample.
 fn try_separator(source: &mut Source, options: &Options, separator: Option<u8>) -> Sample {
     source.dialect.separator = separator;
+    let has_escapes = source.dialect.escapes;
+    let is_copy = has_escapes && matches!(separator, None | Some(b'\t' | b'|'));
     let mut read = |quote| {
         source.dialect.quote = quote;
         (quote, Sample::of(source, options.skip.unwrap_or(0)))
@@ -50,8 +155,27 @@ fn try_separator(source: &mut Source, options: &Options, separator: Option<u8>) 
     let has_single_quotes = |record: &Record| {
         record.cells().all(|cell| cell.kind == Kind::Bare && cell.text.trim().starts_with('\''))
     };
+    let is_double_quoted =
+        |cell: Cell| cell.kind == Kind::Quoted && !cell.is_blank() && !cell.text.starts_with('\'');
+    // A program that quotes fields leaves no quote in a bare one, and doubles or escapes it.
+    let has_bare_quote = |record: &Record| {
+        record
+            .cells()
+            .any(|it| it.kind == Kind::Bare && !it.text.starts_with('"') && it.text.contains('"'))
+    };
+    let starts_with_apostrophe = |cell: Cell| cell.text.starts_with('\'');
+    let has_single_quoted_number = usual.1.from(0).flat_map(Record::cells).any(|cell| {
+        let inner = cell.text.strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
+        inner.and_then(small_integer).is_some()
+    });
     let other = if options.quote.is_some() {
         None
+    } else if is_copy && !(has_single_quoted_number && separator == Some(b'|')) {
+        Some(read(Quote::None)).filter(|(_, bare)| !has_quoting(&usual.1, bare))
+    } else if usual.1.error.as_ref().is_some_and(|error| error.is_limit) {
+        None
+    } else if has_escapes && usual.1.from(0).any(has_bare_quote) {
+        Some(read(Quote::None)).filter(|(_, bare)| faults(bare) == 0)
     } else if usual.1.from(0).next().is_some_and(has_single_quotes) {
         Some(read(Quote::Single)).filter(|(_, sample)| is_clean(sample))
     } else if !is_clean(&usual.1) {
@@ -62,6 +186,13 @@ fn try_separator(source: &mut Source, options: &Options, separator: Option<u8>) 
         // If each line is a whole row, two unrelated quotes have joined some of them.
         Some(read(Quote::None))
             .filter(|(_, sample)| regular(sample.from(0)) == sample.from(0).count())
+    } else if usual.1.from(0).flat_map(Record::cells).any(starts_with_apostrophe) {
+        // Texts have apostrophes too, but hardly around a separator or a number.
+        Some(read(Quote::Single)).filter(|(_, sample)| {
+            faults(sample) == 0
+                && (faults(&usual.1) > 0 || has_single_quoted_number)
+                && !usual.1.from(0).any(|record| record.cells().any(is_double_quoted))
+        })
     } else {
         None
     };

@@ -1,9 +1,9 @@
 //! What the values of one column are, collected in constant memory.
 
 use super::date::{self, Date, ORDERS};
-use super::literal::is_missing;
+use super::literal::{is_blob, is_missing};
 use super::message::Sighting;
-use super::number::{self, Mark, Number};
+use super::number::{self, Doubt, Mark, Number};
 use super::options::Options;
 use super::record::{Cell, Kind};
 
@@ -16,9 +16,17 @@ pub struct Reading {
     /// Values that are no number.
     pub misfits: Sighting,
     pub reals: u64,
+    /// Integers of only digits that are not small.
+    pub plain_integers: u64,
     /// Numbers that are none with the other mark.
     pub proof: Sighting,
+    /// Numbers that may be identifiers.
     pub doubtful: Sighting,
+    /// The highest doubt, and the numbers that have it.
+    pub doubt: Doubt,
+    pub most_doubtful: Sighting,
+    /// An amount is negative as accountants write it: `(3.50)` or `1,200-`.
+    pub has_rare_minus: bool,
     /// Integers that a REAL would round.
     pub wide: Sighting,
     pub sum: f64,
@@ -36,6 +44,9 @@ pub struct Evidence {
     /// Values that are neither blank nor missing.
     pub values: u64,
     pub missing: Sighting,
+    pub nulls: Sighting,
+    pub booleans: Sighting,
+    pub blobs: Sighting,
     /// Texts without quotes that have spaces around them.
     pub padded: Sighting,
     /// Strings of JSON.
@@ -74,6 +85,13 @@ impl Evidence {
     /// `is_thorough`: the column may be one of numbers, however many texts it has.
     #[inline]
     pub fn take(&mut self, cell: Cell, line: u64, options: &Options, is_thorough: bool) {
+        match cell.kind {
+            Kind::Null => self.nulls.add(line, ""),
+            Kind::Boolean => {
+                self.booleans.add(line, if cell.text == "1" { "true" } else { "false" })
+            }
+            _ => {}
+        }
         if cell.text.is_empty() || options.is_null(cell.text) {
             return;
         }
@@ -90,6 +108,12 @@ impl Evidence {
             }
             if is_missing(text) && options.has_default_nulls() {
                 return self.missing.add(line, text);
+            }
+            if text.ends_with('\'')
+                && matches!(cell.kind, Kind::Bare | Kind::String)
+                && is_blob(text)
+            {
+                self.blobs.add(line, text);
             }
             let is_settled = !is_thorough && 2 * self.texts.count > self.values + TEXTS_AHEAD_MAX;
             self.examine(Cell { text, ..cell }, line, is_settled);
@@ -122,7 +146,7 @@ impl Evidence {
                 continue;
             };
             reading.take(number, text, line);
-            if numbers[1 - at].is_none() && !number.is_doubtful {
+            if numbers[1 - at].is_none() && number.doubt < Doubt::Alone {
                 reading.proof.add(line, text);
             }
         }
@@ -131,7 +155,7 @@ impl Evidence {
     /// The number with each mark.
     fn numbers(&mut self, kind: Kind, text: &str, line: u64) -> [Option<Number>; 2] {
         if kind == Kind::Number {
-            let certain = |number| Number { is_doubtful: false, is_decorated: true, ..number };
+            let certain = |number| Number { doubt: Doubt::None, is_decorated: true, ..number };
             return [number::parse(text, Mark::Point).map(certain); 2];
         }
         let both = |text: &str| {
@@ -171,8 +195,17 @@ impl Evidence {
 impl Reading {
     fn take(&mut self, number: Number, text: &str, line: u64) {
         self.sum += number.real;
+        self.plain_integers += u64::from(number.integer.is_some() && !number.is_decorated);
+        self.has_rare_minus |= matches!(number.doubt, Doubt::Slight | Doubt::Alone)
+            && (text.starts_with('(') || text.ends_with('-'));
         self.is_decorated |= number.is_decorated;
-        if number.is_doubtful {
+        if number.doubt > self.doubt {
+            (self.doubt, self.most_doubtful) = (number.doubt, Sighting::default());
+        }
+        if number.doubt == self.doubt && number.doubt > Doubt::None {
+            self.most_doubtful.add(line, text);
+        }
+        if number.doubt >= Doubt::Alone {
             self.doubtful.add(line, text);
         }
         match number.integer {

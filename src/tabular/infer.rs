@@ -6,7 +6,7 @@ use super::date::{Date, Order};
 use super::evidence::Evidence;
 use super::layout::TableColumn;
 use super::message::{Message, Sighting, counted, shown};
-use super::number::{self, Mark};
+use super::number::{self, Doubt, Mark};
 use super::options::{Named, Options, Type};
 use std::cmp::Ordering;
 
@@ -20,6 +20,8 @@ pub struct Inference<'a> {
     /// What all columns that show it agree on.
     mark: Option<Mark>,
     order: Option<Order>,
+    /// Amounts such as `(3.50)` show that `(1)` and `10-` are negative too.
+    has_rare_minus: bool,
     pub notes: Vec<Message>,
     /// An ambiguity that the user must decide.
     pub obstacle: Option<Message>,
@@ -86,7 +88,18 @@ impl<'a> Inference<'a> {
         });
         let dates = columns.iter().filter(|seen| !seen.texts.any() && !seen.short_years.any());
         let (mark, order) = (unanimous(marks), unanimous(dates.filter_map(own_order)));
-        Inference { options, separator, mark, order, notes: Vec::new(), obstacle: None }
+        let has_rare_minus = columns.iter().any(|seen| {
+            [Mark::Point, Mark::Comma].iter().any(|mark| seen.reading(*mark).has_rare_minus)
+        });
+        Inference {
+            options,
+            separator,
+            mark,
+            order,
+            has_rare_minus,
+            notes: Vec::new(),
+            obstacle: None,
+        }
     }
 
     pub fn column(
@@ -109,6 +122,9 @@ impl<'a> Inference<'a> {
             (None, Some(Type::Integer | Type::Real)) => {
                 self.check_mark(name, seen, mark);
                 self.check_misfits(name, seen, mark, chosen.is_some());
+                if chosen.is_none() {
+                    self.check_doubts(name, seen, mark, existing.is_none());
+                }
                 let unit = chosen.map(|_| seen.unit.clone()).unwrap_or_default();
                 Conversion::Number { mark, unit }
             }
@@ -135,13 +151,57 @@ impl<'a> Inference<'a> {
             ));
         }
         let type_name = existing.map_or(kind.map_or("", Named::name), |column| &column.type_name);
-        Column {
+        let column = Column {
             at,
             name: name.to_owned(),
             type_name: type_name.to_owned(),
             is_required,
             conversion,
             has_time: seen.has_time,
+        };
+        self.check_storage(&column, seen, chosen);
+        column
+    }
+
+    /// Says what a spelling such as `10-` or `12e5` has become.
+    fn check_doubts(&mut self, name: &str, seen: &Evidence, mark: Mark, is_new: bool) {
+        let reading = seen.reading(mark);
+        let value = &reading.most_doubtful;
+        let is_usual = reading.doubt == Doubt::Exponent
+            && (value.count < reading.reals || seen.small_integers == 0);
+        let Some(number) = number::parse(&value.sample, mark).filter(|_| !is_usual) else { return };
+        let read = number.integer.map_or(format!("{:?}", number.real), |it| it.to_string());
+        let note = about(name, value, &format!("is read as the number {read}"));
+        self.notes.push(match is_new {
+            true => note.hint("type", format!("{name}:TEXT"), "keeps the text"),
+            false => note,
+        });
+    }
+
+    /// Names the values that the column stores as something else.
+    fn check_storage(&mut self, column: &Column, seen: &Evidence, chosen: Option<Type>) {
+        let (name, type_name) = (&column.name, &column.type_name);
+        if let Conversion::Number { mark, .. } = column.conversion
+            && seen.reading(mark).wide.any()
+            && ["REAL", "FLOA", "DOUB"].iter().any(|word| type_name.contains(word))
+        {
+            let text = format!("may be rounded, since the column is {type_name}");
+            self.notes.push(about(name, &seen.reading(mark).wide, &text));
+        }
+        if seen.booleans.any()
+            && (column.conversion == Conversion::Text || seen.booleans.count < seen.values)
+        {
+            let text = format!("is stored as {}", u8::from(seen.booleans.sample == "true"));
+            self.notes.push(about(name, &seen.booleans, &text));
+        }
+        if seen.blobs.any() && type_name != "BLOB" && chosen != Some(Type::Text) {
+            let note = about(name, &seen.blobs, "is stored as a BLOB");
+            self.notes.push(note.hint("type", format!("{name}:TEXT"), "keeps the text"));
+        }
+        if seen.nulls.any() && column.is_required {
+            let (name, rows) = (shown(name), counted(seen.nulls.count, "row"));
+            let text = format!("column {name} is NOT NULL, and gets an empty text ({rows})");
+            self.notes.push(Message::at(seen.nulls.line, text));
         }
     }
 
@@ -175,6 +235,11 @@ impl<'a> Inference<'a> {
             || reading.doubtful.any() && is_version_name(name)
         {
             (&reading.doubtful, "may be an identifier")
+        } else if reading.doubt == Doubt::Strong
+            && !(self.has_rare_minus && reading.most_doubtful.sample.ends_with([')', '-']))
+            && reading.doubtful.count + seen.small_integers + reading.plain_integers == seen.values
+        {
+            (&reading.most_doubtful, "may be an identifier")
         } else if kind == Type::Real && reading.wide.any() {
             (&reading.wide, "would be rounded")
         } else if may_be_version

@@ -1,10 +1,11 @@
 //! Where the rows of a file start, and what its columns are called.
 
+use super::header;
 use super::message::{Message, counted, shown};
 use super::options::{Format, Options};
 use super::read::Source;
 use super::record::{Cell, Kind, Record};
-use super::sample::{Sample, is_comment, is_name, is_typed};
+use super::sample::{Sample, is_comment};
 
 /// A column of a table that exists.
 #[derive(Clone, Debug)]
@@ -104,7 +105,11 @@ impl Layout {
             Some(records) => records > 0,
             None if likeness.is_likely => true,
             None if is_by_position || format == Format::Json && record.len() == 1 => false,
-            None => guess_header(&sample, top, notes),
+            None => header::is_header(&sample, top, notes),
+        };
+        let top = match has_header {
+            true => top,
+            false => header::first_row(&sample, top, format == Format::Csv),
         };
 
         let mut names = has_header.then_some(record);
@@ -194,21 +199,4 @@ fn name(cell: Cell<'_>) -> &str {
         Kind::Timestamp => cell.text.trim_end_matches(" 00:00:00"),
         _ => cell.text.trim_matches(is_invisible),
     }
-}
-
-/// The first record has the names, unless it has only numbers and dates.
-fn guess_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool {
-    let record = &sample.records[top];
-    let Some((_, value)) = record.filled().find(|(_, text)| !is_name(text)) else { return true };
-    if record.filled().all(|(_, text)| is_typed(text)) {
-        let note = Message::at(record.line, "the first line has no names, and becomes a row");
-        notes.push(note.hint("header", 1, "takes it for the names"));
-        return false;
-    }
-    if !record.filled().any(|(at, text)| !is_typed(text) && sample.is_typed_below(top, at)) {
-        let text =
-            format!("this line names the columns, though {} looks like a value", shown(value));
-        notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));
-    }
-    true
 }

@@ -18,6 +18,8 @@ pub struct Message {
     pub line: Option<u64>,
     pub text: String,
     pub hints: Vec<Hint>,
+    /// The file exceeds a limit, which is no reason to read it in another way.
+    pub is_limit: bool,
 }
 
 /// An option, and the rest of a sentence that says what it does.
@@ -30,7 +32,7 @@ pub struct Hint {
 
 impl Message {
     pub fn new(text: impl Into<String>) -> Message {
-        Message { line: None, text: text.into(), hints: Vec::new() }
+        Message { line: None, text: text.into(), hints: Vec::new(), is_limit: false }
     }
 
     pub fn at(line: u64, text: impl Into<String>) -> Message {

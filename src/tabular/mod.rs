@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `options`, `message` | what the user decides, and what the user is told |
 //! | `read` | turns the bytes of any format into `record`s |
-//! | `sample`, `dialect`, `layout` | find the separator, the quotes and the header in the first records |
+//! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal` | the spellings of values |
 //! | `survey`, `evidence` | the first pass: which records are rows, and what each column holds |
 //! | `infer`, `column`, `plan` | the decisions |
@@ -21,6 +21,9 @@ mod dialect;
 mod dump;
 mod evidence;
 mod fuzz;
+#[cfg(test)]
+mod guess_tests;
+mod header;
 mod infer;
 mod layout;
 mod literal;

@@ -21,8 +21,22 @@ pub struct Number {
     pub decimals: usize,
     /// It has a sign, an exponent or marks between thousands, as no version has.
     pub is_decorated: bool,
-    /// Identifiers look like this too: `12e5`, `+49`, `(1)`, `10.100.100.200`.
-    pub is_doubtful: bool,
+    pub doubt: Doubt,
+}
+
+/// How likely it is that a text with the spelling of a number means something else.
+#[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
+pub enum Doubt {
+    #[default]
+    None,
+    /// It is unusual beside plain integers: `1e-5`.
+    Exponent,
+    /// It is a number, but the user should know: `3.50-`, `(3.50)`, the list `100,200,300`.
+    Slight,
+    /// A column of only such values is text: `+49`, `inf`, `(1,2)`.
+    Alone,
+    /// It is text also beside plain integers: `12e5`, `10-`, `(1)`, `10.100.100.200`.
+    Strong,
 }
 
 /// The most frequent case: an integer in its plain form, which a REAL keeps too.
@@ -62,7 +76,7 @@ pub fn parse(text: &str, mark: Mark) -> Option<Number> {
     };
     if ["inf", "infinity", "9e999"].iter().any(|word| word.eq_ignore_ascii_case(body)) {
         let real = if is_negative { f64::NEG_INFINITY } else { f64::INFINITY };
-        return Some(Number { real, is_decorated: true, is_doubtful: true, ..Number::default() });
+        return Some(Number { real, is_decorated: true, doubt: Doubt::Alone, ..Number::default() });
     }
     let (point, comma) = if mark == Mark::Point { (b'.', b',') } else { (b',', b'.') };
     let is_grouping = |byte: u8| byte == comma || byte == b' ' || byte == b'\'';
@@ -90,29 +104,28 @@ pub fn parse(text: &str, mark: Mark) -> Option<Number> {
     let is_decorated = body.len() < text.len() || grouping.is_some() || !exponent.is_empty();
     if has_mark || !exponent.is_empty() {
         let real = plain.parse().ok().filter(|real| keeps_digits(*real, plain))?;
-        let is_doubtful = fraction.is_empty() && !exponent.contains(['+', '-']);
-        return Some(Number {
-            real,
-            integer: None,
-            decimals: fraction.len(),
-            is_decorated,
-            is_doubtful,
-        });
+        let doubt = match text.as_bytes()[0] {
+            _ if fraction.is_empty() && !exponent.contains(['+', '-']) => Doubt::Strong,
+            b'(' if has_mark && mark == Mark::Comma && fraction.len() != 2 => Doubt::Alone,
+            _ if has_rare_sign && is_negative => Doubt::Slight,
+            _ if fraction.is_empty() => Doubt::Exponent,
+            _ => Doubt::None,
+        };
+        return Some(Number { real, integer: None, decimals: fraction.len(), is_decorated, doubt });
     }
     if text.starts_with('+') && length >= PHONE_DIGITS {
         return None;
     }
     let integer: i64 = plain.parse().ok()?;
-    let is_doubtful = has_rare_sign
-        || grouping == Some(' ') && !is_negative && length >= PHONE_DIGITS
-        || grouping == Some('.') && whole.parse::<std::net::Ipv4Addr>().is_ok();
-    Some(Number {
-        real: integer as f64,
-        integer: Some(integer),
-        decimals: 0,
-        is_decorated,
-        is_doubtful,
-    })
+    let doubt = match grouping {
+        None if has_rare_sign && is_negative => Doubt::Strong,
+        _ if has_rare_sign => Doubt::Alone,
+        Some(' ') if !is_negative && length >= PHONE_DIGITS => Doubt::Alone,
+        Some('.') if whole.parse::<std::net::Ipv4Addr>().is_ok() => Doubt::Strong,
+        Some(',') if whole.matches(',').count() > 1 => Doubt::Slight,
+        _ => Doubt::None,
+    };
+    Some(Number { real: integer as f64, integer: Some(integer), decimals: 0, is_decorated, doubt })
 }
 
 /// Splits a text behind its first ASCII bytes of a kind.

@@ -119,6 +119,7 @@ pub struct Options {
     pub encoding: Option<&'static Encoding>,
     pub separator: Option<Option<u8>>,
     pub quote: Option<Quote>,
+    pub escapes: Option<bool>,
     pub trim: Option<bool>,
     /// Records above the header.
     pub skip: Option<usize>,
@@ -162,6 +163,7 @@ impl Options {
                 self.separator = Some(Named::named(value).map_err(wrong)?);
             }
             ("quote", _) => self.quote = Some(Named::named(value)?),
+            ("escapes", _) => self.escapes = Some(Named::named(value)?),
             ("trim", _) => self.trim = Some(Named::named(value)?),
             ("skip", _) => self.skip = Some(count()?),
             ("header", _) => self.header = Some(count()?),

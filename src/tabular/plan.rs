@@ -42,7 +42,7 @@ impl Plan {
     ) -> Result<Plan, Message> {
         let is_new = existing.is_empty();
         if source.format() == Format::Csv {
-            dialect::detect(source, &options, options.like_sqlite3 && existing.len() > 1);
+            dialect::detect(source, &options, options.like_sqlite3 && existing.len() > 1)?;
         }
         let layout = Layout::of(source, &options, existing)?;
         let mut survey = Survey::of(source, &layout, &options, is_new, progress)?;
@@ -201,13 +201,14 @@ fn decisions(
     all.extend(source.choices.iter().map(|choice| (choice.option, choice.name().to_owned())));
     all.extend(source.encoding().map(|encoding| ("encoding", encoding.name().to_owned())));
     if source.format() == Format::Csv {
-        let Dialect { separator, quote, trims, .. } = source.dialect;
+        let Dialect { separator, quote, escapes, trims, .. } = source.dialect;
         let unnamed = separator.filter(|_| separator.name().is_empty());
         all.push((
             "separator",
             unnamed.map_or(separator.name().into(), |byte| char::from(byte).into()),
         ));
-        all.extend([("quote", quote.name().to_owned()), ("trim", trims.name().to_owned())]);
+        let styles = [("quote", quote.name()), ("escapes", escapes.name()), ("trim", trims.name())];
+        all.extend(styles.map(|(option, value)| (option, value.to_owned())));
     }
     if !source.has_keys() {
         let header = if layout.stores_header { 0 } else { layout.header };

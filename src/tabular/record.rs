@@ -22,6 +22,8 @@ pub enum Kind {
     Text,
     /// Spelled as in JSON.
     Number,
+    /// Spelled as `1` or `0`.
+    Boolean,
     /// A date of a sheet in ISO 8601, always with a time.
     Timestamp,
 }
@@ -47,6 +49,8 @@ pub struct Record {
     pub has_stray_quote: bool,
     /// There are spaces before a field in quotes.
     pub has_padded_quote: bool,
+    /// A field is `\N`, so the record is a row even if it has no text.
+    pub is_explicit: bool,
     text: String,
     cells: Vec<(Kind, usize, usize)>,
 }
@@ -57,6 +61,7 @@ pub type Visit<'a> = dyn FnMut(&Record) -> Result<bool, Message> + 'a;
 impl Record {
     pub fn reset(&mut self, line: u64) {
         (self.line, self.has_stray_quote, self.has_padded_quote) = (line, false, false);
+        self.is_explicit = false;
         self.text.clear();
         self.cells.clear();
     }
@@ -109,7 +114,7 @@ impl Record {
     }
 
     pub fn is_blank(&self) -> bool {
-        self.text.trim_start().is_empty()
+        !self.is_explicit && self.text.trim_start().is_empty()
     }
 
     /// A line that Markdown and SQL shells draw, such as `---+---`.
@@ -122,5 +127,6 @@ impl Record {
 
 pub fn too_large(line: u64) -> Message {
     let limit = RECORD_BYTES_MAX >> 20;
-    Message::at(line, format!("the row exceeds the limit of {limit} MiB or {FIELDS_MAX} fields"))
+    let text = format!("the row exceeds the limit of {limit} MiB or {FIELDS_MAX} fields");
+    Message { is_limit: true, ..Message::at(line, text) }
 }

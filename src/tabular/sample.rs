@@ -84,6 +84,7 @@ impl Sample {
         };
         if width == 0
             || header.is_ruler()
+            || self.records[..at].iter().any(|record| record.is_explicit)
             || above().any(|(record, count)| *count >= width && !is_remark(record))
         {
             return false;

@@ -107,6 +107,8 @@ pub struct Survey<'a> {
     /// Rows with values beyond the last column.
     pub too_wide: Sighting,
     ragged: u64,
+    /// Without a header, rows that have another number of fields than those before.
+    uneven: Sighting,
     stray_quotes: Sighting,
     subtotals: Sighting,
     /// The latest row, if it has no value in the first column.
@@ -134,6 +136,7 @@ impl<'a> Survey<'a> {
             footer: VecDeque::new(),
             too_wide: Sighting::default(),
             ragged: 0,
+            uneven: Sighting::default(),
             stray_quotes: Sighting::default(),
             subtotals: Sighting::default(),
             unlabelled: None,
@@ -218,7 +221,7 @@ impl<'a> Survey<'a> {
         let label = record.label();
         if self.layout.has_one_column {
             return label == "```"
-                || label.is_empty() && !has_quotes(record) && !self.options.keeps_empty_rows;
+                || record.is_blank() && !has_quotes(record) && !self.options.keeps_empty_rows;
         }
         let is_apart = is_set_off || !self.footer.is_empty();
         let is_remark = record.len() == 1
@@ -230,7 +233,8 @@ impl<'a> Survey<'a> {
                 && record.filled().count() == 1
                 && !is_typed(label)
                 && (label.contains(':') || label.split(' ').count() > 3);
-        self.layout.names.is_some() && (is_remark || is_total(record))
+        let has_no_header = self.layout.width.is_none() && self.options.header.is_none();
+        (self.layout.names.is_some() || has_no_header) && (is_remark || is_total(record))
     }
 
     /// Whether the values of a column so far add up to so many `times` this number.
@@ -290,6 +294,9 @@ impl<'a> Survey<'a> {
         self.rows += 1;
         let (found, line) = (record.len(), record.line);
         let width = self.layout.width.unwrap_or(found);
+        if self.format == Format::Csv && self.rows > 1 && width != self.columns.len() {
+            self.uneven.add(line, record.label());
+        }
         if self.columns.len() < width {
             self.columns.resize_with(width, Evidence::default);
         }
@@ -327,6 +334,10 @@ impl<'a> Survey<'a> {
             self.notes.push(Message::new(format!(
                 "in all, {many} rows have too many fields and {few} too few"
             )));
+        }
+        if self.uneven.any() && self.layout.width.is_none() {
+            let text = "the rows differ in their number of fields: the shorter ones end with NULL";
+            self.notes.push(Message::at(self.uneven.line, text));
         }
         if empty.any() {
             let text = format!("{} left out", counted(empty.count, "empty row"));

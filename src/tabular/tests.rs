@@ -42,7 +42,7 @@ fn plan(bytes: &[u8], query: &str) -> Result<(Source, Plan), Message> {
     for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
         if !options.set(name, value).expect("a valid value") {
             table.extend(TableColumn::from_row(
-                value.split(' ').chain(["0"]).map(String::from).collect(),
+                value.split(' ').chain(["0"]).take(3).map(String::from).collect(),
             ));
         }
     }
@@ -80,7 +80,7 @@ pub fn import(bytes: &[u8], query: &str) -> (String, String) {
 }
 
 /// Each case has a file, options, the table, and a part of the messages if there are some.
-fn check(cases: &[(&str, &str, &str, &str)]) {
+pub fn check(cases: &[(&str, &str, &str, &str)]) {
     let wrong = cases.iter().filter_map(|(file, query, expected, note)| {
         let (table, told) = import(file.as_bytes(), query);
         let is_right =
@@ -144,7 +144,7 @@ fn quotes_line_ends_and_separators_are_understood() {
         ("a\nx\ny, z\nw\n", "", "a('x')('y, z')('w')", ""),
         ("a b\n1 2\n", "", "a b('1 2')", "separator=space"),
         ("a\0,\0b\0\n\0x\0,\0y\0", "", "a,b('x','y')", "UTF-16LE"),
-        ("a\nx'00ff'\n\"x'00ff'\"\n", "", "a([0, 255])('x'00ff'')", ""),
+        ("a\nx'00ff'\n\"x'00ff'\"\n", "", "a([0, 255])('x'00ff'')", "as a BLOB"),
         ("<!DOCTYPE html>\n", "", "", "a web page"),
     ]);
 }
@@ -162,7 +162,7 @@ fn what_surrounds_a_table_is_left_out_with_a_note() {
         ("#a,b\nx,y\nu,v\n", "", "#a,b('x','y')('u','v')", ""),
         ("a,2023,2024\nx,1,2\n", "", "a,2023,2024('x',1,2)", ""),
         ("1;2\n3;4\n", "", "column1,column2(1,2)(3,4)", "header=1"),
-        ("x,1\ny,2\n", "", "x,1('y',2)", "header=0"),
+        ("x,1\ny,2\n", "header=1", "x,1('y',2)", ""),
         ("a,b\n,kg\nx,1\n", "", "a,b('x',1)", "units"),
         ("a,b\nx,1\ny,2\nTotal,3\n\nSource: z\n", "", "a,b('x',1)('y',2)", "4: the footer"),
         ("a,b\nx,1\nTotal,3\n", "", "a,b('x',1)('Total',3)", "footer=1"),
@@ -288,7 +288,7 @@ fn numbers_are_read_or_named() {
         ("a|b\nx|1.200\ny|2.345\n", "", "a,b('x',1.2)('y',2.345)", "decimal=comma"),
         ("a,b\nx,1.234\ny,980\n", "", "a,b('x',1.234)('y',980)", "decimal=comma"),
         ("a\n3,50\n12,75\n", "", "a(3.5)(12.75)", "read as 3.5"),
-        ("a;b\n1\u{a0}234,5;1'000\n(2,5);−3\n", "", "a,b(1234.5,1000)(-2.5,-3)", ""),
+        ("a;b\n1\u{a0}234,5;1'000\n(2,5);−3\n", "", "a,b(1234.5,1000)(-2.5,-3)", "number -2.5"),
         ("a;b\nx;1,5\ny;2.5\n", "", "a,b('x','1,5')('y','2.5')", "another decimal mark"),
         ("a\n$3.50\n-$2\n", "", "a('$3.50')('-$2')", "type=a:REAL"),
         ("a\n$3.50\n-$2\n€1\n", "type=a:real", "a(3.5)(-2)('€1')", "4: column"),
@@ -328,7 +328,7 @@ fn json_has_rows_in_many_shapes() {
         (r#"[["a","b"],[1,"x"]]"#, "", "a,b(1,'x')", ""),
         ("[\"a\",\"b\"]\n[1,2]\n", "", "a,b(1,2)", ""),
         (r#"["x","y"]"#, "", "column1('x')('y')", ""),
-        (r#"{"a":"x'00'","b":"\u0078'00'"}"#, "", "a,b([0],'x'00'')", ""),
+        (r#"{"a":"x'00'","b":"\u0078'00'"}"#, "", "a,b([0],'x'00'')", "as a BLOB"),
         ("[{\"a\":1},\n{\"a\":1,\"a\":2}]", "", "", "2: an object has the key"),
         ("[{\"a\":1},\n{\"a\":2}", "", "", "2: invalid JSON"),
         (&"[".repeat(1000), "", "", "128 levels"),

@@ -1,6 +1,7 @@
 //! Reads CSV. Unlike the usual libraries it tells `""` from an empty field, allows spaces around
 //! quotes, and keeps quotes that do not enclose a field, as in `"Heroes" live`.
 
+use super::escapes::decoded;
 use super::text::{Text, line_ends};
 use crate::tabular::message::Message;
 use crate::tabular::options::Quote;
@@ -11,6 +12,10 @@ pub struct Dialect {
     /// `None`: there is one column.
     pub separator: Option<u8>,
     pub quote: Quote,
+    /// A backslash starts an escape, and only `\N` is NULL.
+    pub escapes: bool,
+    /// A CR without an LF is part of a field, since MySQL does not escape it.
+    pub keeps_cr: bool,
     /// Spaces around a field without quotes are no part of it.
     /// If spaces separate, several count as one.
     pub trims: bool,
@@ -37,10 +42,13 @@ pub fn read(mut text: Text, dialect: Dialect, visit: &mut Visit) -> Result<(), M
     while !(text.is_complete && matches!(text.rest(), "" | "\x1a")) {
         record.reset(line);
         match dialect.record(text.rest(), text.is_complete, &mut record)? {
+            Some((bytes, _)) if bytes > RECORD_BYTES_MAX => return Err(too_large(line)),
             Some((bytes, lines)) => {
+                // Older clients of PostgreSQL end the data with this line.
+                let is_marker = dialect.escapes && text.rest()[..bytes].trim_end() == "\\.";
                 text.advance(bytes);
                 line += lines;
-                if !visit(&record)? {
+                if !is_marker && !visit(&record)? {
                     break;
                 }
             }
@@ -49,6 +57,21 @@ pub fn read(mut text: Text, dialect: Dialect, visit: &mut Visit) -> Result<(), M
         }
     }
     Ok(())
+}
+
+fn push_decoded(record: &mut Record, field: &str) -> Result<(), Message> {
+    let value = decoded(field).ok_or_else(|| {
+        let error = Message::at(record.line, "the bytes of an escape are not UTF-8");
+        error.hint("escapes", "no", "keeps all backslashes")
+    })?;
+    record.push(Kind::Quoted, &value);
+    Ok(())
+}
+
+/// Whether the first lines are whole rows of tabs, and not the start of one huge field.
+fn starts_with_rows(text: &str) -> bool {
+    let mut tabs = text.lines().filter(|it| !it.is_empty()).map(|it| it.matches('\t').count());
+    tabs.next().is_some_and(|first| first > 0 && tabs.next() == Some(first))
 }
 
 impl Dialect {
@@ -81,6 +104,7 @@ impl Dialect {
                             lines += line_ends(inner);
                             record.has_padded_quote |= open > at;
                             match has_escapes {
+                                true if self.escapes => push_decoded(record, inner)?,
                                 true => record.push(Kind::Quoted, &self.unescaped(inner, quote)),
                                 false if self.quotes_all && inner.is_empty() => {
                                     record.push(Kind::Null, "")
@@ -91,13 +115,32 @@ impl Dialect {
                     }
                     None if !is_all && text.len() <= RECORD_BYTES_MAX => return Ok(None),
                     // Most programs that write tabs know no quoting.
-                    None if separator == b'\t' => {}
+                    None if separator == b'\t' && (is_all || starts_with_rows(text)) => {}
+                    None if !is_all => {
+                        let effect = "reads quotes as text, if this one has no end";
+                        return Err(too_large(record.line).hint("quote", "none", effect));
+                    }
                     None => {
                         let error = Message::at(record.line + lines - 1, "a quote has no end");
                         return Err(error.hint("quote", "none", "reads quotes as text"));
                     }
                 }
                 record.has_stray_quote |= end.is_none();
+            }
+            if end.is_none() && self.escapes {
+                let stop = self.escaped_end(bytes, at);
+                if stop == bytes.len() && !is_all {
+                    return Ok(None);
+                }
+                lines += memchr::memchr_iter(b'\n', &bytes[at..stop]).count() as u64;
+                let field = if self.trims { text[at..stop].trim() } else { &text[at..stop] };
+                record.is_explicit |= field == "\\N";
+                match field {
+                    "\\N" => record.push(Kind::Null, ""),
+                    _ if field.is_empty() || field.contains('\\') => push_decoded(record, field)?,
+                    _ => record.push(Kind::Bare, field),
+                }
+                end = Some(stop);
             }
             let end = end.unwrap_or_else(|| {
                 let end = bytes[at..].iter().position(is_end).map_or(bytes.len(), |n| at + n);
@@ -128,8 +171,22 @@ impl Dialect {
         Err(too_large(record.line))
     }
 
+    /// The end of a field without quotes that may have escapes.
+    fn escaped_end(self, bytes: &[u8], mut at: usize) -> usize {
+        loop {
+            at += match bytes[at..] {
+                [b'\\', b'\r', b'\n', ..] => 3,
+                [b'\\', _, ..] => 2,
+                [b'\r', next, ..] if self.keeps_cr && next != b'\n' => 1,
+                [] | [b'\r' | b'\n', ..] => return at,
+                [byte, ..] if Some(byte) == self.separator => return at,
+                _ => 1,
+            };
+        }
+    }
+
     fn escape(self, quote: u8) -> u8 {
-        if self.quote == Quote::Backslash { b'\\' } else { quote }
+        if self.quote == Quote::Backslash || self.escapes { b'\\' } else { quote }
     }
 
     /// Where the quote at `open` is closed, and whether there are escapes before.

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 /// The key that stands for the object itself.
 pub const WHOLE: &str = ".";
 /// Bounds of the search for arrays.
-const PATH_KEYS_MAX: usize = 4;
+const PATH_KEYS_MAX: usize = 16;
 const ARRAYS_MAX: usize = 100;
 const KEY_BYTES_MAX: usize = 1024;
 
@@ -64,7 +64,7 @@ impl Shape {
             }
         } else if tokens.peek()?.is_some() {
             shape.has_keys = true;
-            depth = find_arrays(&mut tokens, &mut Vec::new(), &mut arrays)?;
+            depth = find_arrays(&mut tokens, key, &mut Vec::new(), &mut arrays)?;
         }
         let has_objects = arrays.iter().any(|array| array.has_keys);
         if key.is_none() && !has_objects && depth > 1 && tokens.peek()?.is_none() {
@@ -112,6 +112,10 @@ impl Shape {
     }
 }
 
+fn long_key(line: u64) -> Message {
+    Message::at(line, format!("a key exceeds the limit of {KEY_BYTES_MAX} bytes"))
+}
+
 fn count_items(tokens: &mut Tokens) -> Result<usize, Message> {
     let mut count = 0;
     while tokens.next_item(b']', &mut count)? {
@@ -120,24 +124,34 @@ fn count_items(tokens: &mut Tokens) -> Result<usize, Message> {
     Ok(count)
 }
 
-/// Gives the levels of arrays and objects, as far as it has looked.
+/// Gives the levels of arrays and objects, as far as it has looked. Of too many arrays, it keeps
+/// the longest ones and the one that is `wanted`.
 fn find_arrays(
     tokens: &mut Tokens,
+    wanted: Option<&str>,
     path: &mut Vec<String>,
     found: &mut Vec<Array>,
 ) -> Result<usize, Message> {
     let mut depth = 1;
     if tokens.take(b'[')? {
         let (first, items) = (tokens.peek()?, count_items(tokens)?);
-        if matches!(first, Some(b'{' | b'[')) && found.len() < ARRAYS_MAX {
+        if matches!(first, Some(b'{' | b'[')) {
+            if path.iter().any(|key| key.len() > KEY_BYTES_MAX) {
+                return Err(long_key(tokens.line));
+            }
             found.push(Array { path: path.clone(), has_keys: first == Some(b'{'), items });
+        }
+        if found.len() > ARRAYS_MAX {
+            let rank = |it: &Array| (wanted.is_some_and(|key| key == it.path.join(".")), it.items);
+            let shortest = (0..found.len()).rev().min_by_key(|at| rank(&found[*at]));
+            found.remove(shortest.unwrap_or(0));
         }
     } else if path.len() < PATH_KEYS_MAX && tokens.take(b'{')? {
         let (mut count, mut key) = (0, String::new());
         while tokens.next_item(b'}', &mut count)? {
             tokens.key(&mut key)?;
-            path.push(key.chars().take(KEY_BYTES_MAX).collect());
-            depth = depth.max(1 + find_arrays(tokens, path, found)?);
+            path.push(key.chars().take(KEY_BYTES_MAX + 1).collect());
+            depth = depth.max(1 + find_arrays(tokens, wanted, path, found)?);
             path.pop();
         }
     } else {
@@ -230,10 +244,7 @@ impl Rows {
         let at = known.unwrap_or(self.names.len());
         if known.is_none() {
             if key.len() > KEY_BYTES_MAX {
-                return Err(Message::at(
-                    line,
-                    format!("a key exceeds the limit of {KEY_BYTES_MAX} bytes"),
-                ));
+                return Err(long_key(line));
             }
             if at == FIELDS_MAX {
                 return Err(too_large(line));

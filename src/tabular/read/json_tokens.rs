@@ -106,8 +106,8 @@ impl<'a> Tokens<'a> {
                 self.word(out)?;
                 let (kind, text) = match out.as_str() {
                     "null" | "NaN" => (Kind::Null, ""),
-                    "true" => (Kind::Number, "1"),
-                    "false" => (Kind::Number, "0"),
+                    "true" => (Kind::Boolean, "1"),
+                    "false" => (Kind::Boolean, "0"),
                     _ => return Ok(Kind::Number),
                 };
                 text.clone_into(out);

@@ -1,6 +1,7 @@
 //! Recognises the format of a file, and streams its records as often as they are asked for.
 
 mod csv;
+mod escapes;
 mod input;
 mod json;
 mod json_tokens;
@@ -8,6 +9,7 @@ mod text;
 mod workbook;
 
 pub use csv::Dialect;
+pub use escapes::Backslashes;
 pub use input::{Content, Input, UNPACKED_BYTES_MAX};
 pub use text::Text;
 
@@ -205,6 +207,14 @@ impl Source {
             }
         }
         Ok(false)
+    }
+
+    /// The kinds of backslashes in CSV.
+    pub fn backslashes(&mut self) -> Result<Backslashes, Message> {
+        let Reader::Csv(content, encoding) = &mut self.reader else {
+            return Ok(Default::default());
+        };
+        Ok(Backslashes::of(Text::new(content, encoding)?)?)
     }
 
     /// Visits the records from the first one. Gives their keys, if they have some.

@@ -71,7 +71,9 @@ impl Workbook {
         if features.has_formulas {
             notes.extend(workbook.uncomputed_formulas()?);
         }
-        if (1..MERGES_MAX).contains(&features.merges) {
+        if features.merges >= MERGES_MAX {
+            notes.push(Message::new("many cells are merged: only the first of each has the value"));
+        } else if features.merges > 0 {
             notes.extend(workbook.merged_rows()?);
         }
         Ok((workbook, choice))
@@ -191,7 +193,7 @@ fn spelled<'a>(value: &'a DataRef) -> Option<(Kind, Cow<'a, str>)> {
             (Kind::Number, real.to_string().into())
         }
         DataRef::Float(real) => (Kind::Number, format!("{real:?}").into()),
-        DataRef::Bool(is_true) => (Kind::Number, if *is_true { "1" } else { "0" }.into()),
+        DataRef::Bool(is_true) => (Kind::Boolean, if *is_true { "1" } else { "0" }.into()),
         DataRef::SharedString(text) => (Kind::Quoted, (*text).into()),
         DataRef::String(text) | DataRef::DateTimeIso(text) | DataRef::DurationIso(text) => {
             (Kind::Quoted, text.into())

@@ -38,6 +38,33 @@ fn the_shell_and_the_endpoint_make_the_same_right_table() {
 }
 
 #[test]
+fn the_shell_and_the_endpoint_name_each_guess() {
+    let place = Place::new();
+    for (file, note) in [
+        ("no-header.csv", "no header was found"),
+        ("no-header-null.tsv", "no header was found"),
+        ("no-header-dates.csv", "no header was found"),
+        ("copy-text.tsv", "backslashes are read as escapes"),
+        ("codes.csv", "may be an identifier"),
+    ] {
+        let report = place.post("/db/import?table=t&dry_run", &place.input(file));
+        let errors = place.shell(&[&format!(".import --dry-run {file} t")], "").errors;
+        assert!(report.contains(note) && errors.contains(note), "{report}\n{errors}");
+    }
+    place.print(&[".import --escapes no copy-text.tsv t"], "");
+    assert_eq!(content(&place, "t"), r"id INTEGER,item TEXT(1,'two\nlines')(2,'C:\\temp')(3,'\N')");
+}
+
+#[test]
+fn a_load_that_fails_names_the_line_and_what_was_kept() {
+    let place = Place::new();
+    let body = place.input("error-in-line-4.sql");
+    let reply = place.node.client().call("POST", "/db/load", &[], &body).expect("an answer").text();
+    assert!(reply.contains("line 4; the 3 statements before it were kept"), "{reply}");
+    assert_eq!(place.node.number("SELECT count(*) FROM t"), 2);
+}
+
+#[test]
 fn a_skipped_header_still_names_the_columns() {
     let place = Place::new();
     place.print(&["CREATE TABLE t(item TEXT, stock INTEGER, price REAL)"], "");

@@ -35,6 +35,7 @@ those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
   --encoding NAME         such as windows-1251 or shift_jis
   --separator C           a character, tab, space or none
   --quote double|single|backslash|none
+  --escapes yes|no        read \\N, \\n and \\\\ as COPY and INTO OUTFILE write them
   --trim yes|no           remove spaces around fields without quotes
   --skip N                lines to leave out at the start
   --header N              lines of the header: 0, 1, or more if units follow the names
@@ -48,9 +49,10 @@ those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
 ";
 
 /// The summary of an import leaves out these decisions.
-const USUAL: [&str; 7] = [
+const USUAL: [&str; 8] = [
     "encoding UTF-8",
     "quote double",
+    "escapes no",
     "trim no",
     "skip 0",
     "header 1",

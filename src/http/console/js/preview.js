@@ -31,6 +31,7 @@ const CONTROLS = [
   ["encoding", "Encoding", "csv json", ENCODINGS],
   ["separator", "Separator", "csv", ["comma", "semicolon", "tab", "pipe", "space", ":", "none"]],
   ["quote", "Quotes", "csv", ["double", "single", "backslash", "none"]],
+  ["escapes", "Backslash escapes", "csv", ["yes", "no"]],
   ["trim", "Trim spaces", "csv", ["yes", "no"]],
   ["skip", "Skipped lines", "csv xlsx"],
   ["header", "Header lines", "csv xlsx"],

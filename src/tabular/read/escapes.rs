@@ -1,0 +1,115 @@
+//! The backslash escapes of PostgreSQL's `COPY` and MySQL's `INTO OUTFILE`, and the signs that tell
+//! them from the backslashes of Windows paths.
+
+use super::text::Text;
+use std::io;
+
+const DELIMITERS: &[u8] = b"\t\n\r,;|";
+/// So many bytes on each side of a backslash show what it is.
+const CONTEXT_BYTES: usize = 80;
+
+/// The kinds of backslashes that a file has.
+#[derive(Default)]
+pub struct Backslashes {
+    /// A field is `\N`.
+    pub nulls: bool,
+    /// As in `C:\\temp`, or in the bytes `\\x00`.
+    pub doubled: bool,
+    /// `\n`, `\r` or `\t`.
+    pub letters: bool,
+    /// Before a separator or the end of a line.
+    pub delimiters: bool,
+    pub quotes: bool,
+    /// As in `C:\temp` or `\\server\temp`. An escaped text may have them by chance.
+    pub paths: bool,
+    /// Neither server writes such a one.
+    pub foreign: bool,
+    pub any: bool,
+    /// The lines do not end with a bare CR.
+    pub has_line_feeds: bool,
+}
+
+impl Backslashes {
+    /// Reads the whole file, because the first backslash may be in its last line.
+    pub fn of(mut text: Text) -> io::Result<Backslashes> {
+        let (mut seen, mut at) = (Backslashes::default(), 0);
+        loop {
+            let rest = text.rest();
+            let bytes = rest.as_bytes();
+            seen.has_line_feeds = seen.has_line_feeds || bytes.contains(&b'\n');
+            let margin = if text.is_complete { 0 } else { CONTEXT_BYTES };
+            let end = bytes.len().saturating_sub(margin);
+            while let Some(found) = bytes.get(at..end).and_then(|it| memchr::memchr(b'\\', it)) {
+                seen.take(&bytes[..at + found], &bytes[at + found + 1..]);
+                at += found + 2;
+            }
+            let done = rest.floor_char_boundary(end.saturating_sub(CONTEXT_BYTES));
+            at = at.max(end) - done;
+            text.advance(done);
+            if !text.extend()? {
+                return Ok(seen);
+            }
+        }
+    }
+
+    fn take(&mut self, before: &[u8], behind: &[u8]) {
+        let is_edge = |byte: Option<&u8>| byte.is_none_or(|byte| DELIMITERS.contains(byte));
+        let is_word = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
+        let is_drive = matches!(before, [start @ .., letter, b':']
+            if letter.is_ascii_alphabetic() && !is_word(start.last()));
+        self.any = true;
+        self.paths |= is_drive && behind.first() != Some(&b'\\');
+        match behind {
+            [b'N', rest @ ..] if is_edge(before.last()) && is_edge(rest.first()) => {
+                self.nulls = true;
+            }
+            [b'\\', b'x', a, b, ..] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit() => {
+                self.doubled = true;
+            }
+            [b'\\', ..] if is_drive || is_word(before.last()) => self.doubled = true,
+            [b'\\', rest @ ..] => {
+                let is_host = |byte: &&u8| byte.is_ascii_alphanumeric() || b".-_$".contains(byte);
+                let host = rest.iter().take_while(is_host).count();
+                self.paths |=
+                    host > 0 && matches!(rest[host..], [b'\\', next, ..] if next != b'\\');
+            }
+            [b'n' | b'r' | b't', ..] => self.letters = true,
+            [b'b' | b'f' | b'v' | b'0', ..] => {}
+            [b'.', rest @ ..] if before.ends_with(b"\n") && is_edge(rest.first()) => {}
+            [b'"' | b'\'', ..] => self.quotes = true,
+            [byte, ..] if DELIMITERS.contains(byte) => self.delimiters = true,
+            _ => self.foreign = true,
+        }
+    }
+}
+
+/// The value of a field. `None`: its numeric escapes give no UTF-8.
+pub fn decoded(field: &str) -> Option<String> {
+    let (mut rest, mut value) = (field.as_bytes(), Vec::with_capacity(field.len()));
+    while let Some(at) = memchr::memchr(b'\\', rest) {
+        value.extend(&rest[..at]);
+        rest = &rest[at + 1..];
+        let number = |digits: &[u8], radix: u32, most: usize| {
+            let digits = digits.iter().take(most).map_while(|it| char::from(*it).to_digit(radix));
+            digits.fold((0, 0), |(sum, count), digit| ((sum * radix + digit) & 0xff, count + 1))
+        };
+        let (byte, length) = match rest {
+            [] => (u32::from(b'\\'), 0),
+            // MySQL writes this also before digits, and PostgreSQL writes no octal escapes.
+            [b'0', ..] => (0, 1),
+            [b'1'..=b'7', ..] => number(rest, 8, 3),
+            [b'x', digit, ..] if digit.is_ascii_hexdigit() => {
+                let (byte, length) = number(&rest[1..], 16, 2);
+                (byte, length + 1)
+            }
+            [letter, ..] => {
+                let known = b"bfnrtvZ".iter().position(|known| known == letter);
+                (u32::from(known.map_or(*letter, |at| b"\x08\x0c\n\r\t\x0b\x1a"[at])), 1)
+            }
+        };
+        value.push(byte as u8);
+        rest = &rest[length..];
+    }
+    value.extend(rest);
+    String::from_utf8(value).ok()
+}
