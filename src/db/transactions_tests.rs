@@ -308,6 +308,29 @@ fn a_request_that_is_a_transaction_may_contain_transactions() {
     assert_eq!(node.ids(), "1,2,3");
 }
 
+/// A new parent of two orphans takes SQLite's count of violations below zero, where it would cancel
+/// the violation of a later statement in the same transaction of SQLite.
+#[test]
+fn orphans_do_not_make_a_result_depend_on_the_entries_that_are_applied_with_it() {
+    let (adopts, violates) =
+        ("INSERT INTO t VALUES(1, 7), (7, NULL)", "INSERT INTO t VALUES(2, 99)");
+    for actions in [
+        vec![transaction(&[adopts]), transaction(&[violates])],
+        vec![execute(&[adopts]), execute(&[violates])],
+        vec![execute(&[adopts, violates])],
+    ] {
+        let [mut together, mut apart] = [(); 2].map(|()| {
+            let mut node = Node::with_foreign_keys(true);
+            node.execute(&["CREATE TABLE t(id INTEGER PRIMARY KEY, up REFERENCES t DEFERRABLE INITIALLY DEFERRED)"]);
+            node.execute(&["PRAGMA foreign_keys = OFF", "INSERT INTO t VALUES(50, 7)"]);
+            node
+        });
+        let expected: Vec<_> = actions.iter().map(|it| show(&apart.one(it.clone()))).collect();
+        assert_eq!(together.apply(actions).iter().map(show).collect::<Vec<_>>(), expected);
+        assert_eq!((together.ids(), apart.ids()), ("50".to_owned(), "50".to_owned()));
+    }
+}
+
 #[test]
 fn deferred_foreign_keys_are_checked_at_the_commit() {
     let mut node = Node::with_foreign_keys(true);

@@ -112,7 +112,9 @@ impl Applier {
                     next = if done > 0 { Next::More } else { Next::Alone };
                     break;
                 }
-                let Some(outcome) = outcome else { break };
+                // The next entry must not inherit a count: replicas group entries differently.
+                let is_settled = !self.connection.counts_deferred_violations();
+                let Some(outcome) = outcome.filter(|_| is_settled) else { break };
                 if self.connection.is_autocommit() {
                     return Err(Fatal::new(format!("entry {id} ended the transaction unnoticed")));
                 }

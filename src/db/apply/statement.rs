@@ -48,7 +48,7 @@ impl Applier {
         let gone = self.connection.is_autocommit();
         let chosen = context::with(|c| c.suspect_digest.get()) != 0;
         let undo = matches!(ran, Ran::Failed { undo: true, .. }) && !run.entry.request.transaction;
-        let violated = !run.in_transaction() && self.violates_foreign_keys();
+        let violated = !run.in_transaction() && self.connection.counts_deferred_violations();
         if gone || chosen || undo || violated {
             return Ok(Ran::NeedsAlone);
         }

@@ -47,6 +47,11 @@ void ferrolite_set_changes(sqlite3 *db, sqlite3_int64 changes) {
     db->nChange = changes;
 }
 
+// SQLITE_DBSTATUS_DEFERRED_FKS misses a negative count, which fails a COMMIT too.
+int ferrolite_counts_violations(sqlite3 *db) {
+    return db->nDeferredCons != 0 || db->nDeferredImmCons != 0;
+}
+
 // See `rowid_hook.rs`. `choose` gets a table and the rowid that SQLite would choose in it.
 typedef struct {
     sqlite3 *db;

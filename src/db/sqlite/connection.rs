@@ -494,6 +494,13 @@ impl Connection {
         current != 0
     }
 
+    /// Also true if the open transaction has given parents to older orphans. SQLite's count of
+    /// violations can then be negative, and later ones cancel out.
+    pub(crate) fn counts_deferred_violations(&self) -> bool {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_counts_violations(self.db) != 0 }
+    }
+
     /// Overwrites the start of a BLOB value in place. Unlike UPDATE, this does not change
     /// `changes()`, `total_changes()` and `last_insert_rowid()`. The value must be at least as long
     /// as `bytes`.
@@ -592,6 +599,7 @@ unsafe extern "C" {
     fn sqlite3_close_v2(db: *mut ffi::sqlite3) -> c_int;
     // See `additions.c`.
     fn ferrolite_set_changes(db: *mut ffi::sqlite3, changes: i64);
+    fn ferrolite_counts_violations(db: *mut ffi::sqlite3) -> c_int;
 }
 
 struct InterruptTarget {
