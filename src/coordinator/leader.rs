@@ -79,7 +79,9 @@ impl Coordinator {
     }
 
     pub(super) fn election_wait(&self) -> ElectionWait {
-        ElectionWait::new(self.settings.election_wait)
+        let mut wait = ElectionWait::new(self.settings.election_wait);
+        wait.is_patient = self.expects_leader();
+        wait
     }
 
     /// As [`Coordinator::place`], for a client. `redirect` is set when the client wants to go to

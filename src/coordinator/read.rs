@@ -326,7 +326,12 @@ impl Reading {
             Step::Confirm => node.read_index(Box::new(|index| {
                 self.take(|read, node| read.confirmed(clock::now(), index, node));
             })),
-            Step::Barrier => permit_strong(node, self.done),
+            Step::Barrier => {
+                let passed = Box::new(|permit| {
+                    self.take(|read, _| read.barrier_passed(clock::now(), permit))
+                });
+                permit_strong(node, passed);
+            }
             Step::Ask { level, timeout } => {
                 let (leader, call) = (leader(), Call::ReadIndex { level, purpose: self.purpose });
                 let (address, call) =

@@ -4,7 +4,7 @@
 use super::leader::Place;
 use super::machine::write::{lock_wait_max, written};
 use super::submit::{Submission, random_id};
-use super::{Coordinator, Done, Error, ReadOptions, Session, activity, temporary};
+use super::{Coordinator, Done, Error, ReadOptions, ReportStatus, Session, activity, temporary};
 use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
@@ -111,10 +111,22 @@ impl Coordinator {
             Ok(id) => id,
             Err(error) => return done(Err(Error::Request(error.to_string()))),
         };
-        let redirect = options.redirect.then_some(options.timeout);
-        let Some((_, done)) = self.place_for_client(redirect, done) else { return };
+        let Some((_, done)) = self.place_for_write(options, done) else { return };
         let callers = options.callers.clone();
         Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
+    }
+
+    /// As [`Coordinator::place_for_client`]. Without a place, the write waits for the next leader.
+    fn place_for_write(
+        &self,
+        options: &ReadOptions,
+        done: WriteDone,
+    ) -> Option<(Option<Place<'_>>, WriteDone)> {
+        if !options.redirect && self.expects_leader() {
+            return Some((self.place().ok(), done));
+        }
+        let redirect = options.redirect.then_some(options.timeout);
+        self.place_for_client(redirect, done).map(|(place, done)| (Some(place), done))
     }
 
     /// How far this node has applied the log; 0 if it is not open.
@@ -134,15 +146,15 @@ impl Coordinator {
         once: bool,
         done: WriteDone,
     ) {
-        let redirect = options.redirect.then_some(options.timeout);
-        let Some((place, done)) = self.place_for_client(redirect, done) else { return };
-        if let Place::Here(node) = place {
+        let Some((place, done)) = self.place_for_write(options, done) else { return };
+        if let Some(Place::Here(node)) = place {
             if node.is_quarantined() {
                 // Nothing is applied before there is another copy: the answer would not come.
                 return done(Err(Error::Quarantined));
             }
             // The common case: this node leads, and the client would not send the write again.
-            if options.idempotency_key.is_none() && !once {
+            // A draining node is about to hand over, and must then forward the write.
+            if options.idempotency_key.is_none() && !once && !self.is_draining() {
                 let activity = activity::begin_write(node, options.client(), &action);
                 let (wait_max, label) = (lock_wait_max(options.timeout), activity.label());
                 return node.propose_within(action, wait_max, label, answer(activity, done));

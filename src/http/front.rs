@@ -20,7 +20,7 @@ use crate::changes::Hub;
 use crate::cluster::disco::Source;
 use crate::config::{Config, Launch, build_info};
 use crate::coordinator::queue::QueueWrites;
-use crate::coordinator::{Backend, file_bytes_max};
+use crate::coordinator::{Backend, Level, file_bytes_max};
 use crate::sys::admission::Turn;
 use crate::sys::reload::Reloader;
 use crate::telemetry::vars;
@@ -32,8 +32,8 @@ use std::time::{Duration, Instant};
 /// A body of up to this many bytes is read even if the request is refused, so that the connection
 /// stays open.
 const BODY_READ_ANYWAY_BYTES: u64 = 64 * 1024;
-/// How often a request that waits for the store checks whether it is open.
-const REOPENING_POLL: Duration = Duration::from_millis(20);
+/// How often a request that is held during a restart checks whether it can go on.
+const HOLD_POLL: Duration = Duration::from_millis(20);
 
 /// What all handlers share.
 pub struct Api {
@@ -203,12 +203,13 @@ impl Front {
 
 fn dispatch(streams: &Arc<Streams>, route: &'static Route, call: ApiCall, reply: ApiReply) {
     let coordinator = &streams.coordinator;
-    if coordinator.is_reopening()
+    let (needs_leader, waited) = (call.params.level != Level::None, call.started.elapsed());
+    if coordinator.should_hold(needs_leader, waited)
         && !route.is_for_monitoring()
-        && call.started.elapsed() < call.params.timeout
+        && waited < call.params.timeout
     {
         let streams = Arc::clone(streams);
-        coordinator.timer().after(REOPENING_POLL, move || {
+        coordinator.timer().after(HOLD_POLL, move || {
             reply.resume(move |reply| dispatch(&streams, route, call, reply));
         });
     } else if Streams::takes(route, &call) {

@@ -304,8 +304,8 @@ fn start(
         },
         timer.handle(),
     );
-    if added.shutdown_delay.is_some() && !is_new {
-        coordinator.hold_requests_until_open();
+    if added.shutdown_delay.is_some() {
+        coordinator.hide_restarts(!is_new);
     }
     let files = reloader.clone();
     coordinator.board().watch(Alarm::Reload, move || files.rejections());

@@ -2,11 +2,13 @@
 
 use crate::kit::{LIMIT, Server, Socket, Stream, create_table, execute, integer};
 use crate::support::fault::hold_writes;
-use crate::support::group::Group;
+use crate::support::group::{Group, query};
 use crate::support::{Node, poll};
 use serde_json::json;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Only transactions hold up the stop.
 const PATIENT: [&str; 2] = ["-http-shutdown-delay=1ms", "-http-shutdown-timeout=1h"];
@@ -129,6 +131,39 @@ fn a_draining_leader_hands_over_without_a_conflict_or_a_failed_write() {
     });
     poll("another node leads", LIMIT, || (group.leader() != leader).then_some(()));
     assert_eq!(group.node(leader).number("SELECT a FROM t"), 11);
+}
+
+#[test]
+fn plain_requests_to_any_node_wait_while_the_leadership_moves() {
+    let group = Group::start("drain-plain", 3, &["-http-shutdown-delay=1h"]);
+    create_table(group.node(0));
+    let leader = group.leader();
+    let is_over = AtomicBool::new(false);
+    let written: i64 = std::thread::scope(|scope| {
+        let clients = [0, 1, 2, leader].map(|at| {
+            let (node, is_over) = (group.node(at), &is_over);
+            scope.spawn(move || {
+                let mut count = 0;
+                while !is_over.load(Ordering::Relaxed) {
+                    node.execute(r#"["INSERT INTO t VALUES(NULL)"]"#);
+                    count += 1;
+                    for level in ["weak", "linearizable", "strong"] {
+                        let read = query(node, &format!("level={level}"), "SELECT 7");
+                        assert_eq!(read["results"][0]["values"], json!([[7]]), "{level}: {read}");
+                    }
+                }
+                count
+            })
+        });
+        let moved = catch_unwind(AssertUnwindSafe(|| {
+            group.node(leader).signal(libc::SIGTERM);
+            poll("another node leads", LIMIT, || (group.leader() != leader).then_some(()));
+        }));
+        is_over.store(true, Ordering::Relaxed);
+        moved.unwrap();
+        clients.into_iter().map(|client| client.join().unwrap()).sum()
+    });
+    assert_eq!(group.node(leader).number("SELECT count(*) FROM t"), written);
 }
 
 #[test]

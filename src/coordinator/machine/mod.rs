@@ -25,11 +25,13 @@ pub struct ElectionWait {
     time_max: Duration,
     /// Since when no leader is known.
     lost_at: Option<Instant>,
+    /// A request waits even if it has had no leader from its start.
+    pub is_patient: bool,
 }
 
 impl ElectionWait {
     pub fn new(time_max: Duration) -> ElectionWait {
-        ElectionWait { time_max, lost_at: None }
+        ElectionWait { time_max, lost_at: None, is_patient: false }
     }
 
     /// No leader is known. Whether the request shall ask again.

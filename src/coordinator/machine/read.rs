@@ -136,8 +136,10 @@ impl Read {
             Err(Error::LeaderNotFound) if self.redirect => {
                 Step::Finish(Err(Error::RedirectUnknown))
             }
-            // An election is under way. The first attempt does not wait for it.
-            Err(error) if self.attempts == 0 => Step::Finish(Err(error)),
+            // An election is under way. The first attempt usually does not wait for it.
+            Err(error) if self.attempts == 0 && !self.election.is_patient => {
+                Step::Finish(Err(error))
+            }
             Err(error) if self.election.goes_on(now) => self.later(now, error),
             Err(error) => self.fail(error),
         }
@@ -167,7 +169,9 @@ impl Read {
     ) -> Step {
         match index {
             Ok(index) => self.await_index(index, None, ReadPermit::default()),
-            Err(NodeError::NotLeader) if node.raft.leader.lock().is_none() => {
+            Err(NodeError::NotLeader)
+                if !self.election.is_patient && node.raft.leader.lock().is_none() =>
+            {
                 Step::Finish(Err(Error::LeaderNotFound))
             }
             // Another node leads now, and can be asked.
@@ -176,6 +180,16 @@ impl Read {
                 Step::Route
             }
             Err(error) => Step::Finish(Err(error.into())),
+        }
+    }
+
+    /// The outcome of [`Step::Barrier`], which a leader refuses while it hands over.
+    pub fn barrier_passed(&mut self, now: Instant, permit: Result<ReadPermit, Error>) -> Step {
+        match permit {
+            Err(error @ (Error::NotLeader | Error::LeadershipLost)) if self.election.is_patient => {
+                self.later(now, error)
+            }
+            permit => Step::Finish(permit),
         }
     }
 

@@ -103,8 +103,10 @@ impl Write {
             }
             Ok(Destination::Leader) => self.forward(now),
             Err(Error::Quarantined) => self.later(now, Error::Quarantined),
-            // An election is under way. The first attempt does not wait for it.
-            Err(Error::LeaderNotFound) if !is_first && self.election.goes_on(now) => {
+            // An election is under way. The first attempt usually does not wait for it.
+            Err(Error::LeaderNotFound)
+                if (!is_first || self.election.is_patient) && self.election.goes_on(now) =>
+            {
                 self.later(now, Error::LeaderNotFound)
             }
             Err(error) => self.fail(error),

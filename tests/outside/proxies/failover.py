@@ -39,7 +39,7 @@ class Depositor(threading.Thread):
         for name, code in files.items():
             (self.folder / name).write_text(re.sub(r"http://localhost:(4001|8080)", url, code))
         script = "deposits" + Path(example).suffix
-        for path in (HERE.parent / "drivers" / script, HERE / "failover_libsql.py"):
+        for path in (HERE.parent / "drivers" / script, HERE / "failover_libsql.py", HERE / "plain-api.mjs"):
             shutil.copy(path, self.folder)
         program = "node" if script.endswith(".mjs") else str(work / "venv/bin/python")
         environment = {"PATH": os.environ["PATH"], "DO_NOT_TRACK": "1", "FERROLITE_URL": url, "FERROLITE_TOKEN": TOKEN}
@@ -104,7 +104,7 @@ def rolling_restart(work: Path, cluster: Cluster, entrance: Entrance) -> None:
     def start() -> list[Depositor]:
         return [*(Depositor(work, entrance, example, 0, retries=False) for example in PLAIN),
                 *(Depositor(work, entrance, example, at + 1, retries=False) for at, example in enumerate(REPEATABLE[1:3])),
-                Depositor(work, entrance, PLAIN[0], 0, transport="ws")]
+                Depositor(work, entrance, PLAIN[0], 0, transport="ws"), Depositor(work, entrance, "plain-api.mjs", 7)]
 
     with depositing(cluster, start, may_fail=[]) as progress:
         leader = cluster.leader()
