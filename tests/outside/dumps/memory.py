@@ -35,7 +35,8 @@ def peak(server: str, name: str, rows: int) -> int:
             file.write(start + row.format(0, TEXT))
             file.writelines(separator + row.format(number, TEXT) for number in range(1, rows))
             file.write(end)
-        node = Node(server, "serve", os.path.join(folder, "node"))
+        # With a large budget, the cache of the database would hide what the import takes.
+        node = Node(server, "serve", os.path.join(folder, "node"), ["-memory-budget=192MiB"])
         node.start()
         began, url = time.monotonic(), f"http://127.0.0.1:{node.port}/db/import{query}"
         subprocess.run(["curl", "-fsS", "-XPOST", "-T", path, url], stdout=subprocess.DEVNULL, check=True)
