@@ -2,7 +2,6 @@
 //! them once.
 
 use crate::{NodeId, Term};
-use std::fmt;
 use std::sync::Arc;
 
 /// The most members that one cluster may have, of all kinds together.
@@ -176,13 +175,6 @@ impl Config {
 }
 
 /// A configuration that cannot work. The text names the broken relation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct ConfigError(pub &'static str);
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for ConfigError {}

@@ -7,7 +7,6 @@
 use crate::bytes::{Malformed, Reader};
 use crate::config::{ADDRESS_BYTES_MAX, Incarnation, MEMBERS_MAX, NODE_ID_BYTES_MAX};
 use crate::{Index, NodeId};
-use std::fmt;
 use std::sync::Arc;
 
 const FORMAT_VERSION: u8 = 1;
@@ -44,16 +43,9 @@ pub struct Membership {
 }
 
 /// Bytes or members that are not a valid configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct MembershipError(pub &'static str);
-
-impl fmt::Display for MembershipError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for MembershipError {}
 
 impl Membership {
     /// Creates a configuration from members in any order.

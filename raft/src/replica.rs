@@ -24,7 +24,6 @@ use crate::role::{FollowerState, Role};
 use crate::thrift::Thrift;
 use crate::wal_progress::WalProgress;
 use crate::{Entry, EntryKind, HardState, Index, LogId, NodeId, Term};
-use std::fmt;
 use std::sync::Arc;
 
 /// How many messages may wait for the disk. Beyond that the oldest are dropped, as a network might
@@ -74,16 +73,20 @@ impl RecoveredState {
 }
 
 /// Why a replica refuses to start: the state on disk is not consistent.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
     /// The settings are not valid.
+    #[error("configuration: {0}")]
     Config(ConfigError),
     /// The configurations are not valid.
+    #[error("membership: {0}")]
     Membership(MembershipError),
     /// The description of the log contradicts itself.
+    #[error("log: {0}")]
     Log(&'static str),
     /// The log holds an entry of a later term than the saved one. So the saved term and vote were
     /// lost.
+    #[error("the log holds term {log} but the saved term is {hard_state}")]
     TermLost {
         /// The saved term.
         hard_state: Term,
@@ -91,6 +94,7 @@ pub enum RecoverError {
         log: Term,
     },
     /// The log starts after the last applied entry, so entries in between are missing.
+    #[error("the log begins after index {purged_to} but the database has applied only {applied}")]
     Gap {
         /// The last applied entry.
         applied: Index,
@@ -99,6 +103,7 @@ pub enum RecoverError {
     },
     /// The state machine has applied an entry that is not in the log: the log has lost its end. A
     /// vote that is based on such a log could undo acknowledged writes.
+    #[error("the database has applied {applied} but the log ends at {last}")]
     LogLostEntries {
         /// The last applied entry.
         applied: LogId,
@@ -106,30 +111,6 @@ pub enum RecoverError {
         last: LogId,
     },
 }
-
-impl fmt::Display for RecoverError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RecoverError::Config(e) => write!(f, "configuration: {e}"),
-            RecoverError::Membership(e) => write!(f, "membership: {e}"),
-            RecoverError::Log(e) => write!(f, "log: {e}"),
-            RecoverError::TermLost { hard_state, log } => {
-                write!(f, "the log holds term {log} but the saved term is {hard_state}")
-            }
-            RecoverError::Gap { applied, purged_to } => {
-                write!(
-                    f,
-                    "the log begins after index {purged_to} but the database has applied only {applied}"
-                )
-            }
-            RecoverError::LogLostEntries { applied, last } => {
-                write!(f, "the database has applied {applied} but the log ends at {last}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RecoverError {}
 
 /// Why a proposal was refused. Nothing was appended.
 #[derive(Clone, Debug, PartialEq, Eq)]

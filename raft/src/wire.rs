@@ -26,7 +26,6 @@ use crate::bytes::{Malformed, Reader};
 use crate::config::{ADDRESS_BYTES_MAX, INDEX_MAX, Incarnation, NODE_ID_BYTES_MAX};
 use crate::message::{Envelope, Message};
 use crate::{Entry, EntryKind, Index, LogId, NodeId, Term};
-use std::fmt;
 use std::sync::Arc;
 
 const VERSION: u8 = 2;
@@ -34,16 +33,9 @@ const VERSION: u8 = 2;
 const ENTRY_HEAD_BYTES: usize = 13;
 
 /// Bytes that are not a valid message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct WireError(pub &'static str);
-
-impl fmt::Display for WireError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for WireError {}
 
 /// Appends the bytes of `envelope` to `out`.
 ///

@@ -44,12 +44,16 @@ impl fmt::Debug for CredentialFile {
 }
 
 /// Why the file cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum FileError {
+    #[error("{0}")]
     Unreadable(io::Error),
     /// The error names the line and the column.
+    #[error("not JSON: {0}")]
     NotJson(serde_json::Error),
+    #[error(r#"not an array of users, such as [{{"username": "bob", "password": "secret", "perms": ["query"]}}]"#)]
     NotAnArray,
+    #[error("{}: {problem}", place(*.number, .username.as_deref()))]
     Entry {
         /// Counted from 1.
         number: usize,
@@ -58,23 +62,6 @@ pub enum FileError {
         problem: String,
     },
 }
-
-impl fmt::Display for FileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FileError::Unreadable(error) => error.fmt(f),
-            FileError::NotJson(error) => write!(f, "not JSON: {error}"),
-            FileError::NotAnArray => f.write_str(
-                r#"not an array of users, such as [{"username": "bob", "password": "secret", "perms": ["query"]}]"#,
-            ),
-            FileError::Entry { number, username, problem } => {
-                write!(f, "{}: {problem}", place(*number, username.as_deref()))
-            }
-        }
-    }
-}
-
-impl std::error::Error for FileError {}
 
 fn place(number: usize, username: Option<&str>) -> String {
     match username {

@@ -3,7 +3,8 @@
 use std::{fmt, io};
 
 /// A failed request, as one line for an operator: `http://host:8500: connection refused`.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
 pub struct Error {
     kind: ErrorKind,
     text: String,
@@ -54,14 +55,6 @@ impl Error {
         matches!(self.kind, ErrorKind::Connect | ErrorKind::Timeout | ErrorKind::Broken)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Error {}
 
 /// Our own errors travel through the library inside of an [`io::Error`].
 impl From<Error> for io::Error {

@@ -13,7 +13,6 @@ use super::step::{Context, Step, check, look_up, probe, random};
 use crate::net::call::{Candidate, JoinRequest};
 use crate::node::Origin;
 use raft::{ClusterId, Incarnation, Member, Membership, MembershipError, NodeId, Suffrage};
-use std::fmt;
 use std::io;
 
 const PROCESS: &str = "rqlited";
@@ -28,44 +27,29 @@ pub struct Formation {
 }
 
 /// Why a node has found no cluster. The process ends with the line `clustering failure: <this>`.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum FormError {
+    #[error("cannot create a new non-voting node without joining it to an existing cluster")]
     NonVoterAlone,
+    #[error("join address {0} appears to be serving HTTP when it should be Raft")]
     ServesHttp(String),
+    #[error("node is the only node in a single-node cluster, joining other clusters not supported")]
     OnlyNode,
+    #[error("failed to join cluster: {0}")]
     Join(JoinError),
+    #[error("boot timeout")]
     BootTimeout,
+    #[error("boot canceled")]
     BootCancelled,
+    #[error("{0}")]
     Identity(IdentityError),
     /// The id or address of this node is not valid in a membership.
+    #[error("this node cannot be a member: {0}")]
     Membership(MembershipError),
     /// The system returns no random numbers.
+    #[error("no random numbers: {0}")]
     Random(io::Error),
 }
-
-impl fmt::Display for FormError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FormError::NonVoterAlone => {
-                f.write_str("cannot create a new non-voting node without joining it to an existing cluster")
-            }
-            FormError::ServesHttp(address) => {
-                write!(f, "join address {address} appears to be serving HTTP when it should be Raft")
-            }
-            FormError::OnlyNode => {
-                f.write_str("node is the only node in a single-node cluster, joining other clusters not supported")
-            }
-            FormError::Join(error) => write!(f, "failed to join cluster: {error}"),
-            FormError::BootTimeout => f.write_str("boot timeout"),
-            FormError::BootCancelled => f.write_str("boot canceled"),
-            FormError::Identity(error) => error.fmt(f),
-            FormError::Membership(error) => write!(f, "this node cannot be a member: {error}"),
-            FormError::Random(error) => write!(f, "no random numbers: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for FormError {}
 
 impl From<IdentityError> for FormError {
     fn from(error: IdentityError) -> Self {

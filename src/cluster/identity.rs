@@ -13,7 +13,6 @@
 use crate::node::epoch::{Cause, Epoch};
 use crate::sys::{durable, random};
 use raft::{ClusterId, Incarnation, Membership, NodeId};
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -75,45 +74,18 @@ pub struct Founder {
 }
 
 /// Why the identity cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    Io {
-        path: PathBuf,
-        error: io::Error,
-    },
+    #[error("{}: {error}", .path.display())]
+    Io { path: PathBuf, error: io::Error },
     /// The file is damaged or from a later version.
-    Unreadable {
-        path: PathBuf,
-        why: &'static str,
-    },
+    #[error("{}: {why}; restore the file, or move the whole data directory away and let the node join anew", .path.display())]
+    Unreadable { path: PathBuf, why: &'static str },
     /// The directory belongs to another node.
-    OtherNode {
-        path: PathBuf,
-        owner: NodeId,
-        started_as: NodeId,
-    },
+    #[error("the data directory belongs to node {owner} ({}), but this node is started as {started_as}: start it with \
+         -node-id {owner}, or give it another directory", .path.display())]
+    OtherNode { path: PathBuf, owner: NodeId, started_as: NodeId },
 }
-
-impl fmt::Display for IdentityError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            IdentityError::Io { path, error } => write!(f, "{}: {error}", path.display()),
-            IdentityError::Unreadable { path, why } => write!(
-                f,
-                "{}: {why}; restore the file, or move the whole data directory away and let the node join anew",
-                path.display()
-            ),
-            IdentityError::OtherNode { path, owner, started_as } => write!(
-                f,
-                "the data directory belongs to node {owner} ({}), but this node is started as {started_as}: start it with \
-                 -node-id {owner}, or give it another directory",
-                path.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for IdentityError {}
 
 /// Reads the identity of a directory. Returns `None` if there is no file: the directory is new, or
 /// from a version without this file.

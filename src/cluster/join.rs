@@ -5,7 +5,6 @@ use super::ask::refusal_text;
 use super::step::{Context, Step, sleep};
 use crate::net::call::{Call, CallAnswer, JoinRequest, UNAUTHORIZED};
 use raft::ClusterId;
-use std::fmt;
 use std::time::Duration;
 
 /// The timeout of one call.
@@ -16,26 +15,17 @@ const REDIRECTS_MAX: usize = 10;
 const TARGET: &str = "cluster-join";
 
 /// Why a node did not join.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
     /// The node has no id.
+    #[error("node required")]
     NodeRequired,
+    #[error("join operation canceled")]
     Cancelled,
     /// No target has let the node in.
+    #[error("failed to join cluster")]
     Failed,
 }
-
-impl fmt::Display for JoinError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            JoinError::NodeRequired => "node required",
-            JoinError::Cancelled => "join operation canceled",
-            JoinError::Failed => "failed to join cluster",
-        })
-    }
-}
-
-impl std::error::Error for JoinError {}
 
 /// A join request, with the nodes to ask and the number of attempts.
 #[derive(Clone, Debug)]

@@ -10,7 +10,6 @@ use crate::text::file::read_text;
 use raft::{Incarnation, Member, Membership, NodeId, Suffrage};
 use serde_json::Value;
 use std::collections::HashSet;
-use std::fmt;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -25,27 +24,18 @@ const PEERS_USED: &str = "peers.info";
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Why the file cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum PeersError {
     /// It cannot be read, or is not the expected JSON: `failed to read peers file: ...`.
+    #[error("failed to read peers file: {0}")]
     Read(String),
     /// It is not a valid membership: `failed to recover node: ...`.
+    #[error("failed to recover node: {0}")]
     Recover(String),
     /// The directory cannot be created, or the file cannot be renamed.
+    #[error("{}: {}", .0.display(), .1)]
     Io(PathBuf, io::Error),
 }
-
-impl fmt::Display for PeersError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PeersError::Read(text) => write!(f, "failed to read peers file: {text}"),
-            PeersError::Recover(text) => write!(f, "failed to recover node: {text}"),
-            PeersError::Io(path, error) => write!(f, "{}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for PeersError {}
 
 /// The file and its contents.
 #[derive(Clone, Debug, PartialEq, Eq)]

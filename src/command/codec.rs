@@ -30,38 +30,17 @@
 use super::bytes::{
     Input, KIND_NAMED, decode_value, encode_bytes, encode_length, encode_value, kind_of,
 };
+use super::tag::Tag;
 use super::{
     Action, Batch, Command, Commit, Decision, Extensions, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk,
     LoadCommit, LoadScript, Parameter, Request, RequestId, Reservation, RowidRange, Settings,
     Statement, Value,
 };
 use raft::{Entry, EntryKind, Index, LogId, Term};
-use std::fmt;
 use std::time::Duration;
 
 const VERSION: u8 = 2;
 const VERSION_WITHOUT_IDS: u8 = 1;
-
-const ACTION_EXECUTE: u8 = 1;
-const ACTION_REQUEST: u8 = 2;
-const ACTION_BARRIER: u8 = 3;
-const ACTION_VACUUM: u8 = 4;
-const ACTION_OPTIMIZE: u8 = 5;
-const ACTION_HASH: u8 = 6;
-const ACTION_VERDICT: u8 = 7;
-const ACTION_SCRIPT: u8 = 8;
-const ACTION_LOAD_CHUNK: u8 = 9;
-const ACTION_LOAD_COMMIT: u8 = 10;
-const ACTION_SKIP: u8 = 11;
-const ACTION_KEEP_CHANGES: u8 = 12;
-const ACTION_CHANGES_SENT: u8 = 13;
-const ACTION_USE_EXTENSIONS: u8 = 14;
-const ACTION_CONFIGURE: u8 = 15;
-const ACTION_BATCH: u8 = 16;
-const ACTION_COMMIT: u8 = 17;
-const ACTION_LOAD_SCRIPT: u8 = 19;
-const ACTION_DECIDE: u8 = 20;
-const ACTION_RESERVE: u8 = 21;
 
 /// A request id follows.
 const FLAG_ID: u8 = 1;
@@ -80,38 +59,27 @@ const STATEMENT_BYTES_MIN: usize = 8;
 const PARAMETER_BYTES_MIN: usize = 1;
 
 /// Why bytes cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end too early, or there are fewer items than a count says.
+    #[error("the command is cut off")]
     Truncated,
     /// An unknown version.
+    #[error("command version {0} is not known")]
     Version(u8),
     /// An unknown tag or flag.
+    #[error("the command has an unknown tag {0}")]
     Tag(u8),
     /// A key or a list has an invalid length.
+    #[error("something in the command has the impossible length {0}")]
     Length(usize),
     /// A text is not UTF-8.
+    #[error("a text in the command is not UTF-8")]
     Text,
     /// Bytes remain after the end.
+    #[error("bytes follow the command")]
     Trailing,
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DecodeError::Truncated => f.write_str("the command is cut off"),
-            DecodeError::Version(version) => write!(f, "command version {version} is not known"),
-            DecodeError::Tag(tag) => write!(f, "the command has an unknown tag {tag}"),
-            DecodeError::Length(length) => {
-                write!(f, "something in the command has the impossible length {length}")
-            }
-            DecodeError::Text => f.write_str("a text in the command is not UTF-8"),
-            DecodeError::Trailing => f.write_str("bytes follow the command"),
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// Writes time and seed into an encoded command. The leader sets them when it knows the command's
 /// place in the log, and the command is encoded before that.
@@ -156,39 +124,28 @@ pub fn unix_time_us(bytes: &[u8]) -> Option<i64> {
 
 /// Whether the bytes are a command with SQL. Only the tag is checked.
 pub fn has_sql(bytes: &[u8]) -> bool {
-    is_commit(bytes)
-        || matches!(bytes, [_, ACTION_LOAD_SCRIPT, ..])
-        || matches!(bytes, [_, ACTION_EXECUTE | ACTION_REQUEST | ACTION_SCRIPT | ACTION_BATCH, ..])
+    Tag::peek(bytes).is_some_and(Tag::has_sql)
 }
 
-/// Whether the command may change what a transaction reads or how it runs. Every kind does, unless
-/// it is listed here. Only the tag is checked.
+/// Whether the command may change what a transaction reads or how it runs, as an unknown one may.
+/// Only the tag is checked.
 pub(crate) fn is_write(bytes: &[u8]) -> bool {
-    const HARMLESS: [u8; 7] = [
-        ACTION_DECIDE,
-        ACTION_BARRIER,
-        ACTION_HASH,
-        ACTION_VERDICT,
-        ACTION_LOAD_CHUNK,
-        ACTION_KEEP_CHANGES,
-        ACTION_CHANGES_SENT,
-    ];
-    bytes.get(1).is_none_or(|tag| !HARMLESS.contains(tag))
+    Tag::peek(bytes).is_none_or(Tag::is_write)
 }
 
 /// Whether the bytes are an [`Action::Commit`]. Only the tag is checked.
 pub(crate) fn is_commit(bytes: &[u8]) -> bool {
-    matches!(bytes, [_, ACTION_COMMIT, ..])
+    Tag::peek(bytes) == Some(Tag::Commit)
 }
 
 /// Whether the bytes are an [`Action::Reserve`]. Only the tag is checked.
 pub(crate) fn is_reservation(bytes: &[u8]) -> bool {
-    matches!(bytes, [_, ACTION_RESERVE, ..])
+    Tag::peek(bytes) == Some(Tag::Reserve)
 }
 
 /// If the bytes are the COMMIT of an interactive transaction: the name of its turn.
 pub(crate) fn turn(bytes: &[u8]) -> Option<u64> {
-    let [_, ACTION_BATCH | ACTION_COMMIT, ..] = bytes else { return None };
+    let (Tag::Batch | Tag::Commit) = Tag::peek(bytes)? else { return None };
     let mut input = behind_head(bytes)?;
     if is_commit(bytes) { input.u64().ok() } else { Batch::decode_seed(&mut input).ok()? }
 }
@@ -209,17 +166,17 @@ fn behind_head(bytes: &[u8]) -> Option<Input<'_>> {
 
 /// Whether the bytes are an [`Action::Configure`]. Only the tag is checked.
 pub(crate) fn is_configure(bytes: &[u8]) -> bool {
-    matches!(bytes, [_, ACTION_CONFIGURE, ..])
+    Tag::peek(bytes) == Some(Tag::Configure)
 }
 
 /// Whether the bytes are the last command of a load. Only the tag is checked.
 pub fn is_load_commit(bytes: &[u8]) -> bool {
-    matches!(bytes, [_, ACTION_LOAD_COMMIT, ..])
+    Tag::peek(bytes) == Some(Tag::LoadCommit)
 }
 
 /// If the bytes are a valid [`Action::Skip`]: the entry that it skips.
 pub fn skipped(bytes: &[u8]) -> Option<LogId> {
-    let [_, ACTION_SKIP, ..] = bytes else { return None };
+    let Tag::Skip = Tag::peek(bytes)? else { return None };
     match Command::decode(bytes).ok()?.action {
         Action::Skip { entry } => Some(entry),
         _ => None,
@@ -228,7 +185,7 @@ pub fn skipped(bytes: &[u8]) -> Option<LogId> {
 
 /// If the entry is a valid [`Action::Decide`]: its decision.
 pub(crate) fn decision(entry: &Entry) -> Option<Decision> {
-    let (EntryKind::Command, [_, ACTION_DECIDE, ..]) = (entry.kind, &*entry.payload) else {
+    let (EntryKind::Command, Tag::Decide) = (entry.kind, Tag::peek(&entry.payload)?) else {
         return None;
     };
     match Command::decode(&entry.payload).ok()?.action {
@@ -252,7 +209,7 @@ impl Command {
         let id_bytes = request.map_or(0, |id| id.key().len() + 18);
         let mut out = Vec::with_capacity(HEAD + id_bytes + action_bytes_guess(action));
         out.push(VERSION);
-        out.push(tag(action));
+        out.push(Tag::of(action) as u8);
         out.resize(SEED_RANGE.end, 0);
         match request {
             None => out.push(0),
@@ -296,7 +253,7 @@ pub(super) const ACTION_STEPS_RANGE: std::ops::Range<usize> = 2..10;
 /// The bytes of an action alone, for comparing actions. [`Command::decode`] cannot read them.
 pub(super) fn action_bytes(action: &Action) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + action_bytes_guess(action));
-    out.push(tag(action));
+    out.push(Tag::of(action) as u8);
     encode_action(&mut out, action);
     out
 }
@@ -327,31 +284,6 @@ fn action_bytes_guess(action: &Action) -> usize {
         PER_STATEMENT + s.sql.len() + values
     };
     REQUEST + request.statements.iter().map(of_statement).sum::<usize>()
-}
-
-fn tag(action: &Action) -> u8 {
-    match action {
-        Action::Execute(_) => ACTION_EXECUTE,
-        Action::Request(_) => ACTION_REQUEST,
-        Action::Barrier => ACTION_BARRIER,
-        Action::Vacuum => ACTION_VACUUM,
-        Action::Optimize { .. } => ACTION_OPTIMIZE,
-        Action::Hash => ACTION_HASH,
-        Action::Verdict { .. } => ACTION_VERDICT,
-        Action::Script(_) => ACTION_SCRIPT,
-        Action::LoadChunk(_) => ACTION_LOAD_CHUNK,
-        Action::LoadCommit(_) => ACTION_LOAD_COMMIT,
-        Action::LoadScript(_) => ACTION_LOAD_SCRIPT,
-        Action::Skip { .. } => ACTION_SKIP,
-        Action::KeepChanges(_) => ACTION_KEEP_CHANGES,
-        Action::ChangesSent(_) => ACTION_CHANGES_SENT,
-        Action::UseExtensions(_) => ACTION_USE_EXTENSIONS,
-        Action::Configure(_) => ACTION_CONFIGURE,
-        Action::Batch(_) => ACTION_BATCH,
-        Action::Commit(_) => ACTION_COMMIT,
-        Action::Decide(_) => ACTION_DECIDE,
-        Action::Reserve(_) => ACTION_RESERVE,
-    }
 }
 
 fn encode_action(out: &mut Vec<u8>, action: &Action) {
@@ -406,35 +338,34 @@ fn decode_load_commit(input: &mut Input<'_>) -> Result<LoadCommit, DecodeError> 
 }
 
 fn decode_action(input: &mut Input<'_>, tag: u8) -> Result<Action, DecodeError> {
-    Ok(match tag {
-        ACTION_EXECUTE => Action::Execute(decode_request(input)?),
-        ACTION_REQUEST => Action::Request(decode_request(input)?),
-        ACTION_BARRIER => Action::Barrier,
-        ACTION_VACUUM => Action::Vacuum,
-        ACTION_OPTIMIZE => Action::Optimize { mask: input.u32()? },
-        ACTION_HASH => Action::Hash,
-        ACTION_VERDICT => Action::Verdict { index: Index(input.u64()?), hash: input.array()? },
-        ACTION_SKIP => {
+    Ok(match Tag::from_byte(tag).ok_or(DecodeError::Tag(tag))? {
+        Tag::Execute => Action::Execute(decode_request(input)?),
+        Tag::Request => Action::Request(decode_request(input)?),
+        Tag::Barrier => Action::Barrier,
+        Tag::Vacuum => Action::Vacuum,
+        Tag::Optimize => Action::Optimize { mask: input.u32()? },
+        Tag::Hash => Action::Hash,
+        Tag::Verdict => Action::Verdict { index: Index(input.u64()?), hash: input.array()? },
+        Tag::Skip => {
             Action::Skip { entry: LogId { index: Index(input.u64()?), term: Term(input.u64()?) } }
         }
-        ACTION_CHANGES_SENT => Action::ChangesSent(Index(input.u64()?)),
-        ACTION_USE_EXTENSIONS => Action::UseExtensions(Extensions::decode_from(input)?),
-        ACTION_BATCH => Action::Batch(Batch::decode(input)?),
-        ACTION_COMMIT => Action::Commit(Commit::decode(input)?),
-        ACTION_DECIDE => Action::Decide(Decision::decode(input)?),
-        ACTION_RESERVE => Action::Reserve(Reservation { wanted: RowidRange::decode_all(input)? }),
-        ACTION_CONFIGURE => Action::Configure(Settings::decode(input.rest())?),
-        ACTION_KEEP_CHANGES => {
+        Tag::ChangesSent => Action::ChangesSent(Index(input.u64()?)),
+        Tag::UseExtensions => Action::UseExtensions(Extensions::decode_from(input)?),
+        Tag::Batch => Action::Batch(Batch::decode(input)?),
+        Tag::Commit => Action::Commit(Commit::decode(input)?),
+        Tag::Decide => Action::Decide(Decision::decode(input)?),
+        Tag::Reserve => Action::Reserve(Reservation { wanted: RowidRange::decode_all(input)? }),
+        Tag::Configure => Action::Configure(Settings::decode(input.rest())?),
+        Tag::KeepChanges => {
             Action::KeepChanges(KeepChanges { bytes_max: input.u64()?, age_max: input.u32()? })
         }
-        ACTION_SCRIPT => Action::Script(decode_request(input)?),
-        ACTION_LOAD_CHUNK => Action::LoadChunk(decode_load_chunk(input)?),
-        ACTION_LOAD_COMMIT => Action::LoadCommit(decode_load_commit(input)?),
-        ACTION_LOAD_SCRIPT => Action::LoadScript(LoadScript {
+        Tag::Script => Action::Script(decode_request(input)?),
+        Tag::LoadChunk => Action::LoadChunk(decode_load_chunk(input)?),
+        Tag::LoadCommit => Action::LoadCommit(decode_load_commit(input)?),
+        Tag::LoadScript => Action::LoadScript(LoadScript {
             parts: decode_load_commit(input)?,
             vm_steps_max: input.u64()?,
         }),
-        tag => return Err(DecodeError::Tag(tag)),
     })
 }
 

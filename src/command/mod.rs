@@ -22,6 +22,7 @@ mod script;
 mod settings;
 mod sql_error;
 pub mod statement;
+mod tag;
 pub(crate) mod time;
 pub mod value;
 
@@ -44,4 +45,5 @@ pub use statement::{
     Action, Command, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Parameter, Request,
     Statement,
 };
+pub(crate) use tag::Tag;
 pub use value::{VALUE_BYTES, Value, ValueRef};

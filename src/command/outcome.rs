@@ -70,6 +70,9 @@ const VALUE_BYTES_MIN: usize = 1;
 /// Most bytes of memory that the values of one outcome may take. The applier enforces the same
 /// limit (`db::limits`).
 pub const VALUES_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The `request_error` of a transaction that a deferred foreign key has rolled back. Outcomes and
+/// the API carry no code for it, so this text is part of their formats.
+pub(crate) const TEXT_FOREIGN_KEY: &str = "FOREIGN KEY constraint failed";
 
 impl Outcome {
     /// The outcome of a request that failed as a whole.

@@ -3,7 +3,6 @@
 use super::bytes::Input;
 use super::{Action, Batch, DecodeError, LoadCommit, LoadScript, SessionState, codec};
 use raft::Index;
-use std::fmt;
 
 /// Most bytes of a key from a client (`Idempotency-Key`).
 pub const CLIENT_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
@@ -36,30 +35,14 @@ pub struct RequestId {
 }
 
 /// Why a client's key is not valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
+    #[error("the idempotency key is empty")]
     Empty,
     /// Longer than [`CLIENT_KEY_BYTES_MAX`].
-    TooLong {
-        bytes: usize,
-    },
+    #[error("the idempotency key has {bytes} bytes, at most {CLIENT_KEY_BYTES_MAX} are allowed")]
+    TooLong { bytes: usize },
 }
-
-impl fmt::Display for KeyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            KeyError::Empty => f.write_str("the idempotency key is empty"),
-            KeyError::TooLong { bytes } => {
-                write!(
-                    f,
-                    "the idempotency key has {bytes} bytes, at most {CLIENT_KEY_BYTES_MAX} are allowed"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for KeyError {}
 
 impl RequestId {
     /// The fingerprint of a request that only asks for the outcome under its key, whatever it was.

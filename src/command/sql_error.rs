@@ -1,7 +1,5 @@
 //! Why a step of a session failed: a code for programs and a message for people.
 
-use std::fmt;
-
 /// A positive code is an extended result code of SQLite. The negative ones are our own. Outcomes
 /// store them, so their numbers never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +106,8 @@ fn numbered(names: &[&'static str], number: i32) -> Option<&'static str> {
 }
 
 /// See the module.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {}", .code.name(), .message)]
 pub struct SqlError {
     pub code: Code,
     pub message: String,
@@ -119,11 +118,3 @@ impl SqlError {
         SqlError { code, message: message.into() }
     }
 }
-
-impl fmt::Display for SqlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code.name(), self.message)
-    }
-}
-
-impl std::error::Error for SqlError {}

@@ -1,8 +1,6 @@
 //! Reads the words of the command line by the grammar of Go's `flag` package. Nothing here prints,
 //! ends the process or reads the disk: the caller decides what to do with an error.
 
-use std::fmt;
-
 use super::command_line::Arguments;
 use super::flags::{self, FLAGS, FlagKind};
 use crate::text::{duration, quote};
@@ -33,39 +31,32 @@ impl From<FlagKind> for FlagValue {
 }
 
 /// Why the words cannot be read. The error texts are Go's. The process then exits with status 2.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     /// The words contain `-h` or `-help`. This is not a mistake: the process prints the help and
     /// exits with status 0.
+    #[error("flag: help requested")]
     HelpWanted,
     /// A word such as `---x` or `-=x`.
+    #[error("bad flag syntax: {0}")]
     BadSyntax(String),
     /// There is no such flag.
+    #[error("flag provided but not defined: -{0}")]
     NotDefined(String),
     /// The last word is a flag whose value is missing.
+    #[error("flag needs an argument: -{0}")]
     NeedsArgument(&'static str),
     /// The value is not valid for the flag.
+    #[error("invalid {}: {reason}", invalid_value(.flag, .kind, .value))]
     InvalidValue { flag: &'static str, kind: FlagKind, value: String, reason: &'static str },
 }
 
-impl fmt::Display for ParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ParseError::HelpWanted => write!(f, "flag: help requested"),
-            ParseError::BadSyntax(word) => write!(f, "bad flag syntax: {word}"),
-            ParseError::NotDefined(name) => write!(f, "flag provided but not defined: -{name}"),
-            ParseError::NeedsArgument(name) => write!(f, "flag needs an argument: -{name}"),
-            ParseError::InvalidValue { flag, kind: FlagKind::Bool(_), value, reason } => {
-                write!(f, "invalid boolean value {} for -{flag}: {reason}", quote(value))
-            }
-            ParseError::InvalidValue { flag, value, reason, .. } => {
-                write!(f, "invalid value {} for flag -{flag}: {reason}", quote(value))
-            }
-        }
+fn invalid_value(flag: &str, kind: &FlagKind, value: &str) -> String {
+    match kind {
+        FlagKind::Bool(_) => format!("boolean value {} for -{flag}", quote(value)),
+        _ => format!("value {} for flag -{flag}", quote(value)),
     }
 }
-
-impl std::error::Error for ParseError {}
 
 /// The command line: a value for every flag of the table, which flags were given, and the other
 /// words.

@@ -2,7 +2,6 @@
 //! our own. Nothing here resolves a name, opens a port or prints. The disk is read only to check
 //! whether the paths of extensions exist.
 
-use std::fmt;
 use std::path::Path;
 
 use super::address::{is_port, is_unspecified, split_host_port};
@@ -13,35 +12,18 @@ use crate::sys::budget;
 use crate::text::{duration, size};
 
 /// Why the process cannot start with these flags.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The data directory is missing. Printed as a log line.
+    #[error("failed to parse command-line flags: missing required argument: DataPath")]
     MissingDataDir,
     /// More words follow the data directory. Printed without `fatal: `.
+    #[error("arguments after data directory ({dir}) are not accepted ([{}])", .extra.join(" "))]
     ExtraArguments { dir: String, extra: Vec<String> },
     /// A check failed. Printed after `fatal: `.
+    #[error("fatal: {0}")]
     Invalid(String),
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConfigError::MissingDataDir => {
-                write!(f, "failed to parse command-line flags: missing required argument: DataPath")
-            }
-            ConfigError::ExtraArguments { dir, extra } => {
-                write!(
-                    f,
-                    "arguments after data directory ({dir}) are not accepted ([{}])",
-                    extra.join(" ")
-                )
-            }
-            ConfigError::Invalid(text) => write!(f, "fatal: {text}"),
-        }
-    }
-}
-
-impl std::error::Error for ConfigError {}
 
 type Check = Result<(), ConfigError>;
 

@@ -39,11 +39,11 @@ use crate::db::sqlite::{
     SqliteError, code, disk_failed, forget_disk_failure, memory, temporary_files_fill_disk,
 };
 use raft::Index;
-use std::fmt;
 use std::path::Path;
 
 /// The state machine cannot go on in this process.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub struct Fatal {
     /// What was being done and what went wrong. For the log and the operator.
     pub text: String,
@@ -198,14 +198,6 @@ impl Fatal {
         Fatal { text: format!("{doing}: {error}"), sqlite_code: Some(error.code), ..Fatal::new("") }
     }
 }
-
-impl fmt::Display for Fatal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Fatal {}
 
 /// `SQLITE_CORRUPT_INDEX`: the table is intact, and its index can be rebuilt.
 const CORRUPT_INDEX: i32 = code::SQLITE_CORRUPT | 3 << 8;

@@ -72,36 +72,25 @@ const FLAGS: [(&str, Flag); 23] = [
 ];
 
 /// Why a query string is invalid. `Display` is the text that the client gets.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParamError {
+    #[error("invalid semicolon separator in query")]
     Semicolon,
     /// The invalid escape, at most three bytes.
+    #[error("invalid URL escape {}", text::quote(.0))]
     Escape(String),
+    #[error("freshness_strict requires freshness")]
     StrictWithoutFreshness,
+    #[error("{0} is not a valid duration")]
     Duration(&'static str),
+    #[error("{0} is not a valid integer")]
     Integer(&'static str),
+    #[error("query parameter not set")]
     EmptyQuery,
     /// `q` is not UTF-8, so that it cannot be SQL.
+    #[error("query parameter is not valid UTF-8")]
     QueryNotUtf8,
 }
-
-impl std::fmt::Display for ParamError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            ParamError::Semicolon => f.write_str("invalid semicolon separator in query"),
-            ParamError::Escape(text) => write!(f, "invalid URL escape {}", text::quote(text)),
-            ParamError::StrictWithoutFreshness => {
-                f.write_str("freshness_strict requires freshness")
-            }
-            ParamError::Duration(name) => write!(f, "{name} is not a valid duration"),
-            ParamError::Integer(name) => write!(f, "{name} is not a valid integer"),
-            ParamError::EmptyQuery => f.write_str("query parameter not set"),
-            ParamError::QueryNotUtf8 => f.write_str("query parameter is not valid UTF-8"),
-        }
-    }
-}
-
-impl std::error::Error for ParamError {}
 
 /// The parameters of a request, with defaults for missing ones.
 #[derive(Clone, Debug, PartialEq, Eq)]

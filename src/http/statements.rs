@@ -10,7 +10,6 @@ use crate::command::{Parameter, Statement, Value};
 use crate::text;
 use crate::text::blob_literal;
 use std::borrow::Cow;
-use std::fmt;
 
 /// Most statements and parameters in one body, counted together. One of them may have only two
 /// bytes in the body, but needs about a hundred bytes of memory, and its result as much again. So
@@ -24,49 +23,34 @@ const NAMES_COMPARED_PAIRWISE_MAX: usize = 16;
 const SPELLING_CHARS_MAX: usize = 400;
 
 /// Why a body is refused. `Display` is the text that the client gets.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
+    #[error("invalid JSON body")]
     InvalidJson,
     /// More text follows the JSON value.
+    #[error("invalid JSON body")]
     TrailingBytes,
     /// The JSON is valid, but not a list of statements.
+    #[error("invalid request")]
     InvalidRequest,
     /// The list is empty.
+    #[error("no statements")]
     NoStatements,
     /// A parameter has a type that SQLite does not know, or a BLOB has an item that is not a byte.
     /// The text names the type or the item.
+    #[error("unsupported type {0}")]
     UnsupportedType(String),
     /// The number with this text is too large for a REAL.
+    #[error("invalid number {0}")]
     InvalidNumber(String),
     /// An object has two values for this name, and nobody knows which one is right.
+    #[error("duplicate parameter {}", text::quote(.0))]
     DuplicateName(String),
+    #[error("body is not valid UTF-8")]
     NotUtf8,
+    #[error("more than {ITEMS_MAX} statements and parameters: send them in several requests")]
     TooManyItems,
 }
-
-impl fmt::Display for BodyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BodyError::InvalidJson | BodyError::TrailingBytes => f.write_str("invalid JSON body"),
-            BodyError::InvalidRequest => f.write_str("invalid request"),
-            BodyError::NoStatements => f.write_str("no statements"),
-            BodyError::UnsupportedType(kind) => write!(f, "unsupported type {kind}"),
-            BodyError::InvalidNumber(spelling) => write!(f, "invalid number {spelling}"),
-            BodyError::DuplicateName(name) => {
-                write!(f, "duplicate parameter {}", text::quote(name))
-            }
-            BodyError::NotUtf8 => f.write_str("body is not valid UTF-8"),
-            BodyError::TooManyItems => {
-                write!(
-                    f,
-                    "more than {ITEMS_MAX} statements and parameters: send them in several requests"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for BodyError {}
 
 impl From<Malformed> for BodyError {
     fn from(_: Malformed) -> BodyError {

@@ -60,7 +60,6 @@ use crate::command::Extensions;
 use raft::bytes::{self, Malformed};
 use raft::config::NODE_ID_BYTES_MAX;
 use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};
-use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
@@ -70,16 +69,9 @@ const VERSION: u8 = 3;
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// Bytes that are not a valid call or answer, or values that cannot be encoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct CodecError(pub &'static str);
-
-impl fmt::Display for CodecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for CodecError {}
 
 /// The approximate size of an encoded call: its texts and payloads and at most a few hundred bytes.
 pub fn call_bytes(call: &CallWithCredentials) -> usize {

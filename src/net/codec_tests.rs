@@ -148,7 +148,7 @@ fn answers() -> Vec<CallAnswer> {
 }
 
 /// Encodes and decodes a value, also truncated and damaged.
-fn check<T: PartialEq + fmt::Debug>(
+fn check<T: PartialEq + std::fmt::Debug>(
     values: Vec<T>,
     encode: fn(&T, &mut Vec<u8>) -> Result<(), CodecError>,
     decode: fn(&[u8]) -> Result<T, CodecError>,

@@ -18,7 +18,6 @@ use super::limits::{
     MEMBER_BYTES_PER_S_MIN, READ_BUFFER_BYTES,
 };
 use raft::ClusterId;
-use std::fmt;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -105,61 +104,45 @@ pub struct Frame<'a> {
 }
 
 /// Why no frame could be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The other end closed the connection between two frames.
+    #[error("the other end closed the connection")]
     Closed,
     /// It closed in the middle of a frame.
+    #[error("the connection ended in the middle of a frame")]
     Cut,
     /// Nothing arrived before the deadline.
+    #[error("nothing came in time")]
     Idle,
     /// A frame has started but did not continue in time.
+    #[error("a frame began and did not go on")]
     Stalled,
     /// The other end does not use this protocol.
+    #[error("the other end does not speak the protocol between nodes")]
     Foreign,
     /// The other end encrypts, and this node does not.
+    #[error(
+        "it encrypts the traffic between nodes, and this node does not: start all nodes with -cluster-key and a copy \
+         of one key file, or all of them with -node-cert and -node-key"
+    )]
     Encrypted,
+    #[error("a frame has the unknown version {0}")]
     Version(u8),
+    #[error("a frame has the unknown kind {0}")]
     Kind(u8),
+    #[error("the header of a frame is damaged")]
     HeaderChecksum,
+    #[error("the payload of a frame is damaged")]
     PayloadChecksum,
-    TooLong {
-        length: usize,
-        max: usize,
-    },
+    #[error("a frame of {length} bytes, at most {max} are allowed")]
+    TooLong { length: usize, max: usize },
     /// All frames that are being received need too much memory together.
+    #[error("too much is being received at once")]
     NoRoom,
+    #[error("{0}")]
     Io(io::Error),
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FrameError::Closed => f.write_str("the other end closed the connection"),
-            FrameError::Cut => f.write_str("the connection ended in the middle of a frame"),
-            FrameError::Idle => f.write_str("nothing came in time"),
-            FrameError::Stalled => f.write_str("a frame began and did not go on"),
-            FrameError::Foreign => {
-                f.write_str("the other end does not speak the protocol between nodes")
-            }
-            FrameError::Encrypted => f.write_str(
-                "it encrypts the traffic between nodes, and this node does not: start all nodes with -cluster-key and a copy \
-                 of one key file, or all of them with -node-cert and -node-key",
-            ),
-            FrameError::Version(version) => write!(f, "a frame has the unknown version {version}"),
-            FrameError::Kind(kind) => write!(f, "a frame has the unknown kind {kind}"),
-            FrameError::HeaderChecksum => f.write_str("the header of a frame is damaged"),
-            FrameError::PayloadChecksum => f.write_str("the payload of a frame is damaged"),
-            FrameError::TooLong { length, max } => {
-                write!(f, "a frame of {length} bytes, at most {max} are allowed")
-            }
-            FrameError::NoRoom => f.write_str("too much is being received at once"),
-            FrameError::Io(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for FrameError {}
 
 /// Starts a frame at the end of `out`. Append the payload, then call `finish` with the returned
 /// position.

@@ -97,24 +97,12 @@ pub struct Welcome {
 }
 
 /// Bytes that are not a valid handshake, or one of another protocol version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
+    #[error("protocol {0} is spoken there and {PROTOCOL} here: run one version on all nodes")]
     Protocol(u16),
+    #[error("{0}")]
     Malformed(&'static str),
-}
-
-impl std::fmt::Display for HelloError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            HelloError::Protocol(theirs) => {
-                write!(
-                    f,
-                    "protocol {theirs} is spoken there and {PROTOCOL} here: run one version on all nodes"
-                )
-            }
-            HelloError::Malformed(what) => f.write_str(what),
-        }
-    }
 }
 
 /// What this node says about itself in handshakes.

@@ -6,7 +6,6 @@ use super::call::{CallAnswer, CallFailure, CallWithCredentials, FailureKind, UNA
 use crate::auth::Callers;
 use crate::tls::NodeTls;
 use raft::{ClusterId, Envelope, Incarnation, NodeId};
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -192,11 +191,13 @@ impl Drop for AnswerSender {
 }
 
 /// Why there is no answer to a call.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The call has certainly not reached the other node.
+    #[error("not sent: {0}")]
     NotSent(String),
     /// The call was sent. It is not known whether it was or will be carried out.
+    #[error("outcome unknown: {0}")]
     Unknown(String),
 }
 
@@ -209,45 +210,25 @@ impl CallError {
     }
 }
 
-impl fmt::Display for CallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CallError::NotSent(text) => write!(f, "not sent: {text}"),
-            CallError::Unknown(text) => write!(f, "outcome unknown: {text}"),
-        }
-    }
-}
-
-impl std::error::Error for CallError {}
-
 /// Why a snapshot was not sent, or a stream was not fetched.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetError {
     /// The other node has refused the connection, for this reason.
+    #[error("refused: {0}")]
     Refused(String),
     /// There is no connection, or it was lost.
+    #[error("connection lost: {0}")]
     Lost(String),
     /// The other node has sent nothing for too long.
+    #[error("the other node has fallen silent")]
     Silent,
     /// The other node has reported an error.
+    #[error("the other node failed: {0}")]
     Failed(String),
     /// The users for whom the stream was requested do not have the permission.
+    #[error("{UNAUTHORIZED}")]
     Unauthorized,
 }
-
-impl fmt::Display for NetError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            NetError::Refused(text) => write!(f, "refused: {text}"),
-            NetError::Lost(text) => write!(f, "connection lost: {text}"),
-            NetError::Silent => f.write_str("the other node has fallen silent"),
-            NetError::Failed(text) => write!(f, "the other node failed: {text}"),
-            NetError::Unauthorized => f.write_str(UNAUTHORIZED),
-        }
-    }
-}
-
-impl std::error::Error for NetError {}
 
 /// One outgoing connection of this node, for status pages.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,6 @@ use super::log_read::LogReadError;
 use crate::command::{Decision, Level, StatementId, codec};
 use crate::db::applying::Cancellation;
 use raft::{Index, LogId, LogRange};
-use std::fmt;
 use std::time::Duration;
 
 /// How long a statement gets to become long.
@@ -14,32 +13,23 @@ const STEPS_WAIT_MAX: Duration = Duration::from_secs(1);
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Why a write is not known to be cancelled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CancelError {
+    #[error("not leader")]
     NotLeader,
+    #[error("the statement has ended already")]
     NotRunning,
+    #[error(
+        "the statement cannot be cancelled: that takes a million steps of its own, and work such as \
+         VACUUM or the rebuild of a full-text index counts none"
+    )]
     NotCancellable,
+    #[error("writes can be cancelled from feature level 4 on: upgrade all nodes")]
     LevelTooLow,
+    #[error(
+        "outcome unknown: the cancellation is not committed yet; the cluster may lack a quorum"
+    )]
     Unknown,
-}
-
-impl fmt::Display for CancelError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            CancelError::NotLeader => "not leader",
-            CancelError::NotRunning => "the statement has ended already",
-            CancelError::NotCancellable => {
-                "the statement cannot be cancelled: that takes a million steps of its own, and work such as \
-                 VACUUM or the rebuild of a full-text index counts none"
-            }
-            CancelError::LevelTooLow => {
-                "writes can be cancelled from feature level 4 on: upgrade all nodes"
-            }
-            CancelError::Unknown => {
-                "outcome unknown: the cancellation is not committed yet; the cluster may lack a quorum"
-            }
-        })
-    }
 }
 
 impl NodeHandle {

@@ -10,7 +10,6 @@ use crate::db::{self, Outcome, Readers};
 use crate::sys::clock;
 use crossbeam_channel::SendTimeoutError;
 use raft::{Change, Envelope, Incarnation, Index, LogId, Member, NodeId, Term};
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -29,44 +28,31 @@ const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
 pub(super) const CROWDED_BYTES: usize = PROPOSED_BYTES_MAX / 3;
 
 /// Why the node did not do what it was asked.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
+    #[error("not leader")]
     NotLeader,
     /// Leadership was lost while the entry was on its way. The entry may or may not be applied.
+    #[error("leadership lost while committing log")]
     LeadershipLost,
     /// Another leader's entry took its place: it is never applied.
+    #[error("not leader")]
     Overwritten,
     /// The inbox stayed full for the whole timeout. Nothing was proposed.
+    #[error("timed out enqueuing operation")]
     EnqueueTimeout,
     /// The node is stopping.
+    #[error("raft is already shutdown")]
     Stopped,
     /// The disk is nearly full, and the entry may make the database larger. The text says more.
     /// Nothing was proposed.
+    #[error("{0}")]
     NoSpace(String),
     /// The payload is larger than an entry may be; nothing was proposed.
-    TooLarge {
-        bytes: usize,
-        bytes_max: usize,
-    },
-}
-
-impl fmt::Display for NodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            NodeError::NotLeader => f.write_str("not leader"),
-            NodeError::LeadershipLost => f.write_str("leadership lost while committing log"),
-            NodeError::Overwritten => f.write_str("not leader"),
-            NodeError::EnqueueTimeout => f.write_str("timed out enqueuing operation"),
-            NodeError::Stopped => f.write_str("raft is already shutdown"),
-            NodeError::NoSpace(why) => f.write_str(why),
-            NodeError::TooLarge { bytes, bytes_max } => {
-                write!(
-                    f,
-                    "the request makes a log entry of {bytes} bytes, the most is {bytes_max}: send it in parts"
-                )
-            }
-        }
-    }
+    #[error(
+        "the request makes a log entry of {bytes} bytes, the most is {bytes_max}: send it in parts"
+    )]
+    TooLarge { bytes: usize, bytes_max: usize },
 }
 
 /// An entry that was proposed here and is now applied.
@@ -89,35 +75,29 @@ pub type ChangeDone = Box<dyn FnOnce(Result<LogId, AdminError>) + Send>;
 pub type TransferDone = Box<dyn FnOnce(Result<NodeId, AdminError>) + Send>;
 
 /// Why the members or the leader did not change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
+    #[error("not leader")]
     NotLeader,
     /// An earlier change is not finished, or the leader has just changed or is about to change. Ask
     /// again soon.
+    #[error("another change is under way, try again")]
     NotReady,
+    #[error("already a member")]
     AlreadyMember,
+    #[error("node not found in cluster")]
     NotMember,
     /// The last voter cannot be removed.
+    #[error("need at least one voter in configuration")]
     LastVoter,
+    #[error("{0}")]
     Invalid(String),
     /// The change was begun and given up. Nothing has changed.
+    #[error("{0}")]
     Failed(String),
     /// The change was begun. Its outcome is not known here.
+    #[error("leadership lost while committing log")]
     Unknown,
-}
-
-impl fmt::Display for AdminError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AdminError::NotLeader => f.write_str("not leader"),
-            AdminError::NotReady => f.write_str("another change is under way, try again"),
-            AdminError::AlreadyMember => f.write_str("already a member"),
-            AdminError::NotMember => f.write_str("node not found in cluster"),
-            AdminError::LastVoter => f.write_str("need at least one voter in configuration"),
-            AdminError::Invalid(text) | AdminError::Failed(text) => f.write_str(text),
-            AdminError::Unknown => f.write_str("leadership lost while committing log"),
-        }
-    }
 }
 
 /// See the module.

@@ -23,7 +23,6 @@ use raft::{
     RecoveredState,
 };
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -47,28 +46,26 @@ pub struct Store {
 }
 
 /// Why a node does not start. The text says what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum OpenError {
+    #[error("{0}")]
     Io(io::Error),
+    #[error("{}{}", .0, advice_for_log(.0))]
     Wal(WalError),
+    #[error("{}; {}", .0, .0.advice())]
     Database(Fatal),
     /// The log and the database do not belong together, or one of them is missing.
+    #[error("{0}")]
     Mismatch(String),
     /// The flags do not fit what the cluster needs.
+    #[error("{0}")]
     Setup(String),
 }
 
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OpenError::Io(error) => error.fmt(f),
-            OpenError::Wal(error @ WalError::Corrupt { .. }) => {
-                write!(f, "{error}. In a cluster the flags -rejoin and -join do this")
-            }
-            OpenError::Wal(error) => error.fmt(f),
-            OpenError::Database(error) => write!(f, "{error}; {}", error.advice()),
-            OpenError::Mismatch(text) | OpenError::Setup(text) => f.write_str(text),
-        }
+fn advice_for_log(error: &WalError) -> &'static str {
+    match error {
+        WalError::Corrupt { .. } => ". In a cluster the flags -rejoin and -join do this",
+        _ => "",
     }
 }
 
@@ -82,8 +79,6 @@ impl OpenError {
         }
     }
 }
-
-impl std::error::Error for OpenError {}
 
 impl From<io::Error> for OpenError {
     fn from(error: io::Error) -> Self {

@@ -6,9 +6,9 @@
 //! the three descriptors that all transactions share. Those are not counted.
 
 use rustix::process::{Resource, getrlimit};
+use std::io;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::{fmt, io};
 
 static LIMIT: LazyLock<usize> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -22,7 +22,8 @@ static USED: AtomicUsize = AtomicUsize::new(0);
 pub(crate) struct Descriptors(usize);
 
 /// Clients have used up their share. The text names the limit and how to raise it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("clients use all of their {} file descriptors (ulimit -n is {})", share(), limit())]
 pub(crate) struct Exhausted;
 
 /// The limit of the process.
@@ -62,15 +63,6 @@ impl Drop for Descriptors {
         USED.fetch_sub(self.0, Ordering::Relaxed);
     }
 }
-
-impl fmt::Display for Exhausted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (share, limit) = (share(), limit());
-        write!(f, "clients use all of their {share} file descriptors (ulimit -n is {limit})")
-    }
-}
-
-impl std::error::Error for Exhausted {}
 
 impl From<Exhausted> for io::Error {
     fn from(error: Exhausted) -> io::Error {

@@ -2,6 +2,7 @@
 
 use super::message::Message;
 use crate::command::Value;
+use crate::command::outcome::TEXT_FOREIGN_KEY;
 
 /// A statement with its parameters.
 pub struct Sql<'a> {
@@ -16,9 +17,9 @@ pub struct WriteError {
 }
 
 impl WriteError {
-    /// Without more knowledge, only a deferred constraint has certainly stored nothing.
+    /// Without more knowledge, only a deferred foreign key has certainly stored nothing.
     pub fn of_text(text: String) -> WriteError {
-        WriteError { may_have_run: !text.ends_with("constraint failed"), text }
+        WriteError { may_have_run: text != TEXT_FOREIGN_KEY, text }
     }
 }
 

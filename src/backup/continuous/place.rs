@@ -2,7 +2,6 @@
 
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::sys::cancel::Cancel;
-use std::fmt;
 use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +12,14 @@ const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 2 });
 
 /// Why something cannot be restored.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
     /// An object is missing or damaged. Perhaps it can be done without it.
+    #[error("{name}: {text}")]
     Bad { name: String, text: String },
     /// Anything else, for people.
+    #[error("{0}")]
     Failed(String),
-}
-
-impl fmt::Display for Trouble {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Trouble::Bad { name, text } => write!(f, "{name}: {text}"),
-            Trouble::Failed(text) => f.write_str(text),
-        }
-    }
 }
 
 /// See the module.

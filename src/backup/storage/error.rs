@@ -3,7 +3,8 @@
 use std::{fmt, io};
 
 /// One line for an operator, which names the place.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
 pub struct Error {
     kind: ErrorKind,
     text: String,
@@ -64,14 +65,6 @@ impl Error {
         matches!(self.kind, ErrorKind::Temporary | ErrorKind::Timeout)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {

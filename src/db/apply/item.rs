@@ -1,6 +1,6 @@
 //! What a log entry holds for the state machine.
 
-use crate::command::{Action, Command, DecodeError, codec};
+use crate::command::{Action, Command, DecodeError, Tag, codec};
 use crate::db::fatal::Fatal;
 use raft::{Entry, EntryKind, LogId};
 use std::borrow::Cow;
@@ -58,17 +58,7 @@ impl Item {
     /// The entry runs a client's statements.
     pub fn has_sql(&self) -> bool {
         match self {
-            Item::Command(command) => {
-                matches!(
-                    command.action,
-                    Action::Execute(_)
-                        | Action::Request(_)
-                        | Action::Script(_)
-                        | Action::LoadScript(_)
-                        | Action::Batch(_)
-                        | Action::Commit(_)
-                )
-            }
+            Item::Command(command) => Tag::of(&command.action).has_sql(),
             Item::Encoded(_) => true,
             Item::Noop | Item::Membership(_) => false,
         }

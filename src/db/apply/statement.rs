@@ -27,7 +27,7 @@ use crate::db::tables::TableSet;
 use crate::db::tokens::Leading;
 use crate::db::{session, table_info};
 
-pub const TEXT_FOREIGN_KEY: &str = "FOREIGN KEY constraint failed";
+pub const TEXT_FOREIGN_KEY: &str = crate::command::outcome::TEXT_FOREIGN_KEY;
 pub const TEXT_WRITE_TIMEOUT: &str = "execute timeout";
 pub(crate) const TEXT_MEMORY: &str = "the statement needs too much memory";
 pub const TEXT_TOO_LARGE: &str = "the result is larger than 16777216 bytes";

@@ -23,7 +23,6 @@ use crate::sys::{budget, clock};
 use crate::telemetry::vars::db as vars;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -71,33 +70,25 @@ impl Default for ReaderOptions {
 }
 
 /// Why a request as a whole could not be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No connection came free before the deadline.
+    #[error("context deadline exceeded")]
     DeadlineExceeded,
     /// See [`is_disallowed_pragma`].
+    #[error("disallowed pragma")]
     DisallowedPragma,
     /// The pool is closed (the database is being replaced, or the node stops).
+    #[error("store not open")]
     Closed,
     /// A connection cannot be opened.
+    #[error("{}", .0.text)]
     Open(SqliteError),
     /// The database file or its disk is damaged (corruption, IO error). This is not a result for a
     /// client; the node should log it as an error.
+    #[error("{}", .0.text)]
     Broken(SqliteError),
 }
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadError::DeadlineExceeded => f.write_str("context deadline exceeded"),
-            ReadError::DisallowedPragma => f.write_str("disallowed pragma"),
-            ReadError::Closed => f.write_str("store not open"),
-            ReadError::Open(error) | ReadError::Broken(error) => f.write_str(&error.text),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {}
 
 impl From<ReadError> for SqlError {
     fn from(error: ReadError) -> SqlError {

@@ -19,9 +19,9 @@ use crate::command::{Code, SqlError};
 use crate::sys::budget;
 use crate::text::size::friendly;
 use extents::Extents;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, io};
 
 /// Beyond this a file spills whatever the budget is. The kernel's page cache serves it nearly as
 /// well, and gives the memory back when it is needed.
@@ -81,29 +81,16 @@ impl Spill {
 }
 
 /// Why blocks cannot be written or read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SpillError {
-    DiskFull {
-        min_free: u64,
-    },
+    #[error("it needs more disk space than its node has, where {} must stay free \
+         (-disk-min-free)", friendly(*.min_free))]
+    DiskFull { min_free: u64 },
     /// See [`Spill::in_memory`].
+    #[error("it has changed more pages than fit into memory")]
     NoDisk,
+    #[error("its spill file cannot be used: {0}")]
     Io(String),
-}
-
-impl fmt::Display for SpillError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SpillError::DiskFull { min_free } => write!(
-                f,
-                "it needs more disk space than its node has, where {} must stay free \
-                 (-disk-min-free)",
-                friendly(*min_free)
-            ),
-            SpillError::NoDisk => f.write_str("it has changed more pages than fit into memory"),
-            SpillError::Io(cause) => write!(f, "its spill file cannot be used: {cause}"),
-        }
-    }
 }
 
 impl From<io::Error> for SpillError {

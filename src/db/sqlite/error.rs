@@ -2,13 +2,13 @@
 
 use rusqlite::ffi;
 use std::ffi::{CStr, c_int};
-use std::fmt;
 
 /// Longest message in bytes. SQLite repeats names and pieces of the SQL, and these may be long.
 const TEXT_BYTES_MAX: usize = 4096;
 
 /// An error as SQLite reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text} (SQLite code {code})")]
 pub struct SqliteError {
     /// Extended result code.
     pub code: c_int,
@@ -60,14 +60,6 @@ fn bounded(message: &[u8]) -> String {
     let end = (TEXT_BYTES_MAX - 3..=TEXT_BYTES_MAX).rev().find(is_start).unwrap_or(TEXT_BYTES_MAX);
     format!("{}...", String::from_utf8_lossy(&message[..end]))
 }
-
-impl fmt::Display for SqliteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (SQLite code {})", self.text, self.code)
-    }
-}
-
-impl std::error::Error for SqliteError {}
 
 /// For calls that give only a result code.
 pub(super) fn checked(code: c_int) -> Result<(), SqliteError> {
