@@ -3,8 +3,8 @@
 use super::access::PROBE_TIME_MAX;
 use super::continuous::{self, Settings};
 use super::periodic::settings::{self, BackupSettings, RestoreSettings};
-use super::slips;
 use super::storage::{Kind, Location};
+use super::warnings;
 use crate::config::Config;
 use crate::node::Node;
 use crate::sys::cancel::Cancel;
@@ -35,19 +35,19 @@ pub(crate) fn check(config: &Config) -> Findings {
     findings
 }
 
-/// The likely slips that show without the network.
+/// The likely mistakes that show without the network.
 pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let read = |flag, file: &Option<PathBuf>| {
         settings::read(flag, file.as_ref()?, |text| Ok(text.to_owned())).ok()
     };
     let backup = read("auto-backup", &config.services.auto_backup);
     let restore = read("auto-restore", &config.services.auto_restore);
-    let mut found = slips::find(backup.as_deref(), restore.as_deref(), &config.data_dir);
+    let mut found = warnings::find(backup.as_deref(), restore.as_deref(), &config.data_dir);
     let (backup, restore) = (&config.services.auto_backup, &config.services.auto_restore);
     let restore = restore.as_ref().filter(|_| restore != backup);
     for (flag, file) in [("auto-backup", backup.as_ref()), ("auto-restore", restore)] {
-        let slips = file.into_iter().flat_map(|file| slips::of_destination(file));
-        found.extend(slips.map(|slip| format!("-{flag}: {slip}")));
+        let warnings = file.into_iter().flat_map(|file| warnings::of_destination(file));
+        found.extend(warnings.map(|warning| format!("-{flag}: {warning}")));
     }
     found
 }

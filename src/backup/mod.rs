@@ -6,7 +6,7 @@
 //! - `history`: tells the backups of a clone from those of its original
 //! - `schedule`: which node makes the next backup of either kind, and when
 //! - `age`, `access`: retention, and the check that a destination takes writes
-//! - `check`, `slips`: find mistakes in the configuration before a start
+//! - `check`, `warnings`: find mistakes in the configuration before a start
 //! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
 //! - [`rqlite`]: takes over the data of a stopped rqlite node
 
@@ -19,8 +19,8 @@ pub(crate) mod lineage;
 pub mod periodic;
 pub mod rqlite;
 pub(crate) mod schedule;
-mod slips;
 pub mod storage;
+mod warnings;
 
 #[doc(hidden)]
 pub use crate::released::backup::*;

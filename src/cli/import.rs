@@ -1,6 +1,6 @@
 //! `ferrolite import`: its help and its flags. `backup::rqlite` does the work.
 
-use crate::backup::rqlite::import::{Choice, Wish, import};
+use crate::backup::rqlite::import::{Choice, ImportOptions, import};
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::{self, Arguments};
 
@@ -28,15 +28,15 @@ The log of rqlite (raft.db) is not read. The command says what may be missing.
 
 /// Runs the command with what follows `import` on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
-    command_line::run("import", USAGE, parse(arguments), |wish| {
-        import(&wish).map_err(|text| text + "\nNothing was taken over.")?;
-        super::restore::advise_on_owner(&wish.target);
+    command_line::run("import", USAGE, parse(arguments), |options| {
+        import(&options).map_err(|text| text + "\nNothing was taken over.")?;
+        super::restore::advise_on_owner(&options.target);
         Ok(0)
     })
 }
 
 /// `None`: the help is wanted.
-fn parse(arguments: &[String]) -> Result<Option<Wish>, String> {
+fn parse(arguments: &[String]) -> Result<Option<ImportOptions>, String> {
     let (mut from, mut extensions) = (Choice::Newest, ExtensionsConfig::default());
     let mut arguments = Arguments::flags_first(arguments);
     while let Some(flag) = arguments.next_flag() {
@@ -53,5 +53,5 @@ fn parse(arguments: &[String]) -> Result<Option<Wish>, String> {
     let [source, target] = &arguments.positionals[..] else {
         return Err("import needs the directory of rqlite and a new directory".to_owned());
     };
-    Ok(Some(Wish { from, extensions, source: source.into(), target: target.into() }))
+    Ok(Some(ImportOptions { from, extensions, source: source.into(), target: target.into() }))
 }

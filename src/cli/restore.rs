@@ -1,7 +1,7 @@
 //! `ferrolite restore`: its help, and its flags, of which `backups` and `verify` take a part.
 
 use crate::backup::continuous::catalog::Moment;
-use crate::backup::continuous::{Wanted, Wish, parse_cluster, restore};
+use crate::backup::continuous::{RestoreOptions, Wanted, parse_cluster, restore};
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::{self, Arguments, say};
 use crate::sys::access;
@@ -41,9 +41,9 @@ const FLAGS: &[&str] =
     &["to-time", "to-index", "cluster", "backup", "history", "extensions-path", "extensions-trust"];
 
 pub fn run(arguments: &[String]) -> i32 {
-    let wish = parse(arguments, FLAGS, "restore needs a source and a new directory");
-    command_line::run("restore", USAGE, wish, |(wish, [target])| {
-        restore(&wish, Path::new(&target))?;
+    let options = parse(arguments, FLAGS, "restore needs a source and a new directory");
+    command_line::run("restore", USAGE, options, |(options, [target])| {
+        restore(&options, Path::new(&target))?;
         advise_on_owner(Path::new(&target));
         Ok(0)
     })
@@ -66,7 +66,7 @@ pub(super) fn parse<const N: usize>(
     arguments: &[String],
     known: &[&str],
     needs: &str,
-) -> Result<Option<(Wish, [String; N])>, String> {
+) -> Result<Option<(RestoreOptions, [String; N])>, String> {
     let (mut wanted, mut extensions) = (Wanted::NEWEST, ExtensionsConfig::default());
     let mut arguments = Arguments::new(arguments);
     while let Some(flag) = arguments.next_flag() {
@@ -100,5 +100,5 @@ pub(super) fn parse<const N: usize>(
     }
     let (source, more) = arguments.positionals.split_first().ok_or(needs)?;
     let more = more.to_vec().try_into().map_err(|_| needs)?;
-    Ok(Some((Wish { source: source.clone(), wanted, extensions }, more)))
+    Ok(Some((RestoreOptions { source: source.clone(), wanted, extensions }, more)))
 }

@@ -2,7 +2,7 @@
 //! Each thread handles one request, and their number is limited. So neither the network threads nor
 //! the HTTP workers wait.
 
-use super::lobby::not_ready;
+use super::bootstrap_state::not_ready;
 use crate::net::call::CallAnswer;
 use parking_lot::Mutex;
 use std::sync::Arc;

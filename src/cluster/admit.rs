@@ -2,8 +2,8 @@
 //! Each has a deadline. Changes wait for each other, because Raft makes one at a time.
 
 use super::ask::refusal_text;
+use super::bootstrap_state::refused;
 use super::control::NodeControl;
-use super::lobby::refused;
 use super::peers_json::shown;
 use super::step::{self, Context, POLL_INTERVAL, Step, check, pause, transfer};
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, JoinRequest, NodeInfo};

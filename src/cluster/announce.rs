@@ -80,9 +80,9 @@ impl Context<'_> {
         formation: &Formation,
     ) -> Vec<Background> {
         assert!(self.control.set(control).is_ok(), "a node is attached once");
-        *self.lobby.lock() = None;
-        let looks_up = !self.has_registry && self.settings.flags.disco.is_some();
-        let lookups = looks_up.then(|| ("report", self.retry_lookups(true)));
+        *self.bootstrap_state.lock() = None;
+        let uses_lookups = !self.has_registry && self.settings.flags.disco.is_some();
+        let lookups = uses_lookups.then(|| ("report", self.retry_lookups(true)));
         let watch = Watch::start(self).map(|watch| ("histories", watch));
         [self.announce(formation), self.reaper(), lookups, watch].into_iter().flatten().collect()
     }
@@ -102,9 +102,7 @@ impl Context<'_> {
                 Some(("announce", self.tell_formed(cluster, membership, others, 1)))
             }
             // A node that removes itself at every stop joins again at every start.
-            Origin::Existing
-                if self.settings.looks_for_others() || self.settings.leaves_at_stop =>
-            {
+            Origin::Existing if self.settings.seeks_peers() || self.settings.leaves_at_stop => {
                 Some(("join", self.announce_address(self.saved_incarnation()?)))
             }
             Origin::Existing | Origin::Joined { .. } => None,

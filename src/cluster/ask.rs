@@ -71,11 +71,11 @@ pub fn ask_all(
         .iter()
         .map(|_| Err(CallError::Unknown("timeout waiting for node to respond".to_owned())))
         .collect();
-    for (place, (address, call)) in questions.into_iter().enumerate() {
+    for (position, (address, call)) in questions.into_iter().enumerate() {
         let answer_tx = answer_tx.clone();
         let done = Box::new(move |answer| {
             // If the answer is late, the receiver is gone.
-            let _ = answer_tx.send((place, answer));
+            let _ = answer_tx.send((position, answer));
         });
         ask.ask_then(&address, call, timeout, done);
     }
@@ -83,8 +83,8 @@ pub fn ask_all(
     // The network ends every call by its timeout. The extra time is for passing the answer between
     // threads.
     let until = Instant::now() + timeout + THREAD_DELAY_MAX;
-    while let Ok((place, answer)) = answer_rx.recv_deadline(until) {
-        answers[place] = answer;
+    while let Ok((position, answer)) = answer_rx.recv_deadline(until) {
+        answers[position] = answer;
     }
     answers
 }

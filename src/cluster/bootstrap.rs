@@ -1,14 +1,16 @@
 //! A node that waits for a cluster to be formed (`-bootstrap-expect`, or discovery). In each pass
 //! it notifies the other nodes and asks for their clusters. Then it joins one, or tries to form
-//! one. `lobby` has the rules. A read replica waits here too, until there is a cluster to join.
+//! one. `bootstrap_state` has the rules. A read replica waits here too, until there is a cluster to
+//! join.
 
 use super::ask::refusal_text;
+use super::bootstrap_state::{Attempt, BootstrapState, Notification, Promise};
 use super::form::{FormError, Formation, Formed};
 use super::identity;
 use super::join::{JOIN_TIMEOUT, join_failure_text, list};
-use super::lobby::{Attempt, Lobby, Notification, Promise};
 use super::step::{
-    Answer, Context, FOR_EVER, Step, ask_all, check, jitter, look_up, random, sleep, wait_in_lobby,
+    Answer, Context, FOR_EVER, Step, ask_all, check, jitter, look_up, random, sleep,
+    wait_for_bootstrap,
 };
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::node::Origin;
@@ -20,8 +22,8 @@ use std::time::{Duration, Instant};
 const ASK_TIMEOUT: Duration = JOIN_TIMEOUT;
 /// The shortest time between two passes. A change ends the wait early.
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
-/// A founder that does not answer for this long is given up (`Lobby::refuse`). This is longer than
-/// a machine needs to restart.
+/// A founder that does not answer for this long is given up (`BootstrapState::refuse`). This is
+/// longer than a machine needs to restart.
 const FOUNDER_PATIENCE: Duration = Duration::from_secs(45);
 /// The shortest pause after a failed attempt to form a cluster, so that other nodes can try.
 const BACK_OFF: Duration = Duration::from_millis(100);
@@ -31,7 +33,7 @@ const BOOTSTRAP: &str = "cluster-bootstrap";
 /// Addresses at which members of a cluster answer, with that cluster.
 type Existing = Vec<(String, ClusterId)>;
 
-/// See the module.
+/// The state machine of a node that waits for its cluster to be formed.
 pub(super) struct Bootstrap {
     incarnation: Incarnation,
     deadline: Instant,
@@ -65,7 +67,9 @@ impl Bootstrap {
         if cx.now >= self.deadline {
             return Step::Done(Err(FormError::BootTimeout));
         }
-        if let Some(cluster) = cx.with_lobby(|lobby| lobby.formed_cluster()) {
+        if let Some(cluster) =
+            cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.formed_cluster())
+        {
             return self.found(Origin::Joined { cluster });
         }
         look_up().then(cx, |cx, found| {
@@ -87,7 +91,8 @@ impl Bootstrap {
 
     /// Tells all other nodes that this node waits, and asks which of them belong to a cluster.
     fn notify(mut self, cx: &Context, targets: Vec<String>) -> Step<Formed> {
-        let notification = cx.with_lobby(|lobby| lobby.notification());
+        let notification =
+            cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.notification());
         // A read replica takes no part in forming a cluster.
         let is_voter = !cx.settings.flags.non_voter;
         let notified = if is_voter { notification.addresses(&targets) } else { Vec::new() };
@@ -97,7 +102,9 @@ impl Bootstrap {
         ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
             let metas = answers.split_off(notified.len());
             self.on_notify_answers(cx, &notification, &notified, answers);
-            if let Some(cluster) = cx.with_lobby(|lobby| lobby.formed_cluster()) {
+            if let Some(cluster) =
+                cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.formed_cluster())
+            {
                 return self.found(Origin::Joined { cluster });
             }
             let member = |(target, answer)| match answer {
@@ -107,7 +114,7 @@ impl Bootstrap {
                 _ => None,
             };
             let existing: Existing = targets.into_iter().zip(metas).filter_map(member).collect();
-            match !existing.is_empty() && cx.with_lobby(Lobby::begin_joining) {
+            match !existing.is_empty() && cx.with_bootstrap_state(BootstrapState::begin_joining) {
                 true => self.join(cx, existing, 0),
                 false => self.form_unless(cx, &existing),
             }
@@ -124,7 +131,9 @@ impl Bootstrap {
         let mut failures = Vec::new();
         for (address, answer) in notified.iter().zip(answers) {
             if let Ok(answer) = &answer {
-                cx.with_lobby(|lobby| lobby.on_notify_answer(notification, address, answer));
+                cx.with_bootstrap_state(|bootstrap_state| {
+                    bootstrap_state.on_notify_answer(notification, address, answer)
+                });
             }
             match answer {
                 Ok(CallAnswer::Done | CallAnswer::Joined { .. }) => {}
@@ -165,7 +174,7 @@ impl Bootstrap {
         if silence < patience {
             return;
         }
-        for cluster in cx.with_lobby(Lobby::refuse) {
+        for cluster in cx.with_bootstrap_state(BootstrapState::refuse) {
             log::warn!(
                 target: BOOTSTRAP,
                 "node {} does not answer since {}: this node takes no part in the cluster {cluster} any more that it was to form",
@@ -193,7 +202,7 @@ impl Bootstrap {
 
     fn join(self, cx: &Context, existing: Existing, index: usize) -> Step<Formed> {
         let Some((target, _)) = existing.get(index).cloned() else {
-            cx.with_lobby(Lobby::end_joining);
+            cx.with_bootstrap_state(BootstrapState::end_joining);
             return self.form_unless(cx, &existing);
         };
         let request = cx.settings.join_request(self.incarnation);
@@ -213,15 +222,20 @@ impl Bootstrap {
     /// None of the existing clusters has let this node in. Those that it refuses may never work, so
     /// they must not prevent a new cluster.
     fn form_unless(self, cx: &Context, existing: &Existing) -> Step<Formed> {
-        let may_form = cx.with_lobby(|lobby| existing.iter().all(|(_, id)| lobby.refuses(*id)));
+        let may_form = cx.with_bootstrap_state(|bootstrap_state| {
+            existing.iter().all(|(_, id)| bootstrap_state.refuses(*id))
+        });
         random().then(cx, move |cx, drawn| {
             let drawn = check!(drawn.map_err(FormError::Random));
-            let start =
-                |lobby: &mut Lobby| lobby.start_forming(ClusterId(drawn), cx.lobby_ms(cx.now));
-            match may_form.then(|| cx.with_lobby(start)).flatten() {
+            let start = |bootstrap_state: &mut BootstrapState| {
+                bootstrap_state.start_forming(ClusterId(drawn), cx.bootstrap_ms(cx.now))
+            };
+            match may_form.then(|| cx.with_bootstrap_state(start)).flatten() {
                 Some(attempt) => self.attempt(cx, attempt),
-                None => wait_in_lobby(self.deadline.min(cx.now + jitter(PASS_INTERVAL, drawn)))
-                    .then(cx, |cx, ()| self.pass(cx)),
+                None => {
+                    wait_for_bootstrap(self.deadline.min(cx.now + jitter(PASS_INTERVAL, drawn)))
+                        .then(cx, |cx, ()| self.pass(cx))
+                }
             }
         })
     }
@@ -251,7 +265,7 @@ impl Bootstrap {
                 };
                 return self.back_off(cx, &attempt, &format!("node {}: {why}", other.id));
             }
-            if !cx.with_lobby(|lobby| lobby.decide(&attempt)) {
+            if !cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.decide(&attempt)) {
                 return self.back_off(cx, &attempt, "another node forms a cluster");
             }
             let servers: Vec<String> =
@@ -262,7 +276,7 @@ impl Bootstrap {
     }
 
     fn back_off(self, cx: &Context, attempt: &Attempt, why: &str) -> Step<Formed> {
-        cx.with_lobby(|lobby| lobby.abandon(attempt));
+        cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.abandon(attempt));
         log::warn!(target: BOOTSTRAP, "cluster bootstrap failed: {why}");
         // The id of the abandoned cluster is a random number.
         sleep(jitter(BACK_OFF, attempt.cluster.0)).then(cx, |cx, ()| self.pass(cx))

@@ -29,7 +29,7 @@ pub struct Cluster {
     /// Where to look for other nodes.
     pub(super) source: Arc<dyn Source>,
     hosts: Hosts,
-    /// A call was answered, so the lobby may have changed.
+    /// A call was answered, so the bootstrap state may have changed.
     answered: (Sender<()>, Receiver<()>),
     /// Membership changes wait for each other here.
     changes: Mutex<()>,
@@ -132,8 +132,8 @@ impl Cluster {
                 std::thread::sleep(time);
                 Outcome::Done
             }
-            Effect::WaitInLobby { deadline } => {
-                while !self.state.can_leave_lobby(Instant::now()) {
+            Effect::WaitForBootstrap { deadline } => {
+                while !self.state.can_end_bootstrap(Instant::now()) {
                     select! {
                         recv(self.answered.1) -> _ => {}
                         recv(self.cancel.closed()) -> _ => break,

@@ -75,14 +75,14 @@ fn failures_have_the_expected_texts() {
         let _ = stream.read(&mut [0; 64]);
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n");
     });
-    let told = text(&[&format!("-join={serving}")]);
+    let message = text(&[&format!("-join={serving}")]);
     assert_eq!(
-        told,
+        message,
         format!("join address {serving} appears to be serving HTTP when it should be Raft")
     );
     thread.join().expect("no panic");
 
-    for (flags, told) in [
+    for (flags, message) in [
         (
             &["-join=127.0.0.1:9", "-join-interval=1h"][..],
             "failed to join cluster: join operation canceled",
@@ -95,11 +95,11 @@ fn failures_have_the_expected_texts() {
         let forming =
             std::thread::spawn(move || waiting.form(false).expect_err("cancelled").to_string());
         let until = Instant::now() + LIMIT;
-        while cluster.state.lobby.lock().is_none() && Instant::now() < until {
+        while cluster.state.bootstrap_state.lock().is_none() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
         cancel.cancel();
-        assert_eq!(forming.join().expect("no panic"), told);
+        assert_eq!(forming.join().expect("no panic"), message);
     }
 }
 

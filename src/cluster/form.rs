@@ -6,9 +6,9 @@
 
 use super::ClusterSettings;
 use super::bootstrap::Bootstrap;
+use super::bootstrap_state::BootstrapState;
 use super::identity::{self, ClusterPlan, FormingRecord, Identity, IdentityError};
 use super::join::{JoinError, Joiner};
-use super::lobby::Lobby;
 use super::step::{Context, Step, check, look_up, probe, random};
 use crate::net::call::{Candidate, JoinRequest};
 use crate::node::Origin;
@@ -74,7 +74,7 @@ impl Context<'_> {
             let origin = founding.map_or(Origin::Existing, formed);
             return Step::Done(Ok(Formation { origin, incarnation }));
         }
-        if !settings.looks_for_others() {
+        if !settings.seeks_peers() {
             return match settings.flags.non_voter {
                 true => Step::Done(Err(FormError::NonVoterAlone)),
                 false => self.found_alone(),
@@ -104,7 +104,7 @@ impl Context<'_> {
     }
 
     fn find_others(&self, identity: &Identity) -> Step<Formed> {
-        self.open_lobby(identity);
+        self.begin_bootstrap(identity);
         let flags = &self.settings.flags;
         match flags.disco.is_none() && flags.bootstrap_expect == 0 {
             true => self.join(self.joiner(identity.incarnation, flags.join.clone())),
@@ -153,8 +153,8 @@ impl Context<'_> {
     /// The same. `is_replica`: as a read replica, also without the flag.
     pub(super) fn join_as(&self, address: String, is_replica: bool) -> Step<Formed> {
         let identity = check!(identity::prepare(&self.settings.data_dir, &self.settings.node));
-        self.open_lobby(&identity);
-        self.with_lobby(Lobby::begin_joining);
+        self.begin_bootstrap(&identity);
+        self.with_bootstrap_state(BootstrapState::begin_joining);
         // The address is enough, but its node may be gone by now.
         look_up().then(self, move |cx, targets| {
             let mut joiner = cx.joiner(identity.incarnation, targets.unwrap_or_default());
@@ -166,7 +166,7 @@ impl Context<'_> {
     }
 
     /// From now on, other nodes get answers about forming a cluster.
-    pub(super) fn open_lobby(&self, identity: &Identity) {
+    pub(super) fn begin_bootstrap(&self, identity: &Identity) {
         let settings = &self.settings;
         let me = Candidate {
             id: settings.node.to_string(),
@@ -179,10 +179,14 @@ impl Context<'_> {
             let next = Identity { forming: forming.clone(), ..base.clone() };
             identity::write(&dir, &next).map_err(|error| error.to_string())
         });
-        let mut lobby =
-            Lobby::new(me, settings.flags.bootstrap_expect, identity.forming.clone(), keep);
-        lobby.open();
-        *self.lobby.lock() = Some(lobby);
+        let mut bootstrap_state = BootstrapState::new(
+            me,
+            settings.flags.bootstrap_expect,
+            identity.forming.clone(),
+            keep,
+        );
+        bootstrap_state.open();
+        *self.bootstrap_state.lock() = Some(bootstrap_state);
     }
 
     pub(super) fn joiner(&self, incarnation: Incarnation, targets: Vec<String>) -> Joiner {
@@ -198,7 +202,7 @@ impl Context<'_> {
 
 impl ClusterSettings {
     /// Whether the flags say where other nodes may be.
-    pub(super) fn looks_for_others(&self) -> bool {
+    pub(super) fn seeks_peers(&self) -> bool {
         !self.flags.join.is_empty() || self.flags.disco.is_some()
     }
 

@@ -1,7 +1,7 @@
 //! Forms and joins clusters in virtual time, over a network that loses and reorders calls and
 //! answers. The replicas are models.
 
-use super::super::lobby::Attempt;
+use super::super::bootstrap_state::Attempt;
 use super::super::step::Answer;
 use super::super::tasks::{Slot, Tasks, slot};
 use super::super::testing::{Clock, FakeNode, TempDir, settings};
@@ -302,7 +302,9 @@ fn a_lost_founder_does_not_block_the_others_for_ever() {
     let flags = [&join_flag(4), "-bootstrap-expect=3"];
     world.live(2, &flags);
     world.live(3, &flags);
-    world.run_until(|world| world.nodes.values().all(|it| it.tasks.state.lobby.lock().is_some()));
+    world.run_until(|world| {
+        world.nodes.values().all(|it| it.tasks.state.bootstrap_state.lock().is_some())
+    });
     // n1 has notified them, has got their promises, and may have decided. No node will ever know.
     let candidate = |n: usize| {
         let id = format!("n{n}");

@@ -28,7 +28,7 @@ pub(super) struct Own {
 impl Own {
     /// Whether this node would give up its cluster for one that it finds.
     pub fn seeks(&self, settings: &ClusterSettings) -> bool {
-        self.is_unused && settings.looks_for_others()
+        self.is_unused && settings.seeks_peers()
     }
 
     pub fn is_replica(&self, settings: &ClusterSettings) -> bool {

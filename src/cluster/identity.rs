@@ -37,7 +37,7 @@ pub struct Identity {
     pub forming: FormingRecord,
 }
 
-/// What a node must remember while its cluster is being formed (`lobby`).
+/// What a node must remember while its cluster is being formed (`bootstrap_state`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FormingRecord {
     /// The promise to a founder, until the result is known.

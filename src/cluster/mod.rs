@@ -7,7 +7,8 @@
 //!
 //! - A node starts: `open` (what its directory holds, and what an operator has decided), `identity`
 //!   (which node a directory belongs to), `form` (how it finds its cluster), `join` (`-join`),
-//!   `bootstrap` and `lobby` (`-bootstrap-expect`), `register` (a key-value service), `announce`.
+//!   `bootstrap` and `bootstrap_state` (`-bootstrap-expect`), `register` (a key-value service),
+//!   `announce`.
 //! - The leader changes the membership: `service` (calls from other nodes), `admit`, `readmit`
 //!   (keeps removed nodes out), `reaper` (removes dead members), `leave` (a graceful stop).
 //! - Recovery: `peers_json` (by hand), `survivors` (which log is used then), `recovery` (the new
@@ -29,6 +30,7 @@ mod admit;
 mod announce;
 mod ask;
 mod bootstrap;
+mod bootstrap_state;
 pub mod claimed;
 mod control;
 pub mod disco;
@@ -38,7 +40,6 @@ mod histories;
 pub mod identity;
 mod join;
 mod leave;
-mod lobby;
 mod neighbours;
 pub(crate) mod open;
 pub mod peers_json;

@@ -81,10 +81,7 @@ impl Opener {
         let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
         let is_foreign = identity::owner(dir).is_ok_and(|it| it.is_some_and(|it| it != *name));
         let holdings = || self.files.open(Origin::Existing)?.holdings();
-        if !is_foreign
-            || !cx.settings.looks_for_others()
-            || !holdings().is_ok_and(|it| it.is_unused)
-        {
+        if !is_foreign || !cx.settings.seeks_peers() || !holdings().is_ok_and(|it| it.is_unused) {
             return Ok(false);
         }
         // In this order, a crash leaves a directory that any node can use.
@@ -93,11 +90,11 @@ impl Opener {
     }
 
     fn drop_unused(&self) -> Result<(), String> {
-        let aside = self.files.set_aside("mistaken").map_err(failed)?;
+        let moved_to = self.files.set_aside("mistaken").map_err(failed)?;
         log::warn!(
             target: "store",
             "nobody has used the cluster that this node made by itself: its files are moved to {}, and the node joins the others",
-            aside.display()
+            moved_to.display()
         );
         Ok(())
     }
@@ -205,12 +202,12 @@ impl Opener {
     /// Sets the files aside for the history of `other`. If that lacks writes, an alarm names them.
     pub(super) fn give_way(&self, other: &str, has_more: bool) -> Result<(), String> {
         let name = if has_more { "diverged" } else { "overtaken" };
-        let aside = self.files.set_aside(name).map_err(failed)?;
+        let moved_to = self.files.set_aside(name).map_err(failed)?;
         let why = format!("{other} has gone on with another history");
         if has_more {
-            diverged::write_reasons(&aside, &why).map_err(failed)?;
+            diverged::write_reasons(&moved_to, &why).map_err(failed)?;
         }
-        log::warn!(target: "store", "{why}, and this node joins it as one without data. What it had is in {}", aside.display());
+        log::warn!(target: "store", "{why}, and this node joins it as one without data. What it had is in {}", moved_to.display());
         Ok(())
     }
 
@@ -227,11 +224,11 @@ impl Opener {
             let formation = check!(formed.map_err(no_cluster));
             match self.files.open(formation.origin.clone()) {
                 Err(error) if error.is_damage() && cx.settings.flags.rejoin => {
-                    let aside = check!(self.files.set_aside("damaged").map_err(failed));
+                    let moved_to = check!(self.files.set_aside("damaged").map_err(failed));
                     log::error!(
                         target: "store",
                         "{error}. As -rejoin says, log and database are moved to {} and this node joins its cluster anew",
-                        aside.display()
+                        moved_to.display()
                     );
                     cx.form(false).map(cx, |_, formed| {
                         self.create(formed).map(|(store, formation)| (self, store, formation))
@@ -262,12 +259,12 @@ impl Opener {
                 return self.bar(cx, claimed::why_barred(&cx.settings.node.0, dir, &claim));
             }
             drop(store);
-            let aside = check!(self.files.set_aside("mistaken").map_err(failed));
+            let moved_to = check!(self.files.set_aside("mistaken").map_err(failed));
             log::warn!(
                 target: "store",
                 "nobody has written to the cluster that this node made by itself: its files are moved to {}, and the node joins the \
                  cluster of node {} again",
-                aside.display(), claim.by
+                moved_to.display(), claim.by
             );
         }
         cx.join_at(claim.address).map(cx, move |cx, formed| {

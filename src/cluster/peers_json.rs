@@ -263,8 +263,8 @@ mod tests {
             (r#"[{"id":1}]"#, "failed to read peers file: id must be a string"),
             (r#"[{"id":"1","address":"h:1","non_voter":"yes"}]"#, "failed to read peers file: "),
         ] {
-            let told = found(&dir, text).expect_err(text);
-            assert!(told.starts_with(error), "{text}: {told}");
+            let message = found(&dir, text).expect_err(text);
+            assert!(message.starts_with(error), "{text}: {message}");
         }
     }
 }

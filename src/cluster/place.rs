@@ -11,7 +11,7 @@ use crate::sys::random;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Between two looks at the networks of this machine.
+/// Between two polls of the networks of this machine.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an address must be gone before the node takes another one. A cable may be unplugged for
 /// a moment, and a name server of the network may give the same address again.

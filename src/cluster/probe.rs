@@ -23,7 +23,7 @@ const HTTP_ANSWER: &[u8] = b"HTTP/";
 /// Returns the first address that serves HTTP. Addresses that cannot be reached do not count.
 pub fn first_that_serves_http(ask: &Arc<dyn Ask>, addresses: &[String]) -> Option<String> {
     let (found_tx, found_rx) = crossbeam_channel::bounded(addresses.len());
-    for (place, address) in addresses.iter().enumerate() {
+    for (position, address) in addresses.iter().enumerate() {
         let (found_tx, owned, ask) = (found_tx.clone(), address.clone(), Arc::clone(ask));
         // Resolving a name can take longer than any socket timeout. The thread is left running
         // then.
@@ -32,7 +32,7 @@ pub fn first_that_serves_http(ask: &Arc<dyn Ask>, addresses: &[String]) -> Optio
             .stack_size(128 * 1024)
             .spawn(move || {
                 let is_node = ask.ask(&owned, Call::Meta, NODE_TIMEOUT).is_ok();
-                let _ = found_tx.send((place, !is_node && serves_http(&owned)));
+                let _ = found_tx.send((position, !is_node && serves_http(&owned)));
             });
         if spawned.is_err() {
             log::warn!(target: "rqlited", "join address {address} could not be checked");
@@ -41,12 +41,12 @@ pub fn first_that_serves_http(ask: &Arc<dyn Ask>, addresses: &[String]) -> Optio
     drop(found_tx);
     let until = Instant::now() + PROBE_TIMEOUT;
     let mut first: Option<usize> = None;
-    while let Ok((place, serves)) = found_rx.recv_deadline(until) {
+    while let Ok((position, serves)) = found_rx.recv_deadline(until) {
         if serves {
-            first = Some(first.map_or(place, |first| first.min(place)));
+            first = Some(first.map_or(position, |first| first.min(position)));
         }
     }
-    first.map(|place| addresses[place].clone())
+    first.map(|position| addresses[position].clone())
 }
 
 fn serves_http(address: &str) -> bool {

@@ -5,17 +5,17 @@
 //! not show whether its process was started before the removal or after it. But the process knows:
 //!
 //! - Before the leader removes a node for an operator, it tells the process of that node.
-//! - Before a leader adds a node, it asks the process. One that was told refuses, whoever leads
+//! - Before a leader adds a node, it asks the process. One that was notified refuses, whoever leads
 //!   now. No removal can come between this question and the change, because changes wait for each
 //!   other.
-//! - If the process could not be told, the leader compares how long ago the removal was with how
-//!   long the process has been running. Only the leader that removed the node knows this.
+//! - If the process could not be notified, the leader compares how long ago the removal was with
+//!   how long the process has been running. Only the leader that removed the node knows this.
 //!
-//! A node that was removed because it did not answer (`reaper`) is not told: no one has decided
+//! A node that was removed because it did not answer (`reaper`) is not notified: no one has decided
 //! that it must go, and it may come back.
 
 use super::admit::Changed;
-use super::lobby::refused;
+use super::bootstrap_state::refused;
 use super::step::{Context, Step};
 use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest, Readmission};
 use crate::node::handle::AdminError;
@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 /// How long to wait for the answer of the process. A removal of a node that cannot be reached takes
 /// longer by this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many removals a leader remembers whose node could not be told.
+/// How many removals a leader remembers whose node could not be notified.
 const UNTOLD_MAX: usize = 1000;
 
 /// What a process remembers of removals by operators.
@@ -57,7 +57,7 @@ impl Removals {
         *self.own.lock() = Some((cluster, Incarnation(0)));
     }
 
-    /// Notes that a node was removed now, and could not be told.
+    /// Notes that a node was removed now, and could not be notified.
     pub(super) fn note_untold(&self, member: &Member, now: Instant) {
         let mut untold = self.untold.lock();
         if untold.len() >= UNTOLD_MAX {
@@ -99,7 +99,7 @@ impl Context<'_> {
     }
 
     /// Tells the process of a member that an operator removes it. Returns the member if it could
-    /// not be told.
+    /// not be notified.
     pub(super) fn tell_removed(&self, member: Member) -> Step<Option<Member>> {
         let (id, incarnation) = (member.id.clone(), member.incarnation);
         let news = Readmission { id, cluster: self.node().cluster(), incarnation, removed: true };
@@ -132,7 +132,7 @@ impl Context<'_> {
             Ok(CallAnswer::Readmissible { running })
                 if cx.removals.was_removed(&question, running, cx.now) =>
             {
-                // Now it can be told. Later leaders would not know.
+                // Now it can be notified. Later leaders would not know.
                 let refusal = AdminError::Invalid(stays_out(&question.id));
                 ask(cx, Readmission { removed: true, ..question }).map(cx, |_, _| Err(refusal))
             }

@@ -18,7 +18,7 @@ impl Context<'_> {
     /// error.
     pub(super) fn register(&self) -> Step<Formed> {
         let identity = check!(identity::prepare(&self.settings.data_dir, &self.settings.node));
-        self.open_lobby(&identity);
+        self.begin_bootstrap(&identity);
         log::info!(target: TARGET, "no preexisting nodes, registering with discovery service");
         self.ask_registry(identity.incarnation, String::new())
     }

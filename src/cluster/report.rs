@@ -36,7 +36,7 @@ impl Cluster {
                     }
                     (reported, *self.state.source_error.lock()) = (Some(Instant::now()), None);
                 }
-                // Another node leads, or has just written. The next look shows which.
+                // Another node leads, or has just written. The next poll shows which.
                 Ok(false) => {}
                 Err(_) if self.cancel.is_cancelled() => {}
                 Err(error) => {

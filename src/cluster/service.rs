@@ -1,8 +1,8 @@
 //! Answers the calls of other nodes about the membership.
 
+use super::bootstrap_state::{BootstrapState, not_ready, refused};
 use super::form::is_member;
 use super::identity::ClusterPlan;
-use super::lobby::{Lobby, not_ready, refused};
 use super::step::{Context, Step};
 use crate::net::call::{Call, CallAnswer, Candidate};
 use raft::NodeId;
@@ -21,12 +21,16 @@ impl Context<'_> {
             Call::Notify(candidate) => self.on_notify(candidate),
             Call::Promise { founder, cluster, membership } => {
                 let plan = ClusterPlan { cluster, membership };
-                Step::Done(self.at_lobby(|lobby| lobby.on_promise_request(&founder, plan)))
+                Step::Done(self.answer_bootstrap(|bootstrap_state| {
+                    bootstrap_state.on_promise_request(&founder, plan)
+                }))
             }
             Call::Formed { cluster, membership } => Step::Done(match self.control() {
                 Some(control) if control.cluster() == cluster => CallAnswer::Done,
                 Some(_) => refused("belongs to another cluster"),
-                None => self.at_lobby(|lobby| lobby.on_formed(cluster, &membership)),
+                None => self.answer_bootstrap(|bootstrap_state| {
+                    bootstrap_state.on_formed(cluster, &membership)
+                }),
             }),
             Call::Join(_) if !self.is_leader() => Step::Done(self.not_leader()),
             Call::Join(request) => self.admit(request, self.now + JOIN_TIME_MAX),
@@ -52,21 +56,25 @@ impl Context<'_> {
             );
         }
         if self.settings.flags.bootstrap_expect == 0 {
-            return Step::Done(self.at_lobby(|lobby| lobby.on_notify(candidate, 0)));
+            return Step::Done(
+                self.answer_bootstrap(|bootstrap_state| bootstrap_state.on_notify(candidate, 0)),
+            );
         }
         self.resolve(&candidate.address, self.now + JOIN_TIME_MAX).map(self, |cx, resolved| {
             match resolved {
-                Ok(()) => cx.at_lobby(|lobby| lobby.on_notify(candidate, cx.lobby_ms(cx.now))),
+                Ok(()) => cx.answer_bootstrap(|bootstrap_state| {
+                    bootstrap_state.on_notify(candidate, cx.bootstrap_ms(cx.now))
+                }),
                 Err(why) => refused(&why),
             }
         })
     }
 
-    /// Uses the lobby to answer. A node whose database is being opened has no lobby; it can say
-    /// more when it is asked again.
-    fn at_lobby(&self, act: impl FnOnce(&mut Lobby) -> CallAnswer) -> CallAnswer {
-        match self.lobby.lock().as_mut() {
-            Some(lobby) => act(lobby),
+    /// Uses the bootstrap state to answer. A node whose database is being opened has no bootstrap
+    /// state; it can say more when it is asked again.
+    fn answer_bootstrap(&self, act: impl FnOnce(&mut BootstrapState) -> CallAnswer) -> CallAnswer {
+        match self.bootstrap_state.lock().as_mut() {
+            Some(bootstrap_state) => act(bootstrap_state),
             None if self.control().is_some() => refused("belongs to a cluster"),
             None => not_ready("node is starting"),
         }

@@ -1,8 +1,8 @@
 //! What the state machines of one process share. Each lock is held only within one step.
 
 use super::ClusterSettings;
+use super::bootstrap_state::BootstrapState;
 use super::control::NodeControl;
-use super::lobby::Lobby;
 use super::readmit::Removals;
 use super::reaper::Announced;
 use super::watch::Watched;
@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-/// See the module.
+/// The settings and mutable state that all membership state machines of a process share.
 pub(crate) struct ClusterState {
     pub(super) settings: ClusterSettings,
     /// Other nodes are found through a key-value service (`register`).
@@ -22,7 +22,7 @@ pub(crate) struct ClusterState {
     /// Why the last request to the discovery source failed.
     pub(super) source_error: Mutex<Option<String>>,
     /// Exists until the database is opened, on a node without a cluster.
-    pub(super) lobby: Mutex<Option<Lobby>>,
+    pub(super) bootstrap_state: Mutex<Option<BootstrapState>>,
     pub(super) control: OnceLock<Arc<dyn NodeControl>>,
     pub(super) removals: Removals,
     /// Nodes that had to give their id back to the member that had it before. While that one
@@ -45,7 +45,7 @@ impl ClusterState {
             settings,
             has_registry,
             source_error: Mutex::default(),
-            lobby: Mutex::new(None),
+            bootstrap_state: Mutex::new(None),
             control: OnceLock::new(),
             removals: Removals::default(),
             displaced: Mutex::default(),
@@ -76,19 +76,24 @@ impl ClusterState {
         self.claimed.get().inspect(|restart| restart());
     }
 
-    /// The time as the lobby counts it.
-    pub(super) fn lobby_ms(&self, now: Instant) -> u64 {
+    /// The time as `BootstrapState` counts it.
+    pub(super) fn bootstrap_ms(&self, now: Instant) -> u64 {
         u64::try_from(now.duration_since(self.started).as_millis()).unwrap_or(u64::MAX)
     }
 
-    pub(super) fn with_lobby<T>(&self, act: impl FnOnce(&mut Lobby) -> T) -> T {
-        act(self.lobby.lock().as_mut().expect("the lobby is open while the node has no cluster"))
+    pub(super) fn with_bootstrap_state<T>(&self, act: impl FnOnce(&mut BootstrapState) -> T) -> T {
+        act(self
+            .bootstrap_state
+            .lock()
+            .as_mut()
+            .expect("the lobby is open while the node has no cluster"))
     }
 
     /// Whether a cluster was formed with this node, or enough other nodes are known to form one.
-    pub(super) fn can_leave_lobby(&self, now: Instant) -> bool {
-        self.with_lobby(|lobby| {
-            lobby.formed_cluster().is_some() || lobby.may_start_forming(self.lobby_ms(now))
+    pub(super) fn can_end_bootstrap(&self, now: Instant) -> bool {
+        self.with_bootstrap_state(|bootstrap_state| {
+            bootstrap_state.formed_cluster().is_some()
+                || bootstrap_state.may_start_forming(self.bootstrap_ms(now))
         })
     }
 }

@@ -84,8 +84,8 @@ pub(crate) enum Effect {
     Sleep(Duration),
     /// Wait, even if the process stops.
     Pause(Duration),
-    /// Sleep until `ClusterState::can_leave_lobby`, or until the deadline.
-    WaitInLobby {
+    /// Sleep until `ClusterState::can_end_bootstrap`, or until the deadline.
+    WaitForBootstrap {
         deadline: Instant,
     },
 }
@@ -230,8 +230,8 @@ pub(super) fn pause(time: Duration) -> Step<()> {
     effect!(Effect::Pause(time))
 }
 
-pub(super) fn wait_in_lobby(deadline: Instant) -> Step<()> {
-    effect!(Effect::WaitInLobby { deadline })
+pub(super) fn wait_for_bootstrap(deadline: Instant) -> Step<()> {
+    effect!(Effect::WaitForBootstrap { deadline })
 }
 
 /// A duration of at least `min` and less than twice as much.

@@ -16,7 +16,7 @@ use std::time::Instant;
 /// Holds a result when it is there.
 pub(crate) type Slot<T> = Arc<Mutex<Option<T>>>;
 
-/// See the module. The only discovery source is `-join`.
+/// The membership state machines of one simulated process. The only discovery source is `-join`.
 pub(crate) struct Tasks {
     pub state: Arc<ClusterState>,
     /// The process is stopping.
@@ -38,7 +38,7 @@ enum Wait {
     /// Until the deadline, when this is the outcome.
     Time(Outcome),
     Sleep,
-    Lobby,
+    BootstrapState,
     Lock,
     Answers(Vec<Slot<Answer>>),
     Change(Slot<Result<raft::LogId, AdminError>>),
@@ -146,7 +146,7 @@ impl Tasks {
             }
             Effect::Sleep(time) => (Wait::Sleep, now + time),
             Effect::Pause(time) => (Wait::Time(Outcome::Done), now + time),
-            Effect::WaitInLobby { deadline } => (Wait::Lobby, deadline),
+            Effect::WaitForBootstrap { deadline } => (Wait::BootstrapState, deadline),
         };
         self.tasks.push(Task { wait, deadline, next });
     }
@@ -156,7 +156,7 @@ impl Tasks {
             || match &task.wait {
                 Wait::Time(_) => false,
                 Wait::Sleep => self.is_cancelled,
-                Wait::Lobby => self.is_cancelled || self.state.can_leave_lobby(now),
+                Wait::BootstrapState => self.is_cancelled || self.state.can_end_bootstrap(now),
                 Wait::Lock => !self.is_locked,
                 Wait::Answers(slots) => slots.iter().all(|slot| slot.lock().is_some()),
                 Wait::Change(slot) => slot.lock().is_some(),
@@ -168,7 +168,7 @@ impl Tasks {
     fn outcome(&mut self, wait: Wait) -> Outcome {
         match wait {
             Wait::Time(outcome) => outcome,
-            Wait::Sleep | Wait::Lobby => Outcome::Done,
+            Wait::Sleep | Wait::BootstrapState => Outcome::Done,
             Wait::Lock => Outcome::Locked(!std::mem::replace(&mut self.is_locked, true)),
             Wait::Answers(slots) => {
                 let late = || Err(CallError::Unknown("timeout".to_owned()));

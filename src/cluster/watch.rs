@@ -174,7 +174,7 @@ impl Watch {
         let members = cx.node().configuration().members;
         let is_leaderless = cx.now - self.led_at >= LEADERLESS_TIME_MIN;
         let is_short = members.len() < cx.settings.flags.bootstrap_expect.max(2);
-        let seeks = cx.settings.looks_for_others() && (is_short || is_leaderless || self.is_first);
+        let seeks = cx.settings.seeks_peers() && (is_short || is_leaderless || self.is_first);
         let mut addresses = std::mem::take(&mut *cx.suspects.lock());
         let is_news = !addresses.is_subset(&self.conflicts);
         if !(seeks || is_leaderless || is_news || !self.conflicts.is_empty()) {

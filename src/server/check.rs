@@ -1,7 +1,7 @@
 //! `ferrolite check`: the steps of a start that only read, and what the others would need.
 
 use super::{directory, slips};
-use crate::backup::continuous::trial::WorkDir;
+use crate::backup::continuous::restore_test::WorkDir;
 use crate::client::{Client, ClientSettings};
 use crate::cluster::{disco, identity, peers_json};
 use crate::config::{CDC_OFF, Config};

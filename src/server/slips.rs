@@ -12,7 +12,7 @@ use crate::tls::slips as certificates;
 /// Logs what is accepted, but probably wrong. Flags, users and backups have their own warnings.
 pub(super) fn warn(config: &Config) {
     let mut slips = Vec::from_iter(directory::warning(config));
-    slips.extend(config.cluster.disco.iter().flat_map(disco::slips::find));
+    slips.extend(config.cluster.disco.iter().flat_map(disco::warnings::find));
     slips.extend(config.services.cdc.as_deref().into_iter().flat_map(cdc::slips::find));
     if let Some(https) = &config.http.https {
         slips.extend(certificates::too_early(&https.files.certificate));

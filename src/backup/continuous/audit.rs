@@ -3,9 +3,9 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
 use super::calls::Calls;
-use super::dispute::Watch;
+use super::destination::{Place, Trouble};
+use super::fork_detection::Watch;
 use super::name::{BaseName, SegmentName};
-use super::place::{Place, Trouble};
 use super::segment::Segment;
 use super::timeline;
 use crate::backup::lineage;
@@ -16,7 +16,7 @@ use std::time::SystemTime;
 
 /// Most rounds ask for two objects only. All are listed so often that a round costs this many.
 const OBJECTS_PER_ROUND: usize = 20;
-/// Every so many rounds look for other clusters.
+/// Every so many rounds check for other clusters.
 const RIVALRY_ROUNDS: usize = 10;
 
 /// What the leader has stored.
@@ -38,10 +38,10 @@ pub struct Audit {
     pub watch: Watch,
 }
 
-/// The prefixes of the chapters that hold these segments.
-pub fn chapters<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
+/// The prefixes of the log chains that hold these segments.
+pub fn log_chains<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
     let segments = names.into_iter().filter_map(|name| SegmentName::parse(name));
-    segments.map(|it| SegmentName::chapter(it.cluster, it.chapter)).collect()
+    segments.map(|it| SegmentName::log_chain_prefix(it.cluster, it.chapter)).collect()
 }
 
 fn failed(error: Error) -> Trouble {
@@ -58,29 +58,29 @@ impl Audit {
     pub fn round(
         &mut self,
         calls: &Calls,
-        place: &Place,
+        destination: &Place,
         node: &NodeHandle,
         expected: &Expected,
     ) -> Result<(), Trouble> {
         let base = expected.base.text();
         let BaseName { cluster, applied, .. } = expected.base;
-        let chapter = SegmentName::chapter(cluster, applied.index);
+        let log_chain = SegmentName::log_chain_prefix(cluster, applied.index);
         // Here a clone goes on if this cluster is idle.
         let sent = expected.segments.keys().filter_map(|name| SegmentName::parse(name));
         let next = sent.map(|it| it.last.index).max().unwrap_or(applied.index).next();
-        let mut watched = BTreeSet::from([format!("{chapter}{:016}", next.0)]);
+        let mut watched = BTreeSet::from([format!("{log_chain}{:016}", next.0)]);
         let mut ends = expected.segments.keys().next_back().into_iter().chain([&base]);
         if self.rounds.is_multiple_of(1 + self.good.len() / OBJECTS_PER_ROUND)
             || !self.good.contains_key(&base)
             || !ends.all(|name| calls.has(name).unwrap_or(false))
         {
-            self.check_all(calls, place, expected)?;
-            watched = chapters(expected.segments.keys());
-            watched.extend([chapter, BaseName::prefix(cluster)]);
+            self.check_all(calls, destination, expected)?;
+            watched = log_chains(expected.segments.keys());
+            watched.extend([log_chain, BaseName::prefix(cluster)]);
         }
-        self.watch.round(calls, place, node, &watched).map_err(failed)?;
+        self.watch.round(calls, destination, node, &watched).map_err(failed)?;
         if self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
-            let timelines = timeline::read(place, &[]).map_err(failed)?;
+            let timelines = timeline::read(destination, &[]).map_err(failed)?;
             self.rivalry = lineage::rivalry(&timelines, &expected.base.cluster.to_string());
         }
         self.rounds += 1;
@@ -90,11 +90,11 @@ impl Audit {
     fn check_all(
         &mut self,
         calls: &Calls,
-        place: &Place,
+        destination: &Place,
         expected: &Expected,
     ) -> Result<(), Trouble> {
         let Expected { base, segments, verify } = expected;
-        let mut prefixes = chapters(segments.keys());
+        let mut prefixes = log_chains(segments.keys());
         prefixes.extend([base.text(), base.pages()]);
         let mut listed = BTreeMap::new();
         for prefix in prefixes {
@@ -104,27 +104,28 @@ impl Audit {
         }
         let mut good = BTreeMap::new();
         // Gives the object unless it is known to be good.
-        let mut look = |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, Trouble> {
-            match listed.get(name) {
-                Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => {
-                    Err(bad(name, "its size has changed"))
+        let mut check_object =
+            |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, Trouble> {
+                match listed.get(name) {
+                    Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => {
+                        Err(bad(name, "its size has changed"))
+                    }
+                    Some(entry) => {
+                        good.insert(name.to_owned(), entry.modified);
+                        Ok(Some(entry)
+                            .filter(|it| *verify && self.good.get(name) != Some(&it.modified)))
+                    }
+                    // Some lists lag behind.
+                    None if calls.has(name).map_err(failed)? => Ok(None),
+                    None => Err(bad(name, "it is missing")),
                 }
-                Some(entry) => {
-                    good.insert(name.to_owned(), entry.modified);
-                    Ok(Some(entry)
-                        .filter(|it| *verify && self.good.get(name) != Some(&it.modified)))
-                }
-                // Some lists lag behind.
-                None if calls.has(name).map_err(failed)? => Ok(None),
-                None => Err(bad(name, "it is missing")),
-            }
-        };
+            };
         let name = base.text();
-        look(&name, None)?;
+        check_object(&name, None)?;
         let completed = listed.get(&name).map(|entry| entry.modified);
         let description = match verify {
-            true => Some(place.read(&name, DESCRIPTION_BYTES_MAX)?),
-            false => place.read_if_permitted(&name, DESCRIPTION_BYTES_MAX).map_err(failed)?,
+            true => Some(destination.read(&name, DESCRIPTION_BYTES_MAX)?),
+            false => destination.read_if_permitted(&name, DESCRIPTION_BYTES_MAX).map_err(failed)?,
         };
         let description = description.map(|bytes| Description::decode(base, &bytes)).transpose();
         let description = description.map_err(|text| bad(&name, &text))?;
@@ -132,15 +133,15 @@ impl Audit {
             let name = base.page(number);
             // The restore test reads the parts as they were uploaded.
             let is_rewritten = |entry: &Entry| completed.is_some_and(|at| entry.modified > at);
-            if look(&name, Some(*bytes))?.is_some_and(is_rewritten)
-                && hash_of(&place.read(&name, *bytes)?) != *hash
+            if check_object(&name, Some(*bytes))?.is_some_and(is_rewritten)
+                && hash_of(&destination.read(&name, *bytes)?) != *hash
             {
                 return Err(bad(&name, "it was changed"));
             }
         }
         for (name, bytes) in segments {
-            if let Some(name) = look(name, Some(*bytes))?.and(SegmentName::parse(name)) {
-                Segment::fetch(place, &name)?;
+            if let Some(name) = check_object(name, Some(*bytes))?.and(SegmentName::parse(name)) {
+                Segment::fetch(destination, &name)?;
             }
         }
         self.good = good;

@@ -1,9 +1,9 @@
 //! Lets `-auto-restore` choose among both kinds of backup, as `ferrolite restore` does.
 
 use super::catalog::Moment;
+use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
-use super::source::{Choice, Source, Wanted};
-use super::trial::{self, WorkDir};
+use super::restore_test::{self, WorkDir};
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::trial::Fetched;
 use crate::backup::periodic::{Restore, fetch_single};
@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The start of a new node waits for [`last_index`].
-const LOOK_TIME_MAX: Duration = Duration::from_secs(10);
+const LIST_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Reads the configuration file. Nothing is asked over the network.
 pub fn auto_restore(path: &Path) -> Result<Restore, String> {
@@ -26,37 +26,37 @@ pub fn auto_restore(path: &Path) -> Result<Restore, String> {
 
 /// How far the backups reach that `restore` will find. `None`: the destination does not say soon.
 pub(crate) fn last_index(restore: &Restore, cancel: &Cancel) -> Option<Index> {
-    let source = restore.within(LOOK_TIME_MAX, cancel, Source::find).ok()?;
-    Some(source.origin().last_index())
+    let inventory = restore.within(LIST_TIME_MAX, cancel, Inventory::find).ok()?;
+    Some(inventory.origin().last_index())
 }
 
 /// Whether a restore would find one backup to take, and its warning.
 pub(crate) fn restorable(location: &Location, cancel: &Cancel) -> Result<Option<String>, String> {
-    let source = Source::find(location, cancel)?;
-    source.choose(&Wanted::NEWEST).map(|_| source.warning())
+    let inventory = Inventory::find(location, cancel)?;
+    inventory.choose(&Wanted::NEWEST).map(|_| inventory.warning())
 }
 
 fn fetch(location: &Location, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {
-    let source = Source::find(location, cancel)?;
-    if let Some(warning) = source.warning() {
+    let inventory = Inventory::find(location, cancel)?;
+    if let Some(warning) = inventory.warning() {
         log::warn!(target: "downloader", "{warning}");
     }
-    let fetched = match source.choose(&Wanted::NEWEST)? {
-        Choice::Continuous(cluster, _) => replayed(&source, cluster, dir)?,
+    let fetched = match inventory.choose(&Wanted::NEWEST)? {
+        Choice::Continuous(cluster, _) => replayed(&inventory, cluster, dir)?,
         Choice::Single(storage, single) => {
             log::info!(target: "downloader", "restoring the backup {}", single.entry.name);
             fetch_single(storage, &single.entry.name, dir)?
         }
     };
-    Ok((fetched, source.origin()))
+    Ok((fetched, inventory.origin()))
 }
 
 /// The newest state as a database file, which is loaded like a periodic backup.
-fn replayed(source: &Source, cluster: ClusterId, dir: &Path) -> Result<Fetched, String> {
+fn replayed(inventory: &Inventory, cluster: ClusterId, dir: &Path) -> Result<Fetched, String> {
     let on_disk = |error: io::Error| format!("{}: {error}", dir.display());
-    let work = trial::clear(dir).and_then(|()| WorkDir::create(dir)).map_err(on_disk)?;
+    let work = restore_test::clear(dir).and_then(|()| WorkDir::create(dir)).map_err(on_disk)?;
     let tell = |line: &str| log::info!(target: "downloader", "{line}");
-    let replay = recover(source, cluster, None, Moment::Newest, &work.path, &tell)?;
+    let replay = recover(inventory, cluster, None, Moment::Newest, &work.path, &tell)?;
     if let Some(difference) = replay.checks.difference() {
         return Err(difference);
     }

@@ -1,14 +1,14 @@
-//! A copy of the whole database, to which the log is added.
+//! A base backup: a snapshot of the whole database, to which the log is added.
 //!
 //! The pages of one snapshot are compressed into a file without a name in the data directory,
-//! because the snapshot must not be held for as long as a slow place needs. Then the file is sent
-//! in parts, and at last a description of them: the base exists when that is there.
+//! because the snapshot must not be held for as long as a slow destination needs. Then the file is
+//! sent in parts, and at last a description of them: the base exists when that is there.
 //!
 //! Everything is done in small steps, so that the log goes on in between.
 
+use super::destination::{Place, Trouble};
+use super::fingerprint::Rules;
 use super::name::{BaseName, EntryHash};
-use super::place::{Place, Trouble};
-use super::rules::Rules;
 use crate::db::{CopyMeta, LogicalHash, hash};
 use crate::node::backup::OwnCopy;
 use crate::sys::machine::threads::give_way;
@@ -37,11 +37,12 @@ pub const DAMAGED: &str = "it is damaged or cut off: its checksum does not match
 /// Describes a base; the object with the name of the base.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    pub rules: Rules,
+    pub fingerprint: Rules,
     pub meta: CopyMeta,
     /// Of all pages, see [`crate::db::CopySource::checksum`].
     pub checksum: [u8; 32],
-    /// Of the database at that entry, and not of the copy. Nodes compare their databases by it.
+    /// Of the database at that entry, and not of the base backup. Nodes compare their databases by
+    /// it.
     pub content: LogicalHash,
     /// Size and hash (BLAKE3) of each part.
     pub parts: Vec<(u64, [u8; 32])>,
@@ -55,7 +56,7 @@ impl Description {
         let part = |(bytes, hash): &(u64, [u8; 32])| json!([bytes, hex::encode(hash)]);
         let content = json!({
             "format": FORMAT,
-            "rules": self.rules.to_json(),
+            "rules": self.fingerprint.to_json(),
             "cluster": self.meta.cluster.to_string(),
             "index": self.meta.applied.index.0,
             "copy": hex::encode(self.meta.encode()),
@@ -105,7 +106,7 @@ fn parse(content: &Value) -> Option<Description> {
         Some((part.get(0)?.as_u64()?, hash.try_into().ok()?))
     };
     Some(Description {
-        rules: Rules::from_json(content.get("rules")?)?,
+        fingerprint: Rules::from_json(content.get("rules")?)?,
         meta: CopyMeta::decode(&bytes_of("copy")?)?,
         checksum: bytes_of("checksum")?.try_into().ok()?,
         content: bytes_of("content")?.try_into().ok()?,
@@ -128,7 +129,7 @@ pub fn hash_of(part: &[u8]) -> [u8; 32] {
 pub struct Copying {
     copy: OwnCopy,
     pub name: BaseName,
-    rules: Rules,
+    fingerprint: Rules,
     /// For the description.
     pub entry: Option<EntryHash>,
     pub writer: Option<String>,
@@ -139,7 +140,7 @@ impl Copying {
     ///
     /// # Errors
     /// There are no random numbers.
-    pub fn begin(copy: OwnCopy, rules: &Rules) -> io::Result<Option<Copying>> {
+    pub fn begin(copy: OwnCopy, fingerprint: &Rules) -> io::Result<Option<Copying>> {
         let (source, meta) = (&copy.source, copy.source.meta());
         if source.is_half_applied() {
             return Ok(None);
@@ -148,18 +149,24 @@ impl Copying {
             cluster: meta.cluster,
             applied: meta.applied,
             time_us: source.time_us().max(0),
-            rules: rules.digest(),
+            rules: fingerprint.digest(),
             id: random::u64()?,
         };
-        Ok(Some(Copying { copy, name, rules: rules.clone(), entry: None, writer: None }))
+        Ok(Some(Copying {
+            copy,
+            name,
+            fingerprint: fingerprint.clone(),
+            entry: None,
+            writer: None,
+        }))
     }
 
     /// Copies all pages into a file in `dir`.
     ///
     /// # Errors
-    /// The snapshot must end, or the disk has no room.
+    /// The snapshot must end, or the disk is full.
     pub fn run(self, dir: &Path) -> Result<Sending, String> {
-        let Copying { mut copy, name, rules, entry, writer } = self;
+        let Copying { mut copy, name, fingerprint, entry, writer } = self;
         let text = |error: io::Error| error.to_string();
         let file = UnnamedFile::new(dir).map_err(text)?;
         let mut encoder = zstd::Encoder::new(file, LEVEL).map_err(text)?;
@@ -187,7 +194,7 @@ impl Copying {
         let meta = copy.source.meta().clone();
         let checksum = copy.source.checksum().expect("all pages were read");
         let description =
-            Description { rules, meta, checksum, content, parts: Vec::new(), entry, writer };
+            Description { fingerprint, meta, checksum, content, parts: Vec::new(), entry, writer };
         Ok(Sending { name, file, bytes, sent: 0, description })
     }
 }
@@ -220,14 +227,14 @@ impl Sending {
         Ok(Some((self.name.page(number), part)))
     }
 
-    /// This part is at the place. Frees its space here.
+    /// This part is at the destination. Frees its space here.
     pub fn sent(&mut self, part: &[u8]) {
         free(&self.file, self.sent, part.len() as u64);
         self.sent += part.len() as u64;
         self.description.parts.push((part.len() as u64, hash_of(part)));
     }
 
-    /// All parts are at the place. This makes the base known.
+    /// All parts are at the destination. This makes the base known.
     pub fn description(&self) -> Vec<u8> {
         self.description.encode()
     }
@@ -243,13 +250,13 @@ impl Sending {
 /// # Errors
 /// A part is missing or damaged, or the error of `take`.
 pub fn read_pages(
-    place: &Place,
+    destination: &Place,
     name: &BaseName,
     description: &Description,
     mut take: impl FnMut(&[u8]) -> Result<(), Trouble>,
 ) -> Result<(), Trouble> {
     let parts =
-        Parts { place, name, parts: &description.parts, number: 0, now: None, trouble: None };
+        Parts { destination, name, parts: &description.parts, number: 0, now: None, trouble: None };
     let failed = |error: io::Error| Trouble::Bad { name: name.text(), text: error.to_string() };
     let mut input = zstd::Decoder::new(parts).map_err(failed)?;
     let mut chunk = vec![0; CHUNK_BYTES];
@@ -267,7 +274,7 @@ pub fn read_pages(
 
 /// All parts as one stream. A part is checked as a whole before any of it is used.
 struct Parts<'a> {
-    place: &'a Place,
+    destination: &'a Place,
     name: &'a BaseName,
     parts: &'a [(u64, [u8; 32])],
     /// Of the part that is being read.
@@ -280,7 +287,7 @@ struct Parts<'a> {
 impl Parts<'_> {
     fn load(&self, (bytes, hash): (u64, [u8; 32])) -> Result<Vec<u8>, Trouble> {
         let name = self.name.page(self.number);
-        let part = self.place.read(&name, bytes)?;
+        let part = self.destination.read(&name, bytes)?;
         match part.len() as u64 == bytes && hash_of(&part) == hash {
             true => Ok(part),
             false => Err(Trouble::Bad { name, text: DAMAGED.to_owned() }),
@@ -289,11 +296,11 @@ impl Parts<'_> {
 }
 
 impl Read for Parts<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             if let Some(now) = &mut self.now {
-                let count = now.read(room)?;
-                if count > 0 || room.is_empty() {
+                let count = now.read(buffer)?;
+                if count > 0 || buffer.is_empty() {
                     return Ok(count);
                 }
                 self.now = None;

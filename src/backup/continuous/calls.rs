@@ -1,7 +1,7 @@
-//! The calls of the sending thread to the place. They are counted, and watched for a place that
-//! hangs.
+//! The calls of the sending thread to the destination. They are counted, and watched for a
+//! destination that hangs.
 
-use super::pace::Pace;
+use super::batch_size::BatchSize;
 use super::report::Report;
 use crate::backup::storage::{Entry, Error, ErrorKind, Metadata, Storage};
 use crate::telemetry::vars::archive as counters;
@@ -14,18 +14,18 @@ const PUT_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
 const ASK_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The archiver's access to the destination, which records each call in the report.
 pub struct Calls {
     pub storage: Arc<dyn Storage>,
     pub report: Arc<Report>,
-    pub pace: Pace,
+    pub batch_size: BatchSize,
 }
 
 impl Calls {
     /// Its calls are counted, but only those of log shipping are watched.
     pub fn for_another_thread(&self) -> Calls {
         let report = Arc::new(Report::new(String::new()));
-        Calls { storage: Arc::clone(&self.storage), report, pace: self.pace }
+        Calls { storage: Arc::clone(&self.storage), report, batch_size: self.batch_size }
     }
 
     /// Whether the object is there and may be read.
@@ -45,18 +45,18 @@ impl Calls {
         let (size, nothing) = (Some(bytes as u64), Metadata::default());
         let put = || self.storage.put(name, &mut content, size, &nothing, PUT_TIME_MAX);
         if let Err(error) = self.report.watched(put) {
-            self.pace.failed(bytes);
+            self.batch_size.failed(bytes);
             return Err(error);
         }
         self.report.access.prove();
-        self.pace.arrived(bytes, began.elapsed());
+        self.batch_size.arrived(bytes, began.elapsed());
         counters::NUM_OBJECTS_TX.add(1);
         counters::NUM_BYTES_TX.add(bytes as u64);
         Ok(())
     }
 
     /// # Errors
-    /// The place does not tell it.
+    /// The destination does not tell it.
     pub fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         counters::NUM_REQUESTS.add(1);
         self.report.watched(|| self.storage.list(prefix, LIST_TIME_MAX))

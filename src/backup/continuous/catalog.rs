@@ -1,11 +1,11 @@
-//! What a place holds, as the names of its objects tell, and what is needed for a moment.
+//! What a destination holds, as the names of its objects tell, and what is needed for a moment.
 //!
 //! Pure functions, apart from [`Catalog::read`]. An object may be damaged nevertheless: only
 //! reading it can tell. Then it is put on the list of bad objects, and the next plan does without
 //! it.
 
+use super::fingerprint::RulesDigest;
 use super::name::{self, BASES, BaseName, LOG, PAGES, SegmentName};
-use super::rules::RulesDigest;
 use crate::backup::history::Mark;
 use crate::backup::storage::{self, Entry, Storage};
 use raft::{ClusterId, Index, LogId};
@@ -37,7 +37,7 @@ pub struct Segment {
     pub bytes: u64,
 }
 
-/// The clusters of a place.
+/// The clusters of a destination.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     pub clusters: BTreeMap<ClusterId, Backups>,
@@ -90,7 +90,7 @@ pub enum Reason {
     TooNew,
     /// These entries are in no good object.
     Missing { first: Index, last: Index },
-    /// The entries from this one on were applied by other rules.
+    /// The entries from this one on were applied with another fingerprint.
     OtherRules { from: Index, segment: Box<SegmentName> },
 }
 
@@ -99,7 +99,7 @@ pub type BadObjects = BTreeSet<String>;
 
 impl Catalog {
     /// # Errors
-    /// The place cannot be asked.
+    /// The destination cannot be asked.
     pub fn read(storage: &dyn Storage) -> Result<Catalog, storage::Error> {
         let mut catalog = Catalog::default();
         for found in storage.list(BASES, LIST_TIME_MAX)? {
@@ -155,7 +155,7 @@ fn segments(found: Vec<Entry>) -> impl Iterator<Item = Segment> {
     })
 }
 
-/// The objects of the log that lead on from a base without a gap, by whatever rules. Behind
+/// The objects of the log that lead on from a base without a gap, with any fingerprint. Behind
 /// a gap there may be more of them in `found`.
 pub fn log_after(base: &BaseName, found: Vec<Entry>) -> Vec<Segment> {
     let mut backups = Backups { bases: Vec::new(), segments: segments(found).collect() };
@@ -183,7 +183,7 @@ impl Backups {
         let later = self.segments.iter().filter(|it| it.name.last > base.applied);
         let later = Backups { bases: Vec::new(), segments: later.cloned().collect() };
         let base = Base { name: base.clone(), bytes: 0 };
-        later.follow(&base, Moment::Newest, &later.rules(), &BadObjects::new()).0
+        later.follow(&base, Moment::Newest, &later.fingerprints(), &BadObjects::new()).0
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -204,22 +204,23 @@ impl Backups {
         bases.chain(self.segments.iter().map(|it| it.name.mark())).max_by_key(|mark| mark.id)
     }
 
-    /// The rules of all segments, for a plan that replays the entries of any build.
-    pub(super) fn rules(&self) -> Vec<RulesDigest> {
-        let mut rules: Vec<_> = self.segments.iter().map(|segment| segment.name.rules).collect();
-        rules.dedup();
-        rules
+    /// The fingerprints of all segments, for a plan that replays the entries of any build.
+    pub(super) fn fingerprints(&self) -> Vec<RulesDigest> {
+        let mut fingerprints: Vec<_> =
+            self.segments.iter().map(|segment| segment.name.rules).collect();
+        fingerprints.dedup();
+        fingerprints
     }
 
     /// Chooses what is needed for a moment: the newest base before it from which the log goes on
-    /// without a gap. `rules`: those whose entries may be replayed.
+    /// without a gap. `fingerprint`: those whose entries may be replayed.
     ///
     /// # Errors
     /// See [`NoPlan`].
     pub fn plan(
         &self,
         moment: Moment,
-        rules: &[RulesDigest],
+        fingerprints: &[RulesDigest],
         bad: &BadObjects,
     ) -> Result<Plan, Box<NoPlan>> {
         let mut why = None;
@@ -230,7 +231,7 @@ impl Backups {
                 after = Some(point);
                 continue;
             }
-            let (segments, end, reason) = self.follow(base, moment, rules, bad);
+            let (segments, end, reason) = self.follow(base, moment, fingerprints, bad);
             let Some(reason) = reason else {
                 return Ok(Plan { base: base.clone(), segments, end });
             };
@@ -247,7 +248,7 @@ impl Backups {
         &self,
         base: &Base,
         moment: Moment,
-        rules: &[RulesDigest],
+        fingerprints: &[RulesDigest],
         bad: &BadObjects,
     ) -> (Vec<Segment>, Point, Option<Reason>) {
         let mut at = base.name.applied;
@@ -267,7 +268,7 @@ impl Backups {
                     && !bad.contains(&next.name.text())
             };
             let fitting = rest[..begun].iter().filter(goes_on);
-            let furthest = fitting.clone().filter(|next| rules.contains(&next.name.rules));
+            let furthest = fitting.clone().filter(|next| fingerprints.contains(&next.name.rules));
             let Some(next) = furthest.max_by_key(|next| next.name.last) else {
                 let other = fitting.clone().next().map(|next| next.name.clone());
                 let reason = self.why_it_ends(at, moment, other, bad);
@@ -319,7 +320,7 @@ impl Backups {
         }
     }
 
-    /// The parts of the log that can be restored without a gap, by whatever rules.
+    /// The parts of the log that can be restored without a gap, with any fingerprint.
     pub fn ranges(&self) -> Vec<Range> {
         let mut ranges: Vec<Range> = Vec::new();
         let mut end = LogId::default();
@@ -333,8 +334,9 @@ impl Backups {
                 last.bytes += base.bytes;
                 continue;
             }
-            let rules = [base.name.rules];
-            let (segments, to, why) = self.follow(base, Moment::Newest, &rules, &BadObjects::new());
+            let fingerprints = [base.name.rules];
+            let (segments, to, why) =
+                self.follow(base, Moment::Newest, &fingerprints, &BadObjects::new());
             end = segments.last().map_or(base.name.applied, |last| last.name.last);
             let gap = (end.index.next(), self.last_before_base(end));
             let is_gap = matches!(why, Some(Reason::Missing { .. })) && gap.0 <= gap.1;

@@ -1,7 +1,7 @@
 //! Compares a database that is being restored with the content hashes in its backup: that of the
 //! base backup, and the verdicts of divergence checks in the log.
 
-use super::rules::Rules;
+use super::fingerprint::Rules;
 use crate::db::{Fatal, HashSource, LogicalHash, Writer, build};
 use raft::Index;
 use std::collections::BTreeMap;
@@ -20,9 +20,9 @@ pub(crate) struct Checks {
     foreign: Option<(Index, Index, String)>,
 }
 
-/// The engine of these rules, unless it is the one of this build.
-pub(super) fn foreign_engine(rules: &Rules) -> Option<&str> {
-    let engine = rules.build.splitn(3, ' ').last()?;
+/// The engine of this fingerprint, unless it is the one of this build.
+pub(super) fn foreign_engine(fingerprint: &Rules) -> Option<&str> {
+    let engine = fingerprint.build.splitn(3, ' ').last()?;
     (!build::engine().is_ok_and(|own| own == engine)).then_some(engine)
 }
 

@@ -5,8 +5,8 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{self, Backups, Base};
+use super::destination::{Place, Trouble};
 use super::name::{BaseName, SegmentName, parse_rival};
-use super::place::{Place, Trouble};
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::backup::age::unix_us;
 use crate::backup::history::{self, Mark, Summary, Trail};
@@ -61,7 +61,7 @@ impl Object<'_> {
         self.end().0.id
     }
 
-    fn chapter(self) -> Index {
+    fn log_chain(self) -> Index {
         match self {
             Object::Base(base) => base.name.applied.index,
             Object::Segment(segment) => segment.name.chapter,
@@ -77,7 +77,7 @@ struct Line<'a> {
     trail: Trail,
     /// Where its objects begin and end, with the time of the log there.
     joints: HashSet<(LogId, i64)>,
-    chapters: HashSet<Index>,
+    log_chains: HashSet<Index>,
     bases: Vec<&'a BaseName>,
     /// The segment that begins first.
     earliest: Option<&'a SegmentName>,
@@ -103,7 +103,7 @@ impl<'a> Line<'a> {
         match object {
             Object::Base(base) => self.bases.push(&base.name),
             Object::Segment(catalog::Segment { name, .. }) => {
-                self.chapters.insert(name.chapter);
+                self.log_chains.insert(name.chapter);
                 if self.earliest.is_none_or(|it| name.before.index < it.before.index) {
                     self.earliest = Some(name);
                 }
@@ -122,14 +122,14 @@ impl<'a> Line<'a> {
         {
             return Fit::No;
         }
-        // A leader begins a chapter only after a base of its own history.
+        // A leader begins a log chain only after a base of its own history.
         if self.joints.contains(&(last.id, time_us))
-            || is_base && !has_twin && self.chapters.contains(&last.id.index)
+            || is_base && !has_twin && self.log_chains.contains(&last.id.index)
         {
             return Fit::Yes;
         }
-        let is_rival = |(chapter, base): &(Index, u64)| {
-            *chapter == object.chapter() && self.bases.iter().any(|it| it.id == *base)
+        let is_rival = |(log_chain, base): &(Index, u64)| {
+            *log_chain == object.log_chain() && self.bases.iter().any(|it| it.id == *base)
         };
         match self.earliest.filter(|it| it.before.index <= last.id.index) {
             Some(segment) => Fit::Overlaps(segment),
@@ -158,10 +158,14 @@ impl<'a> Line<'a> {
 ///
 /// # Errors
 /// The destination cannot be asked.
-pub fn find(place: &Place, cluster: ClusterId, backups: &Backups) -> Result<Vec<Fork>, Error> {
-    let listed = place.storage.list(&BaseName::prefix(cluster), LIST_TIME_MAX)?;
+pub fn find(
+    destination: &Place,
+    cluster: ClusterId,
+    backups: &Backups,
+) -> Result<Vec<Fork>, Error> {
+    let listed = destination.storage.list(&BaseName::prefix(cluster), LIST_TIME_MAX)?;
     let rivals: Vec<_> = listed.iter().filter_map(|it| parse_rival(&it.name)).collect();
-    let lines = split(place, backups, &rivals)?;
+    let lines = split(destination, backups, &rivals)?;
     let stored = |entry: Entry| (entry.name, unix_us(entry.modified));
     let stored_us = listed.into_iter().map(stored).collect();
     let is_live = |it: &&Line<'_>| !lines.iter().any(|other| it.is_given_up_for(other, &stored_us));
@@ -173,11 +177,11 @@ pub fn find(place: &Place, cluster: ClusterId, backups: &Backups) -> Result<Vec<
     for object in live.iter().flat_map(|line| &line.objects) {
         *holders.entry(object.name()).or_default() += 1;
     }
-    live.into_iter().map(|line| describe(place, line, &holders)).collect()
+    live.into_iter().map(|line| describe(destination, line, &holders)).collect()
 }
 
 fn split<'a>(
-    place: &Place,
+    destination: &Place,
     backups: &'a Backups,
     rivals: &[(Index, u64)],
 ) -> Result<Vec<Line<'a>>, Error> {
@@ -187,14 +191,14 @@ fn split<'a>(
     let mut lines = Vec::<Line<'_>>::new();
     for object in objects {
         let is_base = matches!(object, Object::Base(_));
-        let twins = backups.bases.iter().filter(|it| it.name.applied.index == object.chapter());
+        let twins = backups.bases.iter().filter(|it| it.name.applied.index == object.log_chain());
         let has_twin = is_base && twins.count() > 1;
         let mut fits: Vec<_> = lines.iter().map(|it| it.fit(object, has_twin, rivals)).collect();
         // A history that overlaps a segment has those entries without it.
         if is_base || !fits.contains(&Fit::Yes) {
             for fit in &mut fits {
                 if let Fit::Overlaps(segment) = *fit {
-                    *fit = compare(place, object, segment)?;
+                    *fit = compare(destination, object, segment)?;
                 }
             }
         }
@@ -210,15 +214,21 @@ fn split<'a>(
     Ok(lines)
 }
 
-fn compare<'a>(place: &Place, object: Object<'_>, with: &SegmentName) -> Result<Fit<'a>, Error> {
-    let known = entries(place, with)?;
+fn compare<'a>(
+    destination: &Place,
+    object: Object<'_>,
+    with: &SegmentName,
+) -> Result<Fit<'a>, Error> {
+    let known = entries(destination, with)?;
     let mut trail = Trail::default();
     known.iter().for_each(|(mark, _)| trail.add(*mark));
     let (mut last, time_us) = object.end();
     let mut others = Vec::new();
     match object {
-        Object::Base(base) => last.hash = description(place, &base.name)?.and_then(|it| it.entry),
-        Object::Segment(segment) => others = entries(place, &segment.name)?,
+        Object::Base(base) => {
+            last.hash = description(destination, &base.name)?.and_then(|it| it.entry)
+        }
+        Object::Segment(segment) => others = entries(destination, &segment.name)?,
     }
     if trail.contradicts(last) || others.iter().any(|(mark, _)| trail.contradicts(*mark)) {
         return Ok(Fit::No);
@@ -231,11 +241,13 @@ fn compare<'a>(place: &Place, object: Object<'_>, with: &SegmentName) -> Result<
 }
 
 /// `None`: it is missing or may not be read. A restore that needs it says so.
-fn read(place: &Place, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Error> {
-    place.read_if_permitted(name, bytes_max).or_else(|_| match place.read(name, bytes_max) {
-        Ok(object) => Ok(Some(object)),
-        Err(Trouble::Bad { .. }) => Ok(None),
-        Err(Trouble::Failed(text)) => Err(Error::new(ErrorKind::Temporary, text)),
+fn read(destination: &Place, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Error> {
+    destination.read_if_permitted(name, bytes_max).or_else(|_| {
+        match destination.read(name, bytes_max) {
+            Ok(object) => Ok(Some(object)),
+            Err(Trouble::Bad { .. }) => Ok(None),
+            Err(Trouble::Failed(text)) => Err(Error::new(ErrorKind::Temporary, text)),
+        }
     })
 }
 
@@ -243,19 +255,19 @@ fn read(place: &Place, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Er
 ///
 /// # Errors
 /// The destination cannot be asked.
-pub fn description(place: &Place, name: &BaseName) -> Result<Option<Description>, Error> {
-    let object = read(place, &name.text(), DESCRIPTION_BYTES_MAX)?;
+pub fn description(destination: &Place, name: &BaseName) -> Result<Option<Description>, Error> {
+    let object = read(destination, &name.text(), DESCRIPTION_BYTES_MAX)?;
     Ok(object.and_then(|object| Description::decode(name, &object).ok()))
 }
 
-fn segment(place: &Place, name: &SegmentName) -> Result<Option<Segment>, Error> {
-    let object = read(place, &name.text(), OBJECT_BYTES_MAX)?;
+fn segment(destination: &Place, name: &SegmentName) -> Result<Option<Segment>, Error> {
+    let object = read(destination, &name.text(), OBJECT_BYTES_MAX)?;
     Ok(object.and_then(|object| Segment::open(name, object).ok()))
 }
 
 /// The entries of a segment and the one before them, each with the time of the log.
-fn entries(place: &Place, name: &SegmentName) -> Result<Vec<(Mark, i64)>, Error> {
-    let Some(segment) = segment(place, name)? else { return Ok(Vec::new()) };
+fn entries(destination: &Place, name: &SegmentName) -> Result<Vec<(Mark, i64)>, Error> {
+    let Some(segment) = segment(destination, name)? else { return Ok(Vec::new()) };
     let mut time_us = name.from_us;
     let mut all = vec![(Mark { id: name.before, hash: segment.head.before_hash }, time_us)];
     for entry in segment.entries().into_iter().flatten().flatten() {
@@ -267,7 +279,7 @@ fn entries(place: &Place, name: &SegmentName) -> Result<Vec<(Mark, i64)>, Error>
 
 /// `holders`: how many histories have each object.
 fn describe(
-    place: &Place,
+    destination: &Place,
     line: &Line<'_>,
     holders: &HashMap<String, usize>,
 ) -> Result<Fork, Error> {
@@ -285,11 +297,11 @@ fn describe(
     let tip = line.objects[0];
     let (mut last, time_us) = tip.end();
     let writer = match tip {
-        Object::Base(base) => description(place, &base.name)?.and_then(|it| {
+        Object::Base(base) => description(destination, &base.name)?.and_then(|it| {
             last.hash = it.entry;
             it.writer
         }),
-        Object::Segment(it) => segment(place, &it.name)?.and_then(|it| it.head.writer),
+        Object::Segment(it) => segment(destination, &it.name)?.and_then(|it| it.head.writer),
     };
     // A base may follow a segment with the same last entry, and the id must not change with it.
     let first = line.objects.iter().filter(|it| holders[&it.name()] == 1);

@@ -1,16 +1,16 @@
 //! Prints what can be restored, for `ferrolite backups`.
 
+use super::inventory::{Choice, Wanted};
 use super::restore::find;
-use super::source::{Choice, Wanted};
 use crate::config::command_line::say;
 
 pub fn list(source: &str) -> Result<(), String> {
-    let source = find(source)?;
-    say(source.table());
-    let has_singles = source.singles.is_some();
-    let forks: Vec<_> = source.fork_lists().collect();
+    let inventory = find(source)?;
+    say(inventory.table());
+    let has_singles = inventory.singles.is_some();
+    let forks: Vec<_> = inventory.fork_lists().collect();
     forks.iter().for_each(say);
-    match (source.choose(&Wanted::NEWEST), source.catalog.clusters.len()) {
+    match (inventory.choose(&Wanted::NEWEST), inventory.catalog.clusters.len()) {
         (Err(why), _) if forks.contains(&why) => {}
         (Err(_), _) => {
             say("It is not clear which is the newest: a restore needs -cluster or -backup.")

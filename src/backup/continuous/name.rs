@@ -2,8 +2,8 @@
 //! change of leaders, without reading any object.
 //!
 //! ```text
-//! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.json                       a copy of the database, ready
-//! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.passed                     empty: it has passed its trial
+//! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.json                       a base backup, ready
+//! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.passed                     empty: restore test passed
 //! bases/CLUSTER/INDEX.rival-ID                                      empty: see `BaseName::rival`
 //! pages/CLUSTER/INDEX-ID/NUMBER                                     its parts
 //! log/CLUSTER/CHAPTER/FIRST-LAST-BEFORE-TERM-FROM-TO-RULES-HASH     entries of the log
@@ -13,7 +13,7 @@
 //! other's objects: a base has a random id, and two objects of the log with one name hold the same
 //! entries.
 
-use super::rules::RulesDigest;
+use super::fingerprint::RulesDigest;
 use crate::backup::history::Mark;
 pub use crate::backup::history::{EntryHash, kind_byte};
 use raft::{ClusterId, Index, LogId, Term};
@@ -22,7 +22,7 @@ pub const BASES: &str = "bases/";
 pub const PAGES: &str = "pages/";
 pub const LOG: &str = "log/";
 
-/// A copy of the database.
+/// A base backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BaseName {
     pub cluster: ClusterId,
@@ -48,12 +48,12 @@ impl BaseName {
         )
     }
 
-    /// The name of the object that says that the base has passed its trial.
+    /// The name of the object that says that the base has passed its restore test.
     pub fn passed(&self) -> String {
         self.text().replace(".json", ".passed")
     }
 
-    /// The name of the object that says that this base and its chapter do not lead to `other`.
+    /// The name of the object that says that this base and its log chain do not lead to `other`.
     /// Without the log between the two, nothing else would show it.
     pub(super) fn rival(&self, other: &BaseName) -> String {
         let prefix = BaseName::prefix(self.cluster);
@@ -83,7 +83,7 @@ impl BaseName {
     }
 }
 
-/// The chapter, and the id of the other base. See [`BaseName::rival`].
+/// The log chain, and the id of the other base. See [`BaseName::rival`].
 pub(super) fn parse_rival(name: &str) -> Option<(Index, u64)> {
     let (index, id) = name.rsplit_once('/')?.1.split_once(".rival-")?;
     Some((Index(number(index)?), u64::from_str_radix(id, 16).ok()?))
@@ -110,7 +110,7 @@ pub struct SegmentName {
     /// The time of the log at `before` and at `last`. It falls where a clock was set back.
     pub from_us: i64,
     pub to_us: i64,
-    /// The rules by which the entries were applied.
+    /// The fingerprint with which the entries were applied.
     pub rules: RulesDigest,
     /// Of the last entry.
     pub hash: EntryHash,
@@ -122,9 +122,9 @@ impl SegmentName {
         format!("{LOG}{cluster}/")
     }
 
-    /// The prefix of a chapter.
-    pub fn chapter(cluster: ClusterId, chapter: Index) -> String {
-        format!("{}{:016}/", SegmentName::prefix(cluster), chapter.0)
+    /// The prefix of a log chain.
+    pub fn log_chain_prefix(cluster: ClusterId, log_chain: Index) -> String {
+        format!("{}{:016}/", SegmentName::prefix(cluster), log_chain.0)
     }
 
     pub(super) fn mark(&self) -> Mark {
@@ -136,10 +136,11 @@ impl SegmentName {
     }
 
     pub fn text(&self) -> String {
-        let SegmentName { cluster, chapter, before, last, from_us, to_us, rules, hash } = self;
+        let SegmentName { cluster, chapter: log_chain, before, last, from_us, to_us, rules, hash } =
+            self;
         format!(
             "{}{:016}-{:016}-{}-{}-{from_us}-{to_us}-{rules}-{:016x}",
-            SegmentName::chapter(*cluster, *chapter),
+            SegmentName::log_chain_prefix(*cluster, *log_chain),
             self.first().0,
             last.index.0,
             before.term,
@@ -150,7 +151,7 @@ impl SegmentName {
 
     pub fn parse(name: &str) -> Option<SegmentName> {
         let (cluster, rest) = name.strip_prefix(LOG)?.split_once('/')?;
-        let (chapter, rest) = rest.split_once('/')?;
+        let (log_chain, rest) = rest.split_once('/')?;
         let fields = fields::<8>(rest)?;
         let first = number(fields[0])?;
         let last = number(fields[1])?;
@@ -159,7 +160,7 @@ impl SegmentName {
         }
         Some(SegmentName {
             cluster: parse_cluster(cluster)?,
-            chapter: Index(number(chapter)?),
+            chapter: Index(number(log_chain)?),
             before: LogId { index: Index(first - 1), term: Term(number(fields[2])?) },
             last: LogId { index: Index(last), term: Term(number(fields[3])?) },
             from_us: fields[4].parse().ok()?,

@@ -2,14 +2,14 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{Backups, BadObjects, Catalog, Moment, NoPlan, Plan, Point, Reason};
+use super::clock_regression::{self, Found};
+use super::destination::{Place, Trouble};
+use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
 use super::output::Meter;
-use super::place::{Place, Trouble};
 use super::replay::{self, Replay};
 use super::restored::of_file;
-use super::set_back::{self, Found};
 use super::single::READ_TIME_MAX;
-use super::source::{Choice, Source};
 use crate::backup::storage::Storage;
 use crate::db::LogicalHash;
 use crate::db::load::unpacked_stream;
@@ -36,7 +36,7 @@ pub struct Recovered {
 
 /// Puts the database together in `dir`.
 pub fn of_choice(
-    source: &Source,
+    inventory: &Inventory,
     choice: &Choice<'_>,
     moment: Moment,
     dir: &Path,
@@ -51,7 +51,7 @@ pub fn of_choice(
             Ok(Recovered { database, what: name.clone(), difference: None })
         }
         Choice::Continuous(cluster, history) => {
-            let replay = recover(source, cluster, history, moment, dir, tell)?;
+            let replay = recover(inventory, cluster, history, moment, dir, tell)?;
             let written = match replay.time_us {
                 0 => "before the first write".to_owned(),
                 time_us => format!("last write at {}", time::utc_us(time_us)),
@@ -75,20 +75,20 @@ fn unpack(storage: &dyn Storage, name: &str, dir: &Path) -> io::Result<File> {
 
 /// Replays the continuous backups of a cluster, or of one `history` of it, into `dir`.
 pub fn recover(
-    source: &Source,
+    inventory: &Inventory,
     cluster: ClusterId,
     history: Option<&Backups>,
     moment: Moment,
     dir: &Path,
     tell: Tell<'_>,
 ) -> Result<Replay, String> {
-    let (place, gone) = (&source.place, "there are no backups of this cluster");
-    let mut backups = history.or(source.catalog.clusters.get(&cluster)).ok_or(gone)?;
+    let (destination, gone) = (&inventory.destination, "there are no backups of this cluster");
+    let mut backups = history.or(inventory.catalog.clusters.get(&cluster)).ok_or(gone)?;
     let mut renewed = None;
-    let moment = past_clock_steps(place, backups, moment, tell)?;
+    let moment = past_clock_steps(destination, backups, moment, tell)?;
     let mut bad = BadObjects::new();
     loop {
-        let plan = backups.plan(moment, &backups.rules(), &bad);
+        let plan = backups.plan(moment, &backups.fingerprints(), &bad);
         let plan = plan.map_err(|no_plan| explain(&no_plan, moment, &bad))?;
         let (bytes, count) = (plan_bytes(&plan), plan.segments.len());
         let copied = match plan.base.name.time_us {
@@ -99,9 +99,9 @@ pub fn recover(
             "Restoring cluster {cluster}: {copied}, and {count} objects of the log ({})",
             friendly(bytes)
         ));
-        let (mut meter, hashes) = (Meter::new(bytes), passed_hashes(place, &bad));
+        let (mut meter, hashes) = (Meter::new(bytes), passed_hashes(destination, &bad));
         let restored =
-            replay::restore_and_compare(place, &plan, moment, hashes, dir, &mut |bytes| {
+            replay::restore_and_compare(destination, &plan, moment, hashes, dir, &mut |bytes| {
                 meter.add(bytes)
             });
         drop(meter);
@@ -117,7 +117,7 @@ pub fn recover(
                 // A node that runs may just have replaced it by another one.
                 if history.is_none() {
                     let mut catalog =
-                        Catalog::read(&*place.storage).map_err(|error| error.to_string())?;
+                        Catalog::read(&*destination.storage).map_err(|error| error.to_string())?;
                     backups = renewed.insert(catalog.clusters.remove(&cluster).ok_or(gone)?);
                 }
                 remove_files(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -128,10 +128,10 @@ pub fn recover(
 }
 
 /// The replay passes the base backups that are damaged. Their content hashes may still be good.
-fn passed_hashes(place: &Place, bad: &BadObjects) -> BTreeMap<LogId, LogicalHash> {
+fn passed_hashes(destination: &Place, bad: &BadObjects) -> BTreeMap<LogId, LogicalHash> {
     let hash = |text: &String| {
         let name = BaseName::parse(text)?;
-        let object = place.read(text, DESCRIPTION_BYTES_MAX).ok()?;
+        let object = destination.read(text, DESCRIPTION_BYTES_MAX).ok()?;
         Some((name.applied, Description::decode(&name, &object).ok()?.content))
     };
     bad.iter().filter_map(hash).collect()
@@ -150,13 +150,15 @@ fn remove_files(dir: &Path) -> io::Result<()> {
 
 /// Makes an index of a time, if the times in the log go back somewhere.
 fn past_clock_steps(
-    place: &Place,
+    destination: &Place,
     backups: &Backups,
     moment: Moment,
     tell: Tell<'_>,
 ) -> Result<Moment, String> {
     let Moment::Time(time_us) = moment else { return Ok(moment) };
-    match set_back::find(place, backups, time_us).map_err(|trouble| trouble.to_string())? {
+    match clock_regression::find(destination, backups, time_us)
+        .map_err(|trouble| trouble.to_string())?
+    {
         Found::ByTime => Ok(moment),
         Found::At(index) => {
             tell(

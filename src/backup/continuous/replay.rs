@@ -1,14 +1,14 @@
 //! Puts the database of a moment together: a base, and the entries of the log after it, applied as
 //! every node has applied them.
 //!
-//! What is applied is checked twice: by the hashes of the objects, and by the place of each entry
-//! in the log (index, term, and the hash of the entry before it).
+//! What is applied is checked twice: by the hashes of the objects, and by the position of each
+//! entry in the log (index, term, and the hash of the entry before it).
 
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{Moment, Plan};
 use super::checks::{Checks, foreign_engine};
+use super::destination::{Place, Trouble};
 use super::name::EntryHash;
-use super::place::{Place, Trouble};
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::command::{Action, Command, codec};
 use crate::db::applying::Applying;
@@ -54,35 +54,35 @@ fn on_disk(error: io::Error) -> Trouble {
 /// # Errors
 /// An object is bad, or something else prevents it. What is in the directory then is useless.
 pub fn restore(
-    place: &Place,
+    destination: &Place,
     plan: &Plan,
     moment: Moment,
     dir: &Path,
     progress: Progress<'_>,
 ) -> Result<Replay, Trouble> {
-    restore_and_compare(place, plan, moment, BTreeMap::new(), dir, progress)
+    restore_and_compare(destination, plan, moment, BTreeMap::new(), dir, progress)
 }
 
 /// Like [`restore`]. `hashes`: the content after some entries, as it is known from elsewhere.
 pub(super) fn restore_and_compare(
-    place: &Place,
+    destination: &Place,
     plan: &Plan,
     moment: Moment,
     hashes: BTreeMap<LogId, LogicalHash>,
     dir: &Path,
     progress: Progress<'_>,
 ) -> Result<Replay, Trouble> {
-    let mut replay = Replay::begin(place, plan, dir, progress)?;
+    let mut replay = Replay::begin(destination, plan, dir, progress)?;
     let applying = Arc::new(Applying::of_replay([]));
     let _supervised = Supervised::by(&applying);
     for segment in &plan.segments {
         let name = segment.name.text();
         let bad = |text: String| Trouble::Bad { name: name.clone(), text };
-        let object = place.read(&name, OBJECT_BYTES_MAX)?;
+        let object = destination.read(&name, OBJECT_BYTES_MAX)?;
         progress(object.len() as u64);
         let segment = Segment::open(&segment.name, object).map_err(bad)?;
         applying.decided(segment.head.cancelled.iter().copied());
-        replay.set_foreign_keys(segment.head.rules.foreign_keys)?;
+        replay.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;
         if replay.apply(&segment, moment, &hashes).map_err(|trouble| match trouble {
             ApplyError::Bad(text) => bad(text),
             ApplyError::Failed(trouble) => trouble,
@@ -109,26 +109,26 @@ impl From<Trouble> for ApplyError {
 impl Replay {
     /// Makes the database of the base.
     fn begin(
-        place: &Place,
+        destination: &Place,
         plan: &Plan,
         dir: &Path,
         progress: Progress<'_>,
     ) -> Result<Replay, Trouble> {
         let name = &plan.base.name;
-        let object = place.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
+        let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
         let description = Description::decode(name, &object)
             .map_err(|text| Trouble::Bad { name: name.text(), text })?;
         let mut target =
             CopyTarget::create(dir, &description.meta).map_err(on_disk)?.without_pauses();
         let compressed = description.bytes();
         let all = description.meta.bytes().max(1);
-        let mut told = 0;
-        base::read_pages(place, name, &description, |pages| {
+        let mut reported = 0;
+        base::read_pages(destination, name, &description, |pages| {
             target.write(pages).map_err(on_disk)?;
             let done = u128::from(compressed) * u128::from(target.received()) / u128::from(all);
             let done = u64::try_from(done).unwrap_or(compressed);
-            progress(done - told);
-            told = done;
+            progress(done - reported);
+            reported = done;
             Ok(())
         })?;
         let incoming = target
@@ -136,12 +136,14 @@ impl Replay {
             .map_err(|text| Trouble::Bad { name: name.text(), text })?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;
-        let options =
-            WriterOptions { foreign_keys: description.rules.foreign_keys, cluster: name.cluster };
+        let options = WriterOptions {
+            foreign_keys: description.fingerprint.foreign_keys,
+            cluster: name.cluster,
+        };
         let writer = Writer::open(&path, &options).map_err(fatal)?;
         let mut checks = Checks::from_base(name.applied.index);
         // With the same SQLite, the checksum of the pages says as much.
-        if foreign_engine(&description.rules).is_some() {
+        if foreign_engine(&description.fingerprint).is_some() {
             checks.compute(&writer).map_err(fatal)?;
             checks.compare(name.applied.index, &description.content);
         }
@@ -173,7 +175,7 @@ impl Replay {
         hashes: &BTreeMap<LogId, LogicalHash>,
     ) -> Result<bool, ApplyError> {
         let head = &segment.head;
-        let foreign = foreign_engine(&head.rules);
+        let foreign = foreign_engine(&head.fingerprint);
         let differs = |at: LogId| {
             Err(ApplyError::Bad(format!("it does not continue the log after entry {at}")))
         };

@@ -16,10 +16,10 @@ const CALL_TIME_USUAL: Duration = Duration::from_secs(120);
 /// Shared by the thread that sends, and those that ask how it is.
 pub struct Report {
     /// Without anything secret.
-    pub place: String,
+    pub destination: String,
     pub access: Arc<Access>,
     pub state: Mutex<State>,
-    /// Since when the place has not answered a call.
+    /// Since when the destination has not answered a call.
     waiting: Mutex<Option<Instant>>,
 }
 
@@ -27,29 +27,34 @@ pub struct Report {
 pub struct State {
     /// This node sends them, because it leads.
     pub is_active: bool,
-    /// The last entry that is at the place, and its time.
+    /// The last entry that is at the destination, and its time.
     pub sent: Option<(Index, i64)>,
-    /// The last entry in the newest copy of the database.
+    /// The last entry in the newest base backup.
     pub base: Option<Index>,
     /// What does not work at present.
     pub failures: Vec<String>,
-    pub trial: Option<Trial>,
+    pub restore_test: Option<RestoreTest>,
 }
 
-/// How the last trial of a copy has ended.
+/// How the last restore test of a base backup has ended.
 #[derive(Clone, Debug)]
-pub struct Trial {
+pub struct RestoreTest {
     pub time_us: i64,
     pub index: Index,
     pub problem: Option<String>,
 }
 
 impl Report {
-    pub fn new(place: String) -> Report {
-        Report { place, access: Arc::default(), state: Mutex::default(), waiting: Mutex::default() }
+    pub fn new(destination: String) -> Report {
+        Report {
+            destination,
+            access: Arc::default(),
+            state: Mutex::default(),
+            waiting: Mutex::default(),
+        }
     }
 
-    /// Calls the place, and notes how long it takes.
+    /// Calls the destination, and notes how long it takes.
     pub fn watched<T>(&self, call: impl FnOnce() -> T) -> T {
         *self.waiting.lock() = Some(Instant::now());
         let result = call();
@@ -62,7 +67,11 @@ impl Report {
         problems.extend(self.access.alarm());
         let waiting = self.waiting.lock().map(|since| since.elapsed());
         if let Some(time) = waiting.filter(|time| *time > CALL_TIME_USUAL) {
-            problems.push(format!("{} has not answered for {} s", self.place, time.as_secs()));
+            problems.push(format!(
+                "{} has not answered for {} s",
+                self.destination,
+                time.as_secs()
+            ));
         }
         problems
     }
@@ -76,7 +85,7 @@ impl Service for Report {
     fn status(&self) -> Value {
         let problems = self.problems();
         let state = self.state.lock();
-        let mut document = json!({"active": state.is_active, "place": self.place});
+        let mut document = json!({"active": state.is_active, "place": self.destination});
         if let Some((index, time_us)) = state.sent {
             document["sent_index"] = json!(index.0);
             document["sent_time"] = json!(utc_us(time_us));
@@ -84,11 +93,11 @@ impl Service for Report {
         if let Some(base) = state.base {
             document["copy_index"] = json!(base.0);
         }
-        if let Some(trial) = &state.trial {
+        if let Some(restore_test) = &state.restore_test {
             document["verified"] = json!({
-                "time": utc_us(trial.time_us),
-                "index": trial.index.0,
-                "ok": trial.problem.is_none(),
+                "time": utc_us(restore_test.time_us),
+                "index": restore_test.index.0,
+                "ok": restore_test.problem.is_none(),
             });
         }
         if !problems.is_empty() {
@@ -107,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_that_hangs_raises_an_alarm() {
+    fn a_destination_that_hangs_raises_an_alarm() {
         let report = Report::new("/nas".to_owned());
         report.watched(|| {
             assert_eq!(report.alarms(), [""; 0], "it may still answer");

@@ -3,7 +3,7 @@
 //! Everything is put together in a directory inside. It stays until the files are in their places.
 //! So after a crash it tells that they must not be used.
 
-use super::place::Trouble;
+use super::destination::Trouble;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::Command;
 use crate::db::load::{Source, Staging, Upload};

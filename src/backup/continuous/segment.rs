@@ -9,9 +9,9 @@
 //! Integers are little-endian.
 
 use super::base::PART_BYTES;
+use super::destination::{Place, Trouble};
+use super::fingerprint::Rules;
 use super::name::{EntryHash, SegmentName, kind_byte};
-use super::place::{Place, Trouble};
-use super::rules::Rules;
 use crate::backup::schedule::CLOCK_SET_US;
 use crate::command::{Decision, Ending, StatementId, codec};
 use raft::{Entry, EntryKind, Index, LogId, Term};
@@ -32,7 +32,7 @@ pub struct Head {
     pub name: SegmentName,
     /// Of the entry before the first one, if it was known.
     pub before_hash: Option<EntryHash>,
-    pub rules: Rules,
+    pub fingerprint: Rules,
     /// Entries that were not applied but failed, as the cluster or its operator has decided.
     pub skipped: Vec<LogId>,
     /// The statements that were cancelled. The decisions themselves may be in later segments.
@@ -91,7 +91,7 @@ impl Builder {
             "format": FORMAT,
             "name": head.name.text(),
             "before_hash": head.before_hash.map(EntryHash::text),
-            "rules": head.rules.to_json(),
+            "rules": head.fingerprint.to_json(),
             "skipped": Value::Array(ids(&head.skipped)),
             "cancelled": Value::Array(head.cancelled.iter().map(cancelled).collect()),
             "writer": head.writer,
@@ -124,8 +124,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    pub fn fetch(place: &Place, name: &SegmentName) -> Result<Segment, Trouble> {
-        let object = place.read(&name.text(), OBJECT_BYTES_MAX)?;
+    pub fn fetch(destination: &Place, name: &SegmentName) -> Result<Segment, Trouble> {
+        let object = destination.read(&name.text(), OBJECT_BYTES_MAX)?;
         Segment::open(name, object).map_err(|text| Trouble::Bad { name: name.text(), text })
     }
 
@@ -183,7 +183,7 @@ fn parse_head(head: &Value) -> Option<Head> {
     Some(Head {
         name: SegmentName::parse(head.get("name")?.as_str()?)?,
         before_hash,
-        rules: Rules::from_json(head.get("rules")?)?,
+        fingerprint: Rules::from_json(head.get("rules")?)?,
         skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
         cancelled,
         writer: head["writer"].as_str().map(str::to_owned),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     fn object() -> (SegmentName, Vec<u8>) {
-        let rules = Rules { build: "b".to_owned(), foreign_keys: true };
+        let fingerprint = Rules { build: "b".to_owned(), foreign_keys: true };
         let mut builder = Builder::new(450).expect("memory");
         entries().iter().for_each(|entry| builder.add(entry).expect("memory"));
         let (last, hash) = builder.last().expect("there are entries");
@@ -268,14 +268,14 @@ mod tests {
             last,
             from_us: 450,
             to_us: 500,
-            rules: rules.digest(),
+            rules: fingerprint.digest(),
             hash,
         };
         let skipped = vec![id(9, 3)];
         let head = Head {
             name: name.clone(),
             before_hash: Some(EntryHash(5)),
-            rules,
+            fingerprint,
             skipped,
             cancelled: Vec::new(),
             writer: None,
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(read, Ok(entries()));
         assert_eq!(segment.head.skipped, [id(9, 3)]);
         assert_eq!(segment.head.before_hash, Some(EntryHash(5)));
-        assert!(segment.head.rules.foreign_keys);
+        assert!(segment.head.fingerprint.foreign_keys);
     }
 
     #[test]

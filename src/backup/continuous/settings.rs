@@ -10,18 +10,18 @@ use std::time::Duration;
 const LAG: Duration = Duration::from_secs(10);
 const LAG_MIN: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// Where continuous backups go, how often, and how long they are kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Everything lies below it.
     pub location: Location,
     /// How old a write may get before it is sent.
     pub lag: Duration,
-    /// Between two copies of the whole database.
+    /// Between two base backups.
     pub base_interval: Duration,
     /// How far back every moment can be restored. `None`: for ever.
     pub keep: Option<Duration>,
-    /// Fetch each copy of the database again and try it out.
+    /// Fetch each base backup again and test it.
     pub verify: bool,
 }
 

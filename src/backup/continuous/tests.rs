@@ -8,14 +8,14 @@ mod script;
 
 use super::base::{Copying, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
+use super::destination::{Place, Trouble};
+use super::fingerprint::Rules;
 use super::forks;
 use super::name::{EntryHash, SegmentName};
-use super::place::{Place, Trouble};
 use super::replay::{self, Replay};
-use super::rules::Rules;
+use super::restore_test::{self, User};
 use super::segment::{Builder, Head, time_after};
 use super::testing::{Scratch, command, entry, id};
-use super::trial::{self, User};
 use crate::backup::storage::{Location, Metadata, Storage};
 use crate::command::{Action, LoadChunk, LoadCommit};
 use crate::db::sqlite::{Access, Connection};
@@ -42,12 +42,12 @@ struct Replica {
     states: Vec<(hash::LogicalHash, i64)>,
 }
 
-fn rules() -> Rules {
+fn fingerprint() -> Rules {
     Rules::now(false).expect("SQLite tells its options")
 }
 
-fn digests() -> [super::rules::RulesDigest; 2] {
-    [rules().digest(), Rules::now(true).expect("options").digest()]
+fn digests() -> [super::fingerprint::RulesDigest; 2] {
+    [fingerprint().digest(), Rules::now(true).expect("options").digest()]
 }
 
 impl Replica {
@@ -147,7 +147,7 @@ impl Replica {
     }
 }
 
-fn place(dir: &Path) -> Place {
+fn destination(dir: &Path) -> Place {
     let cancel = Cancel::default();
     let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
     Place { storage: location.open_directory(&cancel).expect("a directory"), cancel }
@@ -158,7 +158,13 @@ fn put(storage: &Arc<dyn Storage>, name: &str, mut bytes: &[u8]) {
 }
 
 /// Sends the entries after `before` up to `last`, as a leader does.
-fn send(place: &Place, replica: &Replica, before: u64, last: u64, chapter: u64) -> SegmentName {
+fn send(
+    destination: &Place,
+    replica: &Replica,
+    before: u64,
+    last: u64,
+    log_chain: u64,
+) -> SegmentName {
     let time_of = |index: u64| index.checked_sub(1).map_or(0, |at| replica.states[at as usize].1);
     let mut builder = Builder::new(time_of(before)).expect("memory");
     let entries = &replica.entries[before as usize..last as usize];
@@ -167,12 +173,12 @@ fn send(place: &Place, replica: &Replica, before: u64, last: u64, chapter: u64) 
     let (last, hash) = builder.last().expect("there are entries");
     let name = SegmentName {
         cluster: CLUSTER,
-        chapter: Index(chapter),
+        chapter: Index(log_chain),
         before: earlier.map_or(LogId::default(), |entry| entry.id),
         last,
         from_us: time_of(before),
         to_us: builder.time_us,
-        rules: rules().digest(),
+        rules: fingerprint().digest(),
         hash,
     };
     let skipped = replica.database.skipped().expect("it can be read");
@@ -180,30 +186,31 @@ fn send(place: &Place, replica: &Replica, before: u64, last: u64, chapter: u64) 
         cancelled: Vec::new(),
         name: name.clone(),
         before_hash: earlier.map(EntryHash::of),
-        rules: rules(),
+        fingerprint: fingerprint(),
         skipped,
         writer: None,
     };
-    put(&place.storage, &name.text(), &builder.finish(&head).expect("memory"));
+    put(&destination.storage, &name.text(), &builder.finish(&head).expect("memory"));
     name
 }
 
-fn send_base(place: &Place, replica: &Replica) -> super::name::BaseName {
+fn send_base(destination: &Place, replica: &Replica) -> super::name::BaseName {
     let copy = OwnCopy::of_file(&replica.path());
-    let copying = Copying::begin(copy, &rules()).expect("random numbers").expect("no half entry");
+    let copying =
+        Copying::begin(copy, &fingerprint()).expect("random numbers").expect("no half entry");
     let mut sending = copying.run(replica.scratch.dir()).expect("the disk works");
     while let Some((name, part)) = sending.next(64 * 1024).expect("the disk works") {
-        put(&place.storage, &name, &part);
+        put(&destination.storage, &name, &part);
         sending.sent(&part);
     }
-    put(&place.storage, &sending.name.text(), &sending.description());
+    put(&destination.storage, &sending.name.text(), &sending.description());
     sending.name
 }
 
-/// A replica whose log is at a place, in random pieces that overlap here and there.
+/// A replica whose log is at a destination, in random pieces that overlap here and there.
 fn archived(rounds: u64, dice: &mut Rng) -> (Replica, Scratch, Place) {
     let (mut replica, scratch) = (Replica::new(), Scratch::new());
-    let place = place(scratch.dir());
+    let destination = destination(scratch.dir());
     for sql in script::SCHEMA {
         let index = replica.last().index.0 + 1;
         replica.apply(command(index, 1, START_US, sql));
@@ -211,34 +218,39 @@ fn archived(rounds: u64, dice: &mut Rng) -> (Replica, Scratch, Place) {
     let mut sent = 0;
     for round in 0..rounds {
         if round % 5 == 0 {
-            send_base(&place, &replica);
+            send_base(&destination, &replica);
             if round == 0 {
                 sent = replica.last().index.0;
             }
         }
         replica.live(1 + dice.below(20) as usize, dice);
         let last = replica.last().index.0;
-        send(&place, &replica, sent, last, 0);
+        send(&destination, &replica, sent, last, 0);
         if dice.below(4) == 0 {
             // An old leader sends too, cut elsewhere.
             let before = sent.saturating_sub(dice.below(4));
-            send(&place, &replica, before, before + 1 + dice.below(last - before), 7);
+            send(&destination, &replica, before, before + 1 + dice.below(last - before), 7);
         }
         sent = last;
     }
-    (replica, scratch, place)
+    (replica, scratch, destination)
 }
 
-fn restore(place: &Place, moment: Moment, bad: &BadObjects, dir: &Path) -> Result<Replay, Trouble> {
-    let catalog = Catalog::read(&*place.storage).expect("the disk works");
+fn restore(
+    destination: &Place,
+    moment: Moment,
+    bad: &BadObjects,
+    dir: &Path,
+) -> Result<Replay, Trouble> {
+    let catalog = Catalog::read(&*destination.storage).expect("the disk works");
     let plan = catalog.clusters[&CLUSTER].plan(moment, &digests(), bad);
     let plan = plan.unwrap_or_else(|why| panic!("{moment:?}: {why:?}"));
-    replay::restore(place, &plan, moment, dir, &mut |_| {})
+    replay::restore(destination, &plan, moment, dir, &mut |_| {})
 }
 
-fn check(replica: &Replica, place: &Place, moment: Moment, expected: usize) {
+fn check(replica: &Replica, destination: &Place, moment: Moment, expected: usize) {
     let scratch = Scratch::new();
-    let replay = restore(place, moment, &BadObjects::new(), scratch.dir());
+    let replay = restore(destination, moment, &BadObjects::new(), scratch.dir());
     let replay = replay.unwrap_or_else(|trouble| panic!("{moment:?}: {trouble}"));
     assert_eq!(replay.applied(), replica.entries[expected].id, "{moment:?}");
     let hash = hash::of_connection(replay.database.connection()).expect("it can be read");
@@ -256,15 +268,15 @@ fn every_moment_comes_back_as_it_was() {
     while done < moments {
         println!("seed {seed}");
         let mut dice = Rng::new(seed);
-        let (replica, _scratch, place) = archived(20, &mut dice);
+        let (replica, _scratch, destination) = archived(20, &mut dice);
         let first = script::SCHEMA.len() as u64;
         for _ in 0..(moments - done).min(100) {
             let index = dice.between(first, replica.last().index.0);
-            check(&replica, &place, Moment::Index(Index(index)), index as usize - 1);
+            check(&replica, &destination, Moment::Index(Index(index)), index as usize - 1);
             // A time in the middle of the log, which may lie between two entries.
             let time_us = replica.states[index as usize - 1].1 + dice.below(3) as i64;
             let last = replica.states.iter().rposition(|(_, at_us)| *at_us <= time_us);
-            check(&replica, &place, Moment::Time(time_us), last.expect("this one"));
+            check(&replica, &destination, Moment::Time(time_us), last.expect("this one"));
             done += 1;
         }
         seed += 1;
@@ -275,7 +287,7 @@ fn every_moment_comes_back_as_it_was() {
 #[test]
 fn after_a_recovery_by_hand_the_new_history_is_restored() {
     let (mut old, mut new, scratch) = (Replica::new(), Replica::new(), Scratch::new());
-    let place = place(scratch.dir());
+    let destination = destination(scratch.dir());
     let write = |replica: &mut Replica, term, value| {
         let index = replica.last().index.0 + 1;
         let sql = format!("CREATE TABLE t{index}_{value}(x)");
@@ -284,21 +296,21 @@ fn after_a_recovery_by_hand_the_new_history_is_restored() {
     for index in 1..=20 {
         write(&mut old, 1, "old");
         if index == 5 || index == 18 {
-            send_base(&place, &old);
+            send_base(&destination, &old);
         }
     }
-    send(&place, &old, 5, 18, 5);
-    send(&place, &old, 18, 20, 18);
+    send(&destination, &old, 5, 18, 5);
+    send(&destination, &old, 18, 20, 18);
     old.entries[..12].iter().for_each(|entry| new.apply(entry.clone()));
     (13..=14).for_each(|_| write(&mut new, 2, "new"));
-    send_base(&place, &new);
+    send_base(&destination, &new);
     (15..=16).for_each(|_| write(&mut new, 2, "new"));
-    send(&place, &new, 14, 16, 14);
+    send(&destination, &new, 14, 16, 14);
 
-    check(&new, &place, Moment::Newest, 15);
-    check(&new, &place, Moment::Index(Index(15)), 14);
-    check(&old, &place, Moment::Index(Index(11)), 10);
-    let catalog = Catalog::read(&*place.storage).expect("the disk works");
+    check(&new, &destination, Moment::Newest, 15);
+    check(&new, &destination, Moment::Index(Index(15)), 14);
+    check(&old, &destination, Moment::Index(Index(11)), 10);
+    let catalog = Catalog::read(&*destination.storage).expect("the disk works");
     let ranges = catalog.clusters[&CLUSTER].ranges();
     let ranges: Vec<_> = ranges.iter().map(|it| (it.from.index.0, it.to.index.0, it.gap)).collect();
     assert_eq!(ranges, [(5, 20, None), (14, 16, None)]);
@@ -316,14 +328,20 @@ fn branch(from: &Replica, shared: usize, last: u64, term: u64, start_us: i64) ->
 }
 
 /// The entry at which each history ends. Each must give the database of one of the `replicas`.
-fn histories(place: &Place, replicas: [&Replica; 2]) -> Vec<u64> {
-    let catalog = Catalog::read(&*place.storage).expect("the disk works");
-    let forks = forks::find(place, CLUSTER, &catalog.clusters[&CLUSTER]).expect("the disk works");
+fn histories(destination: &Place, replicas: [&Replica; 2]) -> Vec<u64> {
+    let catalog = Catalog::read(&*destination.storage).expect("the disk works");
+    let forks =
+        forks::find(destination, CLUSTER, &catalog.clusters[&CLUSTER]).expect("the disk works");
     let end = |fork: &forks::Fork| {
         let plan = fork.backups.plan(Moment::Newest, &digests(), &BadObjects::new());
         let dir = Scratch::new();
-        let replay =
-            replay::restore(place, &plan.expect("a plan"), Moment::Newest, dir.dir(), &mut |_| {});
+        let replay = replay::restore(
+            destination,
+            &plan.expect("a plan"),
+            Moment::Newest,
+            dir.dir(),
+            &mut |_| {},
+        );
         let hash = hash::of_connection(replay.expect("a replay").database.connection()).ok();
         let is_it = |it: &&&Replica| it.states.last().map(|state| state.0) == hash;
         replicas.iter().find(is_it).expect("a database that existed").last().index.0
@@ -333,31 +351,35 @@ fn histories(place: &Place, replicas: [&Replica; 2]) -> Vec<u64> {
 
 /// The objects are those of release 0.2: without writers, and without entry hashes in bases.
 #[test]
-fn a_clone_is_told_from_its_original() {
+fn a_clone_is_distinguished_from_its_original() {
     let trunk = branch(&Replica::new(), 0, 5, 1, 0);
     // The clone's term, and whether it begins with a base of its own.
     for (term, has_base, expected) in
         [(2, false, [20, 14]), (3, false, [14, 20]), (2, true, [20, 14]), (3, true, [14, 20])]
     {
         let scratch = Scratch::new();
-        let place = place(scratch.dir());
+        let destination = destination(scratch.dir());
         let original = branch(&trunk, 5, 20, 2, 1000);
-        send_base(&place, &trunk);
-        send(&place, &original, 5, 12, 5);
-        send(&place, &original, 12, 20, 5);
-        send(&place, &original, 8, 15, 5);
-        assert_eq!(histories(&place, [&original; 2]), [0; 0], "a deposed leader has overlapped");
+        send_base(&destination, &trunk);
+        send(&destination, &original, 5, 12, 5);
+        send(&destination, &original, 12, 20, 5);
+        send(&destination, &original, 8, 15, 5);
+        assert_eq!(
+            histories(&destination, [&original; 2]),
+            [0; 0],
+            "a deposed leader has overlapped"
+        );
         let early = branch(&trunk, 5, 9, term, 2000);
         let clone = branch(&early, 9, 14, term, 2000);
         if has_base {
-            send_base(&place, &early);
-            send(&place, &clone, 9, 14, 9);
+            send_base(&destination, &early);
+            send(&destination, &clone, 9, 14, 9);
         } else {
-            send(&place, &clone, 5, 14, 5);
+            send(&destination, &clone, 5, 14, 5);
         }
-        assert_eq!(histories(&place, [&original, &clone]), expected, "{term} {has_base}");
-        send_base(&place, &original);
-        assert_eq!(histories(&place, [&original, &clone]), expected, "{term} {has_base}");
+        assert_eq!(histories(&destination, [&original, &clone]), expected, "{term} {has_base}");
+        send_base(&destination, &original);
+        assert_eq!(histories(&destination, [&original, &clone]), expected, "{term} {has_base}");
     }
 }
 
@@ -367,15 +389,15 @@ fn an_earlier_recovery_is_a_fork_only_if_the_old_cluster_went_on() {
     let trunk = branch(&Replica::new(), 0, 5, 1, 0);
     for (old_us, expected) in [(1000, &[][..]), (3000, &[12, 20])] {
         let scratch = Scratch::new();
-        let place = place(scratch.dir());
+        let destination = destination(scratch.dir());
         let old = branch(&trunk, 5, 20, 1, old_us);
         let early = branch(&trunk, 5, 7, 1002, 2000);
         let recovered = branch(&early, 7, 12, 1002, 2000);
-        send_base(&place, &trunk);
-        send(&place, &old, 5, 20, 5);
-        send_base(&place, &early);
-        send(&place, &recovered, 7, 12, 7);
-        assert_eq!(histories(&place, [&old, &recovered]), expected);
+        send_base(&destination, &trunk);
+        send(&destination, &old, 5, 20, 5);
+        send_base(&destination, &early);
+        send(&destination, &recovered, 7, 12, 7);
+        assert_eq!(histories(&destination, [&old, &recovered]), expected);
     }
 }
 
@@ -383,18 +405,18 @@ fn an_earlier_recovery_is_a_fork_only_if_the_old_cluster_went_on() {
 fn an_old_copy_names_its_rival_if_no_log_lies_between_them() {
     let (trunk, scratch) = (branch(&Replica::new(), 0, 5, 1, 0), Scratch::new());
     let (original, old) = (branch(&trunk, 5, 20, 2, 1000), branch(&trunk, 5, 7, 2, 2000));
-    let place = place(scratch.dir());
-    let (rival, base) = (send_base(&place, &original), send_base(&place, &old));
-    assert_eq!(histories(&place, [&original, &old]), [0; 0], "it looks like a gap");
-    put(&place.storage, &base.rival(&rival), b"");
-    assert_eq!(histories(&place, [&original, &old]), [20, 7]);
+    let destination = destination(scratch.dir());
+    let (rival, base) = (send_base(&destination, &original), send_base(&destination, &old));
+    assert_eq!(histories(&destination, [&original, &old]), [0; 0], "it looks like a gap");
+    put(&destination.storage, &base.rival(&rival), b"");
+    assert_eq!(histories(&destination, [&original, &old]), [20, 7]);
 }
 
 #[test]
 fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     let mut replica = Replica::new();
     let scratch = Scratch::new();
-    let place = place(scratch.dir());
+    let destination = destination(scratch.dir());
     let insert = |replica: &mut Replica, count: u64| {
         for _ in 0..count {
             let index = replica.last().index.0 + 1;
@@ -403,16 +425,16 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     };
     replica.apply(command(1, 1, START_US + 1, "CREATE TABLE t(x)"));
     insert(&mut replica, 9);
-    let first_base = send_base(&place, &replica);
+    let first_base = send_base(&destination, &replica);
     insert(&mut replica, 10);
-    let segment = send(&place, &replica, 10, 20, 10);
-    let base = send_base(&place, &replica);
+    let segment = send(&destination, &replica, 10, 20, 10);
+    let base = send_base(&destination, &replica);
     insert(&mut replica, 10);
-    send(&place, &replica, 20, 30, 20);
+    send(&destination, &replica, 20, 30, 20);
 
     let point = |index: u64| Some(Point { index: Index(index), time_us: START_US + index as i64 });
     let plan = |moment, bad: &BadObjects| {
-        let catalog = Catalog::read(&*place.storage).expect("the disk works");
+        let catalog = Catalog::read(&*destination.storage).expect("the disk works");
         catalog.clusters[&CLUSTER].plan(moment, &digests(), bad)
     };
     let at = |index: u64| Moment::Index(Index(index));
@@ -430,7 +452,7 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     // Entries of the log.
     let text = segment.text();
     let (path, good, dir) = damage(&text);
-    match restore(&place, at(15), &BadObjects::new(), dir.dir()) {
+    match restore(&destination, at(15), &BadObjects::new(), dir.dir()) {
         Err(Trouble::Bad { name, .. }) => assert_eq!(name, text),
         other => panic!("{:?}", other.map(|replay| replay.applied())),
     }
@@ -442,21 +464,21 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     assert_eq!(no_plan.why, Reason::Missing { first: Index(11), last: Index(20) });
     std::fs::write(&path, good).expect("it can be written");
 
-    // A part of a copy, and its description. An older copy does it too.
+    // A part of a base backup, and its description. An older base backup does it too.
     for name in [base.page(0), base.text()] {
         let (path, good, dir) = damage(&name);
-        match restore(&place, at(25), &BadObjects::new(), dir.dir()) {
+        match restore(&destination, at(25), &BadObjects::new(), dir.dir()) {
             Err(Trouble::Bad { name: bad, .. }) => assert_eq!(bad, name),
             other => panic!("{:?}", other.map(|replay| replay.applied())),
         }
         let dir = Scratch::new();
-        let replay = restore(&place, at(25), &BadObjects::from([base.text()]), dir.dir());
+        let replay = restore(&destination, at(25), &BadObjects::from([base.text()]), dir.dir());
         assert_eq!(replay.expect("the older copy").applied(), id(25, 1));
         std::fs::remove_file(&path).expect("it is there");
         let dir = Scratch::new();
-        match restore(&place, at(25), &BadObjects::new(), dir.dir()) {
+        match restore(&destination, at(25), &BadObjects::new(), dir.dir()) {
             Err(Trouble::Bad { name: bad, .. }) => assert_eq!(bad, name, "a part is missing"),
-            // Nothing else names a copy.
+            // Nothing else names a base backup.
             Ok(replay) => assert_eq!((replay.applied(), &name), (id(25, 1), &base.text())),
             Err(trouble) => panic!("{trouble}"),
         }
@@ -468,8 +490,8 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     assert_eq!(plan(at(5), &BadObjects::new()).expect_err("too old").why, Reason::TooOld);
     let too_new = plan(at(31), &BadObjects::new()).expect_err("too new");
     assert_eq!((too_new.why, too_new.before), (Reason::TooNew, point(30)));
-    let catalog = Catalog::read(&*place.storage).expect("the disk works");
-    let other = [super::rules::RulesDigest(1)];
+    let catalog = Catalog::read(&*destination.storage).expect("the disk works");
+    let other = [super::fingerprint::RulesDigest(1)];
     let no_plan = catalog.clusters[&CLUSTER].plan(at(25), &other, &BadObjects::new());
     let no_plan = no_plan.expect_err("another build has applied it");
     assert!(matches!(no_plan.why, Reason::OtherRules { from: Index(21), .. }), "{no_plan:?}");
@@ -477,14 +499,14 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
 }
 
 #[test]
-fn only_a_whole_copy_passes_its_trial() {
+fn only_a_whole_base_passes_its_restore_test() {
     let mut replica = Replica::new();
     replica.apply(command(1, 1, START_US, "CREATE TABLE t(x UNIQUE)"));
     replica.apply(command(2, 1, START_US, "INSERT INTO t VALUES(randomblob(300000)), (2)"));
     let (scratch, dir) = (Scratch::new(), Scratch::new());
-    let place = place(scratch.dir());
-    let base = send_base(&place, &replica);
-    let try_out = || trial::try_out(&place, &base, dir.dir(), User::Node).map(drop);
+    let destination = destination(scratch.dir());
+    let base = send_base(&destination, &replica);
+    let try_out = || restore_test::try_out(&destination, &base, dir.dir(), User::Node).map(drop);
     assert_eq!(try_out(), Ok(()));
     for name in [base.page(1), base.text()] {
         let path = scratch.dir().join(&name);
@@ -509,24 +531,24 @@ fn only_a_whole_copy_passes_its_trial() {
 
 /// Every checksum fits, because the database was changed before they were computed.
 #[test]
-fn a_copy_that_was_changed_before_it_was_sent_is_found() {
+fn a_base_that_was_changed_before_it_was_sent_is_found() {
     let (scratch, dir) = (Scratch::new(), Scratch::new());
-    let place = place(scratch.dir());
+    let destination = destination(scratch.dir());
     let sent = |value: u64| {
         let mut replica = Replica::new();
         replica.apply(command(1, 1, START_US, "CREATE TABLE t(x)"));
         replica.apply(command(2, 1, START_US, &format!("INSERT INTO t VALUES({value})")));
-        let name = send_base(&place, &replica);
-        let object = place.read(&name.text(), DESCRIPTION_BYTES_MAX).expect("it is there");
+        let name = send_base(&destination, &replica);
+        let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX).expect("it is there");
         let description = Description::decode(&name, &object).expect("it is sound");
         assert_eq!(description.content, replica.states[1].0, "nodes compare by this hash");
         (name, description)
     };
     let ((_, right), (changed, description)) = (sent(1), sent(2));
-    let try_out = || trial::try_out(&place, &changed, dir.dir(), User::Command);
+    let try_out = || restore_test::try_out(&destination, &changed, dir.dir(), User::Command);
     assert_eq!(try_out(), Ok(description.bytes()));
     let description = Description { content: right.content, ..description };
-    put(&place.storage, &changed.text(), &description.encode());
+    put(&destination.storage, &changed.text(), &description.encode());
     match try_out() {
         Err(Trouble::Bad { name, text }) => {
             assert!(name == changed.text() && text.contains("entry 2"), "{name}: {text}");
@@ -539,20 +561,20 @@ fn a_copy_that_was_changed_before_it_was_sent_is_found() {
 fn a_log_that_does_not_continue_is_noticed() {
     let mut dice = Rng::new(3);
     // One base, so that the hash of every later entry is known.
-    let (replica, scratch, place) = archived(5, &mut dice);
+    let (replica, scratch, destination) = archived(5, &mut dice);
     // The same indexes and terms with other entries: the files of two clusters were mixed.
     let mut other = Replica::new();
     for entry in &replica.entries {
         let sql = "CREATE TABLE IF NOT EXISTS other(x)";
         other.apply(command(entry.id.index.0, entry.id.term.0, START_US, sql));
     }
-    let catalog = Catalog::read(&*place.storage).expect("the disk works");
+    let catalog = Catalog::read(&*destination.storage).expect("the disk works");
     let segments = &catalog.clusters[&CLUSTER].segments;
     let last = segments.iter().max_by_key(|segment| segment.name.last.index).expect("some");
     std::fs::remove_file(scratch.dir().join(last.name.text())).expect("it is there");
-    let name = send(&place, &other, last.name.before.index.0, other.last().index.0, 99);
+    let name = send(&destination, &other, last.name.before.index.0, other.last().index.0, 99);
     let dir = Scratch::new();
-    match restore(&place, Moment::Newest, &BadObjects::new(), dir.dir()) {
+    match restore(&destination, Moment::Newest, &BadObjects::new(), dir.dir()) {
         Err(Trouble::Bad { name: bad, .. }) => assert_eq!(bad, name.text()),
         other => panic!("{:?}", other.map(|replay| replay.applied())),
     }

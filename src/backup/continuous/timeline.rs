@@ -2,8 +2,8 @@
 //!
 //! `timelines/CLUSTER.json` is written with each base backup. Release 0.1 ignores it.
 
+use super::destination::Place;
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
-use super::place::Place;
 use super::segment::Segment;
 use crate::backup::age::unix_us;
 use crate::backup::lineage::{self, Origin, Replaced, Timeline};
@@ -29,13 +29,13 @@ pub fn name(cluster: ClusterId) -> String {
 /// The record of a cluster that has run since `since_us` at least. `empty_at`: nobody had written
 /// up to this index. Also tells whether the record is pending: the cluster has no base backup yet.
 pub fn record(
-    place: &Place,
+    destination: &Place,
     cluster: ClusterId,
     origin: Option<&Origin>,
     since_us: i64,
     empty_at: Option<Index>,
 ) -> Result<(String, bool), Error> {
-    let (all, cluster) = (read(place, &[])?, cluster.to_string());
+    let (all, cluster) = (read(destination, &[])?, cluster.to_string());
     let own = all.iter().find(|it| it.cluster == cluster);
     let record = json!({
         "format": FORMAT,
@@ -57,10 +57,10 @@ struct Found {
 }
 
 /// The timelines of all clusters, joined with `periodic` ones of the same destination.
-pub fn read(place: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error> {
-    let mut clusters = find(place)?;
+pub fn read(destination: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error> {
+    let mut clusters = find(destination)?;
     for found in clusters.values_mut() {
-        found.list_segments(&*place.storage)?;
+        found.list_segments(&*destination.storage)?;
     }
     let mut all: Vec<_> = clusters.iter().map(|(id, found)| found.timeline(*id)).collect();
     all.extend_from_slice(periodic);
@@ -74,14 +74,16 @@ pub fn read(place: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error
     for (timeline, found) in all.iter_mut().zip(clusters.values()) {
         let mut seen: Vec<_> = records.iter().filter_map(|it| it.get(&timeline.cluster)).collect();
         seen.sort_unstable();
-        if found.empty_at().is_some_and(|index| found.is_idle_after(index, place)) {
+        if found.empty_at().is_some_and(|index| found.is_idle_after(index, destination)) {
             timeline.last_write = 0;
-        } else if let Some(index) = seen.into_iter().find(|it| found.is_idle_after(**it, place)) {
+        } else if let Some(index) =
+            seen.into_iter().find(|it| found.is_idle_after(**it, destination))
+        {
             timeline.last_write = timeline.last_write.min(*index);
         }
         for began_us in beginnings.iter().copied().filter(|it| *it > timeline.began_us) {
             let index = found.index_at(began_us).filter(|_| began_us < timeline.ended_us);
-            if index.is_some_and(|index| found.is_idle_after(index, place)) {
+            if index.is_some_and(|index| found.is_idle_after(index, destination)) {
                 timeline.ended_us = began_us;
             }
         }
@@ -89,8 +91,8 @@ pub fn read(place: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error
     Ok(lineage::ordered(all))
 }
 
-fn find(place: &Place) -> Result<BTreeMap<ClusterId, Found>, Error> {
-    let list = |prefix: &str| place.storage.list(prefix, LIST_TIME_MAX);
+fn find(destination: &Place) -> Result<BTreeMap<ClusterId, Found>, Error> {
+    let list = |prefix: &str| destination.storage.list(prefix, LIST_TIME_MAX);
     let mut clusters = BTreeMap::<_, Found>::new();
     for entry in list(BASES)? {
         if let Some(base) = BaseName::parse(&entry.name) {
@@ -104,7 +106,7 @@ fn find(place: &Place) -> Result<BTreeMap<ClusterId, Found>, Error> {
         // that never completed its first must.
         let has_base = clusters.contains_key(&cluster);
         if has_base || !list(&format!("{PAGES}{cluster}/"))?.is_empty() {
-            let record = place.read_if_permitted(&entry.name, RECORD_BYTES_MAX)?;
+            let record = destination.read_if_permitted(&entry.name, RECORD_BYTES_MAX)?;
             let record: Value =
                 record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
             if has_base || record["pending"] != true {
@@ -119,8 +121,8 @@ impl Found {
     fn list_segments(&mut self, storage: &dyn Storage) -> Result<(), Error> {
         self.bases.sort_by_key(|(base, _)| base.applied);
         for (base, _) in self.bases.iter().rev().take(2) {
-            let chapter = SegmentName::chapter(base.cluster, base.applied.index);
-            for entry in storage.list(&chapter, LIST_TIME_MAX)? {
+            let log_chain = SegmentName::log_chain_prefix(base.cluster, base.applied.index);
+            for entry in storage.list(&log_chain, LIST_TIME_MAX)? {
                 self.segments.extend(
                     SegmentName::parse(&entry.name).map(|name| (name, unix_us(entry.modified))),
                 );
@@ -162,7 +164,7 @@ impl Found {
     }
 
     /// Whether it is certain that the backups hold no write after this index.
-    fn is_idle_after(&self, index: u64, place: &Place) -> bool {
+    fn is_idle_after(&self, index: u64, destination: &Place) -> bool {
         let mut later: Vec<_> = self.segments.iter().map(|(name, _)| name).collect();
         later.retain(|name| name.last.index.0 > index);
         later.sort_by_key(|name| name.before.index);
@@ -171,7 +173,7 @@ impl Found {
         });
         let newest = self.bases.last().map_or(0, |(base, _)| base.applied.index.0);
         let is_idle = |name: &&SegmentName| {
-            let Ok(segment) = Segment::fetch(place, name) else { return false };
+            let Ok(segment) = Segment::fetch(destination, name) else { return false };
             let is_idle = |entry: Entry| entry.id.index.0 <= index || !may_write(&entry);
             segment.entries().is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(is_idle)))
         };

@@ -1,51 +1,52 @@
 //! Reads every object of the backups, for `ferrolite verify`.
 
 use super::catalog::{Backups, Catalog, Moment, Segment};
+use super::destination::{Place, Trouble};
+use super::inventory::{Inventory, Wanted};
 use super::name::SegmentName;
 use super::output::Meter;
-use super::place::{Place, Trouble};
 use super::recovery;
-use super::restore::{Wish, find, load_extensions};
+use super::restore::{RestoreOptions, find, load_extensions};
+use super::restore_test::{self, User, WorkDir};
 use super::segment;
 use super::single::{Singles, Verdict};
-use super::source::{Source, Wanted};
 use super::table::{self, Damage};
-use super::trial::{self, User, WorkDir};
 use crate::config::command_line::say;
 use crate::text::size::friendly;
 
 /// Checks every object, and then restores the newest state into a temporary directory.
-pub fn verify(wish: &Wish) -> Result<(), String> {
+pub fn verify(options: &RestoreOptions) -> Result<(), String> {
     let temporary = std::env::temp_dir();
     // A file of somebody else may be in the way of this, but not of the check.
-    let _ = trial::clear(&temporary);
+    let _ = restore_test::clear(&temporary);
     let work = WorkDir::create(&temporary).map_err(|error| {
         format!("{}: {error}: name a writable directory in TMPDIR", temporary.display())
     })?;
-    load_extensions(wish, &work.path)?;
-    let source = find(&wish.source)?;
-    let (summary, choice) = (verify_objects(&source, &wish.wanted), source.choose(&wish.wanted));
-    source
+    load_extensions(options, &work.path)?;
+    let inventory = find(&options.source)?;
+    let (summary, choice) =
+        (verify_objects(&inventory, &options.wanted), inventory.choose(&options.wanted));
+    inventory
         .fork_lists()
         .filter(|list| summary.is_err() || choice.as_ref().err() != Some(list))
         .for_each(say);
     let (summary, choice) = (summary?, choice?);
     let recovered =
-        recovery::of_choice(&source, &choice, Moment::Newest, &work.path, &|line| say(line))?;
+        recovery::of_choice(&inventory, &choice, Moment::Newest, &work.path, &|line| say(line))?;
     recovered.difference.map_or(Ok(()), Err)?;
     summary.iter().for_each(say);
     Ok(())
 }
 
 /// Prints what it finds. If all is good, gives the lines that say so.
-fn verify_objects(source: &Source, wanted: &Wanted) -> Result<Vec<String>, String> {
-    let Source { catalog, singles, .. } = source;
-    let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(source, wanted));
+fn verify_objects(inventory: &Inventory, wanted: &Wanted) -> Result<Vec<String>, String> {
+    let Inventory { catalog, singles, .. } = inventory;
+    let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(inventory, wanted));
     continuous.into_iter().chain(singles.as_ref().map(verify_singles)).collect()
 }
 
-fn verify_continuous(source: &Source, wanted: &Wanted) -> Result<String, String> {
-    let Source { place, catalog, .. } = source;
+fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, String> {
+    let Inventory { destination, catalog, .. } = inventory;
     let mut meter = Meter::new(catalog.clusters.values().map(Backups::bytes).sum());
     let (mut objects, mut found) = (0, Vec::new());
     // `listed`: the object that the catalog names. What is wrong may be a part of it.
@@ -57,12 +58,17 @@ fn verify_continuous(source: &Source, wanted: &Wanted) -> Result<String, String>
         let damage = |first, last| Damage { cluster: *cluster, first, last };
         for base in &backups.bases {
             let index = base.name.applied.index;
-            let checked = trial::try_out(place, &base.name, &std::env::temp_dir(), User::Command)
-                .map(|bytes| meter.add(bytes));
+            let checked = restore_test::try_out(
+                destination,
+                &base.name,
+                &std::env::temp_dir(),
+                User::Command,
+            )
+            .map(|bytes| meter.add(bytes));
             note(checked, base.name.text(), damage(index, index));
         }
         for Segment { name, bytes } in &backups.segments {
-            let checked = verify_segment(name, place);
+            let checked = verify_segment(name, destination);
             meter.add(*bytes);
             note(checked, name.text(), damage(name.first(), name.last.index));
         }
@@ -71,11 +77,12 @@ fn verify_continuous(source: &Source, wanted: &Wanted) -> Result<String, String>
     drop(meter);
     if !found.is_empty() {
         // A node that runs deletes objects when others have replaced them.
-        let names = Catalog::read(&*place.storage).map_err(|error| error.to_string())?.names();
+        let names =
+            Catalog::read(&*destination.storage).map_err(|error| error.to_string())?.names();
         found.retain(|(_, listed, _)| names.contains(listed));
     }
     let damages: Vec<Damage> = found.iter().map(|(_, _, damage)| *damage).collect();
-    let mut parts = source.parts();
+    let mut parts = inventory.parts();
     say(table::of_parts(&parts, Some(&damages)));
     for (trouble, ..) in &found {
         say(trouble);
@@ -116,9 +123,9 @@ fn verify_singles(singles: &Singles) -> Result<String, String> {
     }
 }
 
-fn verify_segment(name: &SegmentName, place: &Place) -> Result<(), Trouble> {
+fn verify_segment(name: &SegmentName, destination: &Place) -> Result<(), Trouble> {
     let bad = |text: String| Trouble::Bad { name: name.text(), text };
-    let segment = segment::Segment::fetch(place, name)?;
+    let segment = segment::Segment::fetch(destination, name)?;
     let mut entries = segment.entries().map_err(bad)?;
     entries.try_for_each(|entry| entry.map(drop)).map_err(bad)
 }

@@ -6,7 +6,7 @@
 //! - `objects`: the names and metadata of backups, and which are too old
 //! - `survey`: the backups at a destination, in their order
 //! - `forks`: the histories among them, if a clone has used the destination
-//! - `trial`: fetches a backup and tries it out, because only a restored backup is one
+//! - `trial`: fetches a backup and tests it, because only a restored backup is one
 //! - `restore`: gives a new cluster its data, before anybody can use it
 //!
 //! Nobody waits for these threads: not Raft, not the applier, and no client.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// Writes that may wait for the reader. Each has 128 KiB at most in a backup.
 const WRITES_MAX: usize = 4;
-/// Between two looks at whether the writer must end.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval of the check whether the writer must end.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// `None` is the end.
 type Message = Option<io::Result<Vec<u8>>>;
@@ -43,7 +43,7 @@ impl<F: Fn() -> bool> PipeWriter<F> {
 
     fn send(&self, mut message: Message) -> io::Result<()> {
         loop {
-            match self.tx.send_timeout(message, LOOK_INTERVAL) {
+            match self.tx.send_timeout(message, POLL_INTERVAL) {
                 Ok(()) => return Ok(()),
                 Err(SendTimeoutError::Timeout(back)) if !(self.must_end)() => message = back,
                 Err(_) => return Err(io::ErrorKind::BrokenPipe.into()),
@@ -67,10 +67,10 @@ impl<F: Fn() -> bool> Write for PipeWriter<F> {
 }
 
 impl Read for PipeReader {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            let count = self.part.read(room)?;
-            if count > 0 || room.is_empty() || self.is_over {
+            let count = self.part.read(buffer)?;
+            if count > 0 || buffer.is_empty() || self.is_over {
                 return Ok(count);
             }
             match self.rx.recv() {

@@ -27,8 +27,8 @@ use std::sync::atomic::Ordering;
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
-/// Between two looks at what is waited for.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The poll interval of a wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the leader may take to say whether it serves.
 const LEADER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The limit for each step of the load that waits for other nodes.
@@ -41,7 +41,7 @@ const DOWNLOADS_MAX: u32 = 3;
 /// Makes a database file in a directory of the newest state at a location.
 type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin), String>;
 
-/// See the module.
+/// The `-auto-restore` of a starting node.
 pub struct Restore {
     settings: RestoreSettings,
     fetch: Fetch,
@@ -138,7 +138,7 @@ impl Restore {
                     }
                 }
             }
-            if cancel.sleep(LOOK_INTERVAL) {
+            if cancel.sleep(POLL_INTERVAL) {
                 return Err("stopped before the auto-restore: the next start does it".to_owned());
             }
         }
@@ -276,7 +276,7 @@ fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<
         .spawn(move || drop(tx.send(start())))
         .map_err(|error| error.to_string())?;
     loop {
-        match rx.recv_timeout(LOOK_INTERVAL) {
+        match rx.recv_timeout(POLL_INTERVAL) {
             Ok(loaded) => return loaded.map(drop).map_err(|error| error.to_string()),
             Err(RecvTimeoutError::Timeout) if !cancel.is_cancelled() => {}
             Err(_) => return Err("it was interrupted".to_owned()),

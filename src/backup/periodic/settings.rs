@@ -49,14 +49,14 @@ pub(crate) const CONTINUOUS_KEYS: [&str; 10] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSettings {
     pub location: Location,
-    /// Time between two looks at whether there is something new.
+    /// The interval of the check whether there is something new.
     pub interval: Duration,
     pub compress: bool,
     /// SQLite rebuilds the copy, which makes it smaller and takes longer.
     pub vacuum: bool,
     /// Each backup becomes an object of its own, with the time in its name.
     pub timestamp: bool,
-    /// Fetch each backup again and try it out.
+    /// Fetch each backup again and test it.
     pub verify: bool,
     /// Which backups stay. `None`: all.
     pub keep: Option<Keep>,

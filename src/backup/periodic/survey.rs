@@ -84,7 +84,7 @@ impl Single {
     }
 }
 
-/// See the module.
+/// The periodic backups that one listing of a destination has found.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     /// From the oldest to the newest.
@@ -159,10 +159,10 @@ impl Survey {
             terms[rank] = backup.term().unwrap_or(terms[rank]);
             Some((rank, terms[rank], backup.id.as_ref()?.index))
         };
-        let mut placed: Vec<_> = self.backups.drain(..).map(|it| (position(&it), it)).collect();
+        let mut positioned: Vec<_> = self.backups.drain(..).map(|it| (position(&it), it)).collect();
         let is_last_upload = |it: &Single| self.last_upload.as_ref() == Some(&it.entry.name);
-        placed.sort_by_key(|(position, it)| (*position, is_last_upload(it)));
-        self.backups = placed.into_iter().map(|(_, backup)| backup).collect();
+        positioned.sort_by_key(|(position, it)| (*position, is_last_upload(it)));
+        self.backups = positioned.into_iter().map(|(_, backup)| backup).collect();
         let branches = self.timelines.iter().flat_map(|it| forks::find(&self.backups, &it.cluster));
         self.branches = branches.collect();
         let Some(newest) = self.backups.last().filter(|it| it.id.is_some()) else { return };

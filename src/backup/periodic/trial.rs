@@ -1,4 +1,4 @@
-//! Makes a database file of a backup, and tries it out as if it were loaded.
+//! Makes a database file of a backup, and tests it as if it were loaded.
 
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::LogicalHash;
@@ -16,7 +16,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     pub text: String,
-    /// The backup itself is bad. Otherwise it could not be tried out now.
+    /// The backup itself is bad. Otherwise it could not be tested now.
     pub is_final: bool,
 }
 
@@ -30,7 +30,7 @@ pub struct Fetched {
 /// if it is a gzip stream.
 ///
 /// # Errors
-/// It cannot be fetched, it is damaged, or the disk has no room.
+/// It cannot be fetched, it is damaged, or the disk is full.
 pub fn fetch(
     storage: &dyn Storage,
     name: &str,

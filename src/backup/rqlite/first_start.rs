@@ -25,8 +25,8 @@ use std::time::Duration;
 pub const DATABASE_FILE: &str = "imported.sqlite";
 /// Where an import puts the database together.
 pub const WORK_DIR: &str = "import.tmp";
-/// Between two looks at what is waited for.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// The poll interval of a wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a node must not be started on its directory with these flags.
 pub fn refusal(config: &Config) -> Option<String> {
@@ -78,7 +78,7 @@ pub fn load(
         "stopped before the imported data were loaded: the next start does it".to_owned()
     };
     while !node.is_leader() || !node.state().applier.caught_up.load(Ordering::Acquire) {
-        if cancel.sleep(LOOK_INTERVAL) {
+        if cancel.sleep(POLL_INTERVAL) {
             return Err(cancelled());
         }
     }
@@ -89,7 +89,7 @@ pub fn load(
         .spawn(move || drop(done_tx.send(boot())))
         .map_err(of_file)?;
     let booted = loop {
-        match done_rx.recv_timeout(LOOK_INTERVAL) {
+        match done_rx.recv_timeout(POLL_INTERVAL) {
             Ok(booted) => break booted,
             Err(RecvTimeoutError::Timeout) if cancel.is_cancelled() => return Err(cancelled()),
             Err(RecvTimeoutError::Timeout) => {}

@@ -1,8 +1,8 @@
 //! Chooses a state of rqlite, makes a new data directory of it, and says what it took. Runs on the
 //! main thread; no node runs in this process.
 
+use super::data_dir::{DataDir, Live, Snapshot, show};
 use super::first_start::{DATABASE_FILE, WORK_DIR};
-use super::source::{Live, Snapshot, Source, show};
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::say;
 use crate::db::extensions;
@@ -41,29 +41,29 @@ pub enum Choice {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct ImportOptions {
     pub from: Choice,
     pub extensions: ExtensionsConfig,
     pub source: PathBuf,
     pub target: PathBuf,
 }
 
-pub fn import(wish: &Wish) -> Result<(), String> {
-    let source = Source::find(&wish.source)?;
-    say(format_args!("Found in {}:", wish.source.display()));
+pub fn import(options: &ImportOptions) -> Result<(), String> {
+    let source = DataDir::find(&options.source)?;
+    say(format_args!("Found in {}:", options.source.display()));
     report(&source);
-    let target = Target::make(&wish.target, &wish.source)?;
-    let ExtensionsConfig { paths, trusted } = &wish.extensions;
+    let target = Target::make(&options.target, &options.source)?;
+    let ExtensionsConfig { paths, trusted } = &options.extensions;
     extensions::provide(&target.dir.join(WORK_DIR), paths, trusted)?;
-    let taken = take(&source, wish.from, &target)?;
+    let taken = take(&source, options.from, &target)?;
     let counted = target.finish()?;
     say(format_args!("Taken over: {}, {counted}. It is sound.", taken.what));
     say(if taken.is_live { NOT_APPLIED } else { NEWER_IN_LOG });
-    say(format_args!("Next: ferrolite serve {}", wish.target.display()));
+    say(format_args!("Next: ferrolite serve {}", options.target.display()));
     Ok(())
 }
 
-fn report(source: &Source) {
+fn report(source: &DataDir) {
     match &source.live {
         Some(live) => say(format_args!(
             "  database: {}, last written {}",
@@ -92,7 +92,7 @@ struct Taken {
 }
 
 /// Puts the wanted state together as the new database, and checks it.
-fn take(source: &Source, from: Choice, target: &Target) -> Result<Taken, String> {
+fn take(source: &DataDir, from: Choice, target: &Target) -> Result<Taken, String> {
     let snapshot = source.snapshot.as_ref().map_err(Clone::clone).map(Option::as_ref);
     match (from, &source.live, snapshot) {
         (Choice::Database, Some(live), _) => take_live(live, None, target),
@@ -140,7 +140,7 @@ fn newest(live: &Live, snapshot: &Snapshot, target: &Target) -> Result<Taken, St
 }
 
 fn take_live(live: &Live, snapshot: Option<&Snapshot>, target: &Target) -> Result<Taken, String> {
-    target.check_room(live.bytes)?;
+    target.check_free_space(live.bytes)?;
     let notes = live
         .assemble(&target.database())
         .and_then(|notes| target.check().map(|()| notes))
@@ -154,7 +154,7 @@ fn take_live(live: &Live, snapshot: Option<&Snapshot>, target: &Target) -> Resul
 }
 
 fn take_snapshot(snapshot: &Snapshot, target: &Target) -> Result<Taken, String> {
-    target.check_room(snapshot.bytes)?;
+    target.check_free_space(snapshot.bytes)?;
     snapshot
         .assemble(&target.database())
         .and_then(|()| target.check())
@@ -202,7 +202,7 @@ impl Target {
         let _ = std::fs::remove_dir_all(self.dir.join(WORK_DIR));
     }
 
-    fn check_room(&self, bytes: u64) -> Result<(), String> {
+    fn check_free_space(&self, bytes: u64) -> Result<(), String> {
         let free_bytes = disk::free_bytes(&self.dir)
             .map_err(|error| format!("The disk cannot be asked for its room: {error}."))?;
         let needed_bytes = bytes.saturating_add(FREE_BYTES_MIN);

@@ -2,7 +2,7 @@
 //! sqlite.org/fileformat2.html, section 4).
 //!
 //! SQLite ends its own recovery in silence at the first frame that it cannot use. Here damage must
-//! be told from the normal end, so that nobody loses data without a word.
+//! be distinguished from the normal end, so that nobody loses data without a word.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_from_the_end() {
+    fn damage_is_distinguished_from_the_end() {
         let dir = made("damaged", false);
         let whole = std::fs::read(dir.0.join("wal")).unwrap();
         let check = |bytes: &[u8]| {

@@ -43,7 +43,7 @@ impl Directory {
         check_name(name).map(|()| self.root.join(name))
     }
 
-    /// Reads with the limits of this place.
+    /// Reads with the limits of this destination.
     fn limited<R>(&self, inner: R, until: Option<Instant>) -> Limited<R> {
         Limited { inner, until, cancel: self.cancel.clone() }
     }
@@ -341,7 +341,7 @@ fn content_failure(error: io::Error) -> Error {
 }
 
 /// # Errors
-/// The time is over, or the place is cancelled.
+/// The time is over, or the destination is cancelled.
 fn check_limits(cancel: &Cancel, until: Option<Instant>) -> Result<(), Error> {
     if cancel.is_cancelled() {
         return Err(Error::new(ErrorKind::Cancelled, "cancelled"));
@@ -361,11 +361,11 @@ struct Limited<R> {
 }
 
 impl<R: Read> Read for Limited<R> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         check_limits(&self.cancel, self.until)?;
         give_way();
-        let step = room.len().min(PORTION_BYTES as usize);
-        self.inner.read(&mut room[..step])
+        let step = buffer.len().min(PORTION_BYTES as usize);
+        self.inner.read(&mut buffer[..step])
     }
 }
 
@@ -419,12 +419,12 @@ mod tests {
     struct Broken(usize);
 
     impl Read for Broken {
-        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             if self.0 == 0 {
                 return Err(io::Error::other("no more"));
             }
             self.0 -= 1;
-            room[0] = b'x';
+            buffer[0] = b'x';
             Ok(1)
         }
     }

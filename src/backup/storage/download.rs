@@ -48,7 +48,7 @@ impl<F: Fn(&str) -> Result<Answer, Error>> Download<F> {
         Ok(())
     }
 
-    fn read_new(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read_new(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.repeated > 0 {
             let mut known = self.answer.by_ref().take(self.repeated);
             if io::copy(&mut known, &mut io::sink())? < self.repeated {
@@ -56,14 +56,14 @@ impl<F: Fn(&str) -> Result<Answer, Error>> Download<F> {
             }
             self.repeated = 0;
         }
-        self.answer.read(room)
+        self.answer.read(buffer)
     }
 }
 
 impl<F: Fn(&str) -> Result<Answer, Error>> Read for Download<F> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.read_new(room) {
+            match self.read_new(buffer) {
                 Ok(count) => {
                     self.offset += count as u64;
                     // A bad link may break any number of times, as long as data arrive.

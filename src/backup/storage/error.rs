@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-/// One line for an operator, which names the place.
+/// One line for an operator, which names the destination.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
@@ -16,13 +16,13 @@ pub struct Error {
 pub enum ErrorKind {
     /// There is no such object.
     NotFound,
-    /// The place does not permit it, or the configuration is wrong. An operator must act.
+    /// The destination does not permit it, or the configuration is wrong. An operator must act.
     Refused,
-    /// The place cannot be reached, is busy or full. It may work later.
+    /// The destination cannot be reached, is busy or full. It may work later.
     Temporary,
     /// The time is over.
     Timeout,
-    /// The place was cancelled.
+    /// The destination was cancelled.
     Cancelled,
     /// The content that was to be stored could not be read.
     Content,

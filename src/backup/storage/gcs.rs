@@ -63,7 +63,7 @@ fn key_file_of_environment() -> Option<String> {
     Some(file.to_string_lossy().into_owned())
 }
 
-/// See the module.
+/// A [`Storage`] in a bucket of Google Cloud Storage.
 #[derive(Clone, Debug)]
 pub struct Gcs {
     clients: Clients,

@@ -174,13 +174,13 @@ impl fmt::Display for Location {
         let path = &self.path;
         match &self.service {
             Service::File => write!(f, "/{path}"),
-            Service::S3(settings) => f.write_str(&s3::place(settings, path)),
+            Service::S3(settings) => f.write_str(&s3::display_url(settings, path)),
             Service::Gcs(settings) => write!(f, "gs://{}/{path}", settings.bucket),
         }
     }
 }
 
-/// A key that nobody reads would send backups to another place than the operator wants.
+/// A key that nobody reads would send backups to another destination than the operator wants.
 fn check(sub: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
     for (key, value) in sub {
         if !known.contains(&key.as_str()) {
@@ -274,8 +274,8 @@ fn from_gcs_settings(sub: &Map<String, Value>) -> Result<Location, String> {
 
 /// `rest`: what follows `s3://` or `gs://`.
 fn from_url(scheme: &str, rest: &str) -> Result<Location, String> {
-    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (bucket, path) = place.split_once('/').unwrap_or((place, ""));
+    let (bucket_and_path, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (bucket, path) = bucket_and_path.split_once('/').unwrap_or((bucket_and_path, ""));
     if bucket.contains('@') || bucket.contains(':') && path.contains('@') {
         return Err(format!("{scheme}:// takes no credentials before the bucket"));
     }

@@ -1,5 +1,5 @@
-//! Places outside of the node that hold named objects: a directory, or a bucket of a cloud. Backups
-//! go there.
+//! Destinations outside of the node that hold named objects: a directory, or a bucket of a cloud.
+//! Backups go there.
 //!
 //! ```
 //! use ferrolite::sys::cancel::Cancel;
@@ -26,11 +26,11 @@ mod deferred;
 mod directory;
 mod download;
 mod error;
+#[cfg(test)]
+mod foreign_answer_tests;
 mod gcs;
 mod location;
 mod s3;
-#[cfg(test)]
-mod strangers_tests;
 mod web;
 
 pub(crate) use deferred::Deferred;
@@ -67,13 +67,13 @@ pub struct Entry {
     pub modified: SystemTime,
 }
 
-/// A place that holds named objects. Threads may share it.
+/// A destination that holds named objects. Threads may share it.
 ///
-/// Names are relative to the place: parts between single slashes, such as `2026/part-1`. No part
-/// is empty or begins with a dot.
+/// Names are relative to the destination: parts between single slashes, such as `2026/part-1`. No
+/// part is empty or begins with a dot.
 ///
-/// A call ends at its `timeout`, and soon after the place's `Cancel` is cancelled. A directory on a
-/// network file system that does not answer can block longer than that.
+/// A call ends at its `timeout`, and soon after the destination's `Cancel` is cancelled. A
+/// directory on a network file system that does not answer can block longer than that.
 pub trait Storage: fmt::Debug + Send + Sync {
     /// Stores all that `content` gives under `name`, and replaces what was there. Returns the
     /// number of bytes. With `bytes`, the content must have exactly this size. Memory does not grow
@@ -103,14 +103,14 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// What is known of an object; `None` if there is none.
     ///
     /// # Errors
-    /// The place cannot be asked.
+    /// The destination cannot be asked.
     fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error>;
 
     /// All objects whose names begin with `prefix`, sorted by name. The prefix may end within a
     /// part of a name. There is no limit: somebody may need a backup among millions of objects.
     ///
     /// # Errors
-    /// The place cannot be asked.
+    /// The destination cannot be asked.
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error>;
 
     /// Deletes an object. It is no error if there is none.
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_hangs_does_not_hold_up_its_probe() {
+    fn a_destination_that_hangs_does_not_hold_up_its_probe() {
         let (hold_tx, hold_rx) = bounded(0);
         let storage: Arc<dyn Storage> = Arc::new(Hanging(hold_rx));
         let error = probe_in_time(&storage, "a", Duration::from_millis(20)).expect_err("silence");
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_leave_its_place() {
+    fn a_name_cannot_leave_its_destination() {
         for good in ["a", "a/b.c", "20240102030405_b.gz", "a b", "ü"] {
             check_name(good).unwrap_or_else(|error| panic!("{error}"));
         }

@@ -15,13 +15,13 @@ const ADDRESS: &str = "127.0.0.1:8500";
 /// Reads must not come from a server that has fallen behind.
 const CONSISTENT: &str = "consistent";
 
-/// See the module.
+/// A client for the leader's key in Consul.
 pub struct Consul {
     client: Client,
     /// The URL of the key, without parameters.
     url: String,
     /// The datacenter, namespace and partition.
-    place: Vec<(&'static str, String)>,
+    scope: Vec<(&'static str, String)>,
     /// Name and password for a proxy before Consul.
     user: Option<(String, String)>,
     token: Option<String>,
@@ -76,13 +76,13 @@ impl Consul {
                 None => (user, String::new()),
             }),
         };
-        let mut place = Vec::new();
+        let mut scope = Vec::new();
         for (parameter, key, name) in [
             ("dc", "datacenter", "CONSUL_DATACENTER"),
             ("ns", "namespace", "CONSUL_NAMESPACE"),
             ("partition", "partition", "CONSUL_PARTITION"),
         ] {
-            place.extend(text(key, name)?.map(|value| (parameter, value)));
+            scope.extend(text(key, name)?.map(|value| (parameter, value)));
         }
         let section = settings.section("tls_config").map_err(bad)?.unwrap_or_default();
         let tls = tls_of(section, variable, is_yes("CONSUL_HTTP_SSL_VERIFY")).map_err(bad)?;
@@ -99,7 +99,7 @@ impl Consul {
         Ok(Consul {
             client,
             url: format!("{scheme}://{address}/v1/kv/{}", encode(key.trim_start_matches('/'), "/")),
-            place,
+            scope,
             user,
             token: text("token", "CONSUL_HTTP_TOKEN")?,
             token_file: token_file.map(PathBuf::from),
@@ -108,7 +108,7 @@ impl Consul {
 
     fn request(&self, method: &str, parameter: &str) -> Result<Request<'_>, String> {
         let mut url = format!("{}?{parameter}", self.url);
-        for (name, value) in &self.place {
+        for (name, value) in &self.scope {
             url.push_str(&format!("&{name}={}", encode(value, "")));
         }
         let mut request = self.client.request(method, &url).timeout(REQUEST_TIME_MAX).attempts(1);
@@ -211,14 +211,14 @@ mod tests {
         let found = consul("{}", &variables).expect("valid");
         assert!(found.url.starts_with("https://c:1/v1/kv/"), "{}", found.url);
         assert_eq!(
-            (found.token.as_deref(), &found.place),
+            (found.token.as_deref(), &found.scope),
             (Some("t"), &vec![("ns", "n".to_owned())])
         );
         assert_eq!(found.user, Some(("u".to_owned(), "p:q".to_owned())));
         let text = r#"{"address":"d:2","scheme":"http","token":"s","basic_auth":{"username":"v"},"namespace":"m","datacenter":"e"}"#;
         let found = consul(text, &variables).expect("valid");
         assert!(found.url.starts_with("http://d:2/v1/kv/"), "{}", found.url);
-        assert_eq!((found.token.as_deref(), found.place.len()), (Some("s"), 2));
+        assert_eq!((found.token.as_deref(), found.scope.len()), (Some("s"), 2));
         assert_eq!(found.user, Some(("v".to_owned(), String::new())));
         assert!(
             consul("{}", &[("CONSUL_HTTP_SSL", "true")])

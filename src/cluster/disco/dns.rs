@@ -1,7 +1,7 @@
 //! `-disco-mode=dns`: all addresses of a name, with a fixed port. `-disco-mode=dns-srv`: hosts and
 //! ports from SRV records.
 
-use super::aside::Aside;
+use super::lookup_thread::LookupThread;
 use super::resolver::{RESOLV_CONF, Resolver, Service};
 use super::settings::Settings;
 use super::{Source, list};
@@ -28,10 +28,10 @@ enum Question {
     Services { name: String, service: String },
 }
 
-/// See the module.
+/// Discovers nodes by the address or SRV records of a name.
 pub struct Dns {
     question: Question,
-    aside: Aside,
+    lookup_thread: LookupThread,
     last: Mutex<Last>,
 }
 
@@ -70,8 +70,8 @@ impl Dns {
     }
 
     fn asking(question: Question) -> Result<Dns, String> {
-        let aside = Aside::start().map_err(|error| error.to_string())?;
-        Ok(Dns { question, aside, last: Mutex::default() })
+        let lookup_thread = LookupThread::start().map_err(|error| error.to_string())?;
+        Ok(Dns { question, lookup_thread, last: Mutex::default() })
     }
 
     fn log_target(&self) -> &'static str {
@@ -92,7 +92,7 @@ impl Source for Dns {
             (question, _) => question.clone(),
         };
         let found = self
-            .aside
+            .lookup_thread
             .run(cancel, LOOKUP_TIME_MAX, move || question.look_up())
             .unwrap_or_else(|| Err("no answer from the name servers".to_owned()));
         let mut last = self.last.lock();

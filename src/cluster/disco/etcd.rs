@@ -17,7 +17,7 @@ const DIAL_TIME_MIN: Duration = Duration::from_secs(2);
 
 type Failure = (ErrorKind, String);
 
-/// See the module.
+/// A client for the leader's key in etcd.
 pub struct Etcd {
     client: Client,
     /// URLs without a path. The one that has answered last comes first.
@@ -76,12 +76,12 @@ impl Etcd {
         let until = Instant::now() + REQUEST_TIME_MAX;
         let endpoints = self.endpoints.lock().clone();
         let mut failures = Vec::new();
-        for (place, endpoint) in endpoints.iter().enumerate() {
+        for (position, endpoint) in endpoints.iter().enumerate() {
             let left = until.saturating_duration_since(Instant::now());
-            let share = left / u32::try_from(endpoints.len() - place).unwrap_or(u32::MAX);
+            let share = left / u32::try_from(endpoints.len() - position).unwrap_or(u32::MAX);
             match self.ask_one(endpoint, path, question, share) {
                 Ok(answer) => {
-                    self.endpoints.lock()[..=place].rotate_right(1);
+                    self.endpoints.lock()[..=position].rotate_right(1);
                     return Ok(answer);
                 }
                 Err(error) => failures.push(error),

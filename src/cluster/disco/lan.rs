@@ -22,7 +22,7 @@ const TARGET: &str = "disco-lan";
 /// How long one lookup listens. Nodes answer within 0.1 seconds.
 const LISTEN_TIME: Duration = Duration::from_secs(1);
 /// How soon a cancelled lookup ends.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a stop waits until the others are told.
 const GOOD_BYE_TIME_MAX: Duration = Duration::from_millis(500);
 /// New networks are noticed after so many seconds.
@@ -35,7 +35,7 @@ const FAR_AWAY: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
 /// Networks inside of this machine.
 const INTERNAL: [&str; 3] = ["docker", "br-", "virbr"];
 
-/// See the module.
+/// Announces this node and discovers others by multicast DNS.
 pub struct Lan {
     daemon: ServiceDaemon,
     /// The public names of the cluster keys.
@@ -102,7 +102,7 @@ impl Source for Lan {
         let until = Instant::now() + LISTEN_TIME;
         let mut found = BTreeMap::new();
         while Instant::now() < until && !cancel.is_cancelled() {
-            match events.recv_timeout(LOOK_INTERVAL) {
+            match events.recv_timeout(POLL_INTERVAL) {
                 Ok(ServiceEvent::ServiceResolved(node)) => {
                     let fact = |key: &str| {
                         node.txt_properties.get_property_val_str(key).map(str::to_owned)

@@ -3,18 +3,18 @@
 //!
 //! Reading order: this file (the interface, and the choice of a source), `settings`
 //! (`-disco-config`), `dns` (name servers) with `resolver` (SRV records), `registry` (a key that
-//! names the leader) with `consul` and `etcd`, `lan` (the local network), `aside` (nobody waits
-//! long for a server outside of the cluster).
+//! names the leader) with `consul` and `etcd`, `lan` (the local network), `lookup_thread` (nobody
+//! waits long for a server outside of the cluster).
 
-mod aside;
 mod consul;
 mod dns;
 mod etcd;
 pub mod lan;
+mod lookup_thread;
 pub mod registry;
 mod resolver;
 mod settings;
-pub(crate) mod slips;
+pub(crate) mod warnings;
 
 use crate::config::{Config, DiscoMode, NodeProtection};
 use crate::sys::cancel::Cancel;

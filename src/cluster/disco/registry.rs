@@ -4,8 +4,8 @@
 //! Every write depends on what was read before. So a node that has slept, or whose request was
 //! delayed, never replaces what somebody else has written meanwhile.
 
-use super::aside::Aside;
 use super::dns::last_contact;
+use super::lookup_thread::LookupThread;
 use super::settings::Settings;
 use super::{Source, consul, etcd};
 use crate::config::{Config, DiscoConfig, DiscoMode};
@@ -23,7 +23,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 /// The shortest pause of a node that waits until there is a leader. A random time of up to the same
 /// length is added.
 pub const REGISTER_INTERVAL: Duration = Duration::from_secs(3);
-/// The leader looks so often whether the key still names it.
+/// The leader checks so often whether the key still names it.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A key in a service that can write depending on what is there.
@@ -133,12 +133,12 @@ pub enum Place {
     Nowhere,
 }
 
-/// See the module.
+/// Reads and writes the key that names the cluster's leader.
 pub struct Registry {
     mode: DiscoMode,
     key: Arc<dyn Key>,
     me: Record,
-    aside: Aside,
+    lookup_thread: LookupThread,
     answered: Mutex<Option<SystemTime>>,
 }
 
@@ -163,8 +163,8 @@ impl Registry {
     }
 
     fn with(mode: DiscoMode, key: Arc<dyn Key>, me: Record) -> Result<Registry, String> {
-        let aside = Aside::start().map_err(|error| error.to_string())?;
-        Ok(Registry { mode, key, me, aside, answered: Mutex::default() })
+        let lookup_thread = LookupThread::start().map_err(|error| error.to_string())?;
+        Ok(Registry { mode, key, me, lookup_thread, answered: Mutex::default() })
     }
 
     /// The URL that others find under the key while this node leads.
@@ -178,7 +178,7 @@ impl Registry {
         question: impl FnOnce(&dyn Key) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
         let key = Arc::clone(&self.key);
-        let answer = self.aside.run(cancel, ANSWER_TIME_MAX, move || question(&*key));
+        let answer = self.lookup_thread.run(cancel, ANSWER_TIME_MAX, move || question(&*key));
         let answer = answer.unwrap_or_else(|| Err("no answer in time".to_owned()))?;
         *self.answered.lock() = Some(SystemTime::now());
         Ok(answer)
@@ -322,8 +322,8 @@ mod tests {
     use super::testing::{Memory, registry};
     use super::*;
 
-    fn address(place: &str) -> Place {
-        Place::Member(place.to_owned())
+    fn address(host_port: &str) -> Place {
+        Place::Member(host_port.to_owned())
     }
 
     #[test]

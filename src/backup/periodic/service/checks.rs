@@ -1,6 +1,6 @@
 //! Makes sure that a restore would give the newest backup. Only then are older ones deleted.
 
-use super::report::Trial;
+use super::report::RestoreTest;
 use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::lineage;
@@ -14,8 +14,8 @@ use std::time::SystemTime;
 impl Uploader {
     /// Looks at what the destination holds now, and forgets a backup that it has lost.
     pub(super) fn check_destination(&mut self) {
-        let fork = self.renew_survey().map(|()| self.look_for_fork());
-        let doubt = match fork.and_then(|fork| self.look_for_loss().map(|()| fork)) {
+        let fork = self.renew_survey().map(|()| self.detect_fork());
+        let doubt = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
             Ok(fork) => fork.or_else(|| self.rivalry()),
             Err(_) if self.plan.cancel.is_cancelled() => return,
             Err(error) => self.unchecked(&error),
@@ -63,7 +63,7 @@ impl Uploader {
         None
     }
 
-    fn look_for_loss(&mut self) -> Result<(), Error> {
+    fn detect_loss(&mut self) -> Result<(), Error> {
         let cluster = self.cluster();
         let Known { current: Some(current), survey, .. } = &mut self.known else { return Ok(()) };
         let what = match survey.named(&current.name) {
@@ -88,8 +88,8 @@ impl Uploader {
         log::error!(target: "uploader", "{loss}: making a new one");
         self.known.current = None;
         let mut state = self.report.state.lock();
-        if let Some(trial) = &mut state.trial {
-            trial.problem = Some(loss.clone());
+        if let Some(restore_test) = &mut state.restore_test {
+            restore_test.problem = Some(loss.clone());
         }
         state.loss = Some(loss);
         Ok(())
@@ -124,7 +124,8 @@ impl Uploader {
             return;
         }
         let problem = tried.as_ref().err().map(|failure| failure.text.clone());
-        self.report.state.lock().trial = Some(Trial { time: SystemTime::now(), index, problem });
+        self.report.state.lock().restore_test =
+            Some(RestoreTest { time: SystemTime::now(), index, problem });
         match tried {
             Ok(()) => {
                 vars::uploader::NUM_VERIFIES_OK.add(1);

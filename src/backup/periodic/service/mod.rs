@@ -6,11 +6,11 @@
 //!
 //! - `upload`: makes and stores one backup
 //! - `checks`: makes sure that a restore would give it, and deletes older ones
-//! - `dispute`: finds the backups of a clone
+//! - `fork_detection`: finds the backups of a clone
 //! - `report`: `/status` and the alarms
 
 mod checks;
-mod dispute;
+mod fork_detection;
 mod report;
 mod upload;
 
@@ -31,7 +31,7 @@ use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crate::text::duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
-use dispute::Dispute;
+use fork_detection::Dispute;
 use parking_lot::Mutex;
 use raft::Term;
 use report::{Reporter, State};
@@ -42,8 +42,8 @@ use std::sync::atomic::Ordering;
 use std::thread::Builder;
 use std::time::{Duration, SystemTime};
 
-/// Between two looks at whether this node leads.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval of the check whether this node leads.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The destination is checked at least so often, however long the interval is.
 const CHECK_INTERVAL: Duration = Duration::from_secs(900);
 /// The limit for one upload or download. A silent connection ends much earlier.
@@ -85,8 +85,8 @@ impl Plan {
         Ok(Plan { settings, storage, name, cancel, access: Arc::default() })
     }
 
-    /// Checks that the place can be written to. A place that cannot be reached now must not keep a
-    /// node from its start.
+    /// Checks that the destination can be written to. A destination that cannot be reached now must
+    /// not keep a node from its start.
     ///
     /// # Errors
     /// The configuration is wrong.
@@ -219,7 +219,7 @@ impl Uploader {
                 self.known = Known::default();
                 *self.report.state.lock() = State::default();
             }
-            if self.plan.cancel.sleep(LOOK_INTERVAL.min(interval)) {
+            if self.plan.cancel.sleep(POLL_INTERVAL.min(interval)) {
                 break;
             }
         }
@@ -229,7 +229,7 @@ impl Uploader {
     fn lead(&mut self, term: Term) {
         let (interval, mut failures) = (self.plan.settings.interval, 0);
         let (mut backup, mut check) = (self.take_over(), Wait::new(Duration::ZERO));
-        while !self.plan.cancel.sleep(backup.left().min(check.left()).min(LOOK_INTERVAL))
+        while !self.plan.cancel.sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
             && leading_term(&self.node) == Some(term)
         {
             let is_due = std::mem::take(&mut self.known.is_urgent) || backup.left().is_zero();
@@ -253,8 +253,8 @@ impl Uploader {
                 _ => backoff(failures, RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
             };
             check = began.with_length(CHECK_INTERVAL.min(retry));
-            let is_missing =
-                state.problem.is_some() || state.trial.is_some() && self.known.current.is_none();
+            let is_missing = state.problem.is_some()
+                || state.restore_test.is_some() && self.known.current.is_none();
             backup = match (is_due, is_missing) {
                 (true, true) => began.with_length(interval.min(retry)),
                 (true, false) => began,

@@ -22,7 +22,7 @@ pub struct Reporter {
 #[derive(Default)]
 pub struct State {
     pub last: Option<Upload>,
-    pub trial: Option<Trial>,
+    pub restore_test: Option<RestoreTest>,
     /// Why the last attempt has failed.
     pub problem: Option<String>,
     /// What has happened to a backup, until a later check finds the next one unchanged.
@@ -41,7 +41,7 @@ pub struct Upload {
     pub index: u64,
 }
 
-pub struct Trial {
+pub struct RestoreTest {
     pub time: SystemTime,
     pub index: u64,
     pub problem: Option<String>,
@@ -49,7 +49,8 @@ pub struct Trial {
 
 impl State {
     pub fn needs_retry(&self) -> bool {
-        let has_failed = self.trial.as_ref().is_some_and(|trial| trial.problem.is_some());
+        let has_failed =
+            self.restore_test.as_ref().is_some_and(|restore_test| restore_test.problem.is_some());
         has_failed || self.problem.is_some() || self.findings().next().is_some()
     }
 
@@ -79,13 +80,13 @@ impl Service for Reporter {
         if let Some(problem) = problems.next() {
             status["error"] = json!(problem);
         }
-        if let Some(trial) = &state.trial {
+        if let Some(restore_test) = &state.restore_test {
             status["verified"] = json!({
-                "time": rfc3339_local(trial.time, Digits::Nanos),
-                "index": trial.index.to_string(),
-                "ok": trial.problem.is_none(),
+                "time": rfc3339_local(restore_test.time, Digits::Nanos),
+                "index": restore_test.index.to_string(),
+                "ok": restore_test.problem.is_none(),
             });
-            if let Some(problem) = &trial.problem {
+            if let Some(problem) = &restore_test.problem {
                 status["verified"]["error"] = json!(problem);
             }
         }
@@ -94,8 +95,10 @@ impl Service for Reporter {
 
     fn alarms(&self) -> Vec<String> {
         let state = self.state.lock();
-        let trial = state.trial.as_ref().and_then(|trial| trial.problem.as_ref());
-        let trial = trial.map(|why| format!("the last backup did not pass its trial: {why}"));
+        let restore_test =
+            state.restore_test.as_ref().and_then(|restore_test| restore_test.problem.as_ref());
+        let restore_test =
+            restore_test.map(|why| format!("the last backup did not pass its trial: {why}"));
         let upload = state.problem.as_ref().map(|why| format!("no backup: {why}"));
         let silence = state.silent_since.map(|since| since.elapsed());
         let silence = silence.filter(|silence| *silence > SILENCE_USUAL).map(|silence| {
@@ -104,7 +107,7 @@ impl Service for Reporter {
         upload
             .into_iter()
             .chain(silence)
-            .chain(trial)
+            .chain(restore_test)
             .chain(state.findings())
             .chain(self.access.alarm())
             .collect()

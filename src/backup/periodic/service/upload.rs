@@ -99,10 +99,10 @@ impl Uploader {
     fn snapshot(&self) -> Result<LeaderBackup, String> {
         let settings = &self.plan.settings;
         let format = if settings.vacuum { Format::Vacuumed } else { Format::Wal };
-        let wish = BackupOptions { format, compress: settings.compress };
+        let options = BackupOptions { format, compress: settings.compress };
         let mut attempt = 1;
         loop {
-            match self.coordinator.backup_as_leader(&wish, settings.verify) {
+            match self.coordinator.backup_as_leader(&options, settings.verify) {
                 Ok(made) => return Ok(made),
                 Err(error) if attempt == SNAPSHOT_ATTEMPTS => return Err(error.to_string()),
                 Err(_) => attempt += 1,
@@ -192,8 +192,8 @@ struct WhileLeading<R> {
 }
 
 impl<R: Read> Read for WhileLeading<R> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let count = self.content.read(room)?;
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.content.read(buffer)?;
         self.report.state.lock().silent_since = Some(Instant::now());
         match self.node.is_leader() {
             true => Ok(count),

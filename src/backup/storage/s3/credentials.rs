@@ -26,7 +26,7 @@ const RENEW_PAUSE: Duration = Duration::from_secs(30);
 const CHAIN_MAX: usize = 8;
 
 /// Gives the keys for each request. `Debug` shows none.
-pub struct Source {
+pub struct CredentialsProvider {
     given: (Option<String>, Option<String>),
     /// Keys came from the environment or a file. If they vanish, the platform must not step in.
     had_own: AtomicBool,
@@ -34,16 +34,24 @@ pub struct Source {
     found: Mutex<Option<Keys>>,
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for CredentialsProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Source").finish_non_exhaustive()
     }
 }
 
-impl Source {
+impl CredentialsProvider {
     /// `given`: the id and the secret from the configuration.
-    pub fn new(given: (Option<String>, Option<String>), environment: Environment) -> Source {
-        Source { given, had_own: AtomicBool::new(false), environment, found: Mutex::new(None) }
+    pub fn new(
+        given: (Option<String>, Option<String>),
+        environment: Environment,
+    ) -> CredentialsProvider {
+        CredentialsProvider {
+            given,
+            had_own: AtomicBool::new(false),
+            environment,
+            found: Mutex::new(None),
+        }
     }
 
     /// The keys that are valid now.

@@ -27,7 +27,7 @@ use crate::text::time::parse_utc;
 use crate::tls::digest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use credentials::Source;
+use credentials::CredentialsProvider;
 use environment::{Environment, amazon};
 use parking_lot::Mutex;
 use refusal::Refusal;
@@ -80,14 +80,14 @@ impl fmt::Debug for S3Settings {
     }
 }
 
-/// See the module.
+/// A [`Storage`] in a bucket of S3 or of a compatible service.
 #[derive(Clone, Debug)]
 pub struct S3 {
     clients: Clients,
     settings: S3Settings,
     /// Stands before the name of every object.
     prefix: String,
-    credentials: Arc<Source>,
+    credentials: Arc<CredentialsProvider>,
     learned: Arc<Mutex<Learned>>,
 }
 
@@ -165,7 +165,7 @@ impl S3 {
         let authorities = environment.setting("ca_bundle").map(read).transpose()?;
         Ok(S3 {
             clients: Clients::new(cancel, authorities)?,
-            credentials: Arc::new(Source::new(settings.keys.clone(), environment)),
+            credentials: Arc::new(CredentialsProvider::new(settings.keys.clone(), environment)),
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
             learned: Arc::new(Mutex::new(Learned { region, clock_s: 0 })),
             settings,
@@ -297,7 +297,7 @@ impl S3 {
         self.learned.lock().clock_s = clock_s;
         log::warn!(
             target: "uploader",
-            "the clock of this machine differs by {clock_s}s from that of {}", self.place("")
+            "the clock of this machine differs by {clock_s}s from that of {}", self.display_url("")
         );
         true
     }
@@ -326,12 +326,12 @@ impl S3 {
     }
 
     fn refused(&self, key: &str, refusal: &Refusal) -> Error {
-        Error::new(refusal.kind(), format_args!("{}: {refusal}", self.place(key)))
+        Error::new(refusal.kind(), format_args!("{}: {refusal}", self.display_url(key)))
             .denial_if(refusal.code == "AccessDenied")
     }
 
-    fn place(&self, key: &str) -> String {
-        place(&self.settings, key)
+    fn display_url(&self, key: &str) -> String {
+        display_url(&self.settings, key)
     }
 
     /// The XML of an answer, which must hold the whole element `wanted`. The service may send
@@ -354,7 +354,7 @@ impl S3 {
     }
 
     fn misunderstood(&self, error: impl fmt::Display) -> Error {
-        let text = format!("{}: the answer is not what S3 answers: {error}", self.place(""));
+        let text = format!("{}: the answer is not what S3 answers: {error}", self.display_url(""));
         Error::new(ErrorKind::Temporary, text)
     }
 
@@ -415,7 +415,7 @@ impl S3 {
         while !part.is_empty() {
             let number = (tags.len() + 1).to_string();
             if tags.len() == PARTS_MAX {
-                let text = format!("{}: the object is too large", self.place(key));
+                let text = format!("{}: the object is too large", self.display_url(key));
                 return Err(Error::new(ErrorKind::Refused, text));
             }
             let sum = md5(&part);
@@ -448,8 +448,8 @@ impl S3 {
     }
 }
 
-/// How operators know this place.
-pub fn place(settings: &S3Settings, key: &str) -> String {
+/// How operators know this destination.
+pub fn display_url(settings: &S3Settings, key: &str) -> String {
     let S3Settings { endpoint, bucket, .. } = settings;
     match endpoint.as_deref().filter(|endpoint| !endpoint.ends_with("amazonaws.com")) {
         Some(endpoint) => format!("{endpoint}/{bucket}/{key}"),
@@ -560,7 +560,7 @@ impl Storage for S3 {
             let more = element(&page, "NextContinuationToken").filter(|token| !token.is_empty());
             token = more.map(xml::unescape);
             if token.is_none() {
-                // A list that is cut off looks like a place where objects are missing.
+                // A list that is cut off looks like a destination where objects are missing.
                 if element(&page, "IsTruncated") == Some("true") {
                     return Err(self.misunderstood("no NextContinuationToken"));
                 }
@@ -582,7 +582,7 @@ impl Storage for S3 {
                     log::warn!(
                         target: "uploader",
                         "{} is versioned: deleting old backups frees no space unless a lifecycle rule expires noncurrent versions",
-                        self.place("")
+                        self.display_url("")
                     );
                 });
                 Ok(())

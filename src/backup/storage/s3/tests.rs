@@ -240,7 +240,7 @@ fn half_a_key_in_the_configuration_signs_nothing() {
     let server = Server::start(aws);
     let mut storage = open(&server, &KEYS);
     for given in [(Some("id".to_owned()), None), (None, Some("secret".to_owned()))] {
-        storage.credentials = Arc::new(Source::new(given, environment(&KEYS)));
+        storage.credentials = Arc::new(CredentialsProvider::new(given, environment(&KEYS)));
         assert!(storage.head("a", LIMIT).expect_err("half a key").is_incomplete());
     }
     assert_eq!(server.seen().len(), 0);

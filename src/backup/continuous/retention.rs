@@ -19,7 +19,7 @@ pub struct Old {
     pub names: VecDeque<String>,
     /// There is a new base that is known to be good, so older ones may have become needless.
     pub is_search_due: bool,
-    /// The place does not permit it.
+    /// The destination does not permit it.
     pub refused: Option<String>,
 }
 
@@ -27,7 +27,7 @@ impl Old {
     /// Deletes some of it. Returns whether there is more.
     ///
     /// # Errors
-    /// The place does not work now.
+    /// The destination does not work now.
     pub fn delete(&mut self, calls: &Calls) -> Result<bool, Error> {
         for _ in 0..DELETE_MAX {
             let Some(name) = self.names.front() else { return Ok(false) };
@@ -50,7 +50,7 @@ impl Old {
     /// stays, and all after it. Takes the others out of `bases`.
     ///
     /// # Errors
-    /// The place does not tell what it has.
+    /// The destination does not tell what it has.
     pub fn find(
         &mut self,
         calls: &Calls,
@@ -66,8 +66,8 @@ impl Old {
         let present = bases.iter().enumerate().filter_map(|(at, base)| Some((at, stored(base)?)));
         let (present, times): (Vec<usize>, Vec<_>) = present.unzip();
         let is_old = |(at, is_expired): &(usize, bool)| {
-            // If the clock of this node is ahead, everything looks old. So the place's must agree.
-            // It decides alone when the clock of an earlier leader was ahead.
+            // If the clock of this node is ahead, everything looks old. So the destination's must
+            // agree. It decides alone when the clock of an earlier leader was ahead.
             *is_expired
                 && (bases[*at].time_us <= oldest_us || super::is_to_come(bases[*at].time_us))
         };
@@ -109,10 +109,10 @@ impl Old {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::continuous::batch_size::BatchSize;
+    use crate::backup::continuous::fingerprint::RulesDigest;
     use crate::backup::continuous::name::EntryHash;
-    use crate::backup::continuous::pace::Pace;
     use crate::backup::continuous::report::Report;
-    use crate::backup::continuous::rules::RulesDigest;
     use crate::backup::continuous::testing::{Scratch, id};
     use crate::backup::storage::Location;
     use crate::sys::cancel::Cancel;
@@ -130,14 +130,18 @@ mod tests {
         file.set_modified(stored).expect("a time");
     }
 
-    /// A place with bases of two clusters, each with its last entry and its age in days. The clock
-    /// of the leader was wrong by some days.
-    fn place(scratch: &Scratch, wanted: &[(LogId, u32)], error: i64) -> (Calls, Vec<BaseName>) {
+    /// A destination with bases of two clusters, each with its last entry and its age in days. The
+    /// clock of the leader was wrong by some days.
+    fn destination(
+        scratch: &Scratch,
+        wanted: &[(LogId, u32)],
+        error: i64,
+    ) -> (Calls, Vec<BaseName>) {
         let location = Location::from_text(scratch.dir().to_str().expect("a text"));
         let storage = location.expect("a path").open_directory(&Cancel::default());
         let report = Arc::new(Report::new(String::new()));
         let storage = storage.expect("a directory");
-        let mut calls = Calls { storage, report, pace: Pace::default() };
+        let mut calls = Calls { storage, report, batch_size: BatchSize::default() };
         let mut bases = Vec::new();
         for (applied, days) in wanted {
             let time_us = now_us() + (error - i64::from(*days)) * DAY.as_micros() as i64;
@@ -161,8 +165,11 @@ mod tests {
     #[test]
     fn only_what_is_before_the_oldest_moment_goes() {
         let scratch = Scratch::new();
-        let (calls, mut bases) =
-            place(&scratch, &[(id(10, 1), 9), (id(20, 1), 8), (id(30, 1), 6), (id(40, 1), 0)], 0);
+        let (calls, mut bases) = destination(
+            &scratch,
+            &[(id(10, 1), 9), (id(20, 1), 8), (id(30, 1), 6), (id(40, 1), 0)],
+            0,
+        );
         let mut old = Old::default();
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
         assert_eq!(bases.len(), 3, "the moment of seven days ago needs the base before it");
@@ -175,7 +182,7 @@ mod tests {
     fn after_a_recovery_by_hand_the_new_history_stays() {
         let scratch = Scratch::new();
         let wanted = [(id(10, 1), 10), (id(100, 1), 9), (id(60, 2), 1)];
-        let (mut calls, mut bases) = place(&scratch, &wanted, 0);
+        let (mut calls, mut bases) = destination(&scratch, &wanted, 0);
         let segment = |before, last| SegmentName {
             cluster: CLUSTER,
             chapter: Index(10),
@@ -209,7 +216,7 @@ mod tests {
         let scratch = Scratch::new();
         // For this node, all of them are old.
         let wanted = [(id(10, 1), 2), (id(20, 1), 1), (id(30, 1), 0)];
-        let (calls, mut bases) = place(&scratch, &wanted, -10_000);
+        let (calls, mut bases) = destination(&scratch, &wanted, -10_000);
         let mut old = Old::default();
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
         assert_eq!((bases.len(), old.names.len()), (3, 0));
@@ -220,11 +227,11 @@ mod tests {
     fn a_clock_that_was_ahead_does_not_keep_everything_for_ever() {
         let scratch = Scratch::new();
         let wanted = [(id(10, 1), 9), (id(20, 1), 8), (id(30, 1), 6), (id(40, 1), 0)];
-        let (calls, mut bases) = place(&scratch, &wanted, 365);
+        let (calls, mut bases) = destination(&scratch, &wanted, 365);
         let mut old = Old::default();
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
         assert_eq!(bases.len(), 3);
-        // The place had the same wrong clock when it got this one.
+        // The destination had the same wrong clock when it got this one.
         let file = File::open(scratch.dir().join(bases[1].text())).expect("it is there");
         file.set_modified(SystemTime::now() + 365 * DAY).expect("a time");
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");

@@ -1,5 +1,5 @@
-//! How much is sent to the place at once. While a large object is on its way, the log has to wait,
-//! so it must not take long, also over a slow connection.
+//! How much is sent to the destination at once. While a large object is on its way, the log has to
+//! wait, so it must not take long, also over a slow connection.
 
 use super::base::PART_BYTES;
 use std::time::Duration;
@@ -12,19 +12,19 @@ const TIME: Duration = Duration::from_secs(4);
 /// Smaller objects do not tell how fast the connection is.
 const TELLING_BYTES: usize = 64 * 1024;
 
-/// See the module.
+/// The size of the next upload, adapted to the speed of the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct BatchSize {
     bytes: usize,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace { bytes: BYTES_FIRST }
+impl Default for BatchSize {
+    fn default() -> BatchSize {
+        BatchSize { bytes: BYTES_FIRST }
     }
 }
 
-impl Pace {
+impl BatchSize {
     /// The size of the next object.
     pub fn bytes(self) -> usize {
         self.bytes
@@ -52,14 +52,14 @@ mod tests {
 
     #[test]
     fn objects_fit_the_connection() {
-        let mut pace = Pace::default();
-        pace.arrived(500, Duration::from_secs(2));
-        assert_eq!(pace, Pace::default(), "a small object says nothing");
-        pace.arrived(1024 * 1024, Duration::from_millis(20));
-        assert_eq!(pace.bytes(), PART_BYTES);
-        pace.arrived(PART_BYTES, Duration::from_secs(32));
-        assert_eq!(pace.bytes(), PART_BYTES / 8);
-        (0..9).for_each(|_| pace.failed(PART_BYTES));
-        assert_eq!(pace.bytes(), BYTES_MIN);
+        let mut batch_size = BatchSize::default();
+        batch_size.arrived(500, Duration::from_secs(2));
+        assert_eq!(batch_size, BatchSize::default(), "a small object says nothing");
+        batch_size.arrived(1024 * 1024, Duration::from_millis(20));
+        assert_eq!(batch_size.bytes(), PART_BYTES);
+        batch_size.arrived(PART_BYTES, Duration::from_secs(32));
+        assert_eq!(batch_size.bytes(), PART_BYTES / 8);
+        (0..9).for_each(|_| batch_size.failed(PART_BYTES));
+        assert_eq!(batch_size.bytes(), BYTES_MIN);
     }
 }

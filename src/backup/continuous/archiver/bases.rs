@@ -1,15 +1,16 @@
-//! The leader makes copies of the database, sends them, and tries them out. The thread `archive`
-//! decides and sends. Copies and trials have threads of their own, so that the log goes on.
+//! The leader makes base backups, sends them, and tests them. The thread `archive`
+//! decides and sends. Base backups and restore tests have threads of their own, so that the log
+//! goes on.
 
 use super::segments::Small;
-use super::{Archivist, Failure, Known, Position, RETRY_MIN, failure};
+use super::{Archiver, Failure, Known, Position, RETRY_MIN, failure};
 use crate::backup::age;
 use crate::backup::continuous::base::{Copying, Sending};
+use crate::backup::continuous::destination::Trouble;
 use crate::backup::continuous::name::{BaseName, SegmentName};
-use crate::backup::continuous::place::Trouble;
-use crate::backup::continuous::report::Trial;
+use crate::backup::continuous::report::RestoreTest;
+use crate::backup::continuous::restore_test::{self, User};
 use crate::backup::continuous::timeline;
-use crate::backup::continuous::trial::{self, User};
 use crate::backup::history::{self, Mark};
 use crate::backup::lineage::Origin;
 use crate::backup::schedule::{Wait, backoff};
@@ -21,25 +22,25 @@ use std::sync::atomic::Ordering;
 use std::thread::Builder as ThreadBuilder;
 use std::time::{Duration, Instant};
 
-/// When the database could not be copied, or the copy could not be tried out: the first and the
+/// When the database could not be copied, or the base backup could not be tested: the first and the
 /// longest pause.
 const BASE_RETRY_MIN: Duration = Duration::from_secs(5);
 const BASE_RETRY_MAX: Duration = Duration::from_secs(300);
-/// A new copy of the database is due when this much of the log was sent since the last one, and
+/// A new base backup is due when this much of the log was sent since the last one, and
 /// more than twice its size. A restore would take too long otherwise.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 pub(super) enum BaseWork {
     None,
     /// The thread `archive-base` copies the database. It holds a snapshot, for whose end others may
-    /// have to wait, so it never waits for the place.
+    /// have to wait, so it never waits for the destination.
     Copying(Receiver<Result<Sending, String>>),
     Sending(Box<Sending>),
-    /// The thread `archive-trial` tries out the newest base.
+    /// The thread `archive-trial` tests the newest base.
     Trying(Receiver<Result<(), Trouble>>),
 }
 
-impl Archivist {
+impl Archiver {
     /// Takes one step with a base, if one is under way or due. Returns whether there may be more to
     /// do at once.
     pub(super) fn work_on_base(&mut self, known: &mut Known) -> Result<bool, Failure> {
@@ -80,7 +81,7 @@ impl Archivist {
                     Err(TryRecvError::Empty) => known.work = BaseWork::Trying(tried_rx),
                     tried => {
                         let died = || Err(Trouble::Failed("the trial was interrupted".to_owned()));
-                        self.end_trial(known, tried.unwrap_or_else(|_| died()));
+                        self.end_restore_test(known, tried.unwrap_or_else(|_| died()));
                     }
                 }
                 Ok(false)
@@ -88,21 +89,23 @@ impl Archivist {
         }
     }
 
-    /// Begins a base or a trial, if one is due. A trial comes before a base that only renews a
-    /// usable one. Otherwise, where bases take longer than their interval, none would ever be
-    /// tried out, and so no old one deleted.
+    /// Begins a base or a restore test, if one is due. A restore test comes before a base that only
+    /// renews a usable one. Otherwise, where bases take longer than their interval, none would ever
+    /// be tested, and so no old one deleted.
     fn begin_work(&self, known: &mut Known) -> Result<bool, Failure> {
         let now = Instant::now();
-        let trial = known.untried.clone().filter(|_| now >= known.next_trial);
-        let rules = self.history.now().digest();
-        let usable = known.bases.last().filter(|base| !known.is_broken && base.rules == rules);
-        let is_due = usable.is_none_or(|base| trial.is_none() && self.is_outdated(base, known));
+        let restore_test = known.untried.clone().filter(|_| now >= known.next_restore_test);
+        let fingerprint = self.history.now().digest();
+        let usable =
+            known.bases.last().filter(|base| !known.is_broken && base.rules == fingerprint);
+        let is_due =
+            usable.is_none_or(|base| restore_test.is_none() && self.is_outdated(base, known));
         if is_due && now >= known.next_base {
             known.next_base = now + RETRY_MIN;
             return self.begin_base(known);
         }
-        if let Some(name) = trial {
-            known.work = BaseWork::Trying(self.begin_trial(name)?);
+        if let Some(name) = restore_test {
+            known.work = BaseWork::Trying(self.begin_restore_test(name)?);
         }
         Ok(false)
     }
@@ -125,7 +128,7 @@ impl Archivist {
         (copying.entry, copying.writer) = (hash, Some(history::writer(node, &self.dir)));
         if known.position.is_none() {
             known.position =
-                Some(Position { chapter: applied.index, last: applied, hash, time_us });
+                Some(Position { log_chain: applied.index, last: applied, hash, time_us });
             node.keep_log_after(Some(applied.index));
         }
         let (copied_tx, copied_rx) = bounded(1);
@@ -141,7 +144,7 @@ impl Archivist {
 
     /// Sends the next part. `false`: the base is complete.
     fn send_base(&mut self, known: &mut Known, sending: &mut Sending) -> Result<bool, Failure> {
-        if let Some((name, part)) = sending.next(self.calls.pace.bytes()).map_err(failure)? {
+        if let Some((name, part)) = sending.next(self.calls.batch_size.bytes()).map_err(failure)? {
             self.calls.put(&name, &part)?;
             sending.sent(&part);
             return Ok(true);
@@ -158,19 +161,19 @@ impl Archivist {
         let applied = sending.name.applied;
         log::info!(
             target: "archive",
-            "a copy of the database up to {applied} is at {} ({} bytes)", self.calls.report.place, sending.bytes()
+            "a copy of the database up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes()
         );
         known.bases.push(sending.name.clone());
         known.base_wait = Wait::new(self.base_rest(&sending.name));
         known
-            .upkeep
+            .maintenance
             .segments
             .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
         // If the log has broken off meanwhile, this base does not lead to what follows.
         known.is_broken = known.position.is_none();
         (known.base_bytes, known.log_bytes) = (Some(sending.bytes()), 0);
         if let Some(position) = &mut known.position {
-            position.chapter = applied.index;
+            position.log_chain = applied.index;
             known.small = Small::default();
         }
         if self.archive.settings.verify {
@@ -196,11 +199,13 @@ impl Archivist {
     /// Comes before the description, so that no base backup is ever without its ancestry.
     /// True: the record is pending, and must be sent again after the description.
     fn send_timeline(&mut self, base: &BaseName) -> Result<bool, Failure> {
-        let (place, origin) = (self.archive.place(), Origin::read(&self.dir, base.cluster));
+        let (destination, origin) =
+            (self.archive.destination(), Origin::read(&self.dir, base.cluster));
         let is_empty = self.node.state().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());
-        let record = || timeline::record(&place, base.cluster, origin.as_ref(), since_us, empty_at);
+        let record =
+            || timeline::record(&destination, base.cluster, origin.as_ref(), since_us, empty_at);
         let (record, is_pending) = self.calls.report.watched(record)?;
         self.calls.put(&timeline::name(base.cluster), record.as_bytes())?;
         Ok(is_pending)
@@ -213,18 +218,19 @@ impl Archivist {
         self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
     }
 
-    fn begin_trial(&self, name: BaseName) -> Result<Receiver<Result<(), Trouble>>, Failure> {
+    fn begin_restore_test(&self, name: BaseName) -> Result<Receiver<Result<(), Trouble>>, Failure> {
         let (tried_tx, tried_rx) = bounded(1);
-        let (place, dir) = (self.archive.place(), self.dir.clone());
+        let (destination, dir) = (self.archive.destination(), self.dir.clone());
         let try_out = move || {
             work_in_background();
-            let _ = tried_tx.send(trial::try_out(&place, &name, &dir, User::Node).map(drop));
+            let _ = tried_tx
+                .send(restore_test::try_out(&destination, &name, &dir, User::Node).map(drop));
         };
         ThreadBuilder::new().name("archive-trial".into()).spawn(try_out).map_err(failure)?;
         Ok(tried_rx)
     }
 
-    fn end_trial(&mut self, known: &mut Known, tried: Result<(), Trouble>) {
+    fn end_restore_test(&mut self, known: &mut Known, tried: Result<(), Trouble>) {
         let Some(name) = known.untried.take() else { return };
         let index = name.applied.index;
         let problem = tried.as_ref().err().map(Trouble::to_string);
@@ -232,7 +238,7 @@ impl Archivist {
             None => {
                 counters::NUM_VERIFIES_OK.add(1);
                 known.base_failures = 0;
-                // If this fails, the next leader tries it out once more.
+                // If this fails, the next leader tests it once more.
                 let _ = self.calls.put(&name.passed(), b"");
                 log::info!(target: "archive", "the copy up to entry {index} was restored and is good");
                 // Older ones stay as long as no newer one is known to be good.
@@ -243,19 +249,19 @@ impl Archivist {
                 log::error!(target: "archive", "the copy up to entry {index} did not pass its trial: {problem}");
                 let next = Instant::now() + known.base_retry();
                 if matches!(tried, Err(Trouble::Bad { .. })) {
-                    // A place that spoils everything must not be flooded with copies.
+                    // A destination that spoils everything must not be flooded with base backups.
                     known.next_base = next;
                     known.bases.retain(|base| *base != name);
                     known.is_broken = true;
                     // The next leader must not rely on it.
                     known.old.names.push_back(name.text());
                 } else {
-                    known.next_trial = next;
+                    known.next_restore_test = next;
                     known.untried = Some(name);
                 }
             }
         }
-        self.trial = Some(Trial { time_us: now_us(), index, problem });
+        self.restore_test = Some(RestoreTest { time_us: now_us(), index, problem });
     }
 }
 

@@ -4,8 +4,8 @@
 //! does not count. An entry that steps back has a segment to itself, so names show every step.
 
 use super::catalog::{Backups, Point};
+use super::destination::{Place, Trouble};
 use super::name::SegmentName;
-use super::place::{Place, Trouble};
 use super::segment::{Segment, time_after};
 use raft::Index;
 
@@ -23,7 +23,7 @@ pub enum Found {
     Among(Vec<Point>),
 }
 
-pub fn find(place: &Place, backups: &Backups, time_us: i64) -> Result<Found, Trouble> {
+pub fn find(destination: &Place, backups: &Backups, time_us: i64) -> Result<Found, Trouble> {
     let names = || backups.segments.iter().map(|segment| &segment.name);
     let steps: Vec<_> = names().filter(|name| name.to_us < name.from_us).collect();
     if steps.is_empty() {
@@ -31,7 +31,7 @@ pub fn find(place: &Place, backups: &Backups, time_us: i64) -> Result<Found, Tro
     }
     let passing = names().filter(|name| (name.from_us..name.to_us).contains(&time_us));
     let mut passes =
-        passing.map(|name| pass(place, name, time_us)).collect::<Result<Vec<_>, _>>()?;
+        passing.map(|name| pass(destination, name, time_us)).collect::<Result<Vec<_>, _>>()?;
     let bases = backups.bases.iter().map(|base| (base.name.applied, base.name.time_us));
     let end = names().map(|name| (name.last, name.to_us)).chain(bases).max();
     if let Some((id, end_us)) = end.filter(|(_, end_us)| *end_us <= time_us) {
@@ -60,9 +60,9 @@ pub fn find(place: &Place, backups: &Backups, time_us: i64) -> Result<Found, Tro
     })
 }
 
-fn pass(place: &Place, name: &SegmentName, time_us: i64) -> Result<Pass, Trouble> {
+fn pass(destination: &Place, name: &SegmentName, time_us: i64) -> Result<Pass, Trouble> {
     let bad = |text| Trouble::Bad { name: name.text(), text };
-    let segment = Segment::fetch(place, name)?;
+    let segment = Segment::fetch(destination, name)?;
     let mut point = Point { index: name.before.index, time_us: name.from_us };
     for entry in segment.entries().map_err(bad)? {
         let entry = entry.map_err(bad)?;

@@ -32,7 +32,7 @@ const PACKED_HEADER_BYTES: u64 = 16;
 const SIDECAR_BYTES_MAX: u64 = 4096;
 
 /// What was found.
-pub struct Source {
+pub struct DataDir {
     pub live: Option<Live>,
     /// `Err`: there are snapshots, and they do not fit together.
     pub snapshot: Result<Option<Snapshot>, String>,
@@ -91,12 +91,12 @@ pub fn show(at: SystemTime) -> String {
     time::rfc3339_local(at, time::Digits::None)
 }
 
-impl Source {
+impl DataDir {
     /// Looks at the names and sizes of the files.
     ///
     /// # Errors
     /// `dir` is no data directory of rqlite, or rqlite runs on it.
-    pub fn find(dir: &Path) -> Result<Source, String> {
+    pub fn find(dir: &Path) -> Result<DataDir, String> {
         let unread = |error| format!("{} cannot be read: {error}", dir.display());
         std::fs::read_dir(dir).map_err(unread)?;
         let is_known = [LOG, DATABASE].iter().chain(&STORES).any(|name| dir.join(name).exists());
@@ -120,7 +120,7 @@ impl Source {
             return Err(format!("rqlite is running on {}: stop it first", dir.display()));
         }
         let live = Live::find(dir).map_err(unread)?;
-        Ok(Source { live, snapshot: Snapshot::find(dir), _log: log })
+        Ok(DataDir { live, snapshot: Snapshot::find(dir), _log: log })
     }
 }
 
@@ -347,10 +347,12 @@ fn check_sum(path: &Path, sum: u32) -> Result<(), String> {
     if value["disabled"] == true || value["type"] != "castagnoli" {
         return Ok(());
     }
-    let told = value["crc"].as_str().and_then(|crc| u32::from_str_radix(crc, 16).ok());
-    match told {
-        Some(told) if told == sum => Ok(()),
-        Some(told) => Err(format!("its checksum is {sum:08x}, and {sidecar} says {told:08x}")),
+    let recorded = value["crc"].as_str().and_then(|crc| u32::from_str_radix(crc, 16).ok());
+    match recorded {
+        Some(recorded) if recorded == sum => Ok(()),
+        Some(recorded) => {
+            Err(format!("its checksum is {sum:08x}, and {sidecar} says {recorded:08x}"))
+        }
         None => Err(unread(&"it names no checksum")),
     }
 }

@@ -1,14 +1,14 @@
 //! A new leader finds out where the last one has stopped. Runs on the thread `archive`.
 
 use super::bases::BaseWork;
+use super::maintenance::Maintenance;
 use super::segments::Small;
-use super::upkeep::Upkeep;
-use super::{Archivist, Failure, Known, Position, failure, tell_break};
+use super::{Archiver, Failure, Known, Position, failure, tell_break};
 use crate::backup::age::unix_us;
 use crate::backup::continuous::catalog::{self, Backups, Segment};
 use crate::backup::continuous::forks;
 use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
-use crate::backup::continuous::old::Old;
+use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::timeline;
 use crate::backup::history::{self, Mark};
 use crate::backup::schedule::{Wait, rest_of};
@@ -17,10 +17,10 @@ use crate::node::log_read::LogReadError;
 use raft::LogRange;
 use std::time::{Duration, Instant};
 
-/// How long some places need until a list shows what was stored last.
+/// How long some destinations need until a list shows what was stored last.
 const LIST_LAG: Duration = Duration::from_secs(5);
 
-impl Archivist {
+impl Archiver {
     /// Finds out where to go on.
     pub(super) fn begin(&mut self) -> Result<Duration, Failure> {
         if let Some(since) = self.doubtful
@@ -70,8 +70,8 @@ impl Archivist {
         let has_passed = |base: &&BaseName| found.iter().any(|it| it.name == base.passed());
         let untried = bases.last().filter(|newest| !has_passed(newest));
         let now = Instant::now();
-        let mut upkeep = Upkeep::default();
-        upkeep.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
+        let mut maintenance = Maintenance::default();
+        maintenance.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
         Ok(Known {
             is_broken: position.is_none(),
             position,
@@ -80,11 +80,11 @@ impl Archivist {
             base_wait: Wait::new(base_rest),
             uncopied: None,
             is_outdated: false,
-            upkeep,
+            maintenance,
             work: BaseWork::None,
             next_log: now,
             next_base: now,
-            next_trial: now,
+            next_restore_test: now,
             base_failures: 0,
             base_bytes,
             log_bytes: segments.iter().map(|segment| segment.bytes).sum(),
@@ -101,25 +101,27 @@ impl Archivist {
         bases: &mut Vec<BaseName>,
     ) -> Result<(Option<Position>, Vec<Segment>), Failure> {
         let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
-        let (cluster, place) = (newest.cluster, self.archive.place());
-        // What follows a base is usually in its chapter and in the one before. All chapters can
+        let (cluster, destination) = (newest.cluster, self.archive.destination());
+        // What follows a base is usually in its log chain and in the one before. All log chains can
         // have a million objects. If some are missed, their entries are only sent once more.
         let mut found = Vec::new();
         for base in bases.iter().rev().take(2) {
-            found.extend(self.calls.list(&SegmentName::chapter(cluster, base.applied.index))?);
+            found.extend(
+                self.calls.list(&SegmentName::log_chain_prefix(cluster, base.applied.index))?,
+            );
         }
         let log = catalog::log_after(newest, found);
-        // A leader begins a chapter only after a base of its own history.
-        let has_chapter = log.iter().any(|it| it.name.chapter == newest.applied.index);
-        if (has_chapter || self.check(self.position_after(newest, None)?)?.is_some())
+        // A leader begins a log chain only after a base of its own history.
+        let has_log_chain = log.iter().any(|it| it.name.chapter == newest.applied.index);
+        if (has_log_chain || self.check(self.position_after(newest, None)?)?.is_some())
             && let Some(position) = self.check(Position::after(newest, log.last()))?
         {
             return Ok((Some(position), log));
         }
-        // A base that was given up has a chapter too, and the newest may be that of a clone.
+        // A base that was given up has a log chain too, and the newest may be that of a clone.
         let report = &self.calls.report;
-        let mut backups = report.watched(|| Backups::read(&*place.storage, cluster))?;
-        let forks = report.watched(|| forks::find(&place, cluster, &backups))?;
+        let mut backups = report.watched(|| Backups::read(&*destination.storage, cluster))?;
+        let forks = report.watched(|| forks::find(&destination, cluster, &backups))?;
         if !forks.is_empty() {
             let own =
                 forks.into_iter().find(|it| history::owns(&self.node, it.tip.1) == Some(true));
@@ -165,7 +167,7 @@ impl Archivist {
     fn position_after(&self, base: &BaseName, last: Option<&Segment>) -> Result<Position, Failure> {
         let mut position = Position::after(base, last);
         if last.is_none() {
-            let description = || forks::description(&self.archive.place(), base);
+            let description = || forks::description(&self.archive.destination(), base);
             position.hash = self.calls.report.watched(description)?.and_then(|it| it.entry);
         }
         Ok(position)
@@ -194,12 +196,12 @@ impl Archivist {
 impl Position {
     /// `last`: the last object of the log that leads on from the base.
     fn after(base: &BaseName, last: Option<&Segment>) -> Position {
-        let (chapter, time_us) = (base.applied.index, base.time_us);
+        let (log_chain, time_us) = (base.applied.index, base.time_us);
         match last.map(|last| &last.name) {
             Some(name) => {
-                Position { chapter, last: name.last, hash: Some(name.hash), time_us: name.to_us }
+                Position { log_chain, last: name.last, hash: Some(name.hash), time_us: name.to_us }
             }
-            None => Position { chapter, last: base.applied, hash: None, time_us },
+            None => Position { log_chain, last: base.applied, hash: None, time_us },
         }
     }
 }

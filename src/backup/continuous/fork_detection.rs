@@ -2,9 +2,9 @@
 
 use super::calls::Calls;
 use super::catalog::Backups;
+use super::destination::Place;
 use super::forks::{self, Fork};
 use super::name::{BaseName, SegmentName};
-use super::place::Place;
 use crate::backup::history::{self, Mark};
 use crate::backup::storage::Error;
 use crate::node::NodeHandle;
@@ -25,10 +25,10 @@ pub struct Dispute {
 ///
 /// # Errors
 /// The destination cannot be asked.
-pub fn examine(place: &Place, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
+pub fn examine(destination: &Place, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
     let cluster = node.state().facts.cluster;
-    let backups = Backups::read(&*place.storage, cluster)?;
-    let forks = forks::find(place, cluster, &backups)?;
+    let backups = Backups::read(&*destination.storage, cluster)?;
+    let forks = forks::find(destination, cluster, &backups)?;
     if forks.is_empty() {
         let is_foreign = backups.tip().is_some_and(|tip| history::owns(node, tip) == Some(false));
         return Ok(is_foreign.then(|| Dispute { alarm: history::alarm([]), tips: Vec::new() }));
@@ -56,7 +56,7 @@ impl Watch {
     pub fn round(
         &mut self,
         calls: &Calls,
-        place: &Place,
+        destination: &Place,
         node: &NodeHandle,
         prefixes: &BTreeSet<String>,
     ) -> Result<(), Error> {
@@ -76,7 +76,7 @@ impl Watch {
         };
         is_due = is_due || listed.difference(&self.seen).any(is_news);
         if is_due {
-            self.dispute = examine(place, node)?;
+            self.dispute = examine(destination, node)?;
         }
         // A round that lists the bases lists all that is watched.
         if listed.iter().any(|name| BaseName::parse(name).is_some()) {

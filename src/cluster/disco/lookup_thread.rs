@@ -10,14 +10,14 @@ use std::time::Duration;
 type Job = Box<dyn FnOnce() + Send>;
 
 /// The thread. It ends when this value is dropped and its last question is answered.
-pub struct Aside {
+pub struct LookupThread {
     jobs: Sender<Job>,
 }
 
-impl Aside {
+impl LookupThread {
     /// # Errors
     /// The thread cannot be started.
-    pub fn start() -> io::Result<Aside> {
+    pub fn start() -> io::Result<LookupThread> {
         // Without a buffer, a question is either being answered or never asked.
         let (jobs, taken) = bounded::<Job>(0);
         std::thread::Builder::new().name("disco".into()).spawn(move || {
@@ -25,7 +25,7 @@ impl Aside {
                 job();
             }
         })?;
-        Ok(Aside { jobs })
+        Ok(LookupThread { jobs })
     }
 
     /// Waits for the result of `work`. Returns `None` if it does not come within `limit`, also
@@ -62,9 +62,9 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_a_question_that_hangs() {
-        let (aside, cancel) = (Aside::start().expect("a thread"), Cancel::default());
+        let (lookup_thread, cancel) = (LookupThread::start().expect("a thread"), Cancel::default());
         let long = Duration::from_secs(3600);
-        assert_eq!(aside.run(&cancel, long, || 1), Some(1));
+        assert_eq!(lookup_thread.run(&cancel, long, || 1), Some(1));
         let (release, held) = bounded::<()>(0);
         let deadline = Instant::now() + Duration::from_secs(60);
         let short = Duration::from_millis(20);
@@ -73,16 +73,16 @@ mod tests {
         loop {
             let (begun_tx, held) = (begun_tx.clone(), held.clone());
             let hangs = move || begun_tx.send(()).is_ok() && held.recv().is_err();
-            assert_eq!(aside.run(&cancel, short, hangs), None);
+            assert_eq!(lookup_thread.run(&cancel, short, hangs), None);
             if begun.try_recv().is_ok() {
                 break;
             }
             assert!(Instant::now() < deadline, "the question is never taken");
         }
-        assert_eq!(aside.run(&cancel, short, || 2), None, "the thread is busy");
+        assert_eq!(lookup_thread.run(&cancel, short, || 2), None, "the thread is busy");
         drop(release);
-        assert_eq!(aside.run(&cancel, long, || 3), Some(3));
+        assert_eq!(lookup_thread.run(&cancel, long, || 3), Some(3));
         cancel.cancel();
-        assert_eq!(aside.run(&cancel, long, std::thread::park), None);
+        assert_eq!(lookup_thread.run(&cancel, long, std::thread::park), None);
     }
 }

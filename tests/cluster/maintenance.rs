@@ -48,7 +48,7 @@ fn under_load(ports: &[u16], act: impl FnOnce()) {
 
 #[test]
 fn a_killed_leader_can_restart_with_another_spelling_of_its_address() {
-    let mut group = Group::start("upkeep-renamed", 3, &[]);
+    let mut group = Group::start("maintenance-renamed", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     let leader = group.leader();
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
@@ -73,7 +73,7 @@ fn a_killed_leader_can_restart_with_another_spelling_of_its_address() {
 
 #[test]
 fn the_last_node_left_starts_with_its_own_flags() {
-    let mut group = Group::start("upkeep-last", 2, &[]);
+    let mut group = Group::start("maintenance-last", 2, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     remove(&group, 1, "n1");
@@ -90,7 +90,7 @@ fn the_last_node_left_starts_with_its_own_flags() {
 
 #[test]
 fn nodes_that_leave_at_their_stop_form_a_cluster_again_after_restart() {
-    let mut group = Group::start("upkeep-leavers", 3, &["-raft-cluster-remove-shutdown"]);
+    let mut group = Group::start("maintenance-leavers", 3, &["-raft-cluster-remove-shutdown"]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     // Start the node without `-join` first, so that it must find the others by itself.
@@ -111,7 +111,7 @@ fn nodes_that_leave_at_their_stop_form_a_cluster_again_after_restart() {
 
 #[test]
 fn a_leader_flushes_queued_writes_before_it_leaves() {
-    let mut group = Group::start("upkeep-queue", 3, &["-raft-cluster-remove-shutdown"]);
+    let mut group = Group::start("maintenance-queue", 3, &["-raft-cluster-remove-shutdown"]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     let leader = group.leader();
     for n in 0..20 {
@@ -131,7 +131,7 @@ fn a_leader_flushes_queued_writes_before_it_leaves() {
 #[test]
 fn a_node_that_returns_right_after_its_automatic_removal_stays_a_member() {
     const TIMEOUT: Duration = Duration::from_secs(4);
-    let mut group = Group::start("upkeep-reaped", 3, &["-raft-reap-node-timeout=4s"]);
+    let mut group = Group::start("maintenance-reaped", 3, &["-raft-reap-node-timeout=4s"]);
     let (leader, victim) = (group.leader(), group.follower());
     group.kill(victim);
     poll("the automatic removal of the node", LIMIT, || {
@@ -159,7 +159,7 @@ fn recover_by_hand(group: &mut Group) {
 
 #[test]
 fn copies_are_equal_after_a_manual_recovery() {
-    let mut group = Group::start("upkeep-recovered", 3, &[]);
+    let mut group = Group::start("maintenance-recovered", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     for at in 0..3 {
@@ -182,7 +182,7 @@ fn copies_are_equal_after_a_manual_recovery() {
 #[test]
 fn survivors_with_different_logs_reach_one_state_in_any_start_order() {
     for late in [false, true] {
-        let mut group = Group::start(&format!("upkeep-tails-{late}"), 3, &[]);
+        let mut group = Group::start(&format!("maintenance-tails-{late}"), 3, &[]);
         group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES('all')"]"#);
         group.assert_equal_copies(&["t"]);
         let longest = group.leader();
@@ -227,7 +227,7 @@ fn survivors_with_different_logs_reach_one_state_in_any_start_order() {
 
 #[test]
 fn an_emptied_member_that_starts_without_join_addresses_becomes_a_member_again() {
-    let mut group = Group::start("upkeep-forgetful", 3, &[]);
+    let mut group = Group::start("maintenance-forgetful", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     group.kill(2);
@@ -247,7 +247,7 @@ fn an_emptied_member_that_starts_without_join_addresses_becomes_a_member_again()
 
 #[test]
 fn a_second_cluster_with_client_writes_stops_serving_explains_why_and_keeps_its_data() {
-    let mut group = Group::start("upkeep-second", 3, &[]);
+    let mut group = Group::start("maintenance-second", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
     group.assert_equal_copies(&["t"]);
     group.kill(1);
@@ -289,7 +289,7 @@ fn a_second_cluster_with_client_writes_stops_serving_explains_why_and_keeps_its_
 
 #[test]
 fn a_node_without_a_quorum_names_the_missing_members() {
-    let mut group = Group::for_failover("upkeep-missing", 2, &[]);
+    let mut group = Group::for_failover("maintenance-missing", 2, &[]);
     group.kill(0);
     let told = poll("the other node to report it", LIMIT, || {
         let reply = group
@@ -308,7 +308,7 @@ fn a_node_without_a_quorum_names_the_missing_members() {
 
 #[test]
 fn a_check_of_all_copies_ends_in_time_and_names_nodes_that_did_not_answer() {
-    let group = Group::start("upkeep-frozen", 3, &[]);
+    let group = Group::start("maintenance-frozen", 3, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
     let (leader, frozen) = (group.leader(), group.follower());
     group.node(frozen).signal(libc::SIGSTOP);
@@ -330,7 +330,7 @@ fn a_check_of_all_copies_ends_in_time_and_names_nodes_that_did_not_answer() {
 
 #[test]
 fn a_single_node_passes_the_copy_check_and_a_normal_join_logs_no_warning() {
-    let mut group = Group::start("upkeep-quiet", 1, &[]);
+    let mut group = Group::start("maintenance-quiet", 1, &[]);
     let reply = group.node(0).client().post("/verify", "").expect("an answer");
     assert_eq!(
         (&reply.json()["equal"], &reply.json()["missing"]),

@@ -24,16 +24,18 @@ pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec
     let (backup_keys, restore_keys) = (backup.map(object), restore.map(object));
     let mut found = Vec::new();
     if let (Some(text), Some(Ok(keys))) = (backup, &backup_keys) {
-        let mut slips = of_any_file(text, keys);
-        slips.extend(retention(keys));
-        slips.extend(in_data_directory(keys, data_dir));
+        let mut warnings = of_any_file(text, keys);
+        warnings.extend(retention(keys));
+        warnings.extend(in_data_directory(keys, data_dir));
         if let Some(Ok(restore)) = &restore_keys {
-            slips.extend(overwritten_after_failure(keys, restore));
+            warnings.extend(overwritten_after_failure(keys, restore));
         }
-        found.extend(slips.iter().map(|slip| format!("-auto-backup: {slip}")));
+        found.extend(warnings.iter().map(|warning| format!("-auto-backup: {warning}")));
     }
     if let (Some(text), Some(Ok(keys))) = (restore.filter(|_| restore != backup), &restore_keys) {
-        found.extend(of_any_file(text, keys).iter().map(|slip| format!("-auto-restore: {slip}")));
+        found.extend(
+            of_any_file(text, keys).iter().map(|warning| format!("-auto-restore: {warning}")),
+        );
     }
     found
 }
@@ -41,10 +43,10 @@ pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec
 /// What a file loses to variables without a value, or leaves unused of the environment.
 pub fn of_destination(file: &Path) -> Vec<String> {
     let text = read_text(file).unwrap_or_default();
-    let mut slips = omitted(&text, |name| std::env::var(name).ok());
+    let mut warnings = omitted(&text, |name| std::env::var(name).ok());
     let location = object(&expand_env(&text)).and_then(|keys| Location::from_json(&keys));
-    slips.extend(location.iter().flat_map(Location::unused_credentials));
-    slips
+    warnings.extend(location.iter().flat_map(Location::unused_credentials));
+    warnings
 }
 
 fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String> {
@@ -53,7 +55,7 @@ fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String>
     let Some((written, actual)) = sub(expand(text, kept)).zip(sub(expand(text, &value_of))) else {
         return Vec::new();
     };
-    let slip = |(key, value): (&String, &Value)| {
+    let warning = |(key, value): (&String, &Value)| {
         let variable = value.as_str().filter(|it| !it.is_empty())?;
         let result = match key.as_str() {
             "access_key_id" | "secret_access_key" | "credentials_path" => {
@@ -65,22 +67,22 @@ fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String>
         (actual.get(key)? == "")
             .then(|| format!("{key:?} is left out, because {variable} is not set or empty{result}"))
     };
-    written.iter().filter_map(slip).collect()
+    written.iter().filter_map(warning).collect()
 }
 
 fn of_any_file(text: &str, keys: &Keys) -> Vec<String> {
     let repeated = serde_json::Deserializer::from_str(text).deserialize_map(Repeated);
     let repeated = repeated.unwrap_or_default().into_iter();
-    let mut slips: Vec<_> =
+    let mut warnings: Vec<_> =
         repeated.map(|key| format!("{key:?} is given twice, and only the last counts")).collect();
     let times = ["interval", "lag", "base_interval", "timeout"];
-    slips.extend(times.iter().filter_map(|key| too_short(keys, key)));
+    warnings.extend(times.iter().filter_map(|key| too_short(keys, key)));
     for (key, value) in keys.get("sub").and_then(Value::as_object).into_iter().flatten() {
         if value.as_str().is_some_and(|value| value.trim() != value) {
-            slips.push(format!("{key:?} in \"sub\" begins or ends with white space"));
+            warnings.push(format!("{key:?} in \"sub\" begins or ends with white space"));
         }
     }
-    slips
+    warnings
 }
 
 fn too_short(keys: &Keys, key: &str) -> Option<String> {
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_likely_slip_gets_one_warning() {
+    fn a_likely_mistake_gets_one_warning() {
         for (keys, part) in [
             (r#""interval": "24h", "keep": "6m""#, "is 6 minutes"),
             (r#""interval": "5m", "keep": "12m""#, "For months, write \"372d\""),
@@ -202,8 +204,8 @@ mod tests {
             (r#""interval": "1h", "interval": "2h""#, "\"interval\" is given twice"),
         ] {
             let text = file(keys);
-            let slips = find(Some(&text), Some(&text), Path::new("/data"));
-            assert!(matches!(&slips[..], [only] if only.contains(part)), "{keys}: {slips:?}");
+            let warnings = find(Some(&text), Some(&text), Path::new("/data"));
+            assert!(matches!(&warnings[..], [only] if only.contains(part)), "{keys}: {warnings:?}");
         }
     }
 
@@ -211,9 +213,9 @@ mod tests {
     fn a_key_that_a_variable_leaves_empty_is_named() {
         let text =
             r#"{"sub": {"bucket": "$B", "access_key_id": "${ID}", "region": "", "path": "$$x"}}"#;
-        let slips = omitted(text, |name| (name == "B").then(|| "b".to_owned()));
+        let warnings = omitted(text, |name| (name == "B").then(|| "b".to_owned()));
         let expected = "\"access_key_id\" is left out, because $ID is not set";
-        assert!(matches!(&slips[..], [only] if only.starts_with(expected)), "{slips:?}");
+        assert!(matches!(&warnings[..], [only] if only.starts_with(expected)), "{warnings:?}");
     }
 
     #[test]

@@ -2,10 +2,10 @@
 //! deleted before all is copied.
 
 use super::forks::Fork;
+use super::inventory::Picked;
 use super::name::BaseName;
 use super::restore::find;
 use super::single::{READ_TIME_MAX, Singles};
-use super::source::Picked;
 use super::timeline;
 use crate::backup::history::aside_prefix;
 use crate::backup::periodic::forks::Branch;
@@ -15,14 +15,14 @@ use crate::config::command_line::say;
 use raft::ClusterId;
 
 pub fn set_aside(location: &str, id: &str) -> Result<(), String> {
-    let (source, prefix) = (find(location)?, aside_prefix(id));
-    let moved = match source.history(id)? {
+    let (inventory, prefix) = (find(location)?, aside_prefix(id));
+    let moved = match inventory.history(id)? {
         Picked::Continuous(cluster, fork) => {
-            move_continuous(&*source.place.storage, cluster, fork, &prefix)
-                .map(|()| format!("{}/{prefix}", source.location))
+            move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)
+                .map(|()| format!("{}/{prefix}", inventory.location))
         }
         Picked::Periodic(singles, branch) => move_periodic(singles, branch, &prefix)
-            .and_then(|()| source.location.directory_and_name())
+            .and_then(|()| inventory.location.directory_and_name())
             .map(|(directory, name)| format!("{directory}/{prefix}{name}")),
     };
     let moved = moved.map_err(|error| error.to_string())?;

@@ -1,9 +1,9 @@
-//! Fetches a copy of the database again, makes a database of it, and compares that with the one of
+//! Fetches a base backup again, makes a database of it, and compares that with the one of
 //! the leader: only a restored backup is one.
 
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
+use super::destination::{Place, Trouble};
 use super::name::BaseName;
-use super::place::{Place, Trouble};
 use crate::db::{CopyTarget, Fatal, HashSource, check_integrity};
 use crate::sys::machine::disk;
 use crate::sys::machine::unnamed::FREE_BYTES_MIN;
@@ -17,10 +17,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-/// How the names of directories for trials begin.
+/// How the names of directories for restore tests begin.
 const WORK_DIR: &str = "archive-trial-";
 
-/// Who tries out a copy.
+/// Who tests a base backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum User {
     /// A node. Its requests have priority.
@@ -62,7 +62,7 @@ impl Drop for WorkDir {
     }
 }
 
-/// Removes what processes have left that died during a trial.
+/// Removes what processes have left that died during a restore test.
 ///
 /// # Errors
 /// The directory cannot be changed.
@@ -80,16 +80,21 @@ pub fn clear(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Restores the copy into a file in `dir`. Each page must be the one that was copied, SQLite must
-/// find no fault in the whole, and the content must be that of the leader at this entry. Needs room
-/// for the database. Returns the size of the objects that were read.
+/// Restores the base backup into a file in `dir`. Each page must be the one that was copied, SQLite
+/// must find no fault in the whole, and the content must be that of the leader at this entry. Needs
+/// free space for the database. Returns the size of the objects that were read.
 ///
 /// # Errors
-/// [`Trouble::Bad`]: this copy must not be used. Otherwise it could not be tried out now.
-pub fn try_out(place: &Place, name: &BaseName, dir: &Path, user: User) -> Result<u64, Trouble> {
+/// [`Trouble::Bad`]: this base backup must not be used. Otherwise it could not be tested now.
+pub fn try_out(
+    destination: &Place,
+    name: &BaseName,
+    dir: &Path,
+    user: User,
+) -> Result<u64, Trouble> {
     let on_disk = |error: io::Error| Trouble::Failed(format!("the disk refuses: {error}"));
     let bad = |text: String| Trouble::Bad { name: name.text(), text };
-    let object = place.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
+    let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
     let description = Description::decode(name, &object).map_err(bad)?;
     let needed = description.meta.bytes() + FREE_BYTES_MIN;
     if disk::free_bytes(dir).map_err(on_disk)? < needed {
@@ -102,7 +107,9 @@ pub fn try_out(place: &Place, name: &BaseName, dir: &Path, user: User) -> Result
     if user == User::Command {
         target = target.without_pauses();
     }
-    base::read_pages(place, name, &description, |pages| target.write(pages).map_err(on_disk))?;
+    base::read_pages(destination, name, &description, |pages| {
+        target.write(pages).map_err(on_disk)
+    })?;
     let restored = target.finish(description.checksum).map_err(bad)?;
     let unsound = |fatal: Fatal| bad(fatal.to_string());
     check_integrity(&restored.path).map_err(unsound)?;

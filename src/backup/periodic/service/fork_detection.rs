@@ -34,7 +34,7 @@ impl Dispute {
 
 impl Uploader {
     /// Gives the alarm. Forgets the current backup if a new one is needed.
-    pub(super) fn look_for_fork(&mut self) -> Option<String> {
+    pub(super) fn detect_fork(&mut self) -> Option<String> {
         let (cluster, node, known) = (self.cluster(), &self.node, &mut self.known);
         let (survey, dispute) = (&known.survey, &mut known.dispute);
         let mut verdicts = HashMap::new();

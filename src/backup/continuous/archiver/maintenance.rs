@@ -3,12 +3,12 @@
 
 use super::bases::BaseWork;
 use super::segments::Small;
-use super::{Archivist, Failure, Known, failure, retry_pause};
-use crate::backup::continuous::audit::{Audit, Expected, chapters};
-use crate::backup::continuous::dispute::{self, Dispute, Watch};
+use super::{Archiver, Failure, Known, failure, retry_pause};
+use crate::backup::continuous::audit::{Audit, Expected, log_chains};
+use crate::backup::continuous::destination::Trouble;
+use crate::backup::continuous::fork_detection::{self, Dispute, Watch};
 use crate::backup::continuous::name::{BaseName, LOG};
-use crate::backup::continuous::old::Old;
-use crate::backup::continuous::place::Trouble;
+use crate::backup::continuous::retention::Old;
 use crate::backup::history;
 use crate::backup::storage::Error;
 use crate::sys::machine::threads::work_in_background;
@@ -64,7 +64,7 @@ impl<T: Send + 'static> Chore<T> {
 }
 
 #[derive(Default)]
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     /// Names and sizes of the segments after the newest base backup.
     pub segments: BTreeMap<String, u64>,
     /// Gives what is left to do, and the base backups that stay.
@@ -83,7 +83,7 @@ pub(super) struct Upkeep {
     loss: Option<String>,
 }
 
-impl Upkeep {
+impl Maintenance {
     pub fn alarms(&self) -> impl Iterator<Item = String> {
         let running = self.auditing.thread.as_ref().and(self.auditing.next);
         let hanging = running.filter(|since| since.elapsed() > AUDIT_TIME_USUAL);
@@ -104,24 +104,24 @@ impl Upkeep {
     }
 }
 
-impl Archivist {
+impl Archiver {
     pub(super) fn delete_old(&self, known: &mut Known) -> Result<(), Failure> {
         known.end_deleting();
         let is_sound = !known.is_broken && known.untried.is_none();
         let keep = self.archive.settings.keep.filter(|_| known.old.is_search_due && is_sound);
-        if !known.upkeep.deleting.is_due() || keep.is_none() && known.old.names.is_empty() {
+        if !known.maintenance.deleting.is_due() || keep.is_none() && known.old.names.is_empty() {
             return Ok(());
         }
         let (mut old, mut bases) = (std::mem::take(&mut known.old), known.bases.clone());
         let (calls, cluster) = (self.calls.for_another_thread(), self.node.state().facts.cluster);
-        let (place, node) = (self.archive.place(), self.node.clone());
-        known.upkeep.deleting.start("archive-delete", move || {
+        let (destination, node) = (self.archive.destination(), self.node.clone());
+        known.maintenance.deleting.start("archive-delete", move || {
             let mut work = || {
                 // Another history may need what this one does not, even a segment that was joined.
                 let mut watch = Watch::default();
                 match keep {
-                    Some(_) => watch.dispute = dispute::examine(&place, &node)?,
-                    None => watch.round(&calls, &place, &node, &chapters(&old.names))?,
+                    Some(_) => watch.dispute = fork_detection::examine(&destination, &node)?,
+                    None => watch.round(&calls, &destination, &node, &log_chains(&old.names))?,
                 }
                 if watch.dispute.is_some() {
                     old = Old::default();
@@ -140,43 +140,45 @@ impl Archivist {
     }
 
     pub(super) fn audit(&mut self, known: &mut Known) -> Result<(), Failure> {
-        if let Some((audit, base, result)) = known.upkeep.auditing.result() {
-            if let (None, Some(rivalry)) = (&known.upkeep.rivalry, &audit.rivalry) {
+        if let Some((audit, base, result)) = known.maintenance.auditing.result() {
+            if let (None, Some(rivalry)) = (&known.maintenance.rivalry, &audit.rivalry) {
                 log::warn!(target: "archive", "{rivalry}");
             }
             let dispute = audit.watch.dispute.clone();
-            (known.upkeep.rivalry, known.upkeep.audit) = (audit.rivalry.clone(), audit);
+            (known.maintenance.rivalry, known.maintenance.audit) = (audit.rivalry.clone(), audit);
             self.answer(known, dispute);
             self.end_audit(known, &base, result);
         }
-        let Known { upkeep, bases, is_broken, .. } = known;
-        let Some(base) = bases.last().filter(|_| !*is_broken && upkeep.auditing.is_due()) else {
+        let Known { maintenance, bases, is_broken, .. } = known;
+        let Some(base) = bases.last().filter(|_| !*is_broken && maintenance.auditing.is_due())
+        else {
             return Ok(());
         };
         let verify = self.archive.settings.verify;
-        let expected = Expected { base: base.clone(), segments: upkeep.segments.clone(), verify };
-        let (calls, place) = (self.calls.for_another_thread(), self.archive.place());
-        let (mut audit, node) = (std::mem::take(&mut upkeep.audit), self.node.clone());
-        upkeep.auditing.start("archive-audit", move || {
-            let result = audit.round(&calls, &place, &node, &expected);
+        let expected =
+            Expected { base: base.clone(), segments: maintenance.segments.clone(), verify };
+        let (calls, destination) = (self.calls.for_another_thread(), self.archive.destination());
+        let (mut audit, node) = (std::mem::take(&mut maintenance.audit), self.node.clone());
+        maintenance.auditing.start("archive-audit", move || {
+            let result = audit.round(&calls, &destination, &node, &expected);
             (audit, expected.base, result)
         })
     }
 
     /// Raises the alarm, and sees to it that a restore finds both histories.
     fn answer(&self, known: &mut Known, dispute: Option<Dispute>) {
-        let upkeep = &mut known.upkeep;
+        let maintenance = &mut known.maintenance;
         let Some(Dispute { alarm, tips }) = dispute else {
-            known.is_outdated |= upkeep.fork.take().is_some();
-            upkeep.is_announced = false;
+            known.is_outdated |= maintenance.fork.take().is_some();
+            maintenance.is_announced = false;
             return;
         };
-        if upkeep.fork.is_none() {
+        if maintenance.fork.is_none() {
             log::error!(target: "archive", "{alarm}");
         }
-        upkeep.fork = Some(alarm);
-        upkeep.hidden = if tips.is_empty() { upkeep.hidden + 1 } else { 0 };
-        match upkeep.hidden {
+        maintenance.fork = Some(alarm);
+        maintenance.hidden = if tips.is_empty() { maintenance.hidden + 1 } else { 0 };
+        match maintenance.hidden {
             1 => {
                 history::distinguish(&self.node);
                 known.next_log = Instant::now();
@@ -184,7 +186,7 @@ impl Archivist {
             // The other history has no log at that entry.
             2 => known.is_broken = true,
             // The other leader lists all bases, but only the newest segments.
-            0 if !std::mem::replace(&mut upkeep.is_announced, true) => {
+            0 if !std::mem::replace(&mut maintenance.is_announced, true) => {
                 let newest = known.bases.last().map(|base| base.applied.index);
                 known.is_broken |= newest < Some(self.node.applied());
             }
@@ -193,22 +195,25 @@ impl Archivist {
     }
 
     fn end_audit(&mut self, known: &mut Known, base: &BaseName, result: Result<(), Trouble>) {
-        let (upkeep, pause) = (&mut known.upkeep, self.archive.settings.lag * AUDIT_LAGS);
-        upkeep.auditing.next = Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, AUDIT_PAUSE_MAX));
-        let was_failing = upkeep.auditing.problem.take().is_some();
+        let (maintenance, pause) = (&mut known.maintenance, self.archive.settings.lag * AUDIT_LAGS);
+        maintenance.auditing.next =
+            Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, AUDIT_PAUSE_MAX));
+        let was_failing = maintenance.auditing.problem.take().is_some();
         match result {
-            Ok(()) => upkeep.loss = None,
+            Ok(()) => maintenance.loss = None,
             Err(Trouble::Failed(why)) => {
                 counters::NUM_FAILURES.add(1);
-                let problem =
-                    upkeep.auditing.problem.insert(format!("the backups cannot be checked: {why}"));
+                let problem = maintenance
+                    .auditing
+                    .problem
+                    .insert(format!("the backups cannot be checked: {why}"));
                 if !was_failing {
                     log::warn!(target: "archive", "{problem}");
                 }
             }
             // Meanwhile a newer base backup or a joined segment may have made it needless.
             Err(Trouble::Bad { name, text }) => {
-                let is_needed = !name.starts_with(LOG) || upkeep.segments.contains_key(&name);
+                let is_needed = !name.starts_with(LOG) || maintenance.segments.contains_key(&name);
                 if is_needed && known.bases.last() == Some(base) {
                     self.repair(known, &name, &text);
                 }
@@ -222,10 +227,10 @@ impl Archivist {
         log::error!(target: "archive", "{loss}. Making a new base backup");
         counters::NUM_FAILURES.add(1);
         counters::NUM_BREAKS.add(1);
-        if let Some(trial) = &mut self.trial {
-            trial.problem = Some(loss.clone());
+        if let Some(restore_test) = &mut self.restore_test {
+            restore_test.problem = Some(loss.clone());
         }
-        if known.upkeep.loss.replace(loss).is_some() {
+        if known.maintenance.loss.replace(loss).is_some() {
             // A destination that loses everything must not be flooded.
             known.next_base = Instant::now() + known.base_retry();
         }
@@ -235,14 +240,14 @@ impl Archivist {
         // A base backup that is under way may have lost parts too.
         (known.work, known.untried, known.small) = (BaseWork::None, None, Small::default());
         known.is_broken = true;
-        known.upkeep.segments.clear();
+        known.maintenance.segments.clear();
     }
 }
 
 impl Known {
     fn end_deleting(&mut self) {
-        let upkeep = &mut self.upkeep;
-        let Some((mut old, staying, result)) = upkeep.deleting.result() else { return };
+        let maintenance = &mut self.maintenance;
+        let Some((mut old, staying, result)) = maintenance.deleting.result() else { return };
         let first = self.bases.iter().position(|base| staying.first() == Some(base));
         self.bases.drain(..first.unwrap_or(0));
         old.names.append(&mut self.old.names);
@@ -250,17 +255,18 @@ impl Known {
         old.is_search_due |= self.old.is_search_due;
         // Also without `keep`, small segments must go. Otherwise there are soon too many to list.
         let why = result.err().map(|error| error.to_string()).or(old.refused.take());
-        upkeep.deleting.problem = why.map(|why| format!("old objects cannot be deleted: {why}"));
+        maintenance.deleting.problem =
+            why.map(|why| format!("old objects cannot be deleted: {why}"));
         self.old = old;
-        let Some(problem) = &upkeep.deleting.problem else {
-            upkeep.failed_deletes = 0;
+        let Some(problem) = &maintenance.deleting.problem else {
+            maintenance.failed_deletes = 0;
             return;
         };
-        if upkeep.failed_deletes == 0 {
+        if maintenance.failed_deletes == 0 {
             log::warn!(target: "archive", "{problem}");
         }
         counters::NUM_FAILURES.add(1);
-        upkeep.failed_deletes += 1;
-        upkeep.deleting.next = Some(Instant::now() + retry_pause(upkeep.failed_deletes));
+        maintenance.failed_deletes += 1;
+        maintenance.deleting.next = Some(Instant::now() + retry_pause(maintenance.failed_deletes));
     }
 }

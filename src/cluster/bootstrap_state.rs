@@ -136,8 +136,8 @@ pub struct Attempt {
 /// Saves the record durably.
 pub type Keep = Box<dyn FnMut(&FormingRecord) -> Result<(), String> + Send>;
 
-/// The state of a node without a cluster; see the module.
-pub struct Lobby {
+/// The state of a node without a cluster: the candidates that it knows, and its promise.
+pub struct BootstrapState {
     me: Candidate,
     expect: usize,
     stage: Stage,
@@ -149,10 +149,15 @@ pub struct Lobby {
     keep: Keep,
 }
 
-impl Lobby {
+impl BootstrapState {
     /// With `expect` 0, this node does not wait for a cluster to be formed. `forming` is what was
     /// saved in its directory.
-    pub fn new(mut me: Candidate, expect: usize, forming: FormingRecord, keep: Keep) -> Lobby {
+    pub fn new(
+        mut me: Candidate,
+        expect: usize,
+        forming: FormingRecord,
+        keep: Keep,
+    ) -> BootstrapState {
         let promise = forming.promised.map(|SavedPromise { founder, plans }| Promise {
             founder,
             plans,
@@ -160,7 +165,16 @@ impl Lobby {
         });
         me.refused.clone_from(&forming.refused);
         let (heard, refused) = (BTreeMap::new(), forming.refused);
-        Lobby { me, expect, stage: Stage::Starting, heard, promise, serial: 1, refused, keep }
+        BootstrapState {
+            me,
+            expect,
+            stage: Stage::Starting,
+            heard,
+            promise,
+            serial: 1,
+            refused,
+            keep,
+        }
     }
 
     /// Saves the current promise, or that there is none, together with `founding`.
@@ -210,14 +224,14 @@ impl Lobby {
             ));
         }
         let known = self.heard.contains_key(&candidate.id);
-        let told = candidate.refused.clone();
+        let reported = candidate.refused.clone();
         if self.expect > 0
             && candidate.id != self.me.id
             && (known || self.heard.len() < CANDIDATES_MAX)
         {
             self.heard.insert(candidate.id.clone(), (candidate, now_ms));
         }
-        self.refuse_with_others(&told);
+        self.refuse_with_others(&reported);
         self.drop_void_promise();
         match self.stage {
             Stage::Starting | Stage::Asking(_) | Stage::Decided | Stage::Formed(_) => {
@@ -553,5 +567,5 @@ pub(super) fn refused(text: &str) -> CallAnswer {
 }
 
 #[cfg(test)]
-#[path = "lobby_tests.rs"]
+#[path = "bootstrap_tests.rs"]
 mod tests;

@@ -1,4 +1,4 @@
-//! Reads objects for a restore. A place that does not answer is asked again for a while.
+//! Reads objects for a restore. A destination that does not answer is asked again for a while.
 
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::sys::cancel::Cancel;
@@ -22,7 +22,7 @@ pub enum Trouble {
     Failed(String),
 }
 
-/// See the module.
+/// A storage with continuous backups, and the signal that cancels reads from it.
 #[derive(Clone)]
 pub struct Place {
     pub storage: Arc<dyn Storage>,
@@ -51,7 +51,7 @@ impl Place {
     /// Reads a whole object.
     ///
     /// # Errors
-    /// It is missing or larger than `bytes_max`, or the place does not answer.
+    /// It is missing or larger than `bytes_max`, or the destination does not answer.
     pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, Trouble> {
         let mut attempt = 1;
         loop {

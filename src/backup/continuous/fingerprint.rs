@@ -1,8 +1,8 @@
-//! The rules by which entries are applied: the build, and the settings that change results. A
-//! restore takes `-fk` from them at feature level 1, and reports entries of another SQLite.
+//! The fingerprint of what applies entries: the build, and the settings that change results. A
+//! restore takes `-fk` from it at feature level 1, and reports entries of another SQLite.
 //!
-//! A node remembers in a small file which rules it has used for which entries. So entries that an
-//! earlier build has applied are marked as such, although this build copies them.
+//! A node remembers in a small file which fingerprint it has used for which entries. So entries
+//! that an earlier build has applied are marked as such, although this build archives them.
 
 use crate::db::build;
 use crate::sys::durable;
@@ -20,7 +20,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Older ones are forgotten. The log does not reach back that far.
 const KEPT_MAX: usize = 16;
 
-/// See the module.
+/// The build and the settings that decide the result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// See [`build::fingerprint_of_program`].
@@ -29,7 +29,7 @@ pub struct Rules {
     pub foreign_keys: bool,
 }
 
-/// A short text for names. Different rules have different ones.
+/// A short text for names. Different fingerprints have different ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RulesDigest(pub u32);
 
@@ -78,7 +78,7 @@ impl fmt::Display for RulesDigest {
     }
 }
 
-/// The rules that this node has used.
+/// The fingerprints that this node has used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
     /// Each with the entry after which it begins. The last ones are in force.
@@ -86,19 +86,20 @@ pub struct History {
 }
 
 impl History {
-    /// Reads the history, and adds the rules of this process if they are new. `applied`: what was
-    /// applied before this process.
+    /// Reads the history, and adds the fingerprint of this process if it is new. `applied`: what
+    /// was applied before this process.
     ///
     /// # Errors
     /// The file cannot be read or written.
     pub fn open(dir: &Path, now: &Rules, applied: Index) -> io::Result<History> {
         let mut parts =
             durable::read(dir, FILE, FILE_BYTES_MAX)?.map_or_else(Vec::new, |text| parse(&text));
-        if parts.last().is_none_or(|(_, rules)| rules != now) {
+        if parts.last().is_none_or(|(_, fingerprint)| fingerprint != now) {
             parts.push((applied, now.clone()));
             parts.drain(..parts.len().saturating_sub(KEPT_MAX));
-            let line = |(index, rules): &(Index, Rules)| {
-                json!({ "format": FORMAT, "after": index.0, "rules": rules.to_json() }).to_string()
+            let line = |(index, fingerprint): &(Index, Rules)| {
+                json!({ "format": FORMAT, "after": index.0, "rules": fingerprint.to_json() })
+                    .to_string()
                     + "\n"
             };
             durable::replace(dir, FILE, parts.iter().map(line).collect::<String>().as_bytes())?;
@@ -106,7 +107,7 @@ impl History {
         Ok(History { parts })
     }
 
-    /// This node works without copies of the log for a while. What it applies meanwhile would be
+    /// This node works without archiving the log for a while. What it applies meanwhile would be
     /// missing in the file.
     ///
     /// # Errors
@@ -120,8 +121,8 @@ impl History {
         &self.parts.last().expect("`open` adds one").1
     }
 
-    /// The rules by which the entry was applied, and the last entry for which they hold. `None`: it
-    /// is not known.
+    /// The fingerprint with which the entry was applied, and the last entry for which it holds.
+    /// `None`: it is not known.
     pub fn at(&self, entry: Index) -> Option<(&Rules, Index)> {
         let at = self.parts.iter().rposition(|(after, _)| *after < entry)?;
         let upto = self.parts.get(at + 1).map_or(Index(u64::MAX), |(after, _)| *after);
@@ -129,7 +130,7 @@ impl History {
     }
 }
 
-/// A damaged file, or one of a later format, is like none: the rules are not known then.
+/// A damaged file, or one of a later format, is like none: the fingerprints are not known then.
 fn parse(text: &str) -> Vec<(Index, Rules)> {
     let line = |line: &str| {
         let value: Value = serde_json::from_str(line).ok()?;
@@ -147,7 +148,7 @@ mod tests {
     use crate::backup::continuous::testing::Scratch;
 
     #[test]
-    fn entries_keep_the_rules_by_which_they_were_applied() {
+    fn entries_keep_the_fingerprint_with_which_they_were_applied() {
         let scratch = Scratch::new();
         let old = Rules { build: "old".to_owned(), foreign_keys: false };
         let new = Rules { build: "new".to_owned(), ..old.clone() };

@@ -1,6 +1,6 @@
 //! The leader sends the log in objects, and joins small ones. Runs on the thread `archive`.
 
-use super::{Archivist, Failure, Known, Position, failure, tell_break};
+use super::{Archiver, Failure, Known, Position, failure, tell_break};
 use crate::backup::continuous::base::PART_BYTES;
 use crate::backup::continuous::name::SegmentName;
 use crate::backup::continuous::segment::{Builder, Head, time_after};
@@ -47,14 +47,14 @@ fn unreadable(error: &LogReadError) -> Result<Result<Made, Break>, Failure> {
     }
 }
 
-impl Archivist {
+impl Archiver {
     /// Sends everything that is applied now.
     pub(super) fn send_log(&mut self, known: &mut Known) -> Result<(), Failure> {
         let upto = self.node.applied();
         while let Some(position) = known.position
             && position.last.index < upto
         {
-            let made = match self.make_segment(position, upto, self.calls.pace.bytes())? {
+            let made = match self.make_segment(position, upto, self.calls.batch_size.bytes())? {
                 Ok(made) => made,
                 Err(Break(why)) => {
                     tell_break(why);
@@ -64,7 +64,7 @@ impl Archivist {
                 }
             };
             self.calls.put(&made.name, &made.object)?;
-            known.upkeep.segments.insert(made.name.clone(), made.object.len() as u64);
+            known.maintenance.segments.insert(made.name.clone(), made.object.len() as u64);
             known.log_bytes += made.object.len() as u64;
             known.position = Some(made.position);
             known.small.add(position, &made);
@@ -84,10 +84,10 @@ impl Archivist {
     ) -> Result<Result<Made, Break>, Failure> {
         let node = &self.node;
         let first = position.last.index.next();
-        let Some((rules, rules_upto)) = self.history.at(first) else {
+        let Some((fingerprint, fingerprint_upto)) = self.history.at(first) else {
             return Ok(Err(Break("it is not known which build has applied the next entries")));
         };
-        let upto = upto.min(rules_upto);
+        let upto = upto.min(fingerprint_upto);
         let mut builder = Builder::new(position.time_us).map_err(failure)?;
         let mut next = first;
         'segment: while next <= upto && builder.bytes < bytes_max as u64 {
@@ -99,7 +99,7 @@ impl Archivist {
                 return Ok(Err(Break("the log does not continue what is there")));
             }
             for entry in &piece.entries {
-                // Such an entry has a segment to itself: see `set_back`.
+                // Such an entry has a segment to itself: see `clock_regression`.
                 let steps_back = time_after(builder.time_us, entry) < builder.time_us;
                 if steps_back && next > first {
                     break 'segment;
@@ -121,19 +121,19 @@ impl Archivist {
         let is_here = |id: &LogId| (first..=last.index).contains(&id.index);
         let name = SegmentName {
             cluster: node.state().facts.cluster,
-            chapter: position.chapter,
+            chapter: position.log_chain,
             before: position.last,
             last,
             from_us: position.time_us,
             to_us: time_us,
-            rules: rules.digest(),
+            rules: fingerprint.digest(),
             hash,
         };
         let text = name.text();
         let head = Head {
             name,
             before_hash: position.hash,
-            rules: rules.clone(),
+            fingerprint: fingerprint.clone(),
             skipped: skipped.into_iter().filter(is_here).collect(),
             cancelled,
             writer: Some(history::writer(node, &self.dir)),
@@ -146,8 +146,9 @@ impl Archivist {
     /// Replaces many small objects of the log by one with the same entries.
     pub(super) fn join_small(&mut self, known: &mut Known) -> Result<(), Failure> {
         let (Some(from), Some(end)) = (known.small.from, known.position) else { return Ok(()) };
-        let (count, pace) = (known.small.objects.len(), self.calls.pace.bytes() as u64);
-        let is_large = known.small.bytes >= pace || known.small.entry_bytes >= PART_BYTES as u64;
+        let (count, batch_size) = (known.small.objects.len(), self.calls.batch_size.bytes() as u64);
+        let is_large =
+            known.small.bytes >= batch_size || known.small.entry_bytes >= PART_BYTES as u64;
         if count < JOINED_MAX && !is_large {
             return Ok(());
         }
@@ -160,10 +161,10 @@ impl Archivist {
             let replaced = objects.filter(|(_, last)| *last <= made.position.last.index);
             let replaced = replaced.map(|(name, _)| name.clone());
             for name in replaced.filter(|name| *name != made.name) {
-                known.upkeep.segments.remove(&name);
+                known.maintenance.segments.remove(&name);
                 known.old.names.push_back(name);
             }
-            known.upkeep.segments.insert(made.name, made.object.len() as u64);
+            known.maintenance.segments.insert(made.name, made.object.len() as u64);
         }
         known.small = Small::default();
         Ok(())

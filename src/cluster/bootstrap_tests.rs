@@ -1,6 +1,6 @@
-//! Simulates forming a cluster: lobbies, a network that delays, loses and reorders messages, and
-//! nodes that crash and restart. The seed decides everything. The simulation knows the state of all
-//! nodes and checks it after every step.
+//! Simulates forming a cluster: bootstrap states, a network that delays, loses and reorders
+//! messages, and nodes that crash and restart. The seed decides everything. The simulation knows
+//! the state of all nodes and checks it after every step.
 
 use super::*;
 use parking_lot::Mutex;
@@ -73,7 +73,7 @@ enum Event {
 }
 
 struct Node {
-    lobby: Option<Lobby>,
+    bootstrap_state: Option<BootstrapState>,
     forming: Arc<Mutex<FormingRecord>>,
     /// The cluster of its log.
     belongs: Option<ClusterId>,
@@ -129,7 +129,7 @@ impl World {
         let founder_patience_ms = [0, 1500, 8000][random.next(3) as usize];
         let nodes = (0..count)
             .map(|_| Node {
-                lobby: None,
+                bootstrap_state: None,
                 forming: Arc::default(),
                 belongs: None,
                 attempt: None,
@@ -217,16 +217,17 @@ impl World {
             if let Some(plan) = before.founding {
                 // It continues with its decision.
                 let (life, after_ms) = (state.life, self.random.next(3000));
-                state.lobby = None;
+                state.bootstrap_state = None;
                 return self.at(after_ms, Event::LogMade { node, life, plan });
             }
             let keep = Box::new(move |next: &FormingRecord| {
                 *forming.lock() = next.clone();
                 Ok(())
             });
-            let mut lobby = Lobby::new(candidate(node), self.expect, before, keep);
-            lobby.open();
-            state.lobby = Some(lobby);
+            let mut bootstrap_state =
+                BootstrapState::new(candidate(node), self.expect, before, keep);
+            bootstrap_state.open();
+            state.bootstrap_state = Some(bootstrap_state);
         }
         state.waits_since_ms = None;
         let life = state.life;
@@ -235,7 +236,7 @@ impl World {
 
     fn crash(&mut self, node: usize) {
         let state = &mut self.nodes[node];
-        (state.up, state.lobby, state.attempt) = (false, None, None);
+        (state.up, state.bootstrap_state, state.attempt) = (false, None, None);
         let after_ms = self.random.next(5000);
         self.at(after_ms, Event::Start { node });
     }
@@ -248,28 +249,28 @@ impl World {
         let life = self.nodes[node].life;
         let all: Vec<String> = (0..self.nodes.len()).map(address).collect();
         let waits_since_ms = self.nodes[node].waits_since_ms;
-        let Some(lobby) = &mut self.nodes[node].lobby else { return };
-        if let Some(cluster) = lobby.formed_cluster() {
-            self.nodes[node].lobby = None;
+        let Some(bootstrap_state) = &mut self.nodes[node].bootstrap_state else { return };
+        if let Some(cluster) = bootstrap_state.formed_cluster() {
+            self.nodes[node].bootstrap_state = None;
             return self.belong(node, cluster);
         }
-        let notification = lobby.notification();
+        let notification = bootstrap_state.notification();
         // As in `form`: from the first question without an answer.
         let now_ms = self.now_ms;
         let is_bound = notification.promise.is_some();
         if let (true, Some(since_ms)) = (is_bound, waits_since_ms)
             && now_ms - since_ms > self.founder_patience_ms
         {
-            for cluster in lobby.refuse() {
+            for cluster in bootstrap_state.refuse() {
                 self.log.push(format!("{now_ms} n{node} refuses {}", cluster.0));
             }
         }
         self.nodes[node].waits_since_ms = is_bound.then(|| waits_since_ms.unwrap_or(now_ms));
-        let Some(lobby) = &mut self.nodes[node].lobby else { return };
-        let notification = lobby.notification();
+        let Some(bootstrap_state) = &mut self.nodes[node].bootstrap_state else { return };
+        let notification = bootstrap_state.notification();
         assert_eq!(notification.addresses(&all).len(), all.len());
         self.drawn += 1;
-        let attempt = lobby.start_forming(ClusterId(self.drawn), self.now_ms);
+        let attempt = bootstrap_state.start_forming(ClusterId(self.drawn), self.now_ms);
         for to in 0..self.nodes.len() {
             self.send(
                 node,
@@ -314,7 +315,11 @@ impl World {
             return;
         }
         let (attempt, _) = state.attempt.take().expect("just seen");
-        if state.lobby.as_mut().is_some_and(|lobby| lobby.decide(&attempt)) {
+        if state
+            .bootstrap_state
+            .as_mut()
+            .is_some_and(|bootstrap_state| bootstrap_state.decide(&attempt))
+        {
             let after_ms = self.random.next(3000);
             self.at(after_ms, Event::LogMade { node, life, plan: attempt.plan().expect("valid") });
         }
@@ -338,15 +343,15 @@ impl World {
             return None;
         }
         let now_ms = self.now_ms;
-        Some(match (&mut state.lobby, question) {
-            (Some(lobby), Question::Notify(notification)) => {
-                lobby.on_notify(notification.me.clone(), now_ms)
+        Some(match (&mut state.bootstrap_state, question) {
+            (Some(bootstrap_state), Question::Notify(notification)) => {
+                bootstrap_state.on_notify(notification.me.clone(), now_ms)
             }
-            (Some(lobby), Question::Promise(plan)) => {
-                lobby.on_promise_request(&NodeId(candidate(from).id.into()), plan.clone())
+            (Some(bootstrap_state), Question::Promise(plan)) => {
+                bootstrap_state.on_promise_request(&NodeId(candidate(from).id.into()), plan.clone())
             }
-            (Some(lobby), Question::Formed(cluster, membership)) => {
-                lobby.on_formed(*cluster, membership)
+            (Some(bootstrap_state), Question::Formed(cluster, membership)) => {
+                bootstrap_state.on_formed(*cluster, membership)
             }
             (None, Question::Notify(notification)) => match state.belongs {
                 Some(cluster) => {
@@ -379,8 +384,12 @@ impl World {
                 let state = &mut self.nodes[to];
                 match question {
                     Question::Notify(notification) => {
-                        if let Some(lobby) = &mut state.lobby {
-                            lobby.on_notify_answer(&notification, &address(from), &answer);
+                        if let Some(bootstrap_state) = &mut state.bootstrap_state {
+                            bootstrap_state.on_notify_answer(
+                                &notification,
+                                &address(from),
+                                &answer,
+                            );
                             if notification
                                 .promise
                                 .is_some_and(|promise| promise.founder.address == address(from))
@@ -405,20 +414,20 @@ impl World {
                 let state = &mut self.nodes[node];
                 if let Some((attempt, _)) =
                     state.attempt.take_if(|(attempt, _)| attempt.cluster == cluster)
-                    && let Some(lobby) = &mut state.lobby
+                    && let Some(bootstrap_state) = &mut state.bootstrap_state
                 {
-                    lobby.abandon(&attempt);
+                    bootstrap_state.abandon(&attempt);
                 }
             }
             Event::Die { node, comes_back } if !self.calm && self.nodes[node].dead.is_none() => {
                 let state = &mut self.nodes[node];
-                (state.up, state.lobby, state.attempt, state.dead) =
+                (state.up, state.bootstrap_state, state.attempt, state.dead) =
                     (false, None, None, Some(comes_back));
             }
             Event::LogMade { node, life, plan } if self.is_current(node, life) => {
                 let ClusterPlan { cluster, membership } = plan;
                 self.formed.insert(cluster.0, membership.clone());
-                self.nodes[node].lobby = None;
+                self.nodes[node].bootstrap_state = None;
                 self.belong(node, cluster);
                 for to in 0..self.nodes.len() {
                     let question = Question::Formed(cluster, membership.clone());
@@ -500,9 +509,9 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-fn lobby(node: usize, expect: usize, promised: Option<Founder>) -> Lobby {
+fn bootstrap_state(node: usize, expect: usize, promised: Option<Founder>) -> BootstrapState {
     let promised = promised.map(|founder| SavedPromise { founder, plans: Vec::new() });
-    Lobby::new(
+    BootstrapState::new(
         candidate(node),
         expect,
         FormingRecord { promised, ..FormingRecord::default() },
@@ -526,7 +535,7 @@ fn id(node: usize) -> NodeId {
 
 #[test]
 fn the_node_with_the_lowest_id_is_the_founder() {
-    let mut first = lobby(0, 3, None);
+    let mut first = bootstrap_state(0, 3, None);
     assert!(is_not_ready(&first.on_notify(candidate(1), 0)), "it does not know yet what it is");
     first.open();
     assert_eq!(first.on_notify(candidate(1), 0), CallAnswer::Done);
@@ -544,12 +553,12 @@ fn the_node_with_the_lowest_id_is_the_founder() {
     let members: Vec<_> = attempt.members.iter().map(|member| member.id.as_str()).collect();
     assert_eq!(members, ["n0", "n1", "n2"], "the lowest, and no more than asked for");
     assert_eq!(attempt.membership().expect("valid").voters().count(), 3);
-    let mut second = lobby(1, 3, None);
+    let mut second = bootstrap_state(1, 3, None);
     second.open();
     second.on_notify(candidate(0), 0);
     second.on_notify(candidate(2), 0);
     assert!(!second.may_start_forming(0), "another is lower");
-    let mut twins = lobby(0, 2, None);
+    let mut twins = bootstrap_state(0, 2, None);
     twins.open();
     twins.on_notify(Candidate { address: address(0), ..candidate(1) }, 0);
     assert!(!twins.may_start_forming(0), "two nodes cannot have one address");
@@ -557,7 +566,7 @@ fn the_node_with_the_lowest_id_is_the_founder() {
 
 #[test]
 fn a_promise_holds_until_the_founder_reports_the_result() {
-    let mut node = lobby(2, 3, None);
+    let mut node = bootstrap_state(2, 3, None);
     node.open();
     assert!(
         is_not_ready(&node.on_promise_request(&id(0), plan(10, &[0, 1, 2]))),
@@ -606,12 +615,12 @@ fn a_promise_holds_until_the_founder_reports_the_result() {
 
 #[test]
 fn a_promise_survives_a_restart_and_is_not_given_if_it_cannot_be_saved() {
-    let mut node = lobby(2, 3, Some(Founder { id: id(0), address: address(0) }));
+    let mut node = bootstrap_state(2, 3, Some(Founder { id: id(0), address: address(0) }));
     node.open();
     node.on_notify(candidate(1), 0);
     assert!(is_not_ready(&node.on_promise_request(&id(1), plan(11, &[0, 1, 2]))));
     assert_eq!(node.notification().addresses(&["x:1".into()]), ["x:1".to_owned(), address(0)]);
-    let mut node = Lobby::new(
+    let mut node = BootstrapState::new(
         candidate(2),
         3,
         FormingRecord::default(),
@@ -625,7 +634,7 @@ fn a_promise_survives_a_restart_and_is_not_given_if_it_cannot_be_saved() {
 
 #[test]
 fn of_two_founders_the_one_with_the_lower_id_continues() {
-    let mut node = lobby(1, 2, None);
+    let mut node = bootstrap_state(1, 2, None);
     node.open();
     node.on_notify(candidate(2), 0);
     let attempt = node.start_forming(ClusterId(1), 0).expect("the lowest it knows");
@@ -637,19 +646,19 @@ fn of_two_founders_the_one_with_the_lower_id_continues() {
 
 #[test]
 fn a_formed_cluster_counts_only_for_the_current_incarnations_of_its_members() {
-    let mut founder = lobby(0, 2, None);
+    let mut founder = bootstrap_state(0, 2, None);
     founder.open();
     founder.on_notify(candidate(1), 0);
     let attempt = founder.start_forming(ClusterId(9), 0).expect("two");
     assert!(founder.decide(&attempt));
     let membership = attempt.membership().expect("valid");
-    let mut member = lobby(1, 2, None);
+    let mut member = bootstrap_state(1, 2, None);
     assert!(is_not_ready(&member.on_formed(ClusterId(9), &membership)), "it is starting");
     member.open();
     assert_eq!(member.on_formed(ClusterId(9), &membership), CallAnswer::Done);
     assert_eq!(member.on_formed(ClusterId(9), &membership), CallAnswer::Done);
     assert!(matches!(member.on_formed(ClusterId(8), &membership), CallAnswer::Failed(_)));
-    let mut wiped = Lobby::new(
+    let mut wiped = BootstrapState::new(
         Candidate { incarnation: Incarnation(99), ..candidate(1) },
         2,
         FormingRecord::default(),
@@ -671,7 +680,7 @@ fn two_nodes_with_one_id_do_not_count_as_one_member() {
         matches!(answer, CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })
             if text.contains("give each node an id of its own"))
     };
-    let mut node = lobby(2, 3, None);
+    let mut node = bootstrap_state(2, 3, None);
     node.open();
     assert_eq!(node.on_notify(candidate(2), 0), CallAnswer::Done, "it hears itself");
     assert!(is_refused(node.on_notify(twin(2), 0)));
@@ -699,7 +708,7 @@ fn two_nodes_with_one_id_do_not_count_as_one_member() {
 
 #[test]
 fn the_number_of_known_nodes_is_bounded() {
-    let mut node = lobby(0, 3, None);
+    let mut node = bootstrap_state(0, 3, None);
     node.open();
     for n in 0..10_000 {
         node.on_notify(candidate(n + 1), 0);
@@ -719,7 +728,7 @@ fn refusing(node: usize, clusters: &[u128]) -> Candidate {
 
 #[test]
 fn a_promise_is_void_only_when_the_others_are_no_majority() {
-    let mut node = lobby(1, 5, None);
+    let mut node = bootstrap_state(1, 5, None);
     node.open();
     node.on_notify(candidate(0), 0);
     assert_eq!(node.on_promise_request(&id(0), plan(7, &[0, 1, 2, 3, 4])), CallAnswer::Done);
@@ -775,7 +784,7 @@ fn a_refusal_survives_a_restart_but_allows_joining_an_existing_cluster() {
             Ok(())
         })
     };
-    let mut node = Lobby::new(candidate(1), 3, FormingRecord::default(), keep(&forming));
+    let mut node = BootstrapState::new(candidate(1), 3, FormingRecord::default(), keep(&forming));
     node.open();
     node.on_notify(candidate(0), 0);
     assert_eq!(node.on_promise_request(&id(0), plan(7, &[0, 1, 2])), CallAnswer::Done);
@@ -784,7 +793,7 @@ fn a_refusal_survives_a_restart_but_allows_joining_an_existing_cluster() {
     assert!(!node.begin_joining(), "bound");
     assert_eq!(node.refuse(), [ClusterId(7), ClusterId(6)]);
     let before = forming.lock().clone();
-    let mut node = Lobby::new(candidate(1), 3, before, keep(&forming));
+    let mut node = BootstrapState::new(candidate(1), 3, before, keep(&forming));
     node.open();
     assert_eq!(node.notification().me.refused, [ClusterId(7), ClusterId(6)]);
     assert!(node.notification().promise.is_some());
@@ -800,13 +809,13 @@ fn a_refusal_survives_a_restart_but_allows_joining_an_existing_cluster() {
 
 #[test]
 fn a_member_without_a_promise_refuses_with_others_and_one_with_a_promise_does_not() {
-    let mut free = lobby(2, 3, None);
+    let mut free = bootstrap_state(2, 3, None);
     free.open();
     free.on_notify(refusing(1, &[7]), 0);
     assert_eq!(free.notification().me.refused, [ClusterId(7)]);
     free.on_notify(candidate(0), 0);
     assert!(matches!(free.on_promise_request(&id(0), plan(7, &[0, 1, 2])), CallAnswer::Failed(_)));
-    let mut bound = lobby(2, 3, None);
+    let mut bound = bootstrap_state(2, 3, None);
     bound.open();
     bound.on_notify(candidate(0), 0);
     assert_eq!(bound.on_promise_request(&id(0), plan(7, &[0, 1, 2])), CallAnswer::Done);
@@ -820,7 +829,7 @@ fn a_member_without_a_promise_refuses_with_others_and_one_with_a_promise_does_no
 
 #[test]
 fn a_founder_saves_its_decision_first() {
-    let mut node = Lobby::new(
+    let mut node = BootstrapState::new(
         candidate(0),
         2,
         FormingRecord::default(),

@@ -1,9 +1,9 @@
 //! All backups at a location, of both kinds, and which of them a restore takes.
 
 use super::catalog::{Backups, Catalog, Moment};
+use super::destination::Place;
 use super::forks::{self, Fork};
 use super::name::{BASES, LOG, PAGES, parse_cluster};
-use super::place::Place;
 use super::single::{self, Singles};
 use super::table::{self, Part};
 use super::timeline;
@@ -47,9 +47,9 @@ pub enum Picked<'a> {
     Periodic(&'a Singles, &'a Branch),
 }
 
-pub struct Source {
+pub struct Inventory {
     pub location: Location,
-    pub place: Place,
+    pub destination: Place,
     pub catalog: Catalog,
     /// `None`: there are none.
     pub singles: Option<Singles>,
@@ -58,18 +58,18 @@ pub struct Source {
     forks: BTreeMap<ClusterId, Vec<Fork>>,
 }
 
-impl Source {
+impl Inventory {
     /// # Errors
     /// There are no backups, or the destination cannot be asked.
-    pub fn find(location: &Location, cancel: &Cancel) -> Result<Source, String> {
+    pub fn find(location: &Location, cancel: &Cancel) -> Result<Inventory, String> {
         let text = |error: Error| error.to_string();
-        let place = Place {
+        let destination = Place {
             storage: location.open_directory(cancel).map_err(text)?,
             cancel: cancel.clone(),
         };
         // A file is no directory, and credentials may reach one kind only. But a failure that
         // passes must not hide the kind with the newer data.
-        let (catalog, unread) = match Catalog::read(&*place.storage) {
+        let (catalog, unread) = match Catalog::read(&*destination.storage) {
             Err(error) if error.may_pass() => return Err(text(error)),
             Err(error) => (Catalog::default(), Some(error)),
             Ok(catalog) => (catalog, None),
@@ -85,22 +85,29 @@ impl Source {
         };
         let periodic = singles.as_ref().map_or(&[][..], |singles| &singles.survey.timelines);
         let holds =
-            |prefix| place.storage.list(prefix, LIST_TIME_MAX).is_ok_and(|it| !it.is_empty());
+            |prefix| destination.storage.list(prefix, LIST_TIME_MAX).is_ok_and(|it| !it.is_empty());
         let timelines = match unread {
-            _ if is_continuous => timeline::read(&place, periodic).map_err(text)?,
+            _ if is_continuous => timeline::read(&destination, periodic).map_err(text)?,
             None if holds(PAGES) || holds(LOG) => return Err(no_bases(location)),
             _ if singles.is_some() => periodic.to_vec(),
             Some(error) => return Err(text(error)),
             None => {
-                let nothing = single::nothing_at(location, &*place.storage);
+                let nothing = single::nothing_at(location, &*destination.storage);
                 return Err(nothing + &unasked.unwrap_or_default());
             }
         };
         let mut forks = BTreeMap::new();
         for (cluster, backups) in &catalog.clusters {
-            forks.insert(*cluster, forks::find(&place, *cluster, backups).map_err(text)?);
+            forks.insert(*cluster, forks::find(&destination, *cluster, backups).map_err(text)?);
         }
-        Ok(Source { location: location.clone(), place, catalog, singles, timelines, forks })
+        Ok(Inventory {
+            location: location.clone(),
+            destination,
+            catalog,
+            singles,
+            timelines,
+            forks,
+        })
     }
 
     /// # Errors
@@ -204,8 +211,8 @@ impl Source {
         Err(format!("{why}:\n{}", self.table()))
     }
 
-    /// A periodic backup without metadata, such as a copied one, has no place in the log. If it was
-    /// made after the last backup of `cluster`, the operator must choose.
+    /// A periodic backup without metadata, such as a copied one, has no position in the log. If it
+    /// was made after the last backup of `cluster`, the operator must choose.
     fn refuse_unplaced(&self, cluster: ClusterId) -> Result<(), String> {
         let last = self.singles.as_ref().and_then(|singles| singles.survey.backups.last());
         let own = self.timelines.iter().find(|it| it.cluster == cluster.to_string());

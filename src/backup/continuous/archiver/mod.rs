@@ -1,35 +1,35 @@
-//! The thread `archive`: sends the log, and now and then a copy of the database, to another place.
+//! The thread `archive`: sends the log, and now and then a base backup, to the destination.
 //!
 //! It runs on every node, and works on the leader. A new leader looks up where the last one has
 //! stopped, and goes on there. Two leaders do no harm to each other: what is committed is the same
 //! on both, and the names of their objects never collide with other content. A clone is no such
 //! leader: see `forks`.
 //!
-//! Nobody waits for this thread. While the place does not answer, the log is kept for it up to
-//! `ARCHIVE_LOG_BYTES_MAX`. If entries are lost nevertheless, a new copy of the database begins
-//! where the log cannot go on.
+//! Nobody waits for this thread. While the destination does not answer, the log is kept for it up
+//! to `ARCHIVE_LOG_BYTES_MAX`. If entries are lost nevertheless, a new base backup begins where the
+//! log cannot go on.
 //!
 //! - `resume`: where the last leader has stopped
 //! - `segments`: sends the log
-//! - `bases`: makes, sends and tries out copies of the database
-//! - `upkeep`: retention and audits
+//! - `bases`: makes, sends and tests base backups
+//! - `maintenance`: retention and audits
 
 mod bases;
+mod maintenance;
 mod resume;
 mod segments;
-mod upkeep;
 
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::age;
+use crate::backup::continuous::batch_size::BatchSize;
 use crate::backup::continuous::calls::Calls;
+use crate::backup::continuous::destination::Place;
+use crate::backup::continuous::fingerprint::{History, Rules};
 use crate::backup::continuous::name::{BASES, BaseName, EntryHash};
-use crate::backup::continuous::old::Old;
-use crate::backup::continuous::pace::Pace;
-use crate::backup::continuous::place::Place;
-use crate::backup::continuous::report::{Report, State, Trial};
-use crate::backup::continuous::rules::{History, Rules};
+use crate::backup::continuous::report::{Report, RestoreTest, State};
+use crate::backup::continuous::restore_test;
+use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::settings::Settings;
-use crate::backup::continuous::trial;
 use crate::backup::schedule::{Wait, backoff, leading_term};
 use crate::backup::storage::{self, Deferred, Error, Storage};
 use crate::coordinator::Coordinator;
@@ -41,6 +41,7 @@ use crate::telemetry::vars::archive as counters;
 use crate::text::time::utc_us;
 use bases::BaseWork;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use maintenance::Maintenance;
 use raft::{Index, LogId};
 use segments::Small;
 use std::collections::VecDeque;
@@ -50,18 +51,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::Builder as ThreadBuilder;
 use std::time::{Duration, Instant};
-use upkeep::Upkeep;
 
-/// Between two looks whether this node leads.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// So long after its start, a node with data looks more often: they may not be backed up yet.
+/// The interval of the check whether this node leads.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// So long after its start, a node with data polls more often: they may not be backed up yet.
 const EAGER_TIME: Duration = Duration::from_secs(10);
-/// Between two looks whether the database is copied.
-const COPY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval of the check whether the database is copied.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses after failures: the first, and the longest.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// The log says again that the place does not work.
+/// The log says again that the destination does not work.
 const REMIND_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long a stop waits for the last entries to be sent.
 const STOP_TIME_MAX: Duration = Duration::from_secs(3);
@@ -100,29 +100,29 @@ impl Archive {
         Ok(Some(Archive { settings, storage, cancel, report }))
     }
 
-    fn place(&self) -> Place {
+    fn destination(&self) -> Place {
         Place { storage: Arc::clone(&self.storage), cancel: self.cancel.clone() }
     }
 
-    /// Checks that the place can be written to. A place that cannot be reached now must not keep a
-    /// node from its start.
+    /// Checks that the destination can be written to. A destination that cannot be reached now must
+    /// not keep a node from its start.
     ///
     /// # Errors
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
-        let place = &self.settings.location;
+        let destination = &self.settings.location;
         match storage::probe_in_time(&self.storage, &format!("{BASES}probe"), PROBE_TIME_MAX) {
             Ok(()) => {
                 self.report.access.prove();
                 Ok(())
             }
             Err(error) if error.may_pass() => {
-                log::warn!(target: "archive", "{place} cannot be reached now: {error}");
+                log::warn!(target: "archive", "{destination} cannot be reached now: {error}");
                 Ok(())
             }
             // The probe in the background logs it, and raises the alarm.
             Err(error) if error.is_incomplete() => Ok(()),
-            Err(error) => Err(format!("failed to test writing to {place}: {error}")),
+            Err(error) => Err(format!("failed to test writing to {destination}: {error}")),
         }
     }
 
@@ -137,22 +137,24 @@ impl Archive {
         dir: &Path,
         foreign_keys: bool,
     ) -> Result<Archiving, String> {
-        let rules = Rules::now(foreign_keys)?;
+        let fingerprint = Rules::now(foreign_keys)?;
         let applied = node.state().facts.applied_at_start;
-        let history = trial::clear(dir).and_then(|()| History::open(dir, &rules, applied));
+        let history =
+            restore_test::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
         let history = history.map_err(|error| format!("{}: {error}", dir.display()))?;
         let (send_tx, send_rx) = bounded(1);
         let (done_tx, done_rx) = bounded(1);
         let cancel = self.cancel.clone();
-        let (place, lag) = (self.settings.location.to_string(), self.settings.lag);
-        log::info!(target: "archive", "continuous backups go to {place}, every {lag:?}");
+        let (destination, lag) = (self.settings.location.to_string(), self.settings.lag);
+        log::info!(target: "archive", "continuous backups go to {destination}, every {lag:?}");
         age::watch_clock();
         let no_thread = |error| format!("there is no thread for continuous backups: {error}");
         let report = Arc::clone(&self.report);
         report.access.watch(&self.storage, format!("{BASES}probe"), &cancel).map_err(no_thread)?;
         coordinator.show(Arc::clone(&report) as _, Alarm::ContinuousBackups);
-        let calls = Calls { storage: Arc::clone(&self.storage), report, pace: Pace::default() };
-        let archivist = Archivist {
+        let calls =
+            Calls { storage: Arc::clone(&self.storage), report, batch_size: BatchSize::default() };
+        let archiver = Archiver {
             archive: self,
             calls,
             node,
@@ -161,16 +163,16 @@ impl Archive {
             known: None,
             started: Instant::now(),
             doubtful: None,
-            trial: None,
+            restore_test: None,
             failures: 0,
-            told: None,
+            logged_failure: None,
             // What an earlier process has not sent may still be in the log.
             applied: VecDeque::from([(Instant::now(), Index(0))]),
         };
         ThreadBuilder::new()
             .name("archive".into())
             .spawn(move || {
-                archivist.run(&send_rx);
+                archiver.run(&send_rx);
                 drop(done_tx);
             })
             .map_err(no_thread)?;
@@ -179,8 +181,8 @@ impl Archive {
 }
 
 impl Archiving {
-    /// Sends the last entries if this node leads and the place answers soon. Call it before another
-    /// node is to lead: that one may be about to stop too.
+    /// Sends the last entries if this node leads and the destination answers soon. Call it before
+    /// another node is to lead: that one may be about to stop too.
     pub fn send_last(&self) {
         let (sent_tx, sent_rx) = bounded(0);
         if self.send_tx.try_send(sent_tx).is_ok() {
@@ -195,14 +197,14 @@ impl Archiving {
         is_done(STOP_TIME_MAX);
         self.cancel.cancel();
         // A file system that does not answer can hold the thread for ever. It may be left.
-        is_done(LOOK_INTERVAL);
+        is_done(POLL_INTERVAL);
     }
 }
 
-/// Up to where the place has the log.
+/// Up to where the destination has the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Position {
-    chapter: Index,
+    log_chain: Index,
     last: LogId,
     /// Of that entry, if this node still has it.
     hash: Option<EntryHash>,
@@ -222,7 +224,7 @@ fn failure(error: impl fmt::Display) -> Failure {
     Failure(error.to_string())
 }
 
-struct Archivist {
+struct Archiver {
     archive: Archive,
     calls: Calls,
     node: NodeHandle,
@@ -232,18 +234,18 @@ struct Archivist {
     /// What this node has found out as the leader. `None`: it has not looked yet.
     known: Option<Known>,
     started: Instant,
-    /// When it has not found an end of the log at the place that it can continue.
+    /// When it has not found an end of the log at the destination that it can continue.
     doubtful: Option<Instant>,
     /// The last one of this leader.
-    trial: Option<Trial>,
+    restore_test: Option<RestoreTest>,
     failures: u32,
-    /// The failure that the log tells of, and when it has told it.
-    told: Option<(String, Instant)>,
+    /// The failure that was logged last, and when.
+    logged_failure: Option<(String, Instant)>,
     /// On other nodes: what was applied some time ago, for the hour that is kept.
     applied: VecDeque<(Instant, Index)>,
 }
 
-/// What the place has, and what is on its way there.
+/// What the destination has, and what is on its way there.
 struct Known {
     /// `None`: the log cannot go on there. A new base must begin.
     position: Option<Position>,
@@ -255,16 +257,16 @@ struct Known {
     uncopied: Option<String>,
     /// Another history has left the destination, so all this must be looked up again.
     is_outdated: bool,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
     work: BaseWork,
     /// A base is needed although there is one.
     is_broken: bool,
-    /// A complete base that must still be tried out.
+    /// A complete base that must still be tested.
     untried: Option<BaseName>,
     next_log: Instant,
     next_base: Instant,
-    next_trial: Instant,
-    /// Copies and trials that have failed since the last good one.
+    next_restore_test: Instant,
+    /// Base backups and restore tests that have failed since the last good one.
     base_failures: u32,
     /// Sizes of the newest base and of the log since then.
     base_bytes: Option<u64>,
@@ -273,12 +275,12 @@ struct Known {
     old: Old,
 }
 
-impl Archivist {
+impl Archiver {
     fn run(mut self, send_rx: &Receiver<Sender<()>>) {
         work_in_background();
         let (mut wait, mut until) = (Duration::ZERO, None);
-        let mut send_last = |archivist: &mut Archivist| {
-            archivist.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));
+        let mut send_last = |archiver: &mut Archiver| {
+            archiver.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));
         };
         loop {
             match send_rx.recv_timeout(wait) {
@@ -298,7 +300,7 @@ impl Archivist {
             let why = match sent {
                 Ok(true) => return,
                 Ok(false) if Instant::now() < until => {
-                    if self.archive.cancel.sleep(COPY_LOOK_INTERVAL) {
+                    if self.archive.cancel.sleep(BUSY_POLL_INTERVAL) {
                         return;
                     }
                     continue;
@@ -321,7 +323,7 @@ impl Archivist {
         }
         let Some(mut known) = self.known.take() else { return Ok(false) };
         let sent = self.send_log(&mut known).and_then(|()| match known.is_broken {
-            // Without a copy before it, nobody can restore what was sent.
+            // Without a base backup before it, nobody can restore what was sent.
             true => self.work_on_base(&mut known).map(|_| !known.is_broken),
             false => Ok(true),
         });
@@ -339,8 +341,8 @@ impl Archivist {
             self.follow();
             let has_data = self.node.state().applier.changed_index.load(Ordering::Acquire) > 0;
             return match has_data && self.started.elapsed() < EAGER_TIME {
-                true => COPY_LOOK_INTERVAL,
-                false => LOOK_INTERVAL.min(self.archive.settings.lag),
+                true => BUSY_POLL_INTERVAL,
+                false => POLL_INTERVAL.min(self.archive.settings.lag),
             };
         }
         let done = match self.known.take() {
@@ -354,14 +356,14 @@ impl Archivist {
         if self.known.is_none()
             && let Some((_, oldest)) = self.applied.front().copied()
         {
-            // The place does not tell what it has. So this node needs all that it has kept, also
-            // when it does not lead any more.
+            // The destination does not tell what it has. So this node needs all that it has kept,
+            // also when it does not lead any more.
             self.applied = VecDeque::from([(Instant::now(), oldest)]);
         }
         let wait = match done {
             Ok(wait) => {
                 self.works_again();
-                wait.min(LOOK_INTERVAL)
+                wait.min(POLL_INTERVAL)
             }
             Err(Failure(text)) => self.fails(text),
         };
@@ -383,16 +385,17 @@ impl Archivist {
         }
         let oldest = self.applied.front().map(|(_, index)| *index);
         self.node.keep_log_after(oldest);
-        (self.told, self.failures, self.trial, self.doubtful) = (None, 0, None, None);
+        (self.logged_failure, self.failures, self.restore_test, self.doubtful) =
+            (None, 0, None, None);
         self.show(false);
     }
 
     fn works_again(&mut self) {
         self.failures = 0;
-        if self.told.take().is_some() {
+        if self.logged_failure.take().is_some() {
             log::info!(target: "archive", "continuous backups go on");
             if let Some(known) = &mut self.known {
-                known.upkeep.audit_anew();
+                known.maintenance.audit_anew();
             }
         }
     }
@@ -400,14 +403,14 @@ impl Archivist {
     fn fails(&mut self, text: String) -> Duration {
         counters::NUM_FAILURES.add(1);
         self.failures += 1;
-        if self.told.as_ref().is_none_or(|(_, at)| at.elapsed() >= REMIND_INTERVAL) {
+        if self.logged_failure.as_ref().is_none_or(|(_, at)| at.elapsed() >= REMIND_INTERVAL) {
             log::warn!(
                 target: "archive",
                 "continuous backups do not work at present, the log is kept for them meanwhile: {text}"
             );
-            self.told = Some((text, Instant::now()));
-        } else if let Some((told, _)) = &mut self.told {
-            *told = text;
+            self.logged_failure = Some((text, Instant::now()));
+        } else if let Some((logged_failure, _)) = &mut self.logged_failure {
+            *logged_failure = text;
         }
         retry_pause(self.failures)
     }
@@ -417,25 +420,27 @@ impl Archivist {
         // Without a base before it, nobody can restore what was sent.
         let whole = known.filter(|known| !known.is_broken);
         let position = whole.and_then(|known| known.position);
-        let trial = self.trial.as_ref().and_then(|trial| trial.problem.clone());
-        let trial = trial.map(|why| format!("the last copy did not pass its trial: {why}"));
+        let restore_test =
+            self.restore_test.as_ref().and_then(|restore_test| restore_test.problem.clone());
+        let restore_test =
+            restore_test.map(|why| format!("the last copy did not pass its trial: {why}"));
         let ahead = position
             .map(|position| position.time_us)
             .filter(|it| crate::backup::continuous::is_to_come(*it));
         let ahead = ahead.map(|time_us| {
             format!("a clock was ahead, and a write has the time {}: until then, restore with -to-index and not with -to-time", utc_us(time_us))
         });
-        let failure = self.told.as_ref().map(|(text, _)| text.clone());
+        let failure = self.logged_failure.as_ref().map(|(text, _)| text.clone());
         *self.calls.report.state.lock() = State {
             is_active,
             sent: position.map(|position| (position.last.index, position.time_us)),
             base: known.and_then(|known| known.bases.last()).map(|base| base.applied.index),
-            failures: [failure, trial, ahead]
+            failures: [failure, restore_test, ahead]
                 .into_iter()
                 .flatten()
                 .chain(known.into_iter().flat_map(Known::alarms))
                 .collect(),
-            trial: self.trial.clone(),
+            restore_test: self.restore_test.clone(),
         };
     }
 
@@ -454,8 +459,8 @@ impl Archivist {
         }
         let wait = known.next_log.saturating_duration_since(Instant::now());
         Ok(match known.work {
-            BaseWork::Copying(_) => wait.min(COPY_LOOK_INTERVAL),
-            _ if known.upkeep.is_busy() => wait.min(COPY_LOOK_INTERVAL),
+            BaseWork::Copying(_) => wait.min(BUSY_POLL_INTERVAL),
+            _ if known.maintenance.is_busy() => wait.min(BUSY_POLL_INTERVAL),
             _ => wait,
         })
     }
@@ -463,7 +468,7 @@ impl Archivist {
 
 impl Known {
     fn alarms(&self) -> impl Iterator<Item = String> {
-        self.upkeep.alarms().chain(self.uncopied.clone())
+        self.maintenance.alarms().chain(self.uncopied.clone())
     }
 }
 
