@@ -144,10 +144,11 @@ pub const FLAGS: &[Flag] = &[
     row("bootstrap-expect-timeout", Duration(120 * SECOND), Cluster, Active,
         "How long the bootstrap may take before the process gives up."),
     ours("busy-poll", Duration(MS / 2), General,
-        "While requests follow each other within this time, threads poll instead of sleeping. This trades CPU time for latency; 0 turns it off."),
+        "As long as requests arrive at most this far apart, threads poll instead of sleeping. This trades CPU time for latency; 0 \
+        turns it off."),
     row("cdc-config", Text(""), Services, Active,
-        "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all nodes. \
-        off ends the delivery; empty lets changes wait for a leader that has the flag."),
+        "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all nodes. The value off ends the \
+        delivery. While the leader lacks the flag, changes are kept until a leader has it."),
     ours("changes-age", Duration(0), Sqlite,
         "Retention of the change stream (see -changes-size) by age; 0 means no limit."),
     ours("changes-size", Text(""), Sqlite,
@@ -167,7 +168,7 @@ pub const FLAGS: &[Flag] = &[
     ours("db-read-timeout", Duration(5 * MINUTE), Sqlite,
         "Statement timeout of reads, also when the client sets none; 0 means no limit."),
     ours("db-write-timeout", Duration(0), Sqlite,
-        "Statement timeout of writes, by the clock; 0 means no limit. Loads are exempt. The leader's value counts."),
+        "Statement timeout of writes, in wall-clock time; 0 means no limit. Loads are exempt. The leader's value applies."),
     row("disco-config", Text(""), Discovery, Active,
         "Configuration of the discovery service: JSON text, or the path of a file that holds it."),
     row("disco-key", Text("rqlite"), Discovery, Active,
@@ -206,7 +207,8 @@ pub const FLAGS: &[Flag] = &[
         "Common name that an HTTPS client's certificate must carry. Needs -http-verify-client."),
     ours("http-workers", Int(64), Http, "Largest number of threads that handle requests."),
     ours("idempotency-keys-max", Uint(10_000_000), Sqlite,
-        "Most idempotency keys that the cluster keeps; beyond it, the oldest last less than 24 hours. It changes when all nodes run with the new value."),
+        "Largest number of idempotency keys that the cluster keeps; beyond it, the oldest are evicted before they are 24 hours old. \
+        It changes when all nodes run with the new value."),
     row("join", List, Cluster, Active,
         "Comma-separated Raft addresses (host:port) of nodes through which to join a cluster."),
     row("join-as", Text(""), Cluster, Active,
@@ -216,7 +218,7 @@ pub const FLAGS: &[Flag] = &[
     row("mem-profile", Text(""), General, GO_PROFILE, "Path of a memory profile to write."),
     ours("memory-budget", Text(""), General,
         "Memory for caches, transactions, requests, reads and responses, for example 2GB. Beyond it, work spills to disk or waits. \
-        Empty: three quarters of the cgroup's limit or the machine's memory, and half from 2 GiB on."),
+        Empty: three quarters of the cgroup's limit or of the machine's memory, or half of it from 2 GiB on."),
     ours("metered-link", Bool(false), Cluster,
         "For a read replica that pays for every byte: while nothing is written, it gets one heartbeat a minute."),
     row("node-ca-cert", Text(""), NodeTls, Active,
@@ -249,7 +251,8 @@ pub const FLAGS: &[Flag] = &[
     row("raft-apply-timeout", Duration(10 * SECOND), Raft, Active,
         "How long a write may wait to be proposed to Raft."),
     row("raft-cluster-remove-shutdown", Bool(false), Raft, Active,
-        "Leave the cluster for good on a graceful stop."),
+        "Remove this node from the cluster on a graceful stop. It joins again if it is started with -join or -disco-mode. The last \
+        voter stays a member."),
     row("raft-commit-timeout", Duration(50 * MS), Raft, Active,
         "How soon an idle leader tells followers of a new commit index; 0 means the default."),
     row("raft-election-timeout", Duration(SECOND), Raft, Active,
@@ -288,16 +291,19 @@ pub const FLAGS: &[Flag] = &[
         "Time between divergence checks, in which the leader compares all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
     ours("write-lock-idle", Duration(5 * SECOND), Sqlite,
-        "How long a transaction keeps the write lock while its client is silent; at most 10s. The value of the transaction's node counts."),
+        "How long a transaction keeps the write lock while its client is silent; at most 10s. The value on the node that runs the \
+        transaction applies."),
     ours("write-lock-wait", Duration(25 * SECOND), Sqlite,
-        "How long a write waits for the write lock at most. Then the holder goes on without the lock. The leader's value counts."),
+        "Longest wait of a write for the write lock. After that, the transaction that holds the lock loses it and continues without \
+        it. The leader's value applies."),
     row("write-queue-batch-size", Int(128), Queue, Active, "Number of queued writes in one batch."),
     row("write-queue-capacity", Int(1024), Queue, Active, "Number of queued writes that may wait; further ones block."),
     row("write-queue-timeout", Duration(50 * MS), Queue, Active,
         "How long a queued write may wait for others; 0 means until the batch is full."),
     row("write-queue-tx", Bool(false), Queue, Active, "Write each batch of queued writes as one transaction."),
     ours("write-steps-max", Uint(10_000_000_000), Sqlite,
-        "Most steps of SQLite's virtual machine for one write, also when the client names no db_timeout; 0 means no limit."),
+        "Largest number of steps of SQLite's virtual machine for one write, also when the client sets no db_timeout; 0 means no \
+        limit."),
 ];
 
 /// Finds a flag by its name without dashes. Returns its position in [`FLAGS`].

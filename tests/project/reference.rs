@@ -228,8 +228,17 @@ fn the_metrics_page_is_current() {
             && late.iter().all(|name| !found[name].labels.is_empty());
         is_complete.then_some(scraped)
     });
+    let mut found = metrics(&scraped);
+    // These have samples only with TLS, or after a conflict.
+    for (name, label) in [
+        ("ferrolite_certificate_remaining_seconds", "port"),
+        ("ferrolite_transaction_conflicts_total", "statement"),
+    ] {
+        assert!(source.contains(&format!("(\"{label}\", ")), "{name} has lost its label {label}");
+        found.get_mut(name).expect("every node describes it").labels.insert(label);
+    }
     let mut page = "| metric | type | labels | meaning |\n|---|---|---|---|\n".to_owned();
-    for (name, Metric { kind, help, labels }) in metrics(&scraped) {
+    for (name, Metric { kind, help, labels }) in found {
         page += &format!("| `{name}` | {kind} | {} | {help} |\n", quoted(labels));
     }
     check("docs/metrics.md", &page);

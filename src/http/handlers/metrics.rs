@@ -77,7 +77,7 @@ fn budgets(text: &mut Text) {
         text.sample(name, &[("share", share)], bytes);
     }
     let name = "ferrolite_memory_used_bytes";
-    text.family(name, "gauge", "What work in progress has reserved of a share.");
+    text.family(name, "gauge", "Memory reserved from each share of the budget.");
     for (share, _, used) in shares {
         if let Some(used) = used {
             text.sample(name, &[("share", share)], used);
@@ -175,7 +175,7 @@ fn transactions(text: &mut Text) {
 
 fn conflicts(text: &mut Text, statements: &Value) {
     let name = "ferrolite_transaction_conflicts_total";
-    let help = "Conflicts of this node's transactions, for the 50 statements that had one last. The label is the SQL without its values.";
+    let help = "Conflicts of this node's transactions, for the last 50 statements in conflict. The label is the SQL without its values.";
     text.family(name, "counter", help);
     for row in statements.as_array().into_iter().flatten() {
         let label = ("statement", row["sql"].as_str().unwrap_or_default());

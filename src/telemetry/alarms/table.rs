@@ -38,17 +38,17 @@ macro_rules! alarms {
 // Variant(name, part, lasts) meaning => remedy;
 alarms! {
     Barred("barred", "store", None)
-        "The node serves nobody until an operator decides about its data."
+        "The node refuses all requests until an operator decides what happens to its data."
         => "Follow the advice in the alarm, then start the node again.";
     OtherHistory("other_history", "cluster", None)
-        "A node that this one is told to join, or that takes this one for a member, has another \
-         history of the database. Clients may be reading and writing both."
+        "A node that this one is configured to join, or that lists this one as a member, has a \
+         different history of the database. Clients may be reading and writing both."
         => "[Decide which history to keep](recovery.md#two-histories), and let the nodes of the \
             other one join it.";
     Quarantine("quarantine", "store", None)
         "This replica differs from the others or is damaged. It serves nothing until it has a \
          snapshot from the leader."
-        => "The node repairs itself if it reaches a sound leader. Otherwise [restore a \
+        => "The node repairs itself if it reaches a healthy leader. Otherwise [restore a \
             backup](backups.md).";
     Repaired("repaired", "store", None)
         "A repair has replaced this node's database."
@@ -85,8 +85,8 @@ alarms! {
          the `-wal` file has grown beyond 135 MB."
         => "End that transaction. Later writes shrink the file and end the alarm.";
     Deviation("deviation", "store", DAY)
-        "A write of a [transaction](transactions.md) had another result here than its client \
-         received."
+        "A write of a [transaction](transactions.md) had a different result on this node than the \
+         one that its client received."
         => "Run `POST /verify`, check the rows of that transaction, and look for a trusted \
             function that is not deterministic.";
     Extensions("extensions", "store", None)
@@ -112,11 +112,11 @@ alarms! {
         "This node was removed from its cluster."
         => "Stop it, or start it with `-join`.";
     TwoLeaders("two_leaders", "cluster", DAY)
-        "Two nodes led in the same term. A data directory was cloned or set back."
+        "Two nodes led in the same term. A data directory was cloned or rolled back."
         => "Stop both and compare their databases. Let the wrong one join with an empty directory.";
     TwoProcesses("two_processes", "cluster", Some(Duration::from_secs(120)))
-        "Two processes have called as one node, from clones of one data directory. The later one \
-         is refused."
+        "Two processes have connected as the same node, from clones of one data directory. The \
+         later one is refused."
         => "Stop one. Move its directory away, and start it with `-join` and its own `-node-id`.";
     PeerSetBack("peer_set_back", "links", None)
         "A member has lost entries that it had acknowledged. The leader raises this."
@@ -165,7 +165,7 @@ alarms! {
             Stop a clone, and [set its history aside](backups.md#clones-and-old-copies).";
 
     ChangesUnclaimed("changes_unclaimed", "store", None)
-        "[Changes](changes.md) are kept for a receiver that the leader's flags do not name."
+        "[Changes](changes.md) are kept for a receiver that is not configured on the leader."
         => "Start all nodes with the same `-cdc-config`, or with `-cdc-config off`.";
     CdcDelivery("cdc_delivery", "cdc", None)
         "[Changes](changes.md) do not reach their receiver."
