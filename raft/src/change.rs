@@ -121,7 +121,7 @@ impl Replica {
                     }
                 }
                 None => {
-                    peer.removal.get_or_insert(Removal { removed_at, until_ms, told_ms: None });
+                    peer.removal.get_or_insert(Removal { removed_at, until_ms, notified_ms: None });
                 }
             }
         }
@@ -295,9 +295,10 @@ impl Replica {
             peer.removal.is_none_or(|removal| {
                 // The connection is closed when the peer is forgotten, so give the message time to
                 // arrive.
-                let is_told =
-                    removal.told_ms.is_some_and(|told_ms| now_ms > told_ms + heartbeat_ms);
-                !is_told && now_ms < removal.until_ms
+                let is_notified = removal
+                    .notified_ms
+                    .is_some_and(|notified_ms| now_ms > notified_ms + heartbeat_ms);
+                !is_notified && now_ms < removal.until_ms
             })
         });
         if leader.peers.len() != before {

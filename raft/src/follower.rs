@@ -21,8 +21,8 @@ impl Replica {
         self.become_follower(self.hard.term, Some(sender));
         self.clock.heard_leader(&self.config.timing);
         let patience_ms =
-            self.thrift.pause_ms.saturating_add(self.config.timing.election_timeout_ms);
-        self.thrift.patient_until_ms = self.clock.now_ms.saturating_add(patience_ms);
+            self.bandwidth.pause_ms.saturating_add(self.config.timing.election_timeout_ms);
+        self.bandwidth.patient_until_ms = self.clock.now_ms.saturating_add(patience_ms);
         Ok(())
     }
 

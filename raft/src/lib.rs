@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`types`] (terms, indexes, entries), [`message`] and [`effects`] (what goes in
 //! and out), [`replica`] (the state machine and its invariants). Then by topic: `election`,
-//! `follower`, `replication`, `reads`, `transfer`, `change`, `snapshot`, `contacts`, `thrift`.
+//! `follower`, `replication`, `reads`, `transfer`, `change`, `snapshot`, `contacts`, `bandwidth`.
 //! These use `role`, `progress`, `log`, `wal_progress`, `apply_progress`, `quorum` and `clock`.
 //!
 //! Beside the replica: [`wire`] (the bytes of messages) and [`wal`] (the log on disk), which does
@@ -17,6 +17,7 @@
 mod mutant;
 
 mod apply_progress;
+mod bandwidth;
 pub mod bytes;
 mod change;
 mod clock;
@@ -38,7 +39,6 @@ mod role;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 mod snapshot;
-mod thrift;
 mod transfer;
 pub mod types;
 mod view;
@@ -46,6 +46,7 @@ pub mod wal;
 mod wal_progress;
 pub mod wire;
 
+pub use bandwidth::Delivery;
 pub use change::{Change, ChangeError};
 pub use config::{Config, ConfigError, Incarnation, Limits, Timing};
 pub use contacts::{Contact, Roster, Standing};
@@ -58,6 +59,5 @@ pub use replica::{
     StepError,
 };
 pub use snapshot::{SnapshotError, SnapshotMeta};
-pub use thrift::Delivery;
 pub use transfer::TransferError;
 pub use types::*;

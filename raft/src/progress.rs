@@ -8,8 +8,8 @@
 //!     +---------------------------------------------------------------------+
 //! ```
 
+use crate::bandwidth::PeerBandwidth;
 use crate::membership::{Member, Suffrage};
-use crate::thrift::PeerThrift;
 use crate::{Incarnation, Index, NodeId};
 use std::collections::VecDeque;
 
@@ -44,11 +44,11 @@ pub(crate) struct PeerProgress {
     /// A `LogRead` for this peer is running.
     pub(crate) reading: bool,
     /// The commit index that the peer was told, as far as its log reaches.
-    pub(crate) commit_told: Index,
+    pub(crate) commit_sent: Index,
     pub(crate) catch_up: CatchUp,
     /// The peer was removed, but is kept until it knows that.
     pub(crate) removal: Option<Removal>,
-    pub(crate) thrift: PeerThrift,
+    pub(crate) bandwidth: PeerBandwidth,
 }
 
 /// What was heard from a peer and when.
@@ -85,7 +85,7 @@ pub(crate) struct Removal {
     /// When it is forgotten at the latest.
     pub(crate) until_ms: u64,
     /// When it was first told a commit index that includes its removal.
-    pub(crate) told_ms: Option<u64>,
+    pub(crate) notified_ms: Option<u64>,
 }
 
 impl PeerProgress {
@@ -107,10 +107,10 @@ impl PeerProgress {
                 denied_ms: 0,
             },
             reading: false,
-            commit_told: Index(0),
+            commit_sent: Index(0),
             catch_up: CatchUp { goal: last, began_ms: now_ms },
             removal: None,
-            thrift: PeerThrift::default(),
+            bandwidth: PeerBandwidth::default(),
         }
     }
 
@@ -133,7 +133,7 @@ impl PeerProgress {
             && matched.next() >= self.next
         {
             self.state = PeerState::Replicate;
-            self.thrift.had_snapshot = false;
+            self.bandwidth.had_snapshot = false;
             self.next = self.next.max(sent.next());
         }
         if rose {
@@ -149,7 +149,7 @@ impl PeerProgress {
     pub(crate) fn accept(&mut self, accepted: Index, now_ms: u64) {
         if accepted > self.answers.accepted {
             self.answers.accepted = accepted;
-            self.thrift.failures = 0;
+            self.bandwidth.failures = 0;
             self.answers.moved_ms = now_ms;
         }
     }

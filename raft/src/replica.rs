@@ -10,9 +10,10 @@
 //! all their proposals go to each peer in one message and to disk in one append.
 //!
 //! The other methods are in files by topic: `election`, `follower`, `replication`, `reads`,
-//! `transfer`, `change`, `snapshot`, `contacts`, `thrift`.
+//! `transfer`, `change`, `snapshot`, `contacts`, `bandwidth`.
 
 use crate::apply_progress::ApplyProgress;
+use crate::bandwidth::BandwidthOptions;
 use crate::clock::Clock;
 use crate::config::{Config, ConfigError, INDEX_MAX, Incarnation, TERM_MAX};
 use crate::contacts::Contacts;
@@ -21,7 +22,6 @@ use crate::log::{RaftLog, entry_bytes};
 use crate::membership::{Membership, MembershipError, MembershipHistory};
 use crate::message::{Envelope, Message};
 use crate::role::{FollowerState, Role};
-use crate::thrift::Thrift;
 use crate::wal_progress::WalProgress;
 use crate::{Entry, EntryKind, HardState, Index, LogId, NodeId, Term};
 use std::sync::Arc;
@@ -208,7 +208,7 @@ pub struct PeerStatus {
     pub in_flight_bytes: u64,
 }
 
-/// A replica; see the module.
+/// One member of a Raft cluster.
 ///
 /// Invariant: `applied <= handed_over <= min(commit, durable)`, where an installed snapshot counts
 /// as durable. All of these only rise, except `durable`.
@@ -224,7 +224,7 @@ pub struct Replica {
     pub(crate) apply_progress: ApplyProgress,
     pub(crate) wal_progress: WalProgress,
     pub(crate) contacts: Contacts,
-    pub(crate) thrift: Thrift,
+    pub(crate) bandwidth: BandwidthOptions,
     pub(crate) out: PendingEffects,
 }
 
@@ -233,7 +233,7 @@ pub struct Replica {
 pub(crate) struct PendingEffects {
     pub(crate) effects: Effects,
     held: Vec<Envelope>,
-    role_told: Option<RoleChange>,
+    role_reported: Option<RoleChange>,
 }
 
 impl Replica {
@@ -293,7 +293,7 @@ impl Replica {
             apply_progress: ApplyProgress::new(applied),
             wal_progress,
             contacts: Contacts::new(),
-            thrift: Thrift::default(),
+            bandwidth: BandwidthOptions::default(),
             out: PendingEffects::default(),
         })
     }
@@ -452,7 +452,7 @@ impl Replica {
             Message::HeartbeatReply { round, accepted, matched, .. } => {
                 // Heartbeats overtake Appends. Only the answer to a probe shows that no older
                 // rejection is still to come.
-                self.on_append_reply(sender, matched, !self.thrift.is_ordered)?;
+                self.on_append_reply(sender, matched, !self.bandwidth.is_ordered)?;
                 self.on_heartbeat_reply(sender, round, accepted)?;
             }
             Message::TimeoutNow { .. } => self.on_timeout_now(sender)?,
@@ -556,16 +556,16 @@ impl Replica {
         if first > goal {
             return;
         }
-        let room = self
+        let capacity = self
             .config
             .limits
             .unapplied_bytes_max
             .saturating_sub(self.apply_progress.unapplied_bytes());
-        if room == 0 {
+        if capacity == 0 {
             // The rest follows when the state machine has applied more.
             return;
         }
-        let last = self.log.last_within(first, room).min(goal);
+        let last = self.log.last_within(first, capacity).min(goal);
         for entry in self.log.range(first, last) {
             self.apply_progress.hand_over(entry.id.index, entry_bytes(entry));
             self.out.effects.committed.push(entry.clone());
@@ -743,8 +743,8 @@ impl Replica {
             role: self.role.kind(),
             leader: self.leader().cloned(),
         };
-        if self.out.role_told.as_ref() != Some(&now) {
-            self.out.role_told = Some(now.clone());
+        if self.out.role_reported.as_ref() != Some(&now) {
+            self.out.role_reported = Some(now.clone());
             self.contacts.changed();
             self.out.effects.role = Some(now);
         }

@@ -1,6 +1,7 @@
 //! The leader's side of replication: proposals, Append messages, acknowledgements, the commit rule
 //! and heartbeats.
 
+use crate::bandwidth::{APPENDS_MAX, BandwidthOptions, PROBE_BYTES_MAX};
 use crate::config::Limits;
 use crate::effects::{Alarm, LogRange, LogRead};
 use crate::log::{RaftLog, entry_bytes};
@@ -10,7 +11,6 @@ use crate::quorum;
 use crate::reads::Reads;
 use crate::replica::{PeerIdentity, PeerStatus, ProposeError, Replica, StepError};
 use crate::role::{LeaderState, Role};
-use crate::thrift::{APPENDS_MAX, PROBE_BYTES_MAX, Thrift};
 use crate::{Entry, EntryKind, Incarnation, Index, LogId, NodeId};
 use std::sync::Arc;
 
@@ -132,9 +132,14 @@ impl Replica {
         let mut appends = Vec::new();
         for (at, peer) in leader.peers.iter_mut().enumerate() {
             let had_snapshot = peer.state == PeerState::Snapshot;
-            while let Some(message) =
-                next_append(peer, &self.log, &limits, &self.thrift, self.clock.now_ms, self.commit)
-            {
+            while let Some(message) = next_append(
+                peer,
+                &self.log,
+                &limits,
+                &self.bandwidth,
+                self.clock.now_ms,
+                self.commit,
+            ) {
                 match message {
                     Next::Append { prev, entries } => appends.push((at, prev, entries)),
                     Next::Read(read) => self.out.effects.log_reads.push(read),
@@ -177,7 +182,7 @@ impl Replica {
         let Some(last) = entries.last().map(|e| e.id.index).filter(|_| follows) else { return };
         let Some(prev) = prev_of(peer.next, &self.log) else { return };
         peer.sent(last, entries.iter().map(entry_bytes).sum(), now_ms);
-        peer.commit_told = peer.commit_told.max(self.commit.min(last));
+        peer.commit_sent = peer.commit_sent.max(self.commit.min(last));
         let to = peer.identity();
         let message = Message::Append { term: self.hard.term, prev, entries, commit: self.commit };
         self.send(&to, message);
@@ -261,7 +266,7 @@ impl Replica {
         }
         let agree = self.log.last_not_above(hint).index.min(Index(prev.index.0.saturating_sub(1)));
         if peer.state == PeerState::Replicate {
-            peer.thrift.failures = peer.thrift.failures.saturating_add(1);
+            peer.bandwidth.failures = peer.bandwidth.failures.saturating_add(1);
         }
         peer.probe_from(agree.next());
         Ok(())
@@ -283,7 +288,7 @@ impl Replica {
             return Err(StepError::Malformed("answers what was never sent"));
         }
         peer.answers.round = peer.answers.round.max(round);
-        peer.thrift.asked_ms = None;
+        peer.bandwidth.asked_ms = None;
         peer.accept(accepted, now_ms);
         if accepted >= peer.matched {
             peer.answers.denials = 0;
@@ -299,7 +304,7 @@ impl Replica {
             // again where the logs agree. (If it has accepted everything and only its disk is slow,
             // nothing is sent again.)
             PeerState::Replicate if accepted.next() < peer.next && waited_ms >= 2 * resend_ms => {
-                match prev_of(peer.next, &self.log).filter(|_| self.thrift.is_ordered) {
+                match prev_of(peer.next, &self.log).filter(|_| self.bandwidth.is_ordered) {
                     Some(_) if waited_ms < peer.check_after_ms(resend_ms) => {}
                     // Or the link is slow. The answer to an empty Append behind the others tells.
                     Some(prev) => {
@@ -395,7 +400,7 @@ impl Replica {
             .filter(|at| {
                 let peer = &leader.peers[*at];
                 (all && peer.needs_heartbeat(now_ms, &timing, last, membership))
-                    || (notify && peer.commit_told < commit.min(peer.matched))
+                    || (notify && peer.commit_sent < commit.min(peer.matched))
             })
             .collect();
         for at in targets {
@@ -417,11 +422,11 @@ impl Replica {
         };
         let known = self.log.term_at(peer.matched);
         let matched = known.map_or(LogId::default(), |term| LogId { term, index: peer.matched });
-        peer.commit_told = peer.commit_told.max(commit);
+        peer.commit_sent = peer.commit_sent.max(commit);
         if let Some(removal) = &mut peer.removal
             && commit >= removal.removed_at
         {
-            removal.told_ms.get_or_insert(self.clock.now_ms);
+            removal.notified_ms.get_or_insert(self.clock.now_ms);
         }
         let to = peer.identity();
         let membership = self.memberships.current_index();
@@ -438,7 +443,7 @@ impl Replica {
             return u64::MAX;
         }
         let mut due_ms = leader.heartbeat_due_ms;
-        if leader.peers.iter().any(|peer| peer.commit_told < self.commit.min(peer.matched)) {
+        if leader.peers.iter().any(|peer| peer.commit_sent < self.commit.min(peer.matched)) {
             due_ms = due_ms.min(leader.commit_rose_ms + self.config.timing.commit_notify_ms);
         }
         if let Some(transfer) = &leader.transfer {
@@ -487,7 +492,7 @@ fn next_append(
     peer: &mut PeerProgress,
     log: &RaftLog,
     limits: &Limits,
-    thrift: &Thrift,
+    bandwidth: &BandwidthOptions,
     now_ms: u64,
     commit: Index,
 ) -> Option<Next> {
@@ -498,21 +503,21 @@ fn next_append(
         PeerState::Probe { sent: Some(_) } | PeerState::Snapshot => return None,
     };
     let is_full = peer.window.bytes() >= limits.in_flight_bytes_max
-        || (thrift.is_ordered && peer.window.len() >= APPENDS_MAX);
+        || (bandwidth.is_ordered && peer.window.len() >= APPENDS_MAX);
     if peer.reading || (!probing && (peer.next > last || is_full)) {
         return None;
     }
-    let prefers_snapshot = probing && peer.prefers_snapshot(thrift);
+    let prefers_snapshot = probing && peer.prefers_snapshot(bandwidth);
     let Some(prev) = prev_of(peer.next, log).filter(|_| !prefers_snapshot) else {
         // The log no longer has the entry before `next`, or costs more than a snapshot.
         peer.state = PeerState::Snapshot;
-        peer.thrift.had_snapshot = true;
+        peer.bandwidth.had_snapshot = true;
         return None;
     };
     let fits_probe = || {
         peer.next >= log.first_in_memory() && log.bytes_between(prev.index, last) <= PROBE_BYTES_MAX
     };
-    if peer.next > last || (probing && thrift.is_ordered && !fits_probe()) {
+    if peer.next > last || (probing && bandwidth.is_ordered && !fits_probe()) {
         peer.sent(prev.index, 0, now_ms);
         return Some(Next::Append { prev, entries: Vec::new() });
     }
@@ -529,6 +534,6 @@ fn next_append(
     let entries: Vec<Entry> = log.range(peer.next, through).cloned().collect();
     let bytes = log.bytes_between(prev.index, through);
     peer.sent(through, bytes, now_ms);
-    peer.commit_told = peer.commit_told.max(commit.min(through));
+    peer.commit_sent = peer.commit_sent.max(commit.min(through));
     Some(Next::Append { prev, entries })
 }

@@ -69,7 +69,7 @@ impl Replica {
             // The next answer to a heartbeat starts a new probe. That finds again that the log does
             // not reach back far enough.
             peer.state = PeerState::Probe { sent: Some(peer.matched) };
-            peer.thrift.failures = peer.thrift.failures.saturating_add(1);
+            peer.bandwidth.failures = peer.bandwidth.failures.saturating_add(1);
         }
     }
 

@@ -13,7 +13,7 @@ pub(crate) struct Transfer {
     /// When the transfer is given up.
     pub(crate) until_ms: u64,
     /// The target was sent TimeoutNow.
-    told: bool,
+    is_notified: bool,
 }
 
 /// Why no transfer was started.
@@ -69,7 +69,7 @@ impl Replica {
         };
         let target = chosen.id.clone();
         let until_ms = now_ms + timing.election_timeout_ms;
-        leader.transfer = Some(Transfer { target: target.clone(), until_ms, told: false });
+        leader.transfer = Some(Transfer { target: target.clone(), until_ms, is_notified: false });
         Ok(target)
     }
 
@@ -81,13 +81,13 @@ impl Replica {
         let target = leader.peers.iter().find(|peer| peer.id == transfer.target && peer.is_voter());
         let Some(to) = target
             .filter(|peer| {
-                (peer.matched == last || mutant!("transfer_to_who_lags")) && !transfer.told
+                (peer.matched == last || mutant!("transfer_to_who_lags")) && !transfer.is_notified
             })
             .map(|peer| peer.identity())
         else {
             return;
         };
-        transfer.told = true;
+        transfer.is_notified = true;
         self.send(&to, Message::TimeoutNow { term: self.hard.term });
     }
 

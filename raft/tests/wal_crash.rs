@@ -47,15 +47,18 @@ fn choices(disk: &SimDisk, exhaustive_max: usize, samples: u64, rng: &mut Rng) -
     ops.dedup();
     if ops.len() <= exhaustive_max {
         for mask in 1..(1u32 << ops.len()) - 1 {
-            let kept: BTreeMap<usize, bool> =
-                ops.iter().enumerate().map(|(place, op)| (*op, mask >> place & 1 == 1)).collect();
+            let kept: BTreeMap<usize, bool> = ops
+                .iter()
+                .enumerate()
+                .map(|(position, op)| (*op, mask >> position & 1 == 1))
+                .collect();
             choices.push(units.iter().map(|unit| kept[&unit.op()]).collect());
         }
     }
-    for place in 0..samples {
+    for position in 0..samples {
         // The share ranges from few lost sectors to few kept ones.
         let one_in = 2 + rng.below(8);
-        let common = place % 2 == 0;
+        let common = position % 2 == 0;
         choices.push((0..count).map(|_| common != rng.chance(one_in)).collect());
     }
     choices
@@ -65,9 +68,9 @@ fn crash(disk: &SimDisk, keep: &[bool]) {
     let mut by_unit: Vec<(PendingUnit, bool)> =
         disk.pending().into_iter().zip(keep.iter().copied()).collect();
     disk.crash(&mut |unit| {
-        let place =
+        let position =
             by_unit.iter().position(|(other, _)| other == unit).expect("the unit was listed");
-        by_unit.swap_remove(place).1
+        by_unit.swap_remove(position).1
     });
     assert!(by_unit.is_empty(), "every unit was asked for");
 }
@@ -124,13 +127,13 @@ fn enumerate_from(
                 (driver.history, finished)
             }
         };
-        for (place, keep) in
+        for (position, keep) in
             choices(&disk, UNITS_EXHAUSTIVE_MAX, depth.samples, &mut rng).into_iter().enumerate()
         {
             let after = disk.fork();
             crash(&after, &keep);
             recoveries += 1;
-            if depth.recovery && (place < CHOICES_WITH_RECOVERY || rng.chance(16)) {
+            if depth.recovery && (position < CHOICES_WITH_RECOVERY || rng.chance(16)) {
                 recoveries += enumerate_recovery(&after, &history, &mut rng);
             }
             must_go_on(&after, &history, 1000);

@@ -23,11 +23,11 @@ fn filled(disk: &SimDisk, close: bool) -> Vec<Entry> {
     let entries: Vec<Entry> =
         (1..12).map(|index| entry(1, index, if index < 10 { 900 } else { 90 })).collect();
     let first = hard_state(1, Some("a"));
-    for (place, part) in entries.chunks(3).enumerate() {
+    for (position, part) in entries.chunks(3).enumerate() {
         let batch = Batch {
             truncate_after: None,
             entries: part,
-            hard_state: (place == 0).then_some(&first),
+            hard_state: (position == 0).then_some(&first),
         };
         wal.append(&batch).expect("appends");
         wal.sync().expect("syncs");
@@ -240,14 +240,14 @@ fn arbitrary_bytes_neither_panic_nor_allocate() {
                 // Many small errors.
                 2 => {
                     for _ in 0..1 + rng.below(40) {
-                        let place = rng.below(bytes.len() as u64) as usize;
-                        bytes[place] = rng.next() as u8;
+                        let position = rng.below(bytes.len() as u64) as usize;
+                        bytes[position] = rng.next() as u8;
                     }
                 }
                 // A valid header page, and garbage that begins like records.
                 3 => {
-                    for place in 4096..bytes.len() {
-                        bytes[place] = bytes[4096 + rng.below(600) as usize];
+                    for position in 4096..bytes.len() {
+                        bytes[position] = bytes[4096 + rng.below(600) as usize];
                     }
                 }
                 // A run of one byte.

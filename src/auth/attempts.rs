@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const GROUPS: u8 = 16;
 /// Number of accounts. Two that need the same place drive each other out, so that a flood from many
 /// addresses locks out nobody.
-const PLACES: usize = 1024;
+const SLOTS: usize = 1024;
 
 /// The address of a client, as far as it identifies one: a customer of a provider has a whole /64
 /// of IPv6.
@@ -47,7 +47,7 @@ impl Origin {
 /// The wrong guesses of all addresses.
 pub struct Attempts {
     key: [u8; blake3::KEY_LEN],
-    places: Mutex<Vec<Account>>,
+    slots: Mutex<Vec<Account>>,
 }
 
 /// The wrong guesses of one address for one group of names.
@@ -62,14 +62,14 @@ struct Account {
 impl Attempts {
     /// `key`: secret and random, so that nobody can choose his place.
     pub fn new(key: [u8; blake3::KEY_LEN], now: Instant) -> Attempts {
-        Attempts { key, places: Mutex::new(vec![Account { owner: 0, settled: now }; PLACES]) }
+        Attempts { key, slots: Mutex::new(vec![Account { owner: 0, settled: now }; SLOTS]) }
     }
 
     /// Whether `origin` may guess the password of `username` now. Else returns how long it must
     /// wait.
     pub fn wait(&self, origin: Origin, username: &str, now: Instant) -> Option<Duration> {
-        let (place, owner) = self.account(origin, username);
-        let account = self.places.lock()[place];
+        let (slot, owner) = self.account(origin, username);
+        let account = self.slots.lock()[slot];
         let debt = account.settled.saturating_duration_since(now);
         let wait = debt.saturating_sub(INTERVAL * (FREE_MAX - 1));
         (account.owner == owner && !wait.is_zero()).then_some(wait)
@@ -77,8 +77,8 @@ impl Attempts {
 
     /// Counts a wrong guess.
     pub fn failed(&self, origin: Origin, username: &str, now: Instant) {
-        let (place, owner) = self.account(origin, username);
-        let account = &mut self.places.lock()[place];
+        let (slot, owner) = self.account(origin, username);
+        let account = &mut self.slots.lock()[slot];
         let begin = if account.owner == owner { account.settled.max(now) } else { now };
         // Guesses that were checked at the same time may exceed the limit.
         let settled = (begin + INTERVAL).min(now + INTERVAL * FREE_MAX);
@@ -90,7 +90,7 @@ impl Attempts {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let hash = hasher.update(origin.as_bytes()).update(&[group]).finalize();
         let owner = hash.as_bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        (owner as usize % PLACES, owner)
+        (owner as usize % SLOTS, owner)
     }
 }
 

@@ -66,11 +66,11 @@ impl Callers {
         if self.0.contains(caller) {
             return true;
         }
-        let has_room = self.0.len() < max.min(Callers::MAX);
-        if has_room {
+        let has_capacity = self.0.len() < max.min(Callers::MAX);
+        if has_capacity {
             self.0.push(caller.clone());
         }
-        has_room
+        has_capacity
     }
 
     pub fn as_slice(&self) -> &[Credentials] {

@@ -53,7 +53,7 @@ pub enum FileError {
     NotJson(serde_json::Error),
     #[error(r#"not an array of users, such as [{{"username": "bob", "password": "secret", "perms": ["query"]}}]"#)]
     NotAnArray,
-    #[error("{}: {problem}", place(*.number, .username.as_deref()))]
+    #[error("{}: {problem}", location(*.number, .username.as_deref()))]
     Entry {
         /// Counted from 1.
         number: usize,
@@ -63,7 +63,7 @@ pub enum FileError {
     },
 }
 
-fn place(number: usize, username: Option<&str>) -> String {
+fn location(number: usize, username: Option<&str>) -> String {
     match username {
         Some(username) => format!("entry {number} (user {username:?})"),
         None => format!("entry {number}"),
@@ -96,7 +96,7 @@ impl CredentialFile {
             let entry = EntryReader { number: before + 1, username: None }
                 .read(item, &mut file.warnings)?;
             if !seen.insert(entry.username.clone()) {
-                let here = place(before + 1, Some(&entry.username));
+                let here = location(before + 1, Some(&entry.username));
                 file.warnings
                     .push(format!("{here}: an earlier entry has the same name and does not count"));
             }
@@ -169,7 +169,7 @@ impl EntryReader {
         let password = self.text(&mut members, "password")?;
         let names = self.names(&mut members, "perms")?;
         let transaction_mode = self.transaction_mode(&mut members)?;
-        let mut warn = |slip: &str| warnings.push(format!("{}: {slip}", self.place()));
+        let mut warn = |slip: &str| warnings.push(format!("{}: {slip}", self.location()));
         for key in members.keys().filter(|key| !is_comment(key)) {
             let known = "username, password, perms and transaction_mode";
             warn(&format!("{key:?} is ignored; the keys are {known}"));
@@ -206,8 +206,8 @@ impl EntryReader {
         TransactionMode::from_name(&name).map(Some).ok_or_else(unknown)
     }
 
-    fn place(&self) -> String {
-        place(self.number, self.username.as_deref())
+    fn location(&self) -> String {
+        location(self.number, self.username.as_deref())
     }
 
     fn error(&self, problem: impl Into<String>) -> FileError {

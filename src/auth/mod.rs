@@ -174,8 +174,8 @@ struct Guard {
     attempts: Attempts,
     /// Only one slow hash is computed for clients at a time, and one for other nodes. So they need
     /// little memory, and no flood of passwords takes all processors.
-    client_turn: Mutex<()>,
-    node_turn: Mutex<()>,
+    client_permit: Mutex<()>,
+    node_permit: Mutex<()>,
     waiting: AtomicUsize,
 }
 
@@ -200,8 +200,8 @@ impl AccessControl {
             users: RwLock::new(Arc::new(Users::of(file)?)),
             version: AtomicU64::new(0),
             attempts: Attempts::new(random::bytes()?, Instant::now()),
-            client_turn: Mutex::new(()),
-            node_turn: Mutex::new(()),
+            client_permit: Mutex::new(()),
+            node_permit: Mutex::new(()),
             waiting: AtomicUsize::new(0),
         };
         Ok(AccessControl { guard: Some(guard) })
@@ -327,9 +327,10 @@ impl Guard {
             None => match users.slow_hash_for(caller) {
                 None => None,
                 Some(hash) => {
-                    let _place = self.waiting_place(origin)?;
-                    let turn = if origin.is_some() { &self.client_turn } else { &self.node_turn };
-                    let _turn = turn.lock();
+                    let _slot = self.waiting_slot(origin)?;
+                    let permit =
+                        if origin.is_some() { &self.client_permit } else { &self.node_permit };
+                    let _permit = permit.lock();
                     // The same client may have sent several requests at the same time.
                     let now = Instant::now();
                     if let Some(finding) = users.memory.recall(&fingerprint, now) {
@@ -362,16 +363,16 @@ impl Guard {
     }
 
     /// Other nodes always find a place: they have one connection each.
-    fn waiting_place(&self, origin: Option<Origin>) -> Result<WaitingPlace<'_>, Duration> {
-        let place = WaitingPlace(&self.waiting);
+    fn waiting_slot(&self, origin: Option<Origin>) -> Result<WaitingSlot<'_>, Duration> {
+        let slot = WaitingSlot(&self.waiting);
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);
-        if origin.is_some() && before >= WAITING_MAX { Err(BUSY_WAIT) } else { Ok(place) }
+        if origin.is_some() && before >= WAITING_MAX { Err(BUSY_WAIT) } else { Ok(slot) }
     }
 }
 
-struct WaitingPlace<'a>(&'a AtomicUsize);
+struct WaitingSlot<'a>(&'a AtomicUsize);
 
-impl Drop for WaitingPlace<'_> {
+impl Drop for WaitingSlot<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -30,7 +30,7 @@ use std::time::Duration;
 /// Bytes that are read from the database together.
 const PAGE_BYTES: usize = 64 << 10;
 /// Twice the processor time that it takes to send something to a follower.
-const REST_PER_TURN: Duration = Duration::from_micros(20);
+const REST_PER_ROUND: Duration = Duration::from_micros(20);
 const REST_PER_CHANGE: Duration = Duration::from_micros(8);
 /// After an error, the thread tries again after this time.
 const RETRY_TIME: Duration = Duration::from_millis(100);
@@ -38,9 +38,9 @@ const RETRY_TIME: Duration = Duration::from_millis(100);
 /// How many entries a reader may be ahead of a replica's applied index.
 const REPLICA_LAG_MAX: u64 = 1 << 24;
 
-/// Whether `place` belongs to another cluster than the one whose leader has committed `commit`.
-pub(crate) fn is_foreign(place: Place, commit: Index) -> bool {
-    epoch::is_of_later_epoch(place.index, commit)
+/// Whether `cursor` belongs to another cluster than the one whose leader has committed `commit`.
+pub(crate) fn is_foreign(cursor: Place, commit: Index) -> bool {
+    epoch::is_of_later_epoch(cursor.index, commit)
 }
 
 /// Called once when there may be something new. It must return at once.
@@ -48,12 +48,12 @@ pub type Wake = Box<dyn FnOnce() + Send>;
 
 /// What a follower gets.
 pub enum Next {
-    /// At least one change behind the place. They are in order.
+    /// At least one change behind the position. They are in order.
     Changes(Vec<Arc<PlacedChange>>),
     /// There is nothing new. The wake is called when there may be.
     Nothing,
-    /// Some changes behind the place are no longer kept. The first ones that are there come after
-    /// this entry.
+    /// Some changes behind the position are no longer kept. The first ones that are there come
+    /// after this entry.
     Gone(Index),
     /// The nodes keep no changes.
     Off,
@@ -80,10 +80,10 @@ pub struct Follower {
     hub: Arc<Hub>,
     number: u64,
     /// Everything up to here was seen.
-    place: Place,
+    cursor: Place,
 }
 
-/// See the module. Any thread.
+/// The meeting point of the applier and the followers of the change stream. Any thread.
 pub struct Hub {
     node: OnceLock<NodeHandle>,
     recent: Mutex<Recent>,
@@ -132,19 +132,19 @@ impl Following {
 impl Follower {
     /// Everything up to here was seen.
     pub fn place(&self) -> Place {
-        self.place
+        self.cursor
     }
 
-    /// Goes back to a place, to see what follows it again.
-    pub fn go_back_to(&mut self, place: Place) {
-        self.place = place;
+    /// Goes back to a position, to see what follows it again.
+    pub fn go_back_to(&mut self, cursor: Place) {
+        self.cursor = cursor;
     }
 
     /// The next changes. If there are none, `wake` is called later.
     pub fn next(&mut self, wake: Wake) -> Next {
-        let next = self.hub.next(self.number, &mut self.place, wake);
+        let next = self.hub.next(self.number, &mut self.cursor, wake);
         if let Next::Changes(changes) = &next {
-            self.place = changes.last().map_or(self.place, |last| last.place);
+            self.cursor = changes.last().map_or(self.cursor, |last| last.place);
         }
         next
     }
@@ -154,7 +154,7 @@ impl Follower {
     /// together use about half of one.
     pub fn rest_after(&self, changes: usize) -> Duration {
         let changes = u32::try_from(changes).unwrap_or(u32::MAX);
-        let rest = REST_PER_TURN.saturating_add(REST_PER_CHANGE.saturating_mul(changes));
+        let rest = REST_PER_ROUND.saturating_add(REST_PER_CHANGE.saturating_mul(changes));
         rest.saturating_mul(self.hub.live.load(Ordering::Relaxed))
     }
 
@@ -200,22 +200,22 @@ impl Hub {
         self.poke();
     }
 
-    /// Follows the changes behind `place`; `None`: those from now on. Gives nothing if this node
+    /// Follows the changes behind `cursor`; `None`: those from now on. Gives nothing if this node
     /// has no database yet.
-    pub fn follow(self: &Arc<Self>, place: Option<Place>) -> Option<Follower> {
-        let place = place.unwrap_or(Place::behind(self.node.get()?.applied()));
+    pub fn follow(self: &Arc<Self>, cursor: Option<Place>) -> Option<Follower> {
+        let cursor = cursor.unwrap_or(Place::behind(self.node.get()?.applied()));
         let number = self.followers.fetch_add(1, Ordering::Relaxed);
         self.live.fetch_add(1, Ordering::Relaxed);
-        Some(Follower { hub: Arc::clone(self), number, place })
+        Some(Follower { hub: Arc::clone(self), number, cursor })
     }
 
-    /// Whether `place` is so far ahead of the applied index that it may belong to another cluster.
-    pub(crate) fn ends_long_before(&self, place: Place) -> bool {
+    /// Whether `cursor` is so far ahead of the applied index that it may belong to another cluster.
+    pub(crate) fn ends_long_before(&self, cursor: Place) -> bool {
         let Some(node) = self.node.get() else { return false };
         let applied = node.applied();
         let is_current = node.is_leader() && applied >= node.leads_from();
         let lag = if is_current { 0 } else { REPLICA_LAG_MAX };
-        is_foreign(place, Index(applied.0 + lag))
+        is_foreign(cursor, Index(applied.0 + lag))
     }
 
     /// The last entry that could change data.
@@ -249,23 +249,23 @@ impl Hub {
         (!copy.quarantine.is_on()).then_some(recent)
     }
 
-    fn next(&self, number: u64, place: &mut Place, wake: Wake) -> Next {
+    fn next(&self, number: u64, cursor: &mut Place, wake: Wake) -> Next {
         let Some(node) = self.node.get() else { return Next::NotReady };
         loop {
             let Some(mut recent) = self.recent(node) else { return Next::NotReady };
-            if recent.reaches_back_to(*place) {
-                let found = recent.after(*place);
+            if recent.reaches_back_to(*cursor) {
+                let found = recent.after(*cursor);
                 if !found.is_empty() {
                     return Next::Changes(found);
                 }
-                *place = recent.end().max(*place);
+                *cursor = recent.end().max(*cursor);
                 recent.followers.insert(number, wake);
                 drop(recent);
                 self.poke();
                 return Next::Nothing;
             }
             drop(recent);
-            match changes::read(node.readers(), *place, PAGE_BYTES) {
+            match changes::read(node.readers(), *cursor, PAGE_BYTES) {
                 Err(_) => return Next::NotReady,
                 Ok(ChangesFound::Off) => return Next::Off,
                 Ok(ChangesFound::Gone(after)) => return Next::Gone(after),
@@ -274,8 +274,9 @@ impl Hub {
                 }
                 Ok(ChangesFound::Next(_, applied)) => {
                     let applied = applied.expect("without changes, the list was read to its end");
-                    // The follower may know a later place, from a node that is ahead of this one.
-                    *place = Place::behind(applied).max(*place);
+                    // The follower may know a later position, from a node that is ahead of this
+                    // one.
+                    *cursor = Place::behind(applied).max(*cursor);
                     self.recent.lock().begin_at(Place::behind(applied));
                 }
             }
@@ -283,7 +284,7 @@ impl Hub {
     }
 
     fn poke(&self) {
-        // If the channel is full, the thread looks anyway.
+        // If the channel is full, the thread polls anyway.
         let _ = self.poke_tx.try_send(());
     }
 
@@ -320,12 +321,12 @@ impl Hub {
     /// Reads what is new, and wakes those who wait for it. `false`: that is not possible now.
     fn read_new(&self, node: &NodeHandle) -> bool {
         loop {
-            let (from, copy) = {
+            let (from, generation) = {
                 let Some(recent) = self.recent(node) else { return false };
                 if recent.followers.is_empty() {
                     return true;
                 }
-                (recent.end(), recent.copy())
+                (recent.end(), recent.generation())
             };
             let followers = match changes::read(node.readers(), from, PAGE_BYTES) {
                 Err(_) => return false,
@@ -333,7 +334,7 @@ impl Hub {
                     let is_all = applied.is_some();
                     let end = applied.map(Place::behind);
                     let Some(mut recent) = self.recent(node) else { return false };
-                    if recent.copy() != copy {
+                    if recent.generation() != generation {
                         continue;
                     }
                     let followers = recent.add(found, end);

@@ -13,14 +13,14 @@ const BYTES_MAX: usize = 4 << 20;
 /// Changes that a follower gets together.
 const PORTION_MAX: usize = 64;
 
-/// All changes between two places. At first there is no such range.
+/// All changes between two positions. At first there is no such range.
 #[derive(Default)]
 pub struct Recent {
     range: Option<(Place, Place)>,
     changes: VecDeque<(Arc<PlacedChange>, usize)>,
     bytes: usize,
     /// The number of the copy of the database that the changes were read from.
-    copy: u64,
+    generation: u64,
     /// Those who wait for the next change, by their numbers.
     pub followers: HashMap<u64, Wake>,
     /// Those who wait until an answer is outdated.
@@ -30,40 +30,40 @@ pub struct Recent {
 impl Recent {
     /// Forgets the changes of an earlier copy of the database, which was perhaps wrong. Who has
     /// seen them goes on behind them.
-    pub fn belongs_to(&mut self, copy: u64) {
-        if self.copy != copy {
-            self.copy = copy;
+    pub fn belongs_to(&mut self, generation: u64) {
+        if self.generation != generation {
+            self.generation = generation;
             self.changes.clear();
             self.bytes = 0;
             self.range = self.range.map(|(_, end)| (end, end));
         }
     }
 
-    pub fn copy(&self) -> u64 {
-        self.copy
+    pub fn generation(&self) -> u64 {
+        self.generation
     }
 
-    /// Whether all changes behind this place are here, or will be.
-    pub fn reaches_back_to(&self, place: Place) -> bool {
-        self.range.is_some_and(|(start, _)| start <= place)
+    /// Whether all changes behind this position are here, or will be.
+    pub fn reaches_back_to(&self, cursor: Place) -> bool {
+        self.range.is_some_and(|(start, _)| start <= cursor)
     }
 
-    /// All changes up to this place were looked at.
+    /// All changes up to this position were looked at.
     pub fn end(&self) -> Place {
         self.range.map_or(Place::behind(Index(0)), |(_, end)| end)
     }
 
-    pub fn after(&self, place: Place) -> Vec<Arc<PlacedChange>> {
-        let at = self.changes.partition_point(|(change, _)| change.place <= place);
+    pub fn after(&self, cursor: Place) -> Vec<Arc<PlacedChange>> {
+        let at = self.changes.partition_point(|(change, _)| change.place <= cursor);
         self.changes.range(at..).take(PORTION_MAX).map(|(change, _)| Arc::clone(change)).collect()
     }
 
-    /// A follower has seen everything up to this place. If nobody else waits, the range begins
+    /// A follower has seen everything up to this position. If nobody else waits, the range begins
     /// there: nothing before it need be read.
-    pub fn begin_at(&mut self, place: Place) {
-        if self.range.is_none() || self.followers.is_empty() && self.end() < place {
+    pub fn begin_at(&mut self, cursor: Place) {
+        if self.range.is_none() || self.followers.is_empty() && self.end() < cursor {
             self.changes.clear();
-            (self.range, self.bytes) = (Some((place, place)), 0);
+            (self.range, self.bytes) = (Some((cursor, cursor)), 0);
         }
     }
 
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_get_what_is_behind_their_place_and_the_oldest_changes_go() {
+    fn followers_get_what_is_behind_their_cursor_and_the_oldest_changes_go() {
         let mut recent = Recent::default();
         let behind = |index| Place::behind(Index(index));
         assert!(!recent.reaches_back_to(behind(9)));
@@ -149,9 +149,9 @@ mod tests {
         let woken = recent.add((13..16).map(change).collect(), Some(behind(16)));
         woken.into_iter().for_each(|wake| wake());
         assert_eq!((woken_rx.try_iter().count(), recent.end()), (1, behind(16)));
-        let places: Vec<u64> =
+        let cursors: Vec<u64> =
             recent.after(behind(13)).iter().map(|placed| placed.place.index.0).collect();
-        assert_eq!(places, [14, 15]);
+        assert_eq!(cursors, [14, 15]);
         recent.belongs_to(1);
         assert!(!recent.reaches_back_to(behind(15)) && recent.reaches_back_to(behind(16)));
         let many = CHANGES_MAX as u64 + 100;

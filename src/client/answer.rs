@@ -14,7 +14,7 @@ pub struct Answer {
     pub(super) status: u16,
     pub(super) headers: HeaderMap,
     pub(super) body: ureq::BodyReader<'static>,
-    pub(super) place: String,
+    pub(super) endpoint: String,
     /// Parts of the request that must not be in an error, should the service repeat them.
     pub(super) secrets: Vec<String>,
 }
@@ -52,7 +52,7 @@ impl Answer {
         let words: Vec<&str> =
             excerpt.split(|c: char| c.is_whitespace() || crate::text::is_control(c)).collect();
         let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
-        let text = format!("{}: HTTP status {}: {}", self.place, self.status, words.join(" "));
+        let text = format!("{}: HTTP status {}: {}", self.endpoint, self.status, words.join(" "));
         let text = text.trim_end_matches([':', ' ']);
         Err(Error::new(ErrorKind::Status(self.status), text))
     }
@@ -72,22 +72,23 @@ impl Answer {
     /// # Errors
     /// As [`Answer::bytes`], or the body is not UTF-8.
     pub fn text(self) -> Result<String, Error> {
-        let place = self.place.clone();
-        String::from_utf8(self.bytes()?)
-            .map_err(|_| Error::new(ErrorKind::Broken, "the answer is not UTF-8 text").at(&place))
+        let endpoint = self.endpoint.clone();
+        String::from_utf8(self.bytes()?).map_err(|_| {
+            Error::new(ErrorKind::Broken, "the answer is not UTF-8 text").at(&endpoint)
+        })
     }
 }
 
 impl Read for Answer {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        self.body.read(room).map_err(|error| Error::from(error).at(&self.place).into())
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.body.read(buffer).map_err(|error| Error::from(error).at(&self.endpoint).into())
     }
 }
 
 impl fmt::Debug for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Answer")
-            .field("place", &self.place)
+            .field("place", &self.endpoint)
             .field("status", &self.status)
             .finish_non_exhaustive()
     }

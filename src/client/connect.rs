@@ -22,8 +22,8 @@ use ureq::unversioned::transport::{
 
 /// Most bytes of a proxy's answer to `CONNECT`.
 const PROXY_HEAD_BYTES_MAX: usize = 8 * 1024;
-/// How long one look for a host's addresses may take before this thread looks whether the client is
-/// cancelled.
+/// How long a lookup of a host's addresses may take before this thread checks whether the client
+/// is cancelled.
 const RESOLVE_STEP: Duration = Duration::from_millis(200);
 
 /// Opens the connections of one client.

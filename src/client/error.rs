@@ -41,8 +41,8 @@ impl Error {
         self.kind
     }
 
-    pub(super) fn at(self, place: &str) -> Error {
-        Error { kind: self.kind, text: format!("{place}: {}", self.text) }
+    pub(super) fn at(self, endpoint: &str) -> Error {
+        Error { kind: self.kind, text: format!("{endpoint}: {}", self.text) }
     }
 
     /// Whether the service has certainly received nothing.

@@ -11,8 +11,8 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// How long a thread waits before it looks whether the client is cancelled.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a thread waits before it checks whether the client is cancelled.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Longer times are reduced to this, so that adding them to the clock cannot overflow.
 const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -54,7 +54,7 @@ impl Patience {
                 };
                 return Err(Error::new(ErrorKind::Timeout, text));
             }
-            let time = Timespec::try_from(left.min(LOOK_INTERVAL)).map_err(io::Error::other)?;
+            let time = Timespec::try_from(left.min(POLL_INTERVAL)).map_err(io::Error::other)?;
             match poll(&mut [PollFd::new(socket, events)], Some(&time)) {
                 Ok(0) | Err(Errno::INTR) => {}
                 Ok(_) => return Ok(()),
@@ -181,10 +181,10 @@ fn dial(address: SocketAddr, patience: &Patience) -> Result<TcpStream, Error> {
 }
 
 impl Stream {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Stream::Plain(socket) => socket.read(room),
-            Stream::Tls(session) => session.read(room),
+            Stream::Plain(socket) => socket.read(buffer),
+            Stream::Tls(session) => session.read(buffer),
         }
     }
 
@@ -197,8 +197,8 @@ impl Stream {
 }
 
 impl Read for Link {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        self.patiently(PollFlags::IN, |stream| stream.read(room))
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.patiently(PollFlags::IN, |stream| stream.read(buffer))
     }
 }
 

@@ -13,10 +13,10 @@ use ureq::http::Uri;
 /// The proxies for `http://` and `https://`, and the hosts that need none. Loopback addresses never
 /// need one.
 #[derive(Clone, Default)]
-pub struct Proxies(Arc<Rules>);
+pub struct Proxies(Arc<ProxyPolicy>);
 
 #[derive(Default)]
-struct Rules {
+struct ProxyPolicy {
     http: Option<Result<Proxy, String>>,
     https: Option<Result<Proxy, String>>,
     direct: Vec<Direct>,
@@ -67,7 +67,11 @@ impl Proxies {
         let direct = find("NO_PROXY").map_or_else(Vec::new, |(_, list)| {
             list.split([',', ' ']).filter_map(Direct::parse).collect()
         });
-        Proxies(Arc::new(Rules { http: proxy("HTTP_PROXY"), https: proxy("HTTPS_PROXY"), direct }))
+        Proxies(Arc::new(ProxyPolicy {
+            http: proxy("HTTP_PROXY"),
+            https: proxy("HTTPS_PROXY"),
+            direct,
+        }))
     }
 
     /// The proxy for `uri`; `None` if the host is called directly.
@@ -92,14 +96,14 @@ impl Proxies {
 
 impl fmt::Debug for Proxies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = |proxy: &Option<Result<Proxy, String>>| match proxy {
+        let endpoint = |proxy: &Option<Result<Proxy, String>>| match proxy {
             Some(Ok(proxy)) => format!("{}:{}", proxy.host, proxy.port),
             Some(Err(_)) => "invalid".to_owned(),
             None => "none".to_owned(),
         };
         f.debug_struct("Proxies")
-            .field("http", &place(&self.0.http))
-            .field("https", &place(&self.0.https))
+            .field("http", &endpoint(&self.0.http))
+            .field("https", &endpoint(&self.0.https))
             .finish_non_exhaustive()
     }
 }

@@ -67,7 +67,7 @@ impl<'a> Request<'a> {
     }
 
     pub fn body(mut self, bytes: &'a [u8]) -> Self {
-        self.body = Some(Upload::new(Source::Bytes(bytes), Some(bytes.len() as u64)));
+        self.body = Some(Upload::new(BodyReader::Bytes(bytes), Some(bytes.len() as u64)));
         self
     }
 
@@ -75,7 +75,7 @@ impl<'a> Request<'a> {
     /// it, everything is sent in chunks, which some services refuse. The request is not repeated
     /// after the first byte was read.
     pub fn stream(mut self, reader: &'a mut dyn Read, length: Option<u64>) -> Self {
-        self.body = Some(Upload::new(Source::Stream(reader), length));
+        self.body = Some(Upload::new(BodyReader::Stream(reader), length));
         self
     }
 
@@ -122,7 +122,7 @@ impl<'a> Request<'a> {
         }
         let mut upload = match self.body.take() {
             None if ["GET", "HEAD", "DELETE", "OPTIONS"].contains(&self.method.as_str()) => None,
-            None => Some(Upload::new(Source::Bytes(&[]), Some(0))),
+            None => Some(Upload::new(BodyReader::Bytes(&[]), Some(0))),
             upload => upload,
         };
         let until = later(self.timeout);
@@ -132,11 +132,11 @@ impl<'a> Request<'a> {
             let can_repeat = upload.as_mut().is_none_or(Upload::rewind);
             let pause = self.pause(&result, attempt).filter(|_| can_repeat);
             let Some(pause) = pause.filter(|pause| later(*pause) < until) else {
-                return result.map_err(|error| error.at(&target.place));
+                return result.map_err(|error| error.at(&target.endpoint));
             };
             drop(result);
             if self.client.cancel.sleep(pause) {
-                return Err(cancelled().at(&target.place));
+                return Err(cancelled().at(&target.endpoint));
             }
             attempt += 1;
         }
@@ -181,7 +181,7 @@ impl<'a> Request<'a> {
             status: head.status.as_u16(),
             headers: head.headers,
             body: body.into_with_config().limit(self.answer_bytes_max).reader(),
-            place: target.place.clone(),
+            endpoint: target.endpoint.clone(),
             secrets: self.secrets(target),
         })
     }
@@ -261,7 +261,7 @@ impl fmt::Debug for Request<'_> {
 
 /// The body of a request while it is sent.
 struct Upload<'a> {
-    source: Source<'a>,
+    source: BodyReader<'a>,
     /// The number of bytes to send; `None` if only the end of the stream tells it.
     length: Option<u64>,
     sent: u64,
@@ -269,19 +269,19 @@ struct Upload<'a> {
     failure: Option<io::Error>,
 }
 
-enum Source<'a> {
+enum BodyReader<'a> {
     Bytes(&'a [u8]),
     Stream(&'a mut dyn Read),
 }
 
 impl<'a> Upload<'a> {
-    fn new(source: Source<'a>, length: Option<u64>) -> Upload<'a> {
+    fn new(source: BodyReader<'a>, length: Option<u64>) -> Upload<'a> {
         Upload { source, length, sent: 0, failure: None }
     }
 
     /// Prepares the next attempt. Returns whether there can be one.
     fn rewind(&mut self) -> bool {
-        if let Source::Bytes(_) = self.source {
+        if let BodyReader::Bytes(_) = self.source {
             self.sent = 0;
         }
         self.sent == 0
@@ -289,18 +289,18 @@ impl<'a> Upload<'a> {
 }
 
 impl Read for Upload<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let left = self.length.map_or(u64::MAX, |length| length - self.sent);
-        let most = usize::try_from(left).unwrap_or(usize::MAX).min(room.len());
-        let room = &mut room[..most];
+        let most = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
+        let buffer = &mut buffer[..most];
         let count = loop {
             let count = match &mut self.source {
-                Source::Bytes(bytes) => (&bytes[self.sent as usize..]).read(room),
-                Source::Stream(reader) => reader.read(room),
+                BodyReader::Bytes(bytes) => (&bytes[self.sent as usize..]).read(buffer),
+                BodyReader::Stream(reader) => reader.read(buffer),
             };
             match count {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Ok(0) if !room.is_empty() && self.length.is_some() => {
+                Ok(0) if !buffer.is_empty() && self.length.is_some() => {
                     let text = format!("it ends {left} bytes too early");
                     break Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
                 }

@@ -191,10 +191,10 @@ fn patiently<T>(mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 }
 
 impl Read for Stream {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Stream::Plain(socket) => socket.read(room),
-            Stream::Tls(session) => patiently(|| session.read(room)),
+            Stream::Plain(socket) => socket.read(buffer),
+            Stream::Tls(session) => patiently(|| session.read(buffer)),
         }
     }
 }

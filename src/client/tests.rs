@@ -198,11 +198,11 @@ fn a_server_learns_at_once_that_nobody_waits_any_more() {
 
 #[test]
 fn a_service_that_cannot_be_reached_is_named() {
-    let place = format!("http://127.0.0.1:{}", dead_port());
-    let error = client().post(&format!("{place}/secret")).send().expect_err("nobody listens");
+    let endpoint = format!("http://127.0.0.1:{}", dead_port());
+    let error = client().post(&format!("{endpoint}/secret")).send().expect_err("nobody listens");
     assert_eq!(error.kind(), ErrorKind::Connect);
     let text = error.to_string();
-    assert!(text.starts_with(&place) && text.contains("refused"), "{text}");
+    assert!(text.starts_with(&endpoint) && text.contains("refused"), "{text}");
     assert!(!text.contains("secret"), "{text}");
     let error = client().get("http://no-such-host.invalid/").attempts(1).send();
     assert_eq!(kind(error), ErrorKind::Connect);

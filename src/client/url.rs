@@ -8,7 +8,7 @@ use ureq::http::Uri;
 pub struct Target {
     pub uri: Uri,
     /// Scheme, host and port as they may be shown. The rest may hold a signature or a token.
-    pub place: String,
+    pub endpoint: String,
     /// The name and password before the host.
     pub credentials: Option<(String, String)>,
 }
@@ -33,8 +33,8 @@ impl Target {
             None => (None, authority),
         };
         let slash = if path.starts_with('/') { "" } else { "/" };
-        let place = format!("{scheme}://{host}");
-        let uri: Uri = format!("{place}{slash}{path}")
+        let endpoint = format!("{scheme}://{host}");
+        let uri: Uri = format!("{endpoint}{slash}{path}")
             .parse()
             .map_err(|_| invalid("a character in it must be written with % and two digits"))?;
         let host_only = uri.host().unwrap_or_default();
@@ -53,7 +53,7 @@ impl Target {
                 Some(both.ok_or_else(|| invalid("its name and password are not percent-encoded"))?)
             }
         };
-        Ok(Target { uri, place, credentials })
+        Ok(Target { uri, endpoint, credentials })
     }
 }
 
@@ -68,21 +68,21 @@ pub fn host_and_port(uri: &Uri) -> (&str, u16) {
 /// # Errors
 /// It is on another host or gives up encryption, so the request must not go there.
 pub fn redirected(url: &str, location: &str) -> Result<String, Error> {
-    let Target { uri, place, .. } = Target::parse(url)?;
+    let Target { uri, endpoint, .. } = Target::parse(url)?;
     let (scheme, path) = (uri.scheme_str().unwrap_or_default(), uri.path());
     let has_scheme = location.split(['/', '?']).next().is_some_and(|start| start.ends_with(':'));
     let next = Target::parse(&match location.as_bytes() {
         _ if has_scheme => location.to_owned(),
         [b'/', b'/', ..] => format!("{scheme}:{location}"),
-        [b'/', ..] => format!("{place}{location}"),
-        [b'?', ..] => format!("{place}{path}{location}"),
-        _ => format!("{place}{}", relative_to(path, location)),
+        [b'/', ..] => format!("{endpoint}{location}"),
+        [b'?', ..] => format!("{endpoint}{path}{location}"),
+        _ => format!("{endpoint}{}", relative_to(path, location)),
     })?;
     let is_same_host = host_and_port(&uri).0.eq_ignore_ascii_case(host_and_port(&next.uri).0);
     if !is_same_host || scheme == "https" && next.uri.scheme_str() != Some(scheme) {
         let text =
-            format!("a redirect to {} is not followed: it leaves the host or TLS", next.place);
-        return Err(Error::new(ErrorKind::Invalid, text).at(&place));
+            format!("a redirect to {} is not followed: it leaves the host or TLS", next.endpoint);
+        return Err(Error::new(ErrorKind::Invalid, text).at(&endpoint));
     }
     let authority = url.split(['/', '?', '#']).nth(2).unwrap_or_default();
     let user = authority.rfind('@').map_or("", |at| &authority[..=at]);
@@ -119,7 +119,7 @@ mod tests {
             assert_eq!(target.uri.to_string(), uri);
             let found = target.credentials.as_ref().map(|(a, b)| (a.as_str(), b.as_str()));
             assert_eq!(found, credentials, "{url}");
-            assert!(uri.starts_with(&target.place) && !target.place.contains('@'), "{url}");
+            assert!(uri.starts_with(&target.endpoint) && !target.endpoint.contains('@'), "{url}");
         }
     }
 

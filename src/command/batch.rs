@@ -117,7 +117,7 @@ pub struct Description {
 pub struct SessionState {
     pub(crate) last_insert_rowid: i64,
     pub(crate) changes: i64,
-    /// The encoded `db::rules::settings::PragmaSettings`.
+    /// The encoded `db::policy::settings::PragmaSettings`.
     pub(crate) pragmas: [u8; 4],
     /// `PRAGMA defer_foreign_keys` is on, until the next transaction ends.
     pub(crate) defers_foreign_keys: bool,
@@ -206,7 +206,7 @@ impl Batch {
 pub struct Told {
     /// The time that its SQL sees, in microseconds since the Unix epoch.
     pub time_us: i64,
-    /// The seed of its random numbers. It also names the transaction's turn.
+    /// The seed of its random numbers. It also names the transaction's write lock.
     pub seed: u64,
     /// One for each step, or [`Told::ANY`].
     pub digests: Vec<u128>,

@@ -143,8 +143,9 @@ pub(crate) fn is_reservation(bytes: &[u8]) -> bool {
     Tag::peek(bytes) == Some(Tag::Reserve)
 }
 
-/// If the bytes are the COMMIT of an interactive transaction: the name of its turn.
-pub(crate) fn turn(bytes: &[u8]) -> Option<u64> {
+/// If the bytes are the COMMIT of an interactive transaction: the id under which it holds the write
+/// lock.
+pub(crate) fn lock_id(bytes: &[u8]) -> Option<u64> {
     let (Tag::Batch | Tag::Commit) = Tag::peek(bytes)? else { return None };
     let mut input = behind_head(bytes)?;
     if is_commit(bytes) { input.u64().ok() } else { Batch::decode_seed(&mut input).ok()? }

@@ -67,7 +67,7 @@ impl Code {
     pub const TOO_LARGE: Code = Code(-4);
     /// The transaction was idle or open for too long.
     pub const TIMEOUT: Code = Code(-5);
-    /// The node has no room for another transaction.
+    /// The node has no capacity for another transaction.
     pub const LIMIT: Code = Code(-6);
     pub const UNAUTHORIZED: Code = Code(-7);
     /// The cluster cannot serve now. Nothing was done.
@@ -105,7 +105,7 @@ fn numbered(names: &[&'static str], number: i32) -> Option<&'static str> {
     names.get(usize::try_from(number - 1).ok()?).copied()
 }
 
-/// See the module.
+/// The error of one step of a session.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {}", .code.name(), .message)]
 pub struct SqlError {

@@ -329,8 +329,8 @@ mod tests {
 
     #[test]
     fn every_flag_is_found_and_has_help() {
-        for (place, flag) in FLAGS.iter().enumerate() {
-            assert_eq!(find(flag.name), Some(place));
+        for (position, flag) in FLAGS.iter().enumerate() {
+            assert_eq!(find(flag.name), Some(position));
             assert!(flag.help.ends_with('.'), "-{}: help is made of sentences", flag.name);
             assert!(!flag.name.starts_with('-') && !flag.name.contains('='), "-{}", flag.name);
         }

@@ -88,11 +88,11 @@ pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
         if given.name.is_empty() || given.name.starts_with('-') {
             return Err(ParseError::BadSyntax(given.word.to_owned()));
         }
-        let place = flags::find(given.name).ok_or_else(|| match given.is_help() {
+        let position = flags::find(given.name).ok_or_else(|| match given.is_help() {
             true => ParseError::HelpWanted,
             false => ParseError::NotDefined(given.name.to_owned()),
         })?;
-        let flag = &FLAGS[place];
+        let flag = &FLAGS[position];
         let value = match flag.kind {
             FlagKind::Bool(_) => given.inline.unwrap_or("true"),
             _ => arguments.value(&given).ok_or(ParseError::NeedsArgument(flag.name))?,
@@ -103,8 +103,8 @@ pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
             value: value.to_string(),
             reason,
         })?;
-        raw.values[place] = read;
-        raw.given[place] += 1;
+        raw.values[position] = read;
+        raw.given[position] += 1;
     }
     raw.positionals = arguments.positionals;
     Ok(raw)

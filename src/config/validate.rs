@@ -57,7 +57,7 @@ pub(crate) fn check_words(raw: &RawFlags) -> Check {
     )?;
     otlp(raw)?;
     discovery(raw)?;
-    own_rules(raw)?;
+    own_checks(raw)?;
     raft_timing(raw)?;
     number_ranges(raw)?;
     changes_size(raw)?;
@@ -221,7 +221,7 @@ fn node_tls(raw: &RawFlags) -> Check {
 }
 
 /// Rules for flags that rqlite does not have or does not check.
-fn own_rules(raw: &RawFlags) -> Check {
+fn own_checks(raw: &RawFlags) -> Check {
     node_tls(raw)?;
     let finds_nobody = raw.list("join").is_empty() && raw.text("disco-mode").is_empty();
     refuse_if(raw.bool("rejoin") && finds_nobody, "-rejoin requires -join")?;

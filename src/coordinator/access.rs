@@ -45,7 +45,7 @@ pub(super) fn operation(
         Call::StepDown { .. } => Some(Operation::StepDown),
         Call::Write(write) => Some(write_operation(write)?),
         Call::ReadIndex { purpose, .. } => Some((*purpose).into()),
-        Call::Turn { .. } | Call::HoldTurn { .. } => Some(Operation::Execute),
+        Call::Turn { .. } | Call::HoldWriteLock { .. } => Some(Operation::Execute),
         Call::Verify { .. } => Some(Operation::Verify),
     })
 }

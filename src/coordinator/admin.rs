@@ -1,7 +1,7 @@
 //! What operators ask for: a snapshot, another leader, the removal of a node.
 
 use super::access::error_of;
-use super::leader::Place;
+use super::leader::Route;
 use super::{Coordinator, Done, Error};
 use crate::auth::{Credentials, Operation};
 use crate::net::CallError;
@@ -139,10 +139,10 @@ impl Coordinator {
             }));
         });
         let redirect = options.redirect.then_some(options.timeout);
-        let Some((place, done)) = self.place_for_client(redirect, done) else { return };
-        let leader = match place {
-            Place::Leader(leader) => leader,
-            Place::Here(_) => {
+        let Some((route, done)) = self.route_for_client(redirect, done) else { return };
+        let leader = match route {
+            Route::Leader(leader) => leader,
+            Route::Here(_) => {
                 // The store opens a moment before the service is attached.
                 let Some(membership) = self.membership.get() else {
                     return done(Err(Error::StoreNotReady));

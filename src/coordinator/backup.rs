@@ -4,7 +4,7 @@
 //! backup from the leader and passes it on as it arrives. With `noleader`, the node that is asked
 //! makes it from its own copy, however old that is.
 
-use super::leader::Place;
+use super::leader::Route;
 use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, Level, ReadOptions, ReadPurpose, ServeReads};
 use crate::auth::{Credentials, Operation};
@@ -75,10 +75,10 @@ impl ServeBackups for Coordinator {
             let here: BackupStart = Box::new(move || coordinator.backup_here(&wish));
             return done(self.node().map(|_| here));
         }
-        let Some((place, done)) = self.place_for_client(redirect.then_some(timeout), done) else {
+        let Some((route, done)) = self.route_for_client(redirect.then_some(timeout), done) else {
             return;
         };
-        if let (Place::Leader(leader), Some(net)) = (place, self.net()) {
+        if let (Route::Leader(leader), Some(net)) = (route, self.net()) {
             let (net, address) = (net.clone(), leader.address);
             return done(Ok(Box::new(move || fetch(&net, &address, &wish, caller, timeout))));
         }
@@ -137,9 +137,9 @@ impl Coordinator {
     ) -> Result<LeaderBackup, Error> {
         let node = self.confirm_leader()?;
         let index = node.state().applier.changed_index.load(Ordering::Relaxed);
-        let (turn, backup) = self.snapshot_here(wish)?;
+        let (permit, backup) = self.snapshot_here(wish)?;
         let hash = with_hash.then(|| backup.hash()).transpose().map_err(Error::Request)?;
-        Ok(LeaderBackup { index, hash, stream: stream(turn, backup) })
+        Ok(LeaderBackup { index, hash, stream: stream(permit, backup) })
     }
 
     /// A majority must confirm that this node leads, and it must have applied everything that was
@@ -159,27 +159,27 @@ impl Coordinator {
         }
     }
 
-    /// Takes a snapshot of this node's copy. Blocks until it is this backup's turn.
+    /// Takes a snapshot of this node's replica. Blocks until this backup has a permit.
     fn backup_here(&self, wish: &BackupOptions) -> Result<BackupStream, Error> {
-        self.snapshot_here(wish).map(|(turn, backup)| stream(turn, backup))
+        self.snapshot_here(wish).map(|(permit, backup)| stream(permit, backup))
     }
 
     fn snapshot_here(&self, wish: &BackupOptions) -> Result<(Turn, OwnBackup), Error> {
-        let turn = turn()?;
+        let permit = permit()?;
         let node = self.node()?;
         if node.is_quarantined() {
             return Err(Error::Quarantined);
         }
         let backup = node.backup(wish).map_err(Error::Request)?;
         vars::store::NUM_BACKUPS.add(1);
-        Ok((turn, backup))
+        Ok((permit, backup))
     }
 }
 
-fn stream(turn: Turn, backup: OwnBackup) -> BackupStream {
+fn stream(permit: Turn, backup: OwnBackup) -> BackupStream {
     Box::new(move |out| {
         let sent = backup.write_to(out);
-        drop(turn);
+        drop(permit);
         sent
     })
 }
@@ -193,7 +193,7 @@ fn fetch(
     timeout: Duration,
 ) -> Result<BackupStream, Error> {
     // It takes a worker and a connection here, as a backup of this node does.
-    let turn = turn()?;
+    let permit = permit()?;
     vars::proxy::REMOTE_BACKUPS.add(1);
     let fetched = net.fetch(address, &caller.into(), &wish.encode(), timeout);
     let fetched = fetched.map_err(|error| match error {
@@ -203,12 +203,12 @@ fn fetch(
     })?;
     Ok(Box::new(move |out| {
         let sent = fetched.write_to(out);
-        drop(turn);
+        drop(permit);
         sent
     }))
 }
 
-fn turn() -> Result<Turn, Error> {
+fn permit() -> Result<Turn, Error> {
     // Scripts look for the beginning of this text.
     let text = "failed to acquire backup CAS lock: other backups are being taken, try again \
                 later. The fixed limit is 2 at a time";

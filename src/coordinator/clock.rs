@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Long enough for monitoring to see it.
 const JUMP_ALARM_TIME: Duration = Duration::from_secs(600);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,9 +84,9 @@ impl Coordinator {
         self.show(Arc::clone(&alarms) as _, Alarm::Clock);
         let work = move || {
             while !watch.node.state().signals.stopping.load(Ordering::Acquire) {
-                let found = [watch.look_at_own(), watch.look_at_peers()].concat();
+                let found = [watch.check_own(), watch.check_peers()].concat();
                 *alarms.0.lock() = found;
-                thread::sleep(LOOK_INTERVAL);
+                thread::sleep(POLL_INTERVAL);
             }
         };
         Builder::new().name("clock".into()).stack_size(256 * 1024).spawn(work).map(drop)
@@ -109,7 +109,7 @@ impl Watch {
         self.jump = Some((text, Instant::now()));
     }
 
-    fn look_at_own(&mut self) -> Vec<String> {
+    fn check_own(&mut self) -> Vec<String> {
         let before_us = std::mem::replace(&mut self.booted_us, booted_us());
         let step_us = self.booted_us - before_us;
         if step_us.abs() > SMOOTHED_US {
@@ -137,7 +137,7 @@ impl Watch {
     }
 
     /// The leader compares its clock with those of all members, and these with the leader's.
-    fn look_at_peers(&mut self) -> Vec<String> {
+    fn check_peers(&mut self) -> Vec<String> {
         let Some((leader, _)) = self.node.known_leader() else { return Vec::new() };
         let mut peers = self.node.members();
         let is_voter = |member: &Member| member.suffrage != Suffrage::NonVoter;

@@ -29,7 +29,6 @@ const STREAKS_MAX: usize = 1024;
 const SHAPES_MAX: usize = 50;
 const SHAPE_BYTES_MAX: usize = 256;
 
-/// See the module.
 #[derive(Default)]
 pub(crate) struct Conflicts(Mutex<State>);
 

@@ -5,7 +5,7 @@
 //! If the leader cannot serve it, the read waits for the follower's own replica after all.
 
 use super::activity::Wanted;
-use super::leader::Place;
+use super::leader::Route;
 use super::{Coordinator, Error, ReadOptions, ReadPermit};
 use crate::activity::Kind;
 use crate::auth::Callers;
@@ -85,7 +85,7 @@ impl Coordinator {
         is_step: bool,
         options: &ReadOptions,
     ) -> Option<Outcome> {
-        let Ok(Place::Leader(leader)) = self.place() else { return None };
+        let Ok(Route::Leader(leader)) = self.route() else { return None };
         // The leader gets another key than the client's, which a retry may be using by the time
         // that this read is cancelled there.
         let key: Box<[u8]> = hex::encode(random::bytes::<16>().ok()?).into_bytes().into();

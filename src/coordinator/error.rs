@@ -21,7 +21,7 @@ pub enum Error {
     Barred(String),
     #[error("store not ready")]
     StoreNotReady,
-    /// This node's copy of the database differs from the others and is being replaced.
+    /// This node's replica differs from the others and is being replaced.
     #[error("store not ready: this node's copy differs from the others and is being replaced")]
     Quarantined,
     #[error("stale read")]

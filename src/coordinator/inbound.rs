@@ -22,7 +22,7 @@ use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// See the module.
+/// The handler of calls from other nodes.
 pub struct Inbound {
     coordinator: Arc<Coordinator>,
     access: Arc<AccessControl>,
@@ -95,10 +95,10 @@ impl Service for Inbound {
             Call::ReadIndex { level, purpose: _ } => {
                 self.coordinator.read_index_for_peer(level, reply)
             }
-            Call::Turn { id, step } => self.coordinator.turn_for_peer(id, step, reply),
-            Call::HoldTurn { id } => match self.coordinator.leading() {
+            Call::Turn { id, step } => self.coordinator.write_lock_for_peer(id, step, reply),
+            Call::HoldWriteLock { id } => match self.coordinator.leading() {
                 Ok(node) => {
-                    node.hold_turn(id);
+                    node.hold_write_lock(id);
                     reply.send(CallAnswer::Done);
                 }
                 Err(answer) => reply.send(*answer),
@@ -231,8 +231,8 @@ impl Coordinator {
         let activity = node.state().added().activity.begin(Kind::Forwarded, client, []);
         codec::set_label(&mut write.payload, activity.label());
         let coordinator = self.shared_self();
-        // It must not wait for room here: other calls of the same node wait behind this one. The
-        // node asks again.
+        // It must not wait for capacity here: other calls of the same node wait behind this one.
+        // The node asks again.
         node.without_waiting().propose_encoded(
             write.payload,
             Box::new(move |applied| {
@@ -286,13 +286,13 @@ impl Coordinator {
         }
     }
 
-    fn turn_for_peer(&self, id: u64, step: TurnStep, reply: AnswerSender) {
+    fn write_lock_for_peer(&self, id: u64, step: TurnStep, reply: AnswerSender) {
         let node = match self.leading() {
             Ok(node) => node,
             Err(answer) => return reply.send(*answer),
         };
         if step != TurnStep::Take {
-            node.keep_turn(id, step == TurnStep::Renew);
+            node.keep_write_lock(id, step == TurnStep::Renew);
             let left = node.writes_can_wait().filter(|_| node.level() >= Level::FOURTH);
             return reply
                 .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
@@ -304,7 +304,7 @@ impl Coordinator {
                 Err(error) => coordinator.failure(&error),
             });
         });
-        node.take_turn(id, taken);
+        node.acquire_write_lock(id, taken);
     }
 
     fn verify_for_peer(&self, timeout: Duration, reply: AnswerSender) {

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// While an answer is awaited, this node looks so often whether the leader still leads. The time is
-/// a small part of an election, because it is added to every request that waits.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// While an answer is awaited, this node checks so often whether the leader still leads. The time
+/// is a small part of an election, because it is added to every request that waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Called exactly once with the answer of another node, or with the reason why there is none.
 pub(crate) type Answered = Box<dyn FnOnce(Result<CallAnswer, CallError>) + Send>;
@@ -34,18 +34,18 @@ impl Calls for NetHandle {
 }
 
 /// Who serves a request that needs the leader.
-pub(super) enum Place<'a> {
+pub(super) enum Route<'a> {
     /// This node leads.
     Here(&'a NodeHandle),
     /// Another node leads, and this one asks it.
     Leader(Leader<'a>),
 }
 
-impl Place<'_> {
+impl Route<'_> {
     pub(super) fn destination(&self) -> Destination {
         match self {
-            Place::Here(_) => Destination::Here,
-            Place::Leader(_) => Destination::Leader,
+            Route::Here(_) => Destination::Here,
+            Route::Leader(_) => Destination::Leader,
         }
     }
 }
@@ -62,17 +62,17 @@ impl Coordinator {
     ///
     /// # Errors
     /// The store is not open, or no leader is known.
-    pub(super) fn place(&self) -> Result<Place<'_>, Error> {
+    pub(super) fn route(&self) -> Result<Route<'_>, Error> {
         let node = self.node()?;
         if self.term.get().is_some_and(|term| !node.is_leader() || node.term() != *term) {
             return Err(Error::NotLeader);
         }
         if node.is_leader() {
-            return Ok(Place::Here(node));
+            return Ok(Route::Here(node));
         }
         match (self.leader(), self.calls.get()) {
             (Some((_, address)), Some(calls)) => {
-                Ok(Place::Leader(Leader { address, calls: &**calls, coordinator: self }))
+                Ok(Route::Leader(Leader { address, calls: &**calls, coordinator: self }))
             }
             _ => Err(Error::LeaderNotFound),
         }
@@ -84,18 +84,18 @@ impl Coordinator {
         wait
     }
 
-    /// As [`Coordinator::place`], for a client. `redirect` is set when the client wants to go to
+    /// As [`Coordinator::route`], for a client. `redirect` is set when the client wants to go to
     /// the leader itself: the time that it may take to ask the leader for its URL.
     ///
     /// `None`: nothing is left to do here. `done` gets the reason, which may be a redirect.
-    pub(super) fn place_for_client<T: 'static>(
+    pub(super) fn route_for_client<T: 'static>(
         &self,
         redirect: Option<Duration>,
         done: Done<T>,
-    ) -> Option<(Place<'_>, Done<T>)> {
-        match (self.place(), redirect) {
-            (Ok(Place::Leader(leader)), Some(timeout)) => leader.redirect(timeout, done),
-            (Ok(place), _) => return Some((place, done)),
+    ) -> Option<(Route<'_>, Done<T>)> {
+        match (self.route(), redirect) {
+            (Ok(Route::Leader(leader)), Some(timeout)) => leader.redirect(timeout, done),
+            (Ok(route), _) => return Some((route, done)),
             (Err(Error::LeaderNotFound), Some(_)) => done(Err(Error::RedirectUnknown)),
             (Err(error), _) => done(Err(error)),
         }
@@ -123,18 +123,18 @@ impl Leader<'_> {
         timeout: Duration,
         answered: Answered,
     ) {
-        let waiting = Arc::new(Mutex::new(Waiting { answered: Some(answered), look: None }));
+        let waiting = Arc::new(Mutex::new(Waiting { answered: Some(answered), poll: None }));
         let (at_answer, timer) = (Arc::clone(&waiting), self.coordinator.timer().clone());
         self.call(
             call,
             timeout,
             Box::new(move |answer| {
-                let (answered, look) = {
+                let (answered, poll) = {
                     let mut waiting = at_answer.lock();
-                    (waiting.answered.take(), waiting.look.take())
+                    (waiting.answered.take(), waiting.poll.take())
                 };
-                if let Some(look) = look {
-                    timer.cancel(look);
+                if let Some(poll) = poll {
+                    timer.cancel(poll);
                 }
                 // `None`: this node did not wait for the answer any more.
                 if let Some(answered) = answered {
@@ -142,7 +142,7 @@ impl Leader<'_> {
                 }
             }),
         );
-        look_later(self.coordinator.shared_self(), waiting, self.address);
+        poll_later(self.coordinator.shared_self(), waiting, self.address);
     }
 
     /// Asks the leader for the URL of its API, and sends the client there.
@@ -162,19 +162,19 @@ impl Leader<'_> {
 /// A call to the leader that is not answered yet.
 struct Waiting {
     answered: Option<Answered>,
-    look: Option<TimerKey>,
+    poll: Option<TimerKey>,
 }
 
-fn look_later(coordinator: Arc<Coordinator>, waiting: Arc<Mutex<Waiting>>, address: String) {
+fn poll_later(coordinator: Arc<Coordinator>, waiting: Arc<Mutex<Waiting>>, address: String) {
     if waiting.lock().answered.is_none() {
         return;
     }
     let timer = coordinator.timer().clone();
     let later = Arc::clone(&waiting);
-    let key = timer.after(LOOK_INTERVAL, move || {
+    let key = timer.after(POLL_INTERVAL, move || {
         let other_leads = coordinator.leader().is_some_and(|(_, leader)| leader != address);
         if !other_leads {
-            return look_later(coordinator, later, address);
+            return poll_later(coordinator, later, address);
         }
         let answered = later.lock().answered.take();
         if let Some(answered) = answered {
@@ -183,7 +183,7 @@ fn look_later(coordinator: Arc<Coordinator>, waiting: Arc<Mutex<Waiting>>, addre
     });
     let mut state = waiting.lock();
     match state.answered.is_some() {
-        true => state.look = Some(key),
+        true => state.poll = Some(key),
         false => {
             drop(state);
             timer.cancel(key);

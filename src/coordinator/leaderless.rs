@@ -1,6 +1,6 @@
 //! Why this node has no leader, in words for operators. Clients only read `leader not found`.
 //!
-//! The timer's thread looks while the node runs. It writes a line to the log when the leader is
+//! The timer's thread polls while the node runs. It writes a line to the log when the leader is
 //! missing for longer than an election takes, and again when the reason changes.
 
 use super::{Coordinator, ReportStatus};
@@ -9,29 +9,29 @@ use crate::telemetry::alarms::Alarm;
 use raft::{Member, Suffrage};
 use std::time::Duration;
 
-/// Between two looks. A look that finds a leader costs nothing.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// An election takes about a second. If so many looks in a row find no leader, it is no election.
-const LOOKS_MIN: u32 = 2;
+/// Between two polls. A poll that finds a leader costs nothing.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// An election takes about a second. If so many polls in a row find no leader, it is no election.
+const POLLS_MIN: u32 = 2;
 /// After so many, half a minute, the cluster is unlikely to recover by itself.
-const LOOKS_ALARM: u32 = 15;
+const POLLS_ALARM: u32 = 15;
 
-/// What earlier looks have found.
+/// What earlier polls have found.
 #[derive(Default)]
 struct Watch {
-    looks: u32,
-    told: String,
+    polls: u32,
+    reported: String,
 }
 
 impl Coordinator {
-    /// Starts the looks, unless they have begun.
+    /// Starts the polls, unless they have begun.
     pub(super) fn watch_leader(&self) {
-        self.watches_leader.call_once(|| self.look_for_leader(Watch::default()));
+        self.watches_leader.call_once(|| self.poll_for_leader(Watch::default()));
     }
 
-    fn look_for_leader(&self, mut watch: Watch) {
+    fn poll_for_leader(&self, mut watch: Watch) {
         let me = self.me.clone();
-        self.timer().after(LOOK_INTERVAL, move || {
+        self.timer().after(POLL_INTERVAL, move || {
             let Some(me) = me.upgrade() else { return };
             match me.why_no_leader() {
                 None => {
@@ -39,18 +39,19 @@ impl Coordinator {
                     watch = Watch::default();
                 }
                 Some(why) => {
-                    watch.looks += 1;
-                    if watch.looks >= LOOKS_ALARM {
+                    watch.polls += 1;
+                    if watch.polls >= POLLS_ALARM {
                         me.board().raise(Alarm::NoLeader, "", format!("no leader: {why}"));
                     }
                     // A node that seeks its cluster logs the reasons itself.
-                    if watch.looks >= LOOKS_MIN && me.node.get().is_some() && why != watch.told {
+                    if watch.polls >= POLLS_MIN && me.node.get().is_some() && why != watch.reported
+                    {
                         log::warn!(target: "store", "no leader: {why}");
-                        watch.told = why;
+                        watch.reported = why;
                     }
                 }
             }
-            me.look_for_leader(watch);
+            me.poll_for_leader(watch);
         });
     }
 }
@@ -125,14 +126,18 @@ mod tests {
     fn it_is_said_what_is_missing_and_who_is_out_of_reach() {
         let three =
             [member("n1", true), member("n2", true), member("n3", true), member("r", false)];
-        let told = reason("n1", &three, &[link("n2", false), link("n3", false), link("r", true)]);
+        let reported =
+            reason("n1", &three, &[link("n2", false), link("n3", false), link("r", true)]);
         assert_eq!(
-            told,
+            reported,
             "a majority is missing. 1 of 3 voters can be reached from here, 2 are needed. Out of reach: node n2 (n2:4002: Connection \
              refused); node n3 (n3:4002: Connection refused)"
         );
-        let told = reason("n1", &three[..2], &[]);
-        assert!(told.contains("1 of 2 voters") && told.ends_with("node n2 (n2:4002)"), "{told}");
+        let reported = reason("n1", &three[..2], &[]);
+        assert!(
+            reported.contains("1 of 2 voters") && reported.ends_with("node n2 (n2:4002)"),
+            "{reported}"
+        );
         assert!(reason("n1", &three, &[link("n2", true)]).contains("electing"));
         assert!(reason("n4", &three, &[]).contains("-join"));
     }

@@ -2,7 +2,7 @@
 //! file checks it and sends it through the log in parts. Each part is submitted like any other
 //! write, so it is applied once, even when the leader changes meanwhile.
 
-use super::leader::Place;
+use super::leader::Route;
 use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, ReadOptions, Written};
 use crate::auth::Callers;
@@ -121,8 +121,8 @@ impl ServeLoads for Coordinator {
 impl Coordinator {
     /// `None`: the load does not begin here, and `done` has got the reason.
     fn admit_load(&self, redirect: Option<Duration>, done: LoadDone) -> Option<LoadDone> {
-        let (place, done) = self.place_for_client(redirect, done)?;
-        if let Place::Here(node) = place
+        let (route, done) = self.route_for_client(redirect, done)?;
+        if let Route::Here(node) = route
             && let Err(error) = may_lead_a_load(node)
         {
             done(Err(error));
@@ -134,8 +134,8 @@ impl Coordinator {
     fn stage_script(&self, source: &Source, options: &ReadOptions) -> Result<Written, Error> {
         check_script(source)?;
         let ReadOptions { callers, timeout, idempotency_key, .. } = options;
-        let (_turn, mut staging) = begin_load(TURN_WAIT_MAX.max(*timeout))?;
-        source.check_room_for_sql(&self.settings.data_dir).map_err(Error::NoSpace)?;
+        let (_permit, mut staging) = begin_load(TURN_WAIT_MAX.max(*timeout))?;
+        source.check_space_for_sql(&self.settings.data_dir).map_err(Error::NoSpace)?;
         let mut sections = Sections::new(source);
         while let Some(section) = sections.next_section().map_err(no_sql)? {
             for part in section.parts() {
@@ -161,14 +161,14 @@ impl Coordinator {
         key: Option<&[u8]>,
     ) -> Result<Written, Error> {
         let is_remote = !self.node()?.is_leader();
-        let (_turn, mut staging) = begin_load(TURN_WAIT_MAX)?;
+        let (_permit, mut staging) = begin_load(TURN_WAIT_MAX)?;
         let unfit = |text: String| Error::UnfitDatabase(text);
         let source = source.unpacked(&self.settings.data_dir).map_err(unfit)?;
         let source = source.into_database(&self.settings.data_dir, &extensions).map_err(unfit)?;
         let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
         let keys_bytes = self.node()?.state().added().key_retention.lock().bytes;
-        upload.check_room_with(&self.settings.data_dir, keys_bytes).map_err(unfit)?;
-        let with_place = |error| match error {
+        upload.check_space_with(&self.settings.data_dir, keys_bytes).map_err(unfit)?;
+        let with_permit = |error| match error {
             Error::Request(text) if is_remote => {
                 Error::Request(format!("remote node failed to load: {text}"))
             }
@@ -176,11 +176,11 @@ impl Coordinator {
         };
         while let Some(bytes) = upload.next_chunk().map_err(unfit)? {
             self.submit_and_wait(staging.chunk(bytes), callers, None, timeout)
-                .map_err(with_place)?;
+                .map_err(with_permit)?;
         }
         let timeout = timeout + Duration::from_secs(upload.bytes() / FILE_BYTES_PER_S_MIN);
         let written =
-            self.submit_and_wait(staging.file(), callers, key, timeout).map_err(with_place)?;
+            self.submit_and_wait(staging.file(), callers, key, timeout).map_err(with_permit)?;
         if written.served_by.is_some() {
             vars::proxy::REMOTE_LOADS.add(1);
         }
@@ -210,11 +210,11 @@ impl Coordinator {
 
 /// Waits until no other load runs on this node.
 fn begin_load(wait_max: Duration) -> Result<(Turn, Staging), Error> {
-    let turn = LOADS.enter_within(wait_max);
-    let turn = turn.ok_or_else(|| Error::Request("load in progress".to_owned()))?;
+    let permit = LOADS.enter_within(wait_max);
+    let permit = permit.ok_or_else(|| Error::Request("load in progress".to_owned()))?;
     let load =
         random::u128().map_err(|error| Error::Request(format!("no random numbers: {error}")))?;
-    Ok((turn, Staging::new(load)))
+    Ok((permit, Staging::new(load)))
 }
 
 /// Reads all of the SQL, so that nothing of it reaches the log if it is refused as a whole.

@@ -144,8 +144,8 @@ pub struct CoordinatorSettings {
     pub version: String,
 }
 
-/// See the module. It answers from the first second, before the store is open; the other parts are
-/// attached when they are started.
+/// Routes each request to the node that can serve it. It answers from the first second, before the
+/// store is open; the other parts are attached when they are started.
 pub struct Coordinator {
     settings: CoordinatorSettings,
     timer: TimerHandle,

@@ -3,7 +3,7 @@
 //! All nodes are asked at once, and no thread waits: continuations collect the answers on the
 //! network's threads.
 
-use super::leader::Place;
+use super::leader::Route;
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
@@ -83,12 +83,12 @@ impl ReportNodes for Coordinator {
             reports: vec![None; members.len()],
             done: Some(done),
         }));
-        for (place, member) in members.into_iter().enumerate() {
+        for (position, member) in members.into_iter().enumerate() {
             let gathering = Arc::clone(&gathering);
             self.report(
                 member,
                 timeout,
-                Box::new(move |report| Gathering::take(&gathering, place, report)),
+                Box::new(move |report| Gathering::take(&gathering, position, report)),
             );
         }
     }
@@ -132,7 +132,7 @@ impl Coordinator {
     /// The end of what is committed, if another node leads and serves. Blocks for `timeout` at
     /// most.
     pub fn other_leader_commit(&self, timeout: Duration) -> Option<Index> {
-        let Ok(Place::Leader(leader)) = self.place() else { return None };
+        let Ok(Route::Leader(leader)) = self.route() else { return None };
         let (tx, rx) = bounded(1);
         leader.call(Call::Meta, timeout, Box::new(move |answer| drop(tx.send(answer))));
         match rx.recv() {
@@ -163,7 +163,7 @@ impl Coordinator {
             return done(unanswered(&member, "the store is not open yet".to_owned()));
         };
         let address = Arc::clone(&member.address);
-        let told = Box::new(move |answer| {
+        let on_answer = Box::new(move |answer| {
             done(match answer {
                 Ok(CallAnswer::Meta(meta)) if *meta.id != *member.id.0 => unanswered(
                     &member,
@@ -182,15 +182,15 @@ impl Coordinator {
                 Err(error) => unanswered(&member, CallError::into_text(error)),
             });
         });
-        calls.call(&address, Call::Meta.into(), timeout, told);
+        calls.call(&address, Call::Meta.into(), timeout, on_answer);
     }
 }
 
 impl Gathering {
     /// Takes one report. The last one sends all of them.
-    fn take(gathering: &Mutex<Gathering>, place: usize, report: NodeReport) {
+    fn take(gathering: &Mutex<Gathering>, position: usize, report: NodeReport) {
         let mut state = gathering.lock();
-        state.reports[place] = Some(report);
+        state.reports[position] = Some(report);
         if state.reports.iter().any(Option::is_none) {
             return;
         }
@@ -240,9 +240,9 @@ mod tests {
             suffrage: Suffrage::Voter,
             address: "".into(),
         };
-        for (place, id) in [(2, "c"), (0, "a"), (1, "b")] {
+        for (position, id) in [(2, "c"), (0, "a"), (1, "b")] {
             assert!(rx.is_empty());
-            Gathering::take(&gathering, place, unanswered(&member(id), "x".to_owned()));
+            Gathering::take(&gathering, position, unanswered(&member(id), "x".to_owned()));
         }
         let ids: Vec<_> = rx.recv().expect("sent").into_iter().map(|report| report.id).collect();
         assert_eq!(ids, ["a", "b", "c"]);

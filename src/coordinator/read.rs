@@ -3,7 +3,7 @@
 //!
 //! `machine::read` decides what a read waits for.
 
-use super::leader::{Leader, Place};
+use super::leader::{Leader, Route};
 use super::machine::read::{Read, Step, check_fresh, leader_level};
 use super::timer::TimerKey;
 use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose};
@@ -30,8 +30,8 @@ const MIN_INDEX_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The permission to call [`ServeReads::read`] now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadPermit {
-    /// The read's place in the log; only for reads that went through it. Or, for a `weak` read that
-    /// the leader is to run, the index that it must see and this node has not applied.
+    /// The read's position in the log; only for reads that went through it. Or, for a `weak` read
+    /// that the leader is to run, the index that it must see and this node has not applied.
     pub raft_index: Option<Index>,
     /// The Raft address of the leader that was asked; `None`: nobody was asked.
     pub served_by: Option<String>,
@@ -52,12 +52,12 @@ pub trait ServeReads {
     /// Runs `done` when a local read of this level may run. That is at once for level none, and for
     /// level weak on the leader.
     ///
-    /// A strong read takes a place in the log, and runs when that place is applied here. So it sees
-    /// every write before it, but its SQL never runs on the applier.
+    /// A strong read takes a position in the log, and runs when that position is applied here. So
+    /// it sees every write before it, but its SQL never runs on the applier.
     fn permit_read(&self, options: &ReadOptions, done: PermitDone);
 
-    /// Runs a read on this node's copy, all statements on one snapshot. Blocks the calling thread
-    /// until the deadline at most.
+    /// Runs a read on this node's replica, all statements on one snapshot. Blocks the calling
+    /// thread until the deadline at most.
     ///
     /// # Errors
     /// Those of the whole request (e.g. `context deadline exceeded`). SQL errors go to the sink.
@@ -94,7 +94,7 @@ impl ServeReads for Coordinator {
         };
         let mut read = Read::new(now, level, options, self.election_wait());
         // Most reads end here, and need no memory of their own.
-        match self.route(&mut read, now) {
+        match self.route_read(&mut read, now) {
             (Step::Finish(permit), _) => done(permit),
             (step, leader) => {
                 if self.may_delegate() {
@@ -201,7 +201,7 @@ impl Coordinator {
     /// A follower that has not applied `wanted` asks the leader how much is committed. Nobody waits
     /// for the answer.
     fn ask_commit_index(&self, wanted: Index, timeout: Duration, question: CallWithCredentials) {
-        let (Ok(node), Ok(Place::Leader(leader))) = (self.node(), self.place()) else { return };
+        let (Ok(node), Ok(Route::Leader(leader))) = (self.node(), self.route()) else { return };
         if node.applied() >= wanted {
             return;
         }
@@ -269,11 +269,11 @@ impl Coordinator {
     }
 
     /// The next step of a read that must know who leads, and the leader if that is another node.
-    fn route(&self, read: &mut Read, now: Instant) -> (Step, Option<Leader<'_>>) {
-        let place = self.place();
-        let destination = place.as_ref().map(Place::destination).map_err(Error::clone);
+    fn route_read(&self, read: &mut Read, now: Instant) -> (Step, Option<Leader<'_>>) {
+        let route = self.route();
+        let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
         let step = read.routed(now, destination, self.reading_node().state());
-        (step, if let Ok(Place::Leader(leader)) = place { Some(leader) } else { None })
+        (step, if let Ok(Route::Leader(leader)) = route { Some(leader) } else { None })
     }
 
     pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
@@ -305,7 +305,7 @@ struct Reading {
 impl Reading {
     fn route(mut self: Box<Self>) {
         let coordinator = Arc::clone(&self.coordinator);
-        let (step, leader) = coordinator.route(&mut self.read, clock::now());
+        let (step, leader) = coordinator.route_read(&mut self.read, clock::now());
         self.carry_out(step, leader);
     }
 

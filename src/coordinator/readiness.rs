@@ -4,7 +4,7 @@
 //! So a long write concerns nobody while the leader applies it. A follower that needs longer for it
 //! stays ready while the leader runs its reads, or else for as long as a read would wait.
 
-use super::leader::Place;
+use super::leader::Route;
 use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::CallError;
@@ -73,9 +73,9 @@ impl Coordinator {
     }
 
     fn ask_leader(&self, began: Instant, timeout: Duration, retries: u32, done: Done<Index>) {
-        let (node, leader) = match self.place() {
-            Ok(Place::Here(node)) => return done(Ok(node.applied().max(node.leads_from()))),
-            Ok(Place::Leader(leader)) => (self.reading_node().clone(), leader),
+        let (node, leader) = match self.route() {
+            Ok(Route::Here(node)) => return done(Ok(node.applied().max(node.leads_from()))),
+            Ok(Route::Leader(leader)) => (self.reading_node().clone(), leader),
             Err(error) => return done(Err(error)),
         };
         let (me, time_left) = (self.shared_self(), timeout.saturating_sub(clock::since(began)));
@@ -106,7 +106,7 @@ impl Coordinator {
 
     /// Such a leader names only its commit index, which it may not have applied yet.
     fn ask_earlier_release(&self, timeout: Duration, done: Done<Index>) {
-        let Ok(Place::Leader(leader)) = self.place() else { return done(Err(Error::NotLeader)) };
+        let Ok(Route::Leader(leader)) = self.route() else { return done(Err(Error::NotLeader)) };
         let answered = Box::new(move |answer| {
             done(match answer {
                 Ok(CallAnswer::Meta(meta)) => Ok(meta.commit_index),

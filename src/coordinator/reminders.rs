@@ -2,7 +2,7 @@
 //! (`db::applying`). Another release of SQLite may take more steps, for example.
 
 use super::Coordinator;
-use super::leader::Place;
+use super::leader::Route;
 use crate::command::Level;
 use crate::net::call::Call;
 use crate::node::NodeHandle;
@@ -17,7 +17,7 @@ impl Coordinator {
         let coordinator = Arc::downgrade(&self.shared_self());
         let _ = node.state().added().applying.remind_leader.set(Box::new(move |entry| {
             let Some(coordinator) = coordinator.upgrade() else { return };
-            if let Ok(Place::Leader(leader)) = coordinator.place() {
+            if let Ok(Route::Leader(leader)) = coordinator.route() {
                 leader.call(Call::Remind { entry }, CALL_TIMEOUT, Box::new(drop));
             }
         }));

@@ -2,10 +2,10 @@
 //!
 //! A cluster goes on while a minority of its nodes fails, so a minority of full disks must not stop
 //! it either. The leader accepts such writes while its own disk and those of a majority of the
-//! voters have room. A leader whose own disk is short hands over to a voter with room.
+//! voters have space. A leader whose own disk is short hands over to a voter with space.
 //!
 //! Followers that are short of space say so to the leader (`Call::ShortOfSpace`). If one of them
-//! gets full nevertheless, it stops taking entries until it has room (`node::space`).
+//! gets full nevertheless, it stops taking entries until it has space (`node::space`).
 
 use super::Coordinator;
 use super::status::Service;
@@ -23,10 +23,10 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Between two looks at a disk with much room.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two looks at one with little room. Writes fill at most some megabytes in this time.
-const LOOK_INTERVAL_TIGHT: Duration = Duration::from_millis(100);
+/// Between two polls of a disk with much space.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two polls of one with little space. Writes fill at most some megabytes in this time.
+const POLL_INTERVAL_TIGHT: Duration = Duration::from_millis(100);
 /// Between two reports of a follower to the leader.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -89,7 +89,7 @@ impl Watcher {
         loop {
             select! {
                 recv(stop_rx) -> _ => return,
-                // This node may have much room, and look rarely.
+                // This node may have much space, and poll rarely.
                 recv(heard_rx) -> _ => {}
                 default(pause) => {}
             }
@@ -106,11 +106,11 @@ impl Watcher {
                     self.report(level);
                 }
             }
-            pause = if level == Level::Ample { LOOK_INTERVAL } else { LOOK_INTERVAL_TIGHT };
+            pause = if level == Level::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
         }
     }
 
-    /// Logs when the disk gets short, and when it has room again.
+    /// Logs when the disk gets short, and when it has space again.
     fn tell(&mut self, level: Level) {
         let before = std::mem::replace(&mut self.before, level);
         if (before >= Level::Low) != (level >= Level::Low) {
@@ -142,7 +142,7 @@ impl Watcher {
         }
     }
 
-    /// Hands the leadership to the voter that has most of the log and enough room.
+    /// Hands the leadership to the voter that has most of the log and enough space.
     fn hand_over(&mut self, short: &[NodeId]) {
         if self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_INTERVAL) {
             return;
@@ -189,11 +189,11 @@ enum Verdict {
 }
 
 fn verdict(own_id: &NodeId, is_short: bool, voters: &[NodeId], short: &[NodeId]) -> Verdict {
-    let with_room = voters
+    let with_space = voters
         .iter()
         .filter(|id| if *id == own_id { !is_short } else { !short.contains(id) })
         .count();
-    match with_room > voters.len() / 2 {
+    match with_space > voters.len() / 2 {
         true if is_short => Verdict::HandOver,
         true => Verdict::Accept,
         false => Verdict::Refuse,

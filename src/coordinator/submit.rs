@@ -1,7 +1,7 @@
 //! Drives a [`Write`] that must be applied exactly once: proposes it here, sends it to the leader,
 //! or sets the timer for its next attempt.
 
-use super::leader::Place;
+use super::leader::Route;
 use super::machine::write::{Step, Write};
 use super::write::WriteDone;
 use super::{Coordinator, Error, activity};
@@ -42,13 +42,13 @@ impl Submission {
 
     pub fn attempt(mut self: Box<Self>) {
         let coordinator = Arc::clone(&self.coordinator);
-        let place = coordinator.place().and_then(|place| match place {
-            Place::Here(node) if node.is_quarantined() => Err(Error::Quarantined),
-            place => Ok(place),
+        let route = coordinator.route().and_then(|route| match route {
+            Route::Here(node) if node.is_quarantined() => Err(Error::Quarantined),
+            route => Ok(route),
         });
-        let destination = place.as_ref().map(Place::destination).map_err(Error::clone);
-        match (self.write.attempt(clock::now(), destination), place) {
-            (Step::Propose { payload, may_block }, Ok(Place::Here(node))) => {
+        let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
+        match (self.write.attempt(clock::now(), destination), route) {
+            (Step::Propose { payload, may_block }, Ok(Route::Here(node))) => {
                 // Later attempts run on the timer's thread, which must not block.
                 let node = if may_block { node.clone() } else { node.without_waiting() };
                 let applied = Box::new(move |applied| {
@@ -57,7 +57,7 @@ impl Submission {
                 });
                 node.propose_encoded(payload, applied);
             }
-            (Step::Forward { payload, timeout }, Ok(Place::Leader(leader))) => {
+            (Step::Forward { payload, timeout }, Ok(Route::Leader(leader))) => {
                 let address = leader.address.clone();
                 let call = Call::Write(WriteCall { payload }).in_name_of(self.callers.clone());
                 let answered = Box::new(move |answer| {

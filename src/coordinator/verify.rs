@@ -1,7 +1,7 @@
 //! The divergence check on demand. The leader makes it, whichever node is asked.
 
 use super::access::error_of;
-use super::leader::Place;
+use super::leader::Route;
 use super::{Coordinator, Done, Error};
 use crate::auth::{Credentials, Operation};
 use crate::net::call::{Call, CallAnswer};
@@ -18,20 +18,21 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 /// Called exactly once, with a JSON object.
 pub type VerifyDone = Done<String>;
 
-/// What the HTTP API asks about the equality of all copies.
+/// What the HTTP API asks about the equality of all replicas.
 pub trait ServeChecks {
-    /// `POST /verify`: hashes all copies at one place in the log and reports which ones differ. It
-    /// takes as long as reading the database. Nodes that have not answered after `timeout` are
-    /// missing in the report. If the leader is asked, it must permit the check to `caller`.
+    /// `POST /verify`: hashes all replicas at one position in the log and reports which ones
+    /// differ. It takes as long as reading the database. Nodes that have not answered after
+    /// `timeout` are missing in the report. If the leader is asked, it must permit the check to
+    /// `caller`.
     fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone);
 }
 
 impl ServeChecks for Coordinator {
     fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone) {
-        let Some((place, done)) = self.place_for_client(None, done) else { return };
-        let leader = match place {
-            Place::Here(_) => return self.verify_here(timeout, done),
-            Place::Leader(leader) => leader,
+        let Some((route, done)) = self.route_for_client(None, done) else { return };
+        let leader = match route {
+            Route::Here(_) => return self.verify_here(timeout, done),
+            Route::Leader(leader) => leader,
         };
         let answered = Box::new(move |answer| {
             done(match answer {

@@ -1,7 +1,7 @@
 //! Writes: through the log, and answered when they are applied. The entry is applied here, or on
 //! the leader that this node asks.
 
-use super::leader::Place;
+use super::leader::Route;
 use super::machine::write::{lock_wait_max, written};
 use super::submit::{Submission, random_id};
 use super::{Coordinator, Done, Error, ReadOptions, ReportStatus, Session, activity, temporary};
@@ -111,22 +111,22 @@ impl Coordinator {
             Ok(id) => id,
             Err(error) => return done(Err(Error::Request(error.to_string()))),
         };
-        let Some((_, done)) = self.place_for_write(options, done) else { return };
+        let Some((_, done)) = self.route_for_write(options, done) else { return };
         let callers = options.callers.clone();
         Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
     }
 
-    /// As [`Coordinator::place_for_client`]. Without a place, the write waits for the next leader.
-    fn place_for_write(
+    /// As [`Coordinator::route_for_client`]. Without a route, the write waits for the next leader.
+    fn route_for_write(
         &self,
         options: &ReadOptions,
         done: WriteDone,
-    ) -> Option<(Option<Place<'_>>, WriteDone)> {
+    ) -> Option<(Option<Route<'_>>, WriteDone)> {
         if !options.redirect && self.expects_leader() {
-            return Some((self.place().ok(), done));
+            return Some((self.route().ok(), done));
         }
         let redirect = options.redirect.then_some(options.timeout);
-        self.place_for_client(redirect, done).map(|(place, done)| (Some(place), done))
+        self.route_for_client(redirect, done).map(|(route, done)| (Some(route), done))
     }
 
     /// How far this node has applied the log; 0 if it is not open.
@@ -146,8 +146,8 @@ impl Coordinator {
         once: bool,
         done: WriteDone,
     ) {
-        let Some((place, done)) = self.place_for_write(options, done) else { return };
-        if let Some(Place::Here(node)) = place {
+        let Some((route, done)) = self.route_for_write(options, done) else { return };
+        if let Some(Route::Here(node)) = route {
             if node.is_quarantined() {
                 // Nothing is applied before there is another copy: the answer would not come.
                 return done(Err(Error::Quarantined));

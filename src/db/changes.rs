@@ -12,7 +12,7 @@ use crate::db::sqlite::{Connection, SqliteError};
 use crate::db::{Fatal, Readers, Writer};
 use raft::{Index, LogId};
 
-/// A place in the list: behind this change. Changes are numbered from 0 within their entry.
+/// A position in the list: behind this change. Changes are numbered from 0 within their entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     pub index: Index,
@@ -26,7 +26,7 @@ impl Place {
     }
 }
 
-/// A change with its place.
+/// A change with its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlacedChange {
     pub place: Place,
@@ -35,13 +35,13 @@ pub struct PlacedChange {
     pub change: Change,
 }
 
-/// What was found behind a place.
+/// What was found behind a position.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChangesFound {
     /// No changes are kept.
     Off,
-    /// Some changes behind this place are no longer kept. The first ones that are there come after
-    /// this entry.
+    /// Some changes behind this position are no longer kept. The first ones that are there come
+    /// after this entry.
     Gone(Index),
     /// The next changes in order, and the applied entry if these are all up to that one.
     Next(Vec<PlacedChange>, Option<Index>),
@@ -170,9 +170,9 @@ pub(super) fn find(
         let (index, before) = (index_of(row), changes.len());
         for (change, number) in Changes::new(records).zip(head.first..) {
             let change = change.map_err(|_| unreadable())?;
-            let place_of_it = Place { index, number };
-            if place_of_it > place {
-                changes.push(PlacedChange { place: place_of_it, time_us: head.time_us, change });
+            let its_cursor = Place { index, number };
+            if its_cursor > place {
+                changes.push(PlacedChange { place: its_cursor, time_us: head.time_us, change });
             }
         }
         bytes += if changes.len() > before { chunk.len() } else { 0 };

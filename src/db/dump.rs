@@ -5,8 +5,8 @@
 //! one row (hash) or the whole dump (text).
 
 use crate::command::ValueRef;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::quote::identifier;
-use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, SqliteError, Step};
 use std::fmt::Write;
 

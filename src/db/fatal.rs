@@ -241,7 +241,7 @@ pub(super) fn refusal(
     }
 }
 
-/// What has caused an error. See the module.
+/// What has caused an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blame {
     Statement,

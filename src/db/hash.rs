@@ -14,8 +14,8 @@ use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::limits::COLUMNS_MAX;
 use crate::db::own_table::record::ROWS_OF_THIS_NODE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::quote::identifier;
-use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::db::table_info::{self, Column};
 use crate::db::{own_table, snapshot};
@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 /// once.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Rows between two checks of the clock and of the request to stop.
-const ROWS_PER_LOOK: u64 = 32;
+const ROWS_PER_CHECK: u64 = 32;
 
 /// The version of what is hashed, and how. Nodes compare hashes, so only a feature level can bring
 /// another one.
@@ -181,7 +181,7 @@ impl Sink<'_> {
                 self.flush();
             }
             rows += 1;
-            if !rows.is_multiple_of(ROWS_PER_LOOK) {
+            if !rows.is_multiple_of(ROWS_PER_CHECK) {
                 continue;
             }
             if !(self.may_go_on)() {
@@ -249,9 +249,9 @@ fn rows_of(connection: &Connection, table: &str) -> Result<String, Fatal> {
     }
     // The rowid is part of the content, because SQL can ask for it. If columns have taken all of
     // its names, SQL cannot. Nor can a query that has the most columns already.
-    let has_room = all.len() < COLUMNS_MAX as usize;
+    let has_space = all.len() < COLUMNS_MAX as usize;
     let rowid = table_info::rowid_name(all.iter().map(|column| column.name.as_str()));
-    match rowid.filter(|_| has_room) {
+    match rowid.filter(|_| has_space) {
         Some(rowid) => Ok(format!("SELECT {rowid}, {stored} {from}{only} ORDER BY {rowid}")),
         None => Ok(format!("SELECT {stored} {from}{only}")),
     }

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::command::{Action, Command, RequestId};
-use crate::db::copy::source::CopySource;
-use crate::db::copy::target::CopyTarget;
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, Scratch, execute, open_with, request, transaction};
+use crate::db::transfer::source::CopySource;
+use crate::db::transfer::target::CopyTarget;
 use raft::{ClusterId, Index, LogId, Term};
 use std::sync::atomic::AtomicBool;
 

@@ -9,18 +9,18 @@
 //! | `session` | the private layers on which open transactions run |
 //! | `spill` | the memory budget of those transactions, and the file to which they spill |
 //! | [`changes`] | reads the list of what has changed |
-//! | `rules` | what clients' SQL may do, and what keeps its results equal on all nodes |
+//! | `policy` | what clients' SQL may do, and what keeps its results equal on all nodes |
 //! | `builtins` | SQL functions that SQLite lacks: vectors, `REGEXP`, `uuid4`, `sha256`, `median` |
 //! | [`extensions`] | shared libraries that extend SQLite |
 //! | `own_table` | the reserved table: the applied entry, and how the table is hidden from clients |
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |
-//! | `copy` | the database as a copy for another node, out and in |
+//! | `transfer` | the database as a snapshot for another node, out and in |
 //! | [`hash`], [`dump`] | comparing the databases of nodes |
 //! | [`tables`] | sets of tables, and when they were last written |
 //! | [`sqlite`] | a safe layer over SQLite's C interface |
 //!
-//! `writer` uses `apply`, which uses `rules` and `own_table`, and all of them use `sqlite`. `load`
-//! and `copy` use the writer.
+//! `writer` uses `apply`, which uses `policy` and `own_table`, and all of them use `sqlite`. `load`
+//! and `transfer` use the writer.
 
 mod apply;
 pub(crate) mod applying;
@@ -31,7 +31,6 @@ mod builtins;
 pub mod changes;
 #[cfg(test)]
 mod changes_tests;
-pub(crate) mod copy;
 mod disk;
 pub mod dump;
 pub mod extensions;
@@ -41,9 +40,9 @@ pub mod hash;
 pub mod limits;
 pub mod load;
 mod own_table;
+mod policy;
 mod quote;
 mod read;
-mod rules;
 pub(crate) mod session;
 pub mod slow;
 mod snapshot;
@@ -55,6 +54,7 @@ pub mod syntax;
 mod table_info;
 pub mod tables;
 pub mod tokens;
+pub(crate) mod transfer;
 pub mod version;
 mod writer;
 
@@ -63,19 +63,19 @@ pub(crate) use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
 pub(crate) use apply::statement::{TEXT_MEMORY, TEXT_TOO_LARGE};
 pub(crate) use apply::supervision::Supervised;
-pub(crate) use copy::delta;
-pub use copy::source::{CopyMeta, CopySource};
-pub use copy::target::{CopyTarget, Incoming};
 pub use fatal::Fatal;
 pub use growth::{may_grow, statements_may_grow};
 pub use hash::{HashSource, LogicalHash};
 pub use own_table::extensions::InForce;
+pub use policy::pragma::is_disallowed_pragma;
 pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};
 pub(crate) use read::reader::{TEXT_READ_CANCELLED, TEXT_READ_MEMORY};
-pub use rules::pragma::is_disallowed_pragma;
 pub use snapshot::check_integrity;
 pub use sqlite::pace;
 pub use status::{DbStatus, FileRoom};
+pub(crate) use transfer::delta;
+pub use transfer::source::{CopyMeta, CopySource};
+pub use transfer::target::{CopyTarget, Incoming};
 pub use writer::{AppliedState, Writer, WriterOptions};
 
 #[cfg(test)]

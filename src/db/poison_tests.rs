@@ -4,8 +4,8 @@
 
 use super::*;
 use crate::command::{Column, KeepChanges, ResultSink, SinkFull, ValueRef};
+use crate::db::policy::{authorizer, shadow};
 use crate::db::read::reader::{ConnectionOptions, Reader};
-use crate::db::rules::{authorizer, shadow};
 use crate::db::sqlite::code;
 use crate::http::engine::config::WORKER_STACK_BYTES;
 use crate::node::spawn::STACK_BYTES;

@@ -16,7 +16,7 @@ const BUSY_TIMEOUT_MS: i32 = 10_000;
 /// The page cache, in KiB: everything is read once only.
 const CACHE_KIB: u32 = 256;
 /// Steps of SQLite between two chances for a check to give way.
-const STEPS_PER_LOOK: i32 = 100;
+const STEPS_PER_CHECK: i32 = 100;
 
 /// Checks the whole database, which takes long for a large one.
 ///
@@ -24,7 +24,7 @@ const STEPS_PER_LOOK: i32 = 100;
 /// It is damaged, or cannot be read.
 pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
     let (connection, _) = pin(path)?;
-    connection.set_progress_handler(STEPS_PER_LOOK, |_| {
+    connection.set_progress_handler(STEPS_PER_CHECK, |_| {
         give_way();
         false
     });

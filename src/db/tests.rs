@@ -1,7 +1,7 @@
 //! The known problems of a replicated SQLite. Each test is named after what it prevents.
 
 use super::apply::rowids;
-use super::rules::authorizer;
+use super::policy::authorizer;
 use super::*;
 use crate::command::{Action, Command, Parameter, Request, Statement, StatementResult, Value};
 use raft::{ClusterId, Index, LogId, Term};

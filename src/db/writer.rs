@@ -13,8 +13,8 @@ use crate::db::extensions;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
+use crate::db::policy::clock;
 use crate::db::read::pool::Readers;
-use crate::db::rules::clock;
 use crate::db::sqlite::{self, Access, Connection};
 use crate::db::{build, limits, status};
 use raft::{ClusterId, Index, LogId};
@@ -47,7 +47,7 @@ pub struct AppliedState {
     pub created_us: i64,
 }
 
-/// See the module.
+/// The only connection that writes to the database.
 pub struct Writer {
     path: PathBuf,
     pub(super) applier: Applier,

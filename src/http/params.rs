@@ -205,7 +205,7 @@ impl Params {
             nodes_as_array: pairs.get("ver") == Some(b"2"),
             format: pairs.get("fmt").map(|format| String::from_utf8_lossy(format).into_owned()),
             tables: pairs.get("tables").map_or_else(Vec::new, names),
-            since: pairs.get("since").map(|place| String::from_utf8_lossy(place).into_owned()),
+            since: pairs.get("since").map(|cursor| String::from_utf8_lossy(cursor).into_owned()),
             row_ids_only: pairs.get("rows") == Some(b"ids"),
             interval: interval_ns.map(not_negative),
         })

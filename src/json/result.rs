@@ -68,7 +68,7 @@ pub struct ResponseTail<'a> {
 pub struct ResultEncoder {
     options: EncodeOptions,
     /// The memory that a large answer has reserved, one for each `RESULT_STEP_BYTES`.
-    turns: Vec<Turn>,
+    permits: Vec<Turn>,
     /// The first limit that a statement has met, if its error does not name it.
     limit: Option<String>,
     names_limits: bool,
@@ -110,7 +110,7 @@ impl ResultEncoder {
     pub fn new(options: EncodeOptions) -> Self {
         let mut encoder = ResultEncoder {
             options,
-            turns: Vec::new(),
+            permits: Vec::new(),
             limit: None,
             names_limits: false,
             is_turned_away: false,
@@ -203,12 +203,12 @@ impl ResultEncoder {
     }
 
     fn reserve(&mut self, bytes: usize) {
-        if bytes > self.turns.len() * RESULT_STEP_BYTES && !self.is_turned_away {
-            let is_first = self.turns.is_empty();
+        if bytes > self.permits.len() * RESULT_STEP_BYTES && !self.is_turned_away {
+            let is_first = self.permits.is_empty();
             let gate = if is_first { &admission::LARGE_RESULTS } else { &admission::RESULT_GROWTH };
-            let turn = gate.reserve(RESULT_STEP_BYTES, TURN_WAIT_MAX);
-            self.is_turned_away = turn.is_none();
-            self.turns.extend(turn);
+            let permit = gate.reserve(RESULT_STEP_BYTES, TURN_WAIT_MAX);
+            self.is_turned_away = permit.is_none();
+            self.permits.extend(permit);
         }
     }
 
@@ -268,11 +268,11 @@ impl ResultEncoder {
             return Ok(());
         }
         self.out.push(b'{');
-        for place in 0..self.columns.sorted().len() {
-            if place > 0 {
+        for position in 0..self.columns.sorted().len() {
+            if position > 0 {
                 self.out.push(b',');
             }
-            let at = self.columns.sorted()[place];
+            let at = self.columns.sorted()[position];
             self.out.extend_from_slice(self.columns.name(at));
             self.out.push(b':');
             self.write_value(at, values[at])?;

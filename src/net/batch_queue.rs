@@ -23,7 +23,7 @@ struct State<T> {
     dropped: u64,
 }
 
-/// There was no room. The item was dropped.
+/// There was no capacity. The item was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Full;
 
@@ -50,7 +50,7 @@ impl<T> BatchQueue<T> {
     /// Adds an item of `bytes` bytes. After `close` the item is dropped without an error.
     ///
     /// # Errors
-    /// There is no room. The item is dropped and counted.
+    /// There is no capacity. The item is dropped and counted.
     pub fn push(&self, item: T, bytes: usize) -> Result<(), Full> {
         let mut state = self.state.lock();
         if state.is_closed {
@@ -161,7 +161,7 @@ impl<T> BatchQueue<T> {
         self.state.lock().items.len()
     }
 
-    /// How many items were dropped for lack of room or given up.
+    /// How many items were dropped for lack of capacity or given up.
     pub fn dropped(&self) -> u64 {
         self.state.lock().dropped
     }

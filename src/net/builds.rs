@@ -64,27 +64,27 @@ impl Profile {
             let (version, commit) = ("0.1.0".to_owned(), "unknown".to_owned());
             return Some(Profile { version, commit, engine, run, ..Profile::default() });
         }
-        let told = told_in(welcome)?;
-        let text = |key: &str| told[key].as_str().map(printable);
+        let reported = reported_in(welcome)?;
+        let text = |key: &str| reported[key].as_str().map(printable);
         Some(Profile {
             version: text("version")?,
             commit: text("commit")?,
             engine: text("engine")?,
             level_newest,
-            level_allowed: Level(told["level_allowed"].as_u64()?.try_into().ok()?),
-            foreign_keys: told["foreign_keys"].as_bool(),
-            keys_max: told["idempotency_keys_max"]
+            level_allowed: Level(reported["level_allowed"].as_u64()?.try_into().ok()?),
+            foreign_keys: reported["foreign_keys"].as_bool(),
+            keys_max: reported["idempotency_keys_max"]
                 .as_u64()
                 .filter(|keys| Settings::KEYS_ALLOWED.contains(keys)),
-            has_new_engine: told["new_engine"] == true,
-            skips_entry: told["skips_entry"] == true,
-            clock: told["clock_us"].as_i64().map(|clock_us| (clock_us, Instant::now())),
+            has_new_engine: reported["new_engine"] == true,
+            skips_entry: reported["skips_entry"] == true,
+            clock: reported["clock_us"].as_i64().map(|clock_us| (clock_us, Instant::now())),
             run,
         })
     }
 }
 
-fn told_in(welcome: &Welcome) -> Option<Value> {
+fn reported_in(welcome: &Welcome) -> Option<Value> {
     serde_json::from_str(welcome.fingerprint.split_once('\n')?.1).ok()
 }
 
@@ -149,13 +149,13 @@ impl Builds {
     pub(super) fn present(&self, fingerprint: &str, hello: &Hello) -> String {
         match self.own().filter(|_| newest_level(hello.features) > Level::FIRST) {
             Some(own) => {
-                let mut told = own.to_json();
-                told["clock_us"] =
+                let mut reported = own.to_json();
+                reported["clock_us"] =
                     json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64);
                 if let Restored::Known(cluster) = &*self.restored.lock() {
-                    told["restored"] = json!(cluster);
+                    reported["restored"] = json!(cluster);
                 }
-                format!("{fingerprint}\n{told}")
+                format!("{fingerprint}\n{reported}")
             }
             None => fingerprint.to_owned(),
         }
@@ -166,12 +166,12 @@ impl Builds {
             Some(profile) => self.others.lock().insert(welcome.node_id.clone(), profile),
             None => self.others.lock().remove(&welcome.node_id),
         };
-        let told = told_in(welcome).unwrap_or_default();
-        let Some(told) = told["restored"].as_str() else { return };
+        let reported = reported_in(welcome).unwrap_or_default();
+        let Some(reported) = reported["restored"].as_str() else { return };
         let mut restored = self.restored.lock();
-        if matches!(&*restored, Restored::Awaited(cluster, _) if cluster == told)
+        if matches!(&*restored, Restored::Awaited(cluster, _) if cluster == reported)
             && let Restored::Awaited(_, learn) =
-                std::mem::replace(&mut *restored, Restored::Known(told.to_owned()))
+                std::mem::replace(&mut *restored, Restored::Known(reported.to_owned()))
         {
             drop(restored);
             learn();

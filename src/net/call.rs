@@ -73,12 +73,12 @@ pub enum Call {
     Extensions,
     /// A client's request for a stream or a transaction that the node holds (`http::streams`).
     Stream(Vec<u8>),
-    /// About the turn of an interactive transaction. For the leader, from feature level 3 on.
-    /// With the id 0, `End` ends the turn of any transaction if writes wait for it.
+    /// About the write lock of an interactive transaction. For the leader, from feature level 3 on.
+    /// With the id 0, `End` ends the write lock of any transaction if writes wait for it.
     Turn { id: u64, step: TurnStep },
-    /// Renews the turn of a migration, which gives way to no write until its next renewal. From
-    /// feature level 4 on.
-    HoldTurn { id: u64 },
+    /// Renews the write lock of a migration, which gives way to no write until its next renewal.
+    /// From feature level 4 on.
+    HoldWriteLock { id: u64 },
     /// Asks which history the node has. Both texts are JSON; see `cluster::neighbours`.
     History(String),
     /// Asks what the node runs, or cancels some of it. The text is JSON, as are the bytes of the
@@ -104,12 +104,12 @@ pub struct ReadCall {
 }
 
 /// See [`Call::Turn`].
-pub(crate) const ANY_TURN: u64 = 0;
+pub(crate) const ANY_LOCK_HOLDER: u64 = 0;
 
-/// What a transaction does with its turn.
+/// What a transaction does with the write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnStep {
-    /// The answer is `Readable`, when the turn has come.
+    /// The answer is `Readable`, when the lock is granted.
     Take = 1,
     Renew = 2,
     End = 3,
@@ -224,8 +224,8 @@ pub enum CallAnswer {
     Extensions(Extensions),
     /// The answer for the client of a stream.
     Stream(Vec<u8>),
-    /// To the renewal of a turn, from feature level 4 on: writes wait for the write lock, and can
-    /// do so for this time.
+    /// To the renewal of the write lock, from feature level 4 on: writes wait for the lock,
+    /// and can do so for this time.
     WritesWait {
         left: Duration,
     },

@@ -29,7 +29,7 @@
 //!             History 18:   text
 //!             Activity 19:  text
 //!             Read 20:      index u64, is step u8, timeout in milliseconds u64, key bytes, request bytes
-//!             HoldTurn 29:  id u64
+//!             HoldWriteLock 29:  id u64
 //!             Stream 32:    bytes
 //! answer    = version u8 = 3, kind u8, body
 //! body      = Done 1:       nothing
@@ -196,7 +196,7 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
             put_u64(out, *id);
             out.push(*step as u8);
         }
-        Call::HoldTurn { id } => {
+        Call::HoldWriteLock { id } => {
             out.push(29);
             put_u64(out, *id);
         }
@@ -485,7 +485,7 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
                 _ => return Err(CodecError("unknown step of a turn")),
             },
         },
-        29 => Call::HoldTurn { id: rest.u64()? },
+        29 => Call::HoldWriteLock { id: rest.u64()? },
         18 => Call::History(rest.string()?),
         19 => Call::Activity(rest.string()?),
         20 => Call::Read(ReadCall {

@@ -86,7 +86,7 @@ fn plain_calls() -> Vec<Call> {
         Call::Turn { id: u64::MAX, step: crate::net::call::TurnStep::Renew },
         Call::Stream(b"a request".to_vec()),
         Call::Extensions,
-        Call::HoldTurn { id: u64::MAX },
+        Call::HoldWriteLock { id: u64::MAX },
         Call::History("{}".to_owned()),
         Call::Activity("[]".to_owned()),
         Call::Read(ReadCall {

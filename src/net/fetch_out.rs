@@ -1,7 +1,7 @@
 //! Requests a large stream from another node. It has its own connection, a thread `fetch` that
 //! reads it, and a thread of the caller that passes the data on. `fetch_in` describes the frames.
 //!
-//! The thread `fetch` never waits for the other one: the channel between them has room for
+//! The thread `fetch` never waits for the other one: the channel between them has capacity for
 //! everything that may be under way. So a slow final reader does not look like a dead node to the
 //! sender's kernel.
 

@@ -429,12 +429,12 @@ impl FrameReader {
 /// Reads once, until some bytes arrive or the connection ends (0).
 fn read_until(
     source: &mut impl Read,
-    room: &mut [u8],
+    buffer: &mut [u8],
     deadline: Instant,
     late: FrameError,
 ) -> Result<usize, FrameError> {
     loop {
-        match source.read(room) {
+        match source.read(buffer) {
             Ok(got) => return Ok(got),
             Err(error) => match error.kind() {
                 io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut

@@ -18,14 +18,14 @@ impl Pieces {
 }
 
 impl Read for Pieces {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let size = self.sizes[self.turn % self.sizes.len()];
         self.turn += 1;
         if size == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let count = size.min(room.len()).min(self.bytes.len());
-        for (slot, byte) in room.iter_mut().zip(self.bytes.drain(..count)) {
+        let count = size.min(buffer.len()).min(self.bytes.len());
+        for (slot, byte) in buffer.iter_mut().zip(self.bytes.drain(..count)) {
             *slot = byte;
         }
         Ok(count)

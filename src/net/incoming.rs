@@ -105,7 +105,7 @@ impl Table {
 
     /// Whether another connection can be accepted. Starts to make room before the limit is reached,
     /// because ending a connection takes time.
-    fn has_room(&mut self) -> bool {
+    fn has_capacity(&mut self) -> bool {
         let staying = self.connections.values().filter(|entry| !entry.is_leaving).count();
         if staying + CONNECTIONS_SPARE >= CONNECTIONS_MAX
             && let Some(entry) = self.connections.values_mut().find(|entry| entry.is_silent())
@@ -157,7 +157,7 @@ impl NetAcceptor {
 
     fn welcome(&self, stream: TcpStream, table: &Arc<Connections>) {
         vars::mux::NUM_CONNECTIONS_HANDLED.add(1);
-        if !table.lock().has_room() {
+        if !table.lock().has_capacity() {
             vars::cluster::NUM_CONN_REJECTED.add(1);
             return;
         }
@@ -199,7 +199,7 @@ struct Connection {
     service: Arc<dyn Service>,
     reader: FrameReader,
     stream: Arc<Stream>,
-    /// Must be the last field: the place is released when everything else of the connection is
+    /// Must be the last field: the slot is released when everything else of the connection is
     /// gone.
     seat: Seat,
 }
@@ -210,7 +210,7 @@ impl Drop for Connection {
     }
 }
 
-/// The place of a connection in the table.
+/// The slot of a connection in the table.
 struct Seat {
     table: Arc<Connections>,
     number: u64,
@@ -218,7 +218,7 @@ struct Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        // Close the descriptor with the lock held, so that no new connection gets the place before.
+        // Close the descriptor with the lock held, so that no new connection gets the slot before.
         let mut table = self.table.lock();
         drop(table.connections.remove(&self.number));
     }
@@ -388,14 +388,14 @@ impl Connection {
             hello.incarnation,
             hello.run,
         ) {
-            return self.refuse_copy(hello, &self.shared.own.address);
+            return self.refuse_clone(hello, &self.shared.own.address);
         }
         let name = (hello.node_id.clone(), hello.incarnation);
         let claim = Claim { name, run: hello.run, address: hello.address.clone() };
         if !self.seat.table.lock().names.is_held_by(&claim)
             && let Some(there) = self.answers_elsewhere(hello)
         {
-            return self.refuse_copy(hello, &there);
+            return self.refuse_clone(hello, &there);
         }
         let until = Instant::now() + self.shared.rival_times.wait;
         loop {
@@ -404,7 +404,7 @@ impl Connection {
             };
             let answers = process_at(&self.shared, &rival.address, &hello.node_id);
             if answers.is_some_and(|(run, _)| run == rival.run) {
-                return self.refuse_copy(hello, &rival.address);
+                return self.refuse_clone(hello, &rival.address);
             }
             loop {
                 match self.seat.table.lock().take_over(self.seat.number, &claim, rival.run) {
@@ -413,7 +413,7 @@ impl Connection {
                     TakeOver::Wait => {}
                 }
                 if Instant::now() >= until || self.shared.is_stopping() {
-                    return self.refuse_copy(hello, &rival.address);
+                    return self.refuse_clone(hello, &rival.address);
                 }
                 std::thread::sleep(RIVAL_LOOK_INTERVAL);
             }
@@ -433,7 +433,7 @@ impl Connection {
         (incarnation == hello.incarnation && run != hello.run).then_some(known)
     }
 
-    fn refuse_copy(&self, hello: &Hello, there: &str) -> Result<(), String> {
+    fn refuse_clone(&self, hello: &Hello, there: &str) -> Result<(), String> {
         let text = two_copies_text(&hello.node_id, &hello.address, there);
         self.shared.problems.error(&hello.node_id.0, &text);
         Err(text)
@@ -654,7 +654,7 @@ pub(crate) fn refuse_non_member(
         | Call::SendCopy { .. }
         | Call::ShortOfSpace
         | Call::Turn { .. }
-        | Call::HoldTurn { .. }
+        | Call::HoldWriteLock { .. }
         | Call::Verify { .. } => match (theirs, ours) {
             (Some(theirs), Some(ours)) if theirs == ours => None,
             (_, None) => {
@@ -706,11 +706,11 @@ mod tests {
         let mut table =
             Table { next: 0, connections: BTreeMap::new(), names: Names::new(Duration::ZERO) };
         for number in 0..CONNECTIONS_MAX as u64 {
-            assert!(table.has_room());
+            assert!(table.has_capacity());
             table.connections.insert(number, entry(number));
         }
         let leaving = table.connections.iter().filter(|(_, entry)| entry.is_leaving);
         assert!(leaving.map(|(number, _)| *number).eq(2..2 + CONNECTIONS_SPARE as u64));
-        assert!(!table.has_room(), "they count until their threads have ended");
+        assert!(!table.has_capacity(), "they count until their threads have ended");
     }
 }

@@ -92,7 +92,7 @@ pub const LINKS_MAX: usize = 256;
 
 /// Incoming connections. Beyond it a new one is closed at once.
 pub const CONNECTIONS_MAX: usize = 512;
-/// When fewer places than these are free, each new connection ends one that has sent no handshake
+/// When fewer slots than these are free, each new connection ends one that has sent no handshake
 /// within `GREETING_PATIENCE`.
 pub const CONNECTIONS_SPARE: usize = 16;
 /// Connections of one node for Raft messages or fetches. Beyond it the oldest is closed, because

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 /// Windows recalibrate at multiples of this on the wall clock. All do it at the same moment, or
 /// each would take the queue of the others for the empty link.
 const RECALIBRATION_S: u64 = 10;
-/// A receipt that is found this soon after the last look has just arrived.
+/// A receipt that is found this soon after the last poll has just arrived.
 const FRESH: Duration = Duration::from_millis(5);
 
 /// If the kernels see a shorter round trip, the link has no queue, however late a receipt is.
@@ -30,7 +30,7 @@ pub(super) type Receipts<'a> = dyn FnMut(bool) -> io::Result<Option<u64>> + 'a;
 pub(super) struct Pacer {
     window: Window,
     period: u64,
-    looked: Option<Instant>,
+    checked: Option<Instant>,
     waits_since: Option<Instant>,
 }
 
@@ -45,7 +45,7 @@ impl Pacer {
         self.window.is_fast() && !stream.has(METERED)
     }
 
-    /// Writes the start of `bytes`, or waits a moment for room. Returns how much was written.
+    /// Writes the start of `bytes`, or waits a moment for capacity. Returns how much was written.
     ///
     /// # Errors
     /// The connection is lost or stands still. The last of `bytes` was not written.
@@ -55,7 +55,7 @@ impl Pacer {
         bytes: &[u8],
         receipts: &mut Receipts<'_>,
     ) -> io::Result<usize> {
-        let is_fresh = self.looked.is_some_and(|looked| looked.elapsed() < FRESH);
+        let is_fresh = self.checked.is_some_and(|checked| checked.elapsed() < FRESH);
         while let Some(position) = receipts(false)? {
             self.receipt(stream, position, is_fresh);
         }
@@ -63,7 +63,7 @@ impl Pacer {
         if std::mem::replace(&mut self.period, period) != period {
             self.window.recalibrate();
         }
-        let (count, now) = (self.window.room().min(bytes.len()), Instant::now());
+        let (count, now) = (self.window.capacity().min(bytes.len()), Instant::now());
         if count > 0 {
             stream.write_all(&[&bytes[..count]], RECEIPT_WAIT_MAX).map_err(|(_, error)| error)?;
             self.window.sent(count, stream.sent_bytes(), now);
@@ -72,7 +72,7 @@ impl Pacer {
         } else if self.waits_since.get_or_insert(now).elapsed() > RECEIPT_WAIT_MAX {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the other end takes nothing"));
         }
-        self.looked = Some(Instant::now());
+        self.checked = Some(Instant::now());
         Ok(count)
     }
 
@@ -133,8 +133,8 @@ impl Confirming<'_> {
 }
 
 impl Read for &Confirming<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, capacity: &mut [u8]) -> io::Result<usize> {
         self.confirm();
-        { self.stream }.read(room)
+        { self.stream }.read(capacity)
     }
 }

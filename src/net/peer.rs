@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 
 /// After this much silence, a connection is checked before it is used, because the peer may have
 /// been restarted.
-const LOOK_AFTER: Duration = Duration::from_millis(10);
+const CHECK_AFTER: Duration = Duration::from_millis(10);
 /// The largest payload that the raft thread sends itself.
 const DIRECT_BYTES_MAX: usize = 64 * 1024;
 /// The largest payload that is sent without pacing on a link that is not known to be fast.
@@ -225,7 +225,7 @@ impl LaneOut {
         let Some(cluster) = shared.cluster() else { return false };
         let mut direct = self.direct.lock();
         let now = Instant::now();
-        if now.duration_since(direct.used) > LOOK_AFTER && !stream.is_open() {
+        if now.duration_since(direct.used) > CHECK_AFTER && !stream.is_open() {
             return false;
         }
         direct.out.clear();
@@ -235,7 +235,7 @@ impl LaneOut {
             Ok(count) if count < direct.out.len() => {
                 let rest = Rest { stream, bytes: direct.out.split_off(count), is_written: false };
                 let bytes = rest.bytes.len();
-                // The queue is empty, so there is room.
+                // The queue is empty, so there is capacity.
                 let _ = self.queue.push(Out::Rest(rest), bytes);
             }
             Ok(_) => {}
@@ -334,7 +334,7 @@ impl Sender<'_> {
         out: &mut Vec<u8>,
     ) -> bool {
         let used = self.lane.direct.lock().used;
-        if used.elapsed() > LOOK_AFTER
+        if used.elapsed() > CHECK_AFTER
             && self.connected.as_ref().is_some_and(|connected| !connected.stream.is_open())
         {
             self.disconnect(Some("the peer closed the connection".to_owned()));

@@ -23,7 +23,7 @@ const LOCKED_BYTES_MAX: usize = 256 << 10;
 /// of their own.
 const GATHERED_BYTES: usize = 64 << 10;
 /// How often a caller checks whether the connection is still needed.
-const HANDSHAKE_LOOK: Duration = Duration::from_millis(100);
+const HANDSHAKE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An encrypted connection.
 pub struct Secure {
@@ -145,7 +145,7 @@ impl Secure {
         }
         // Strangers may begin hundreds of handshakes, whose threads must not wake up again and
         // again.
-        let step = if self.has_called { left.min(HANDSHAKE_LOOK) } else { left };
+        let step = if self.has_called { left.min(HANDSHAKE_POLL_INTERVAL) } else { left };
         wait(&self.socket, wanted, step);
         Ok(())
     }
@@ -162,13 +162,13 @@ impl Secure {
     fn linger(&self) {
         let until = Instant::now() + REFUSAL_LINGER_MAX;
         let _ = self.socket.shutdown(Shutdown::Write);
-        let mut room = [0; 4096];
+        let mut buffer = [0; 4096];
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return;
             }
-            match recv(&self.socket, &mut room, RecvFlags::DONTWAIT) {
+            match recv(&self.socket, &mut buffer, RecvFlags::DONTWAIT) {
                 Ok((_, 0)) => return,
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => wait(&self.socket, PollFlags::IN, left),
@@ -181,12 +181,12 @@ impl Secure {
     ///
     /// # Errors
     /// `WouldBlock` if nothing has arrived in this time.
-    pub fn read(&self, room: &mut [u8]) -> io::Result<usize> {
-        let bytes_max = room.len().min(LOCKED_BYTES_MAX);
-        let room = &mut room[..bytes_max];
+    pub fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes_max = buffer.len().min(LOCKED_BYTES_MAX);
+        let buffer = &mut buffer[..bytes_max];
         let mut deadline = None;
         loop {
-            let error = match self.session.lock().read(room) {
+            let error = match self.session.lock().read(buffer) {
                 Ok(got) => return Ok(got),
                 Err(error) => error,
             };
@@ -293,6 +293,6 @@ fn wait(socket: &TcpStream, wanted: PollFlags, timeout: Duration) {
         tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
         tv_nsec: i64::from(timeout.subsec_nanos()),
     };
-    // A signal may end the call early, and then the caller looks again.
+    // A signal may end the call early, and then the caller polls again.
     let _ = poll(&mut [PollFd::new(socket, wanted)], Some(&timeout));
 }

@@ -101,7 +101,7 @@ pub trait Service: Send + Sync + 'static {
 
 /// The destination of a stream that another node has requested. Data is sent while it is written. A
 /// write waits while too much is unacknowledged. Now and then it returns `Interrupted`, so that the
-/// caller can look whether to go on.
+/// caller can check whether to go on.
 pub trait Feed: io::Write {
     /// Starts the stream. A failure before this is an answer to the request; after it, the stream
     /// is cut off. Call it once, before anything is written.

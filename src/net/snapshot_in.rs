@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// Keep-alive frames are sent at most this often.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-struct Source<'a> {
+struct IncomingChunks<'a> {
     shared: &'a NetState,
     cluster: ClusterId,
     stream: &'a Arc<Stream>,
@@ -50,7 +50,7 @@ pub fn serve(
     let header = transfer::opening("snapshot", cluster, stream, reader, SNAPSHOT_SILENCE_MAX)?;
     let kept_alive = Instant::now();
     let (taken_bytes, acknowledged_bytes) = (0, 0);
-    let mut source = Source {
+    let mut source = IncomingChunks {
         shared,
         cluster,
         stream,
@@ -89,13 +89,13 @@ fn drain(stream: &Arc<Stream>, reader: &mut FrameReader) {
     {}
 }
 
-impl Source<'_> {
+impl IncomingChunks<'_> {
     fn write(&mut self, kind: FrameKind, tag: u64, payload: &[u8]) -> io::Result<()> {
         transfer::send(self.stream, self.cluster, (kind, tag, payload), WRITE_STALL_MAX)
     }
 }
 
-impl SnapshotSource for Source<'_> {
+impl SnapshotSource for IncomingChunks<'_> {
     fn accept(&mut self, resume_from: u64) -> io::Result<()> {
         assert_eq!(self.stage, Stage::Opened, "a snapshot is accepted once");
         self.stage = Stage::Accepted;

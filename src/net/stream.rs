@@ -30,7 +30,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 /// How often a connection attempt checks whether it is still needed.
-const CONNECT_LOOK: Duration = Duration::from_millis(100);
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 enum Socket {
     Plain(TcpStream),
@@ -223,7 +223,7 @@ fn connect_one(
             if is_cancelled() {
                 return Err(io::Error::other("the connection is no longer wanted"));
             }
-            let step = left.min(CONNECT_LOOK);
+            let step = left.min(CONNECT_POLL_INTERVAL);
             let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(step.subsec_nanos()) };
             let mut fds = [PollFd::new(&socket, PollFlags::OUT)];
             if poll(&mut fds, Some(&timeout)).is_ok_and(|ready| ready > 0) {
@@ -520,10 +520,10 @@ fn write_plain(
 
 impl Read for &Stream {
     /// Blocks for at most `IO_TICK`, then returns `WouldBlock`.
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let got = match &self.socket {
-            Socket::Plain(socket) => (&mut &*socket).read(room)?,
-            Socket::Secure(secure) => secure.read(room)?,
+            Socket::Plain(socket) => (&mut &*socket).read(buffer)?,
+            Socket::Secure(secure) => secure.read(buffer)?,
         };
         self.received_bytes.fetch_add(got as u64, Ordering::Relaxed);
         self.count(|traffic| &traffic.received_bytes, got as u64);

@@ -91,7 +91,7 @@ fn bytes_arrive_once_after_a_write_of_which_none_was_taken() {
     verdict.expect("the same key");
     let sent: Vec<u8> = (0..16 << 20).map(|at: usize| (at / 251) as u8).collect();
     let (mut written, mut nothing_taken) = (0, 0);
-    let (mut arrived, mut room) = (Vec::new(), vec![0; 1 << 20]);
+    let (mut arrived, mut buffer) = (Vec::new(), vec![0; 1 << 20]);
     while arrived.len() < sent.len() {
         // One record at a time, until the kernel takes no more.
         while written < sent.len() {
@@ -109,8 +109,8 @@ fn bytes_arrive_once_after_a_write_of_which_none_was_taken() {
         }
         assert_eq!(one.sent_bytes(), written as u64);
         while arrived.len() < written {
-            let got = (&*two).read(&mut room).expect("what counts as written arrives");
-            arrived.extend_from_slice(&room[..got]);
+            let got = (&*two).read(&mut buffer).expect("what counts as written arrives");
+            arrived.extend_from_slice(&buffer[..got]);
         }
     }
     assert!(arrived == sent, "every byte arrives once");

@@ -80,7 +80,7 @@ impl Window {
     }
 
     /// How much may be written now; 0: wait for a receipt.
-    pub(super) fn room(&mut self) -> usize {
+    pub(super) fn capacity(&mut self) -> usize {
         if self.is_draining && self.pieces.is_empty() {
             // The whole window at once would be a long queue.
             self.bytes = (self.bytes / 2).max(BYTES_MIN);
@@ -156,7 +156,7 @@ mod tests {
                 window.recalibrate();
             }
             let route = Duration::from_millis(if second == 0 { first_ms } else { later_ms });
-            while let bytes @ 1.. = window.room() {
+            while let bytes @ 1.. = window.capacity() {
                 longest = longest.max(free.saturating_duration_since(now));
                 free = free.max(now) + Duration::from_secs_f64(bytes as f64 / bytes_per_s);
                 sent += bytes as u64;
@@ -185,7 +185,7 @@ mod tests {
     fn a_busy_receiver_on_a_fast_link_gets_a_large_window_and_no_compression() {
         let (mut window, mut now, mut sent) = (Window::default(), Instant::now(), 0);
         for round in 0..10 {
-            while let bytes @ 1.. = window.room() {
+            while let bytes @ 1.. = window.capacity() {
                 sent += bytes as u64;
                 window.sent(bytes, sent, now);
             }

@@ -2,7 +2,7 @@
 //! tasks, and carries out their effects.
 //!
 //! It waits only for its inbox, the disk, the log's sync (`early`), the decision about a long
-//! statement, and room in the inbox of the raft thread. The only foreign code that it runs are
+//! statement, and capacity in the inbox of the raft thread. The only foreign code that it runs are
 //! short completions, which must return at once.
 
 pub use super::applier::{ApplierInput, Committed, CompactionPolicy};
@@ -27,7 +27,6 @@ use std::time::{Duration, Instant};
 /// Inputs from the raft thread that may wait here. The raft thread keeps the rest and goes on.
 pub const APPLIER_INBOX_MAX: usize = 64;
 
-/// See the module.
 pub struct ApplierThread {
     applier: Applier,
     pub(crate) inbox: Inbox<ApplierInput>,
@@ -103,7 +102,7 @@ impl ApplierThread {
             self.carry_out(now);
         }
         self.state.added().is_applying.store(false, Ordering::Relaxed);
-        // The raft thread may also wait for room in this inbox.
+        // The raft thread may also wait for capacity in this inbox.
         wake_raft(&self.state, &self.raft_tx);
         Some(self.applier.schedule.due_at())
     }

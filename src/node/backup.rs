@@ -1,4 +1,4 @@
-//! A backup of this node's copy of the database: it takes the snapshot, and decides when it must
+//! A backup of this node's replica: it takes the snapshot, and decides when it must
 //! end early. Runs on the thread that sends it, which may block.
 
 use super::NodeHandle;
@@ -19,7 +19,7 @@ pub struct OwnBackup {
     _pin: Arc<Pin>,
 }
 
-/// A snapshot of this node's copy with all that belongs to it, as another node would get it. The
+/// A snapshot of this node's replica with all that belongs to it, as another node would get it. The
 /// order of the fields matters here too.
 pub struct OwnCopy {
     pub source: CopySource,

@@ -79,7 +79,6 @@ pub struct Suspect {
     pub damaged: bool,
 }
 
-/// See the module.
 pub struct CrashNote {
     path: PathBuf,
     file: Arc<File>,

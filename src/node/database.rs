@@ -3,7 +3,7 @@
 use super::diverged::Repair;
 use super::quarantine::Quarantine;
 use super::space::Disk;
-use crate::db::copy::swap::dir_of;
+use crate::db::transfer::swap::dir_of;
 use crate::db::{Fatal, Incoming, Item, Writer, WriterOptions};
 use raft::{ClusterId, LogId};
 use std::ops::{Deref, DerefMut};

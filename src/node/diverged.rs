@@ -11,7 +11,7 @@
 
 use super::open::DATABASE_FILE;
 use super::space::Disk;
-use crate::db::copy::swap::{filled_wal, step, sync_dir};
+use crate::db::transfer::swap::{filled_wal, step, sync_dir};
 use crate::text::size::friendly;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -61,7 +61,7 @@ impl Repair {
         log::warn!(target: "store", "the database is replaced, and the old one is kept in {}", self.dir.display());
     }
 
-    /// The old database is gone, so a disk that was full has room for the alarm now.
+    /// The old database is gone, so a disk that was full has space for the alarm now.
     pub(super) fn finish(self) {
         if let Some(Err(error)) = self.unrecorded.as_ref().map(|cause| self.record_loss(cause)) {
             log::warn!(target: "store", "{} cannot be written: {error}", self.dir.display());
@@ -71,7 +71,7 @@ impl Repair {
     fn try_keep(&self, disk: &Disk) -> io::Result<()> {
         let database = self.data_dir.join(DATABASE_FILE);
         let bytes = fs::metadata(&database)?.len();
-        // Repairs that repeat must not use up the room for the next snapshot.
+        // Repairs that repeat must not use up the space for the next snapshot.
         let has_earlier =
             repairs(&self.data_dir).iter().any(|(_, dir)| dir.join(DATABASE_FILE).exists());
         let spare = if has_earlier { bytes } else { 0 };

@@ -1,9 +1,9 @@
-//! A database in quarantine is replaced: with a crash at every step, and on a disk without room.
+//! A database in quarantine is replaced: with a crash at every step, and on a disk without space.
 
 use super::*;
-use crate::db::copy::tests::{copied, left_at_steps};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, Scratch, open_with};
+use crate::db::transfer::tests::{copied, left_at_steps};
 use crate::db::{Incoming, WriterOptions};
 use crate::node::database::Database;
 use crate::node::quarantine::Quarantine;

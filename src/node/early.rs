@@ -46,9 +46,9 @@ impl Gate {
 
     /// Returns when all entries that the applier has are durable.
     pub(super) fn pass(&self) {
-        let look = || self.is_open().then_some(());
+        let poll = || self.is_open().then_some(());
         let sleep = || self.opened.wait_while(&mut self.state.lock(), |it| it.awaited.is_some());
-        look().unwrap_or_else(|| self.polling.wait(look, sleep));
+        poll().unwrap_or_else(|| self.polling.wait(poll, sleep));
     }
 
     pub(super) fn opened_at(&self) -> Option<Instant> {

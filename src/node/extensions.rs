@@ -59,7 +59,7 @@ pub fn agree(node: NodeHandle, net: NetHandle, own_id: String) -> io::Result<()>
     let agreement = Agreement { node, net, own_id, offered: extensions::offered() };
     let began = Instant::now();
     while agreement.is_alone()
-        && agreement.look() != Standing::Agreed
+        && agreement.poll() != Standing::Agreed
         && began.elapsed() < ALONE_TIME_MAX
     {
         thread::sleep(ASK_INTERVAL_MIN / 10);
@@ -98,10 +98,10 @@ impl Agreement {
 
     /// Returns when the extensions of the flags are in force, or the node stops.
     fn reach(&self) {
-        let (began, mut told) = (Instant::now(), None);
+        let (began, mut reported) = (Instant::now(), None);
         let state = self.node.state();
         while !state.signals.stopping.load(Ordering::Acquire) {
-            let standing = self.look();
+            let standing = self.poll();
             let may_come = matches!(standing, Standing::Ready | Standing::Silent(_));
             if !may_come || began.elapsed() >= QUIET_TIME {
                 state.applier.extensions_pending.store(false, Ordering::Release);
@@ -115,10 +115,10 @@ impl Agreement {
                 Standing::Ready => None,
                 Standing::Silent(text) | Standing::Differs(text) => Some(text),
             };
-            if differs.is_some() && differs != told && began.elapsed() >= QUIET_TIME {
+            if differs.is_some() && differs != reported && began.elapsed() >= QUIET_TIME {
                 let text = differs.as_deref().unwrap_or_default();
                 log::warn!(target: "store", "{text}");
-                told.clone_from(&differs);
+                reported.clone_from(&differs);
             }
             *state.applier.extensions_wait.lock() = differs;
             thread::sleep(began.elapsed().clamp(ASK_INTERVAL_MIN, ASK_INTERVAL_MAX));
@@ -126,7 +126,7 @@ impl Agreement {
     }
 
     /// Asks the others, and proposes what all offer if this node leads.
-    fn look(&self) -> Standing {
+    fn poll(&self) -> Standing {
         if self.is_in_force() {
             return Standing::Agreed;
         }

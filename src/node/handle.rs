@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 /// The largest log entry: one record of the log must hold it.
 const PAYLOAD_BYTES_MAX: usize = raft::wal::PAYLOAD_BYTES_MAX as usize;
 
-/// How long a message from a peer may wait for room before it is dropped.
+/// How long a message from a peer may wait for capacity before it is dropped.
 const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Payloads up to this size are not counted: the number of connections bounds them.
 const SMALL_PAYLOAD_BYTES: usize = 4 * 1024;
 /// Bytes that larger payloads may have together, from the proposal to the answer.
 const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
-/// While payloads of more bytes than this wait, there may be no room for the largest commit.
+/// While payloads of more bytes than this wait, there may be no capacity for the largest commit.
 pub(super) const CROWDED_BYTES: usize = PROPOSED_BYTES_MAX / 3;
 
 /// Why the node did not do what it was asked.
@@ -100,7 +100,7 @@ pub enum AdminError {
     Unknown,
 }
 
-/// See the module.
+/// The interface to a running node, for any thread.
 #[derive(Clone)]
 pub struct NodeHandle {
     pub(crate) raft_tx: InboxSender<RaftInput>,
@@ -129,7 +129,7 @@ impl NodeHandle {
         if let Some(why) = self.state.space.refusal().filter(|_| db::may_grow(&action)) {
             return done(Err(NodeError::NoSpace(why)));
         }
-        // The raft thread stamps it when its place in the log is known.
+        // The raft thread stamps it when its position in the log is known.
         let mut payload = Command::encode_unstamped(&action, None);
         codec::limit_wait(&mut payload, wait_max);
         codec::set_label(&mut payload, label);
@@ -171,12 +171,12 @@ impl NodeHandle {
         let _ = self.raft_tx.send_timeout(RaftInput::LostContact(peer), MESSAGE_WAIT_MAX);
     }
 
-    /// A copy of the leader's database has arrived, and lies beside this node's own database.
-    pub fn copy_arrived(&self, copy: ArrivedCopy) {
-        self.send(RaftInput::CopyArrived(Box::new(copy)));
+    /// A snapshot of the leader's database has arrived, and lies beside this node's own database.
+    pub fn copy_arrived(&self, snapshot: ArrivedCopy) {
+        self.send(RaftInput::CopyArrived(Box::new(snapshot)));
     }
 
-    /// A peer asks for a copy of this node's database, even if the log would be enough.
+    /// A peer asks for a snapshot of this node's database, even if the log would be enough.
     pub fn copy_wanted(&self, peer: NodeId) {
         self.send(RaftInput::CopyWanted(peer));
     }
@@ -201,9 +201,9 @@ impl NodeHandle {
 
     /// Asks for the write lock. `done` gets the index at which the transaction must begin, which
     /// is enough for a linearizable read too. Never blocks.
-    pub(crate) fn take_turn(&self, id: u64, done: ReadDone) {
+    pub(crate) fn acquire_write_lock(&self, id: u64, done: ReadDone) {
         let node = self.without_waiting();
-        // Before the turn, so that it does not hold up the others.
+        // Before it takes the lock, so that it does not hold up the others.
         self.without_waiting().read_index(Box::new(move |index| match index {
             Ok(_) => node.send(RaftInput::TakeTurn(id, done)),
             Err(error) => done(Err(error)),
@@ -214,15 +214,15 @@ impl NodeHandle {
         *self.state.added().write_lock_times.lock()
     }
 
-    /// Renews a turn, or gives it back. Never blocks.
-    pub(crate) fn keep_turn(&self, id: u64, keeps: bool) {
+    /// Renews the write lock, or gives it back. Never blocks.
+    pub(crate) fn keep_write_lock(&self, id: u64, keeps: bool) {
         let input = if keeps { RaftInput::RenewTurn(id) } else { RaftInput::EndTurn(id) };
         let _ = self.raft_tx.try_send(input);
     }
 
-    /// Renews the turn of a migration, which gives way to no write. Never blocks.
-    pub(crate) fn hold_turn(&self, id: u64) {
-        let _ = self.raft_tx.try_send(RaftInput::HoldTurn(id));
+    /// Renews the write lock of a migration, which gives way to no write. Never blocks.
+    pub(crate) fn hold_write_lock(&self, id: u64) {
+        let _ = self.raft_tx.try_send(RaftInput::HoldWriteLock(id));
     }
 
     /// How much longer the writes that wait for the write lock can wait. `None`: there are none.
@@ -241,7 +241,7 @@ impl NodeHandle {
         self.send(RaftInput::TryAgain);
     }
 
-    /// The database differs from the others. This node serves nothing until it has a new copy.
+    /// The database differs from the others. This node serves nothing until it has a new snapshot.
     pub fn distrust(&self, why: &str) {
         self.state.copy.quarantine.begin(why);
         self.state.copy.pins.cancel();
@@ -283,8 +283,8 @@ impl NodeHandle {
         self.send(RaftInput::Snapshot { trailing, done });
     }
 
-    /// A handle for threads that must not block. If there is no room in the inbox, it refuses at
-    /// once with `EnqueueTimeout`.
+    /// A handle for threads that must not block. If there is no capacity in the inbox, it refuses
+    /// at once with `EnqueueTimeout`.
     pub fn without_waiting(&self) -> NodeHandle {
         NodeHandle { apply_timeout: Duration::ZERO, ..self.clone() }
     }
@@ -317,7 +317,7 @@ impl NodeHandle {
         self.state.raft.leader.lock().clone()
     }
 
-    /// Whether this node's copy of the database differs from the others. It serves nothing then.
+    /// Whether this node's replica differs from the others. It serves nothing then.
     pub fn is_quarantined(&self) -> bool {
         self.state.copy.quarantine.is_on()
     }
@@ -331,8 +331,8 @@ impl NodeHandle {
         self.state.raft.is_leader.load(Ordering::Acquire)
     }
 
-    /// A leader must have applied this index before its copy holds everything that earlier leaders
-    /// have acknowledged.
+    /// A leader must have applied this index before its replica holds everything that earlier
+    /// leaders have acknowledged.
     pub fn leads_from(&self) -> Index {
         Index(self.state.raft.leads_from.load(Ordering::Acquire))
     }

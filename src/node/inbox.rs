@@ -163,19 +163,19 @@ impl<T> Inbox<T> {
     pub fn recv_deadline(&self, deadline: Instant) -> Result<T, Quiet> {
         let mine = self.bell.get_or_init(thread::current);
         assert_eq!(mine.id(), thread::current().id(), "an inbox belongs to one thread");
-        // The bell is set before each look, so a later sender wakes this thread.
-        let look = || match self.rx.try_recv() {
+        // The bell is set before each poll, so a later sender wakes this thread.
+        let poll = || match self.rx.try_recv() {
             Ok(input) => Some(Ok(input)),
             Err(TryRecvError::Disconnected) => Some(Err(Quiet::Disconnected)),
             Err(TryRecvError::Empty) => (Instant::now() >= deadline).then_some(Err(Quiet::Timeout)),
         };
         let sleep = || loop {
             thread::park_timeout(deadline.saturating_duration_since(Instant::now()).min(SLEEP_MAX));
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 return found;
             }
         };
-        look().unwrap_or_else(|| self.polling.wait(look, sleep))
+        poll().unwrap_or_else(|| self.polling.wait(poll, sleep))
     }
 
     /// Waits for the next input, however long; `None` when no sender is left.

@@ -1,6 +1,6 @@
 //! The maintenance thread: proposes VACUUM and `PRAGMA optimize` when they are due, so that they
-//! run at the same place in the log on every node. It also sees to it that the list of changes is
-//! as the flags want it, and closes idle read connections. Only the leader proposes something.
+//! run at the same position in the log on every node. It also sees to it that the list of changes
+//! is as the flags want it, and closes idle read connections. Only the leader proposes something.
 
 use super::NodeHandle;
 use super::applier_thread::now_us;
@@ -15,9 +15,9 @@ use std::sync::atomic::Ordering;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The longest sleep between two looks at the clock and at idle read connections.
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// Between two looks while a job is due and this node does not lead.
+/// The longest sleep between two checks of the clock and of idle read connections.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// Between two polls while a job is due and this node does not lead.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 const LEADER_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Between two attempts, when a job has failed.
@@ -88,7 +88,7 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
     while stop_rx.recv_timeout(sleep) == Err(RecvTimeoutError::Timeout) {
         node.readers().close_surplus();
         sleep = match keeps_changes(node, options, stop_rx) {
-            true => LOOK_INTERVAL_MAX,
+            true => POLL_INTERVAL_MAX,
             // At the start, clients may already wait for it.
             false => started.elapsed().clamp(LEADER_INTERVAL_MIN, LEADER_INTERVAL),
         };
@@ -146,7 +146,7 @@ fn propose(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> bool {
     );
     select! {
         recv(done_rx) -> done => done.unwrap_or(false),
-        // The next start looks whether it was done.
+        // The next start checks whether it was done.
         recv(stop_rx) -> _ => false,
     }
 }

@@ -10,7 +10,6 @@ pub mod applied;
 mod applier;
 pub mod applier_thread;
 pub(crate) mod applying;
-pub(crate) mod aside;
 pub mod backup;
 pub(crate) mod change_list;
 pub mod clock;
@@ -39,6 +38,7 @@ pub mod raft_thread;
 #[cfg(test)]
 mod raft_thread_tests;
 pub mod recover;
+pub(crate) mod retire;
 pub mod slow_log;
 pub mod snapshot_in;
 pub mod space;

@@ -1,4 +1,4 @@
-//! Sends the raft thread's messages to its peers, and copies of the database, each on a thread
+//! Sends the raft thread's messages to its peers, and snapshots of the database, each on a thread
 //! `copy-<peer>`.
 
 use super::inbox::InboxSender;
@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::thread::Builder;
 use std::time::Duration;
 
-/// How many connections one copy may use. After a lost connection, the copy continues where it
-/// stopped.
+/// How many connections one snapshot may use. After a lost connection, the snapshot continues where
+/// it stopped.
 const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -29,7 +29,6 @@ const PORTION_BYTES: usize = 240 << 10;
 const TEXT_BAD_REPLY: &str = "the peer does not say which pages it needs";
 const TEXT_REPLACED: &str = "the node is stopping, or gets another database";
 
-/// See the module.
 pub struct NetPeers {
     net: NetHandle,
     database: PathBuf,
@@ -68,7 +67,7 @@ impl PeerNetwork for NetPeers {
     }
 
     fn send_copy(&self, peer: NodeId, address: String) -> io::Result<()> {
-        let copy = Copy {
+        let transfer = Transfer {
             net: self.net.clone(),
             database: self.database.clone(),
             raft_tx: self.raft_tx.clone(),
@@ -77,13 +76,13 @@ impl PeerNetwork for NetPeers {
             address,
         };
         // The name of a thread must not contain a zero byte.
-        let name = format!("copy-{}", copy.peer).replace('\0', "?");
-        Builder::new().name(name).spawn(move || copy.run()).map(drop)
+        let name = format!("copy-{}", transfer.peer).replace('\0', "?");
+        Builder::new().name(name).spawn(move || transfer.run()).map(drop)
     }
 }
 
-/// One copy to one peer.
-struct Copy {
+/// One snapshot to one peer.
+struct Transfer {
     net: NetHandle,
     database: PathBuf,
     raft_tx: InboxSender<RaftInput>,
@@ -92,11 +91,11 @@ struct Copy {
     address: String,
 }
 
-impl Copy {
+impl Transfer {
     fn run(self) {
         crate::sys::machine::threads::work_in_background();
         // The panic hook has printed a panic already. The raft thread must hear of the end, or it
-        // would never send this peer another copy.
+        // would never send this peer another snapshot.
         let sent = catch_unwind(AssertUnwindSafe(|| self.send()));
         let sent = sent.unwrap_or_else(|_| Err("the thread of the copy panicked".to_owned()));
         let _ = self.raft_tx.send(RaftInput::CopyEnded { peer: self.peer.clone(), sent });

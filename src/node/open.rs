@@ -108,10 +108,10 @@ impl Node {
         create_durably(data_dir).map_err(naming(data_dir))?;
         let disk = Arc::new(FsDisk::open(&data_dir.join(WAL_DIR))?);
         // Do this only with the lock: another process may use these files.
-        crate::db::copy::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
+        crate::db::transfer::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
         crate::db::backup::discard(data_dir)?;
         crate::db::load::discard(data_dir)?;
-        super::aside::finish(data_dir)?;
+        super::retire::finish(data_dir)?;
         super::diverged::discard_interrupted(data_dir).map_err(naming(data_dir))?;
         Ok(Lock { disk })
     }

@@ -42,7 +42,7 @@ impl Outbox {
         self.applier.flush();
     }
 
-    /// Hands over everything that is left, waiting for room, and tells both threads to end. The
+    /// Hands over everything that is left, waiting for capacity, and tells both threads to end. The
     /// last act of the raft thread: the only time it may block, since nobody waits for it any more.
     pub fn close(self) {
         self.wal.close(WalInput::Stop);

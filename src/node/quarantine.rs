@@ -1,4 +1,4 @@
-//! Two facts about this node's copy of the database that must survive the end of the process: that
+//! Two facts about this node's replica that must survive the end of the process: that
 //! it differs from the others, and its last hash. Each is a small file in the data directory.
 //!
 //! The order of the writes matters (see `applier_thread`). The hash is on disk before another node
@@ -14,11 +14,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The mark of a copy that differs. The file says why.
+/// The mark of a replica that differs. The file says why.
 const MARK_FILE: &str = "quarantine";
 /// The end of that file. Without it, the format is 1 too. A mark counts whatever its format.
 const MARK_FORMAT: &str = "\n(format 1)";
-/// The last hash of this node's copy.
+/// The last hash of this node's replica.
 pub(super) const HASH_FILE: &str = "database-hash";
 /// This program writes no larger file.
 const FILE_BYTES_MAX: u64 = 4096;
@@ -36,7 +36,7 @@ pub struct Quarantine {
 
 impl Quarantine {
     /// # Errors
-    /// The mark is there and cannot be read: this copy must not be trusted.
+    /// The mark is there and cannot be read: this replica must not be trusted.
     pub fn open(data_dir: &Path) -> io::Result<Quarantine> {
         let why = durable::read(data_dir, MARK_FILE, FILE_BYTES_MAX)?;
         let why = why.map(|text| text.trim_end_matches(MARK_FORMAT).to_owned());
@@ -53,7 +53,7 @@ impl Quarantine {
         self.on.load(Ordering::Acquire)
     }
 
-    /// This node's copy is wrong, so the node serves nothing until it has a new one. Ends the
+    /// This node's replica is wrong, so the node serves nothing until it has a new one. Ends the
     /// process if the mark cannot be written.
     pub fn begin(&self, why: &str) {
         log::error!(target: "store", "{why}: this node serves nothing until it has a fresh copy from the leader");
@@ -72,7 +72,7 @@ impl Quarantine {
         }
     }
 
-    /// Writes down the hash of the copy. It is durable when this returns.
+    /// Writes down the hash of the replica. It is durable when this returns.
     ///
     /// # Errors
     /// The machine's.
@@ -98,7 +98,7 @@ impl Quarantine {
         }
     }
 
-    /// There is a new copy: removes the mark.
+    /// There is a new snapshot: removes the mark.
     pub fn end(&self) {
         if !self.on.swap(false, Ordering::AcqRel) {
             return;

@@ -13,8 +13,8 @@ pub trait PeerNetwork: Send {
     /// The nodes to which connections are kept from now on. `send` reaches no other node.
     fn set_contacts(&self, contacts: &[Contact]);
     fn send(&self, envelope: Envelope);
-    /// Sends a copy of the database to a peer, on a thread of its own. `RaftInput::CopyBegun` tells
-    /// what the copy contains, and `RaftInput::CopyEnded` its end.
+    /// Sends a snapshot of the database to a peer, on a thread of its own. `RaftInput::CopyBegun`
+    /// tells what the snapshot contains, and `RaftInput::CopyEnded` its end.
     ///
     /// # Errors
     /// There is no thread for it. Then neither input follows.

@@ -31,7 +31,6 @@ pub const RAFT_INBOX_MAX: usize = 4096;
 /// append.
 const ROUND_INPUTS_MAX: usize = 1024;
 
-/// See the module.
 pub struct RaftThread {
     consensus: Consensus,
     pub(crate) inbox: Inbox<RaftInput>,
@@ -153,8 +152,8 @@ impl RaftThread {
         while let Some(input) = self.inbox.try_recv() {
             input.refuse(NodeError::Stopped);
         }
-        // Drop the inbox first. Otherwise the other threads could wait for room in it while this
-        // one waits for room in theirs.
+        // Drop the inbox first. Otherwise the other threads could wait for capacity in it while
+        // this one waits for capacity in theirs.
         drop(self.inbox);
         self.outbox.close();
     }

@@ -27,7 +27,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-pub use super::aside::set_aside;
+pub use super::retire::set_aside;
 
 /// Log bytes that one read brings into memory while the log is searched at start.
 const SCAN_BYTES_MAX: u64 = 1024 * 1024;

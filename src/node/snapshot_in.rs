@@ -1,7 +1,8 @@
-//! Receives a copy of the leader's database: writes it beside the own database, verifies it, and
-//! offers it to the raft thread. Runs on the thread of that connection, which may block.
+//! Receives a snapshot of the leader's database: writes it beside the own database, verifies it,
+//! and offers it to the raft thread. Runs on the thread of that connection, which may block.
 //!
-//! Pages that the own database or an interrupted copy already has are not sent (`db::copy::delta`).
+//! Pages that the own database or an interrupted snapshot already has are not sent
+//! (`db::transfer::delta`).
 
 use super::NodeHandle;
 use super::open::DATABASE_FILE;
@@ -18,16 +19,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two signs of life while the copy is taken over.
+/// Between two signs of life while the snapshot is taken over.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The checksum follows the pages.
 const CHECKSUM_BYTES: usize = 32;
 
-/// One copy at a time: two would write the same file.
+/// One snapshot at a time: two would write the same file.
 static RECEIVING: Mutex<()> = Mutex::new(());
 
-/// Receives a copy and has it taken over.
+/// Receives a snapshot and has it taken over.
 ///
 /// # Errors
 /// The text for the sender. This node's database is unchanged then.
@@ -92,7 +93,7 @@ fn own_pages(node: &NodeHandle, data_dir: &Path, meta: &CopyMeta) -> Option<(Arc
     Some((pins.lend(own, pin)?, pages))
 }
 
-/// Receives the copy as far as this node has pages to compare with.
+/// Receives the snapshot as far as this node has pages to compare with.
 fn receive_differences(
     arriving: &mut Arriving<'_>,
     target: &mut CopyTarget,
@@ -160,7 +161,7 @@ fn receive_rest(
     Ok(checksum)
 }
 
-/// The chunks of a copy as one stream of bytes.
+/// The chunks of a snapshot as one stream of bytes.
 struct Arriving<'a> {
     source: &'a mut dyn SnapshotSource,
     chunk: Cursor<Vec<u8>>,
@@ -179,8 +180,8 @@ impl Arriving<'_> {
 }
 
 impl Read for Arriving<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.more()?;
-        self.chunk.read(room)
+        self.chunk.read(buffer)
     }
 }

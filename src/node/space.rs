@@ -1,8 +1,8 @@
 //! What a node does when the disk of its data directory gets full.
 //!
 //! A write that finds the disk full cannot be answered: other nodes may have applied it already. So
-//! the cluster must stop growing while there is still room for the log, for SQLite's `-wal` file
-//! and for deletes. `-disk-min-free` is that room. The levels are parts of it:
+//! the cluster must stop growing while there is still space for the log, for SQLite's `-wal` file
+//! and for deletes. `-disk-min-free` is that space. The levels are parts of it:
 //!
 //! | free | level | what the node does |
 //! |---|---|---|
@@ -15,7 +15,7 @@
 //! a cluster that is full of its own data goes on after a delete. Pages that are still to be moved
 //! from the `-wal` file into the database do not count as free.
 //!
-//! If a write finds the disk full nevertheless, its thread waits here until there is room, and
+//! If a write finds the disk full nevertheless, its thread waits here until there is space, and
 //! starts the program again. A node whose process ended would be started by its supervisor, and
 //! end, again and again. The same happens if SQLite's temporary files have filled a disk.
 
@@ -40,17 +40,17 @@ const RESERVE_FILE: &str = "disk-reserve";
 /// A follower that is short of space says so every second. The leader believes it for this time.
 const REPORT_VALID: Duration = Duration::from_secs(4);
 
-/// Between two looks at a full disk by a thread that cannot go on.
-const FULL_LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Between two polls of a full disk by a thread that cannot go on.
+const FULL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// If the disk has room again at once, a statement has used it for temporary files. The next
+/// If the disk has space again at once, a statement has used it for temporary files. The next
 /// attempt comes after this time.
 const SCRATCH_PAUSE: Duration = Duration::from_secs(10);
 
 /// The disk of this process, for [`is_used_up`].
 static DISK: OnceLock<Disk> = OnceLock::new();
 
-/// How much room there is. See the module.
+/// How much space there is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     #[default]
@@ -96,7 +96,7 @@ impl Disk {
         disk::free_bytes(&self.dir).ok()
     }
 
-    /// The level that follows `before`. It gets better only when there is an eighth more room than
+    /// The level that follows `before`. It gets better only when there is an eighth more space than
     /// it needs, so that it does not change all the time. `free` is without what the database owes.
     fn level(&self, before: Level, free: u64, reusable: u64) -> Level {
         let min = self.min_bytes;
@@ -181,7 +181,7 @@ impl Space {
         &self.disk
     }
 
-    /// At the last look, without what the database file will still take.
+    /// At the last poll, without what the database file will still take.
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
@@ -190,15 +190,15 @@ impl Space {
         Level::ALL[usize::from(self.level.load(Ordering::Relaxed))]
     }
 
-    /// Looks at the disk, and into the database if there is not much room.
+    /// Checks the disk, and the database if there is not much space.
     pub fn look(&self, readers: &Readers) -> Level {
         let Some(free) = self.disk.free_bytes() else { return self.level() };
-        let room = match free < self.disk.tight_bytes().saturating_mul(2) {
+        let space = match free < self.disk.tight_bytes().saturating_mul(2) {
             true => readers.file_room().unwrap_or_default(),
             false => FileRoom::default(),
         };
-        let free = free.saturating_sub(room.owed);
-        let level = self.disk.level(self.level(), free, room.reusable);
+        let free = free.saturating_sub(space.owed);
+        let level = self.disk.level(self.level(), free, space.reusable);
         self.free_bytes.store(free, Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
         level
@@ -207,7 +207,7 @@ impl Space {
     /// Another node says that it is short of space.
     pub fn hear_short(&self, peer: NodeId) {
         if self.short.lock().insert(peer, Instant::now()).is_none() {
-            // If the channel is full, the thread looks anyway.
+            // If the channel is full, the thread polls anyway.
             let _ = self.heard.0.try_send(());
         }
     }
@@ -235,14 +235,14 @@ impl Space {
     }
 
     /// Why this leader refuses what makes the database larger. Costs a load of an atomic while
-    /// there is room.
+    /// there is space.
     pub fn refusal(&self) -> Option<String> {
         self.refuses.load(Ordering::Acquire).then(|| self.refusal.lock().clone())
     }
 }
 
 /// Makes the disk known to [`is_used_up`], and gives up the reserve if the process would not have
-/// the room to start.
+/// the space to start.
 pub fn watch_for_end(disk: Disk) {
     if let Some(free) = disk.free_bytes().filter(|free| *free < disk.min_bytes / 2)
         && let Err(error) = disk.keep_reserve(free, Level::Low)
@@ -257,17 +257,17 @@ pub fn is_used_up() -> bool {
     DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes / 8))
 }
 
-/// Whether the disk has less room than a new start waits for.
+/// Whether the disk has less space than a new start waits for.
 pub fn lacks_room() -> bool {
     DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes))
 }
 
-/// Whether the disk has room for files that are not needed yet. A failed write stops the node.
-pub(super) fn has_room_to_spare() -> bool {
+/// Whether the disk has space for files that are not needed yet. A failed write stops the node.
+pub(super) fn has_spare_space() -> bool {
     DISK.get().is_none_or(|disk| disk.free_bytes().is_none_or(|free| free / 2 >= disk.min_bytes))
 }
 
-/// Waits until a full disk has room, and starts the program again, in this process. For a thread
+/// Waits until a full disk has space, and starts the program again, in this process. For a thread
 /// that cannot go on, after an error that is in the log already. Returns if `ends` says so, or if
 /// the program cannot be started.
 pub fn start_again_with_room(ends: impl Fn(Duration) -> bool) {
@@ -289,7 +289,7 @@ pub fn start_again_with_room(ends: impl Fn(Duration) -> bool) {
     }
     let began = Instant::now();
     while began.elapsed() < pause || lacks_room() {
-        if ends(FULL_LOOK_INTERVAL) {
+        if ends(FULL_POLL_INTERVAL) {
             return;
         }
     }

@@ -28,8 +28,8 @@ pub fn spawn_critical(
 /// acknowledged is lost: the next start replays the log. Never retried, never answered to a client
 /// as a result.
 ///
-/// If the disk is full, this thread first waits for room. The other threads go on meanwhile, as far
-/// as they can, so that the node still answers reads.
+/// If the disk is full, this thread first waits for space. The other threads go on meanwhile, as
+/// far as they can, so that the node still answers reads.
 pub fn stop_process(what: &str, why: &dyn std::fmt::Display) -> ! {
     stop(what, why, space::is_used_up())
 }

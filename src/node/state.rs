@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// See the module.
+/// The state that the threads of a node share.
 #[derive(Default)]
 pub struct NodeState {
     pub facts: Facts,
@@ -157,15 +157,15 @@ pub struct CallerState {
     pub strong_read_term: AtomicU64,
 }
 
-/// Whether this node's copy of the database is sound, and who reads it. Every part of it may be
+/// Whether this node's replica is sound, and who reads it. Every part of it may be
 /// changed by any thread.
 #[derive(Default)]
 pub struct CopyState {
-    /// On while this copy differs from the others.
+    /// On while this replica differs from the others.
     pub quarantine: Quarantine,
-    /// How many copies of the leader's database this process has taken over.
+    /// How many snapshots of the leader's database this process has taken over.
     pub taken_over: AtomicU64,
-    /// Hashes of this copy, where the log asked for them.
+    /// Hashes of this replica, where the log asked for them.
     pub hashes: Hashes,
     /// The entry that has ended this process before, while it is withheld from the applier.
     pub suspect: Mutex<Option<Suspect>>,
@@ -178,8 +178,8 @@ pub struct CopyState {
 pub struct Signals {
     /// The raft thread waits until more is applied. The applier takes the flag back and wakes it.
     pub wants_applied: AtomicBool,
-    /// A node has taken over a copy of the database. The thread `verify` takes the flag back and
-    /// checks all copies.
+    /// A node has taken over a snapshot of the database. The thread `verify` takes the flag back
+    /// and checks all replicas.
     pub verify_wanted: AtomicBool,
     /// The node stops: long work in the background ends early.
     pub stopping: AtomicBool,

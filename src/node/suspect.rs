@@ -12,7 +12,7 @@
 //! 2. The node asks all other nodes whether they have applied the entry (this module, thread
 //!    `suspect`).
 //!    - One of them has applied it: the entry is sound. This node applies it once more. If that
-//!      ends the process again, the node takes a copy of the leader's database.
+//!      ends the process again, the node takes a snapshot of the leader's database.
 //!    - A majority of the voters withholds it, and no node has applied it: the leader, if it is one
 //!      of them, proposes [`Action::Skip`]. It waits for the other voters, but not for ever.
 //! 3. Every node sees the skip in its log (`skips`) and withholds the entry until the skip is
@@ -53,7 +53,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// If the entry has ended the process so often and other nodes have applied it, this node takes a
 /// copy.
-const ENDS_BEFORE_COPY: u64 = 3;
+const CRASHES_BEFORE_SNAPSHOT: u64 = 3;
 
 /// Whether this node has applied an entry, or withholds it.
 pub fn fate(node: &NodeHandle, entry: Index) -> Fate {
@@ -86,7 +86,7 @@ fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
     while !state.signals.stopping.load(Ordering::Acquire) && state.copy.suspect.lock().is_some() {
         let voices = ask(node, net, own_id, suspect.entry.index);
         match verdict(&voices, began.elapsed()) {
-            Verdict::Past if suspect.ends < ENDS_BEFORE_COPY => {
+            Verdict::Past if suspect.ends < CRASHES_BEFORE_SNAPSHOT => {
                 log::warn!(target: "store", "other nodes have applied entry {}: it is tried once more", suspect.entry);
                 return node.try_again();
             }

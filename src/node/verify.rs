@@ -1,6 +1,6 @@
 //! The divergence check (state machine, section 6): every node hashes its database at the same
-//! place in the log, and the leader compares the hashes. The hash of the majority goes into the log
-//! as a verdict. A node with another hash quarantines itself and asks for a new copy.
+//! position in the log, and the leader compares the hashes. The hash of the majority goes into the
+//! log as a verdict. A node with another hash quarantines itself and asks for a new snapshot.
 //!
 //! There are two threads: `hash` reads a snapshot of this node's database; `verify` (in this file)
 //! asks the other nodes when this one leads.
@@ -35,9 +35,9 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time without an answer, the check goes on without the member.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Between two looks at whether a check is due.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two requests of a quarantined node for a new copy.
+/// Between two polls for whether a check is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two requests of a quarantined node for a new snapshot.
 const HEAL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The hashes that this node has computed.
@@ -78,7 +78,7 @@ impl Hashes {
         self.state.lock().known.iter().max().copied()
     }
 
-    /// Whether there will never be a hash for `index`: the node was restarted or got a new copy
+    /// Whether there will never be a hash for `index`: the node was restarted or got a new snapshot
     /// since, or the hash could not be computed.
     pub fn will_never_come(&self, index: Index, applied: Index) -> bool {
         self.state.lock().will_never_come(index, applied)
@@ -92,7 +92,7 @@ impl Hashes {
         state.known.clear();
     }
 
-    /// Adds a hash that an earlier process has computed for this copy.
+    /// Adds a hash that an earlier process has computed for this replica.
     pub fn remember(&self, index: Index, hash: Hash) {
         self.state.lock().known.push_back((index, hash));
     }
@@ -201,9 +201,9 @@ impl Report {
     }
 }
 
-/// Makes one check on the leader: proposes the place in the log, collects the hashes, proposes the
-/// verdict. Blocks until the deadline at most. Nodes that have not answered by then are missing in
-/// the report.
+/// Makes one check on the leader: proposes the position in the log, collects the hashes, proposes
+/// the verdict. Blocks until the deadline at most. Nodes that have not answered by then are missing
+/// in the report.
 ///
 /// # Errors
 /// This node does not lead or no longer leads, or did not get an answer to its own entry.
@@ -215,14 +215,14 @@ fn check(
     deadline: Instant,
 ) -> Result<Report, String> {
     if node.state().copy.quarantine.is_on() {
-        // Its entry would be applied here only after this node has a new copy, and this thread must
-        // ask for that copy.
+        // Its entry would be applied here only after this node has a new snapshot, and this thread
+        // must ask for that snapshot.
         return Err("this node's own copy is wrong and must be replaced first".to_owned());
     }
     if Instant::now() >= deadline {
         return Err(BUSY.to_owned());
     }
-    let (roster, term) = (look(node, net, own_id, transition), node.term());
+    let (roster, term) = (poll(node, net, own_id, transition), node.term());
     let index = propose(node, Action::Hash, deadline)?.index;
     let own = node.state().copy.hashes.wait(index, deadline, node.state());
     let mut hashes = ask_others(node, net, own_id, index, deadline);
@@ -246,7 +246,7 @@ fn check(
         );
         node.state().added().alarms.raise(Alarm::UpgradeCheck, "", text);
     }
-    // The only voter could get a new copy from nobody, so there is no verdict against it. The
+    // The only voter could get a new snapshot from nobody, so there is no verdict against it. The
     // report still says that its read replicas differ.
     let voters = node.members().into_iter().filter(|member| member.suffrage == Suffrage::Voter);
     let sole_voter = voters.count() <= 1;
@@ -268,10 +268,10 @@ fn check(
     Ok(report)
 }
 
-fn look(node: &NodeHandle, net: &NetHandle, own_id: &str, transition: &mut Transition) -> Roster {
+fn poll(node: &NodeHandle, net: &NetHandle, own_id: &str, transition: &mut Transition) -> Roster {
     let roster = Roster::read(node, net, own_id);
     let changed = Index(node.state().applier.changed_index.load(Ordering::Relaxed));
-    transition.look(&roster, changed, node.is_leader().then(|| node.term()));
+    transition.poll(&roster, changed, node.is_leader().then(|| node.term()));
     roster
 }
 
@@ -292,11 +292,11 @@ fn prompt_old_leader(
     }
     let began = Instant::now();
     let (answer_tx, answer_rx) = bounded(1);
-    let told = Box::new(move |answer| drop(answer_tx.send(answer)));
-    net.call(&address, Call::Verify { timeout: CHECK_TIMEOUT }, CHECK_TIMEOUT, told);
+    let on_answer = Box::new(move |answer| drop(answer_tx.send(answer)));
+    net.call(&address, Call::Verify { timeout: CHECK_TIMEOUT }, CHECK_TIMEOUT, on_answer);
     let is_running = |_: &u64| !node.state().signals.stopping.load(Ordering::Acquire);
     let mut waits = (0..CHECK_TIMEOUT.as_secs()).take_while(is_running);
-    let answer = waits.find_map(|_| answer_rx.recv_timeout(LOOK_INTERVAL).ok());
+    let answer = waits.find_map(|_| answer_rx.recv_timeout(POLL_INTERVAL).ok());
     transition.pause(began.elapsed());
     let text = match answer {
         Some(Ok(CallAnswer::Verified { report })) if report.contains("\"equal\":false") => {
@@ -347,8 +347,8 @@ fn ask_others(
         let timeout = ASK_TIMEOUT.min(deadline - now);
         for (at, other) in awaited.iter().enumerate() {
             let answer_tx = answer_tx.clone();
-            let told = Box::new(move |answer| drop(answer_tx.send((at, answer))));
-            net.call(&other.address, Call::Hash { index }, timeout, told);
+            let on_answer = Box::new(move |answer| drop(answer_tx.send((at, answer))));
+            net.call(&other.address, Call::Hash { index }, timeout, on_answer);
         }
         drop(answer_tx);
         let mut is_over = vec![false; awaited.len()];
@@ -423,7 +423,7 @@ enum VerifyInput {
 }
 
 /// The running thread. On the leader it makes a check at intervals and on demand. On a node in
-/// quarantine it asks for a new copy.
+/// quarantine it asks for a new snapshot.
 pub struct Verifier {
     handle: VerifierHandle,
     join: JoinHandle<()>,
@@ -491,7 +491,7 @@ fn run(
     let mut transition = Transition::default();
     let mut comparison = Comparison::default();
     loop {
-        let asked = match rx.recv_timeout(LOOK_INTERVAL) {
+        let asked = match rx.recv_timeout(POLL_INTERVAL) {
             Ok(VerifyInput::Check { deadline, done }) => Some((deadline, done)),
             Err(RecvTimeoutError::Timeout) => None,
             Ok(VerifyInput::Stop) | Err(RecvTimeoutError::Disconnected) => return,
@@ -506,7 +506,7 @@ fn run(
             heal(node, net, own_id);
         }
         comparison.poll(node, net, now);
-        let roster = look(node, net, own_id, &mut transition);
+        let roster = poll(node, net, own_id, &mut transition);
         prompt_old_leader(node, net, &roster, &mut transition);
         if !node.is_leader() || node.state().raft.members.lock().len() < 2 {
             led_since = None;
@@ -566,7 +566,7 @@ fn tell(report: &Report) {
     }
 }
 
-/// A node in quarantine asks the leader for a copy. If it leads itself, it first hands over the
+/// A node in quarantine asks the leader for a snapshot. If it leads itself, it first hands over the
 /// leadership.
 fn heal(node: &NodeHandle, net: &NetHandle, own_id: &str) {
     if node.is_leader() {

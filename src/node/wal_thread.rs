@@ -27,13 +27,14 @@ pub const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const ARCHIVE_READ_BYTES_MAX: u64 = 256 * 1024;
 
 /// The size of the log on disk, apart from entries that the database does not hold durably yet. A
-/// follower that needs older entries gets a copy of the database, which is quicker.
+/// follower that needs older entries gets a snapshot of the database, which is quicker.
 pub const LOG_BYTES_KEPT: u64 = 64 * 1024 * 1024;
-/// The same while the disk has little room.
+/// The same while the disk has little space.
 pub const LOG_BYTES_KEPT_TIGHT: u64 = 8 * 1024 * 1024;
 
-/// The log is kept for continuous backups up to this size. If their place cannot be reached for
-/// longer, the oldest entries are dropped, and the backups begin again with a copy of the database.
+/// The log is kept for continuous backups up to this size. If their destination cannot be reached
+/// for longer, the oldest entries are dropped, and the backups begin again with a snapshot of the
+/// database.
 pub const ARCHIVE_LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// After this long without an input the log is idle.
@@ -76,7 +77,6 @@ impl Written {
     }
 }
 
-/// See the module.
 pub struct WalThread {
     pub wal: Wal,
     pub inbox: Inbox<WalInput>,
@@ -141,7 +141,7 @@ impl WalThread {
     /// With the mark, the next start can distinguish damage in the last batch from a torn write.
     pub(crate) fn idle(&mut self) {
         let mut done = self.wal.mark_durable();
-        if done.is_ok() && super::space::has_room_to_spare() {
+        if done.is_ok() && super::space::has_spare_space() {
             done = self.wal.prepare_spare().map(drop);
         }
         if let Err(error) = done {
@@ -221,7 +221,7 @@ impl WalThread {
             .unwrap_or_else(unreadable);
         match before {
             Some(before) if !entries.is_empty() => Ok(LogPiece { before, entries }),
-            // A copy of the database was just taken over, and the log is to begin after it.
+            // A snapshot of the database was just taken over, and the log is to begin after it.
             _ => Err(LogReadError::Dropped(first)),
         }
     }

@@ -56,14 +56,14 @@ impl Server {
         }
         let Ok(id) = random::u64() else { return self.cluster.hand_over() };
         let (answered_tx, answered_rx) = bounded::<()>(0);
-        node.take_turn(id, Box::new(move |_| drop(answered_tx)));
+        node.acquire_write_lock(id, Box::new(move |_| drop(answered_tx)));
         log::info!(target: "store", "waiting for the write lock, to transfer the leadership");
         poll(until, skip, || {
-            node.keep_turn(id, true);
+            node.keep_write_lock(id, true);
             answered_rx.try_recv() == Err(TryRecvError::Disconnected)
         });
         self.cluster.hand_over();
-        node.keep_turn(id, false);
+        node.keep_write_lock(id, false);
     }
 }
 

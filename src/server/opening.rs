@@ -26,7 +26,6 @@ use std::time::Duration;
 /// Used as a limit when there is none: ten years.
 pub const READ_TIMEOUT_NONE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// See the module.
 pub struct Opening<'a> {
     pub config: &'a Config,
     pub lock: Lock,

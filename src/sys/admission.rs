@@ -26,7 +26,7 @@ pub(crate) const RESULT_STEP_BYTES: usize = 16 * 1024 * 1024;
 const SCALE_BYTES: usize = 80 * 1024 * 1024;
 const SCALE_MAX: usize = 8;
 
-/// How long a large request or result waits for its turn.
+/// How long a large request or result waits for a permit.
 pub const TURN_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The error of a statement whose result has found no memory.
@@ -128,8 +128,8 @@ impl Turnstile {
         Turnstile { at_once, kind: Kind::Fixed }
     }
 
-    /// Waits for a turn, for [`TURN_WAIT_MAX`] at most. `None`: too many wait already, or the time
-    /// is over.
+    /// Waits for a permit, for [`TURN_WAIT_MAX`] at most. `None`: too many wait already, or the
+    /// time is over.
     pub fn enter(&'static self) -> Option<Turn> {
         self.enter_within(TURN_WAIT_MAX)
     }
@@ -194,13 +194,13 @@ pub struct Room {
 /// Bytes that are taken from a [`Room`]. Dropping it gives them back.
 #[must_use]
 pub struct RoomTaken {
-    room: Arc<Room>,
+    capacity: Arc<Room>,
     bytes: usize,
 }
 
 impl Room {
     /// Waits until `bytes` more fit into `bytes_max`. A request that is larger than `bytes_max` is
-    /// let in when nothing else is taken. `None`: there was no room before the deadline.
+    /// let in when nothing else is taken. `None`: there was no capacity before the deadline.
     pub fn take(
         self: &Arc<Room>,
         bytes: usize,
@@ -214,14 +214,14 @@ impl Room {
             }
         }
         *taken += bytes;
-        Some(RoomTaken { room: Arc::clone(self), bytes })
+        Some(RoomTaken { capacity: Arc::clone(self), bytes })
     }
 }
 
 impl Drop for RoomTaken {
     fn drop(&mut self) {
-        *self.room.taken_bytes.lock() -= self.bytes;
-        self.room.freed.notify_all();
+        *self.capacity.taken_bytes.lock() -= self.bytes;
+        self.capacity.freed.notify_all();
     }
 }
 
@@ -233,22 +233,22 @@ mod tests {
     #[test]
     fn what_is_held_cannot_take_more_memory_than_there_is_room() {
         const MAX: usize = 1000;
-        let room = Arc::new(Room::default());
+        let capacity = Arc::new(Room::default());
         let soon = || Instant::now() + Duration::from_millis(5);
-        let large = room.take(10 * MAX, MAX, soon()).expect("a large one alone is taken");
-        assert!(room.take(1, MAX, soon()).is_none());
+        let large = capacity.take(10 * MAX, MAX, soon()).expect("a large one alone is taken");
+        assert!(capacity.take(1, MAX, soon()).is_none());
         drop(large);
-        let half = room.take(MAX / 2, MAX, soon()).expect("there is room");
-        let other = room.take(MAX / 2, MAX, soon()).expect("there is room");
-        assert!(room.take(1, MAX, soon()).is_none());
-        let waiter = Arc::clone(&room);
+        let half = capacity.take(MAX / 2, MAX, soon()).expect("there is room");
+        let other = capacity.take(MAX / 2, MAX, soon()).expect("there is room");
+        assert!(capacity.take(1, MAX, soon()).is_none());
+        let waiter = Arc::clone(&capacity);
         let waiting = std::thread::spawn(move || {
             waiter.take(1, MAX, Instant::now() + Duration::from_secs(20)).is_some()
         });
         drop(half);
         assert!(waiting.join().expect("no panic"));
         drop(other);
-        assert_eq!(*room.taken_bytes.lock(), 0);
+        assert_eq!(*capacity.taken_bytes.lock(), 0);
     }
 
     #[test]
@@ -259,10 +259,10 @@ mod tests {
             .map(|_| {
                 std::thread::spawn(|| {
                     for _ in 0..200 {
-                        let turn = DOOR.enter().expect("12 threads are few enough");
+                        let permit = DOOR.enter().expect("12 threads are few enough");
                         assert!(INSIDE.fetch_add(1, Ordering::SeqCst) < 2);
                         INSIDE.fetch_sub(1, Ordering::SeqCst);
-                        drop(turn);
+                        drop(permit);
                     }
                 })
             })

@@ -2,7 +2,7 @@
 //! sleeps. Waking a sleeping core takes as long as serving a small request, above all in a VM.
 //!
 //! A thread that waits longer now and then never polls, so an idle or lightly loaded node does not
-//! either. Between two looks, any other thread can have the core.
+//! either. Between two polls, any other thread can have the core.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -27,15 +27,15 @@ pub struct Polling {
 }
 
 impl Polling {
-    /// Waits for something. `look` must not block; `sleep` blocks until it is there.
-    pub fn wait<T>(&self, look: impl FnMut() -> Option<T>, sleep: impl FnOnce() -> T) -> T {
-        self.wait_for(Duration::from_nanos(TIME_NS.load(Ordering::Relaxed)), look, sleep)
+    /// Waits for something. `poll` must not block; `sleep` blocks until it is there.
+    pub fn wait<T>(&self, poll: impl FnMut() -> Option<T>, sleep: impl FnOnce() -> T) -> T {
+        self.wait_for(Duration::from_nanos(TIME_NS.load(Ordering::Relaxed)), poll, sleep)
     }
 
     fn wait_for<T>(
         &self,
         short: Duration,
-        mut look: impl FnMut() -> Option<T>,
+        mut poll: impl FnMut() -> Option<T>,
         sleep: impl FnOnce() -> T,
     ) -> T {
         if short.is_zero() {
@@ -44,7 +44,7 @@ impl Polling {
         let (began, short_waits) = (Instant::now(), self.short_waits.load(Ordering::Relaxed));
         let mut found = None;
         while short_waits >= SHORT_WAITS_MIN && began.elapsed() < short {
-            found = look();
+            found = poll();
             if found.is_some() {
                 break;
             }

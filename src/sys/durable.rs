@@ -13,8 +13,8 @@ use std::path::Path;
 /// Any I/O error. `dir` then holds the old file or the new one.
 pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     // Two threads that replace the same file would share the temporary one.
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock();
+    static LOCK: Mutex<()> = Mutex::new(());
+    let _lock = LOCK.lock();
     let fresh = dir.join(format!("{name}.tmp"));
     let written = File::create(&fresh).and_then(|mut file| {
         file.write_all(bytes)?;

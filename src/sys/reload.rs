@@ -12,7 +12,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 /// How often the files are looked at.
-const LOOK_INTERVAL: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// A changed file is read when it has not changed for this long: it may be half written, and a
 /// certificate may be newer than its key.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ struct Part {
     files: Vec<PathBuf>,
     /// The files as they were when they were read.
     read_at: Vec<Option<Stamp>>,
-    /// The files as they were at the last look, if they have changed.
+    /// The files as they were at the last poll, if they have changed.
     changing: Option<Vec<Option<Stamp>>>,
     read: Box<Read>,
 }
@@ -99,10 +99,10 @@ impl Reloader {
         let shared = Arc::clone(&reloader.shared);
         std::thread::Builder::new().name("reload".into()).stack_size(256 * 1024).spawn(
             move || {
-                let mut pause = LOOK_INTERVAL;
+                let mut pause = POLL_INTERVAL;
                 loop {
                     let is_wanted = shared.wait(pause);
-                    pause = shared.look(is_wanted);
+                    pause = shared.poll(is_wanted);
                 }
             },
         )?;
@@ -167,9 +167,9 @@ impl Shared {
         std::mem::take(&mut state.is_wanted)
     }
 
-    /// Reads the files that have changed, or all. Returns the time until the next look.
-    fn look(&self, all: bool) -> Duration {
-        let mut pause = LOOK_INTERVAL;
+    /// Reads the files that have changed, or all. Returns the time until the next poll.
+    fn poll(&self, all: bool) -> Duration {
+        let mut pause = POLL_INTERVAL;
         for part in self.parts.lock().iter_mut() {
             let now = stamps(&part.files);
             if !all && now == part.read_at {
@@ -212,27 +212,27 @@ mod tests {
         });
         let count = || reads.load(Ordering::Relaxed);
         let shared = &reloader.shared;
-        assert_eq!((shared.look(false), count()), (LOOK_INTERVAL, 0));
+        assert_eq!((shared.poll(false), count()), (POLL_INTERVAL, 0));
 
         std::fs::write(&path, "bad").expect("writable");
-        assert_eq!((shared.look(false), count()), (SETTLE_TIME, 0));
+        assert_eq!((shared.poll(false), count()), (SETTLE_TIME, 0));
         std::fs::write(&path, "bad too").expect("writable");
-        assert_eq!((shared.look(false), count()), (SETTLE_TIME, 0), "it still changes");
-        assert_eq!((shared.look(false), count()), (LOOK_INTERVAL, 1));
+        assert_eq!((shared.poll(false), count()), (SETTLE_TIME, 0), "it still changes");
+        assert_eq!((shared.poll(false), count()), (POLL_INTERVAL, 1));
         let error = || reloader.parts()[0].error.clone();
         assert_eq!(error().as_deref(), Some("bad too"));
-        assert_eq!((shared.look(false), count()), (LOOK_INTERVAL, 1), "a bad file is read once");
+        assert_eq!((shared.poll(false), count()), (POLL_INTERVAL, 1), "a bad file is read once");
 
         std::fs::remove_file(&path).expect("there is one");
-        shared.look(false);
-        shared.look(false);
+        shared.poll(false);
+        shared.poll(false);
         assert!(error().is_some_and(|error| error.contains("No such file")));
         std::fs::write(&path, "good 2").expect("writable");
         reloader.reload_all();
         assert!(shared.wait(Duration::from_secs(60)));
-        shared.look(true);
+        shared.poll(true);
         assert_eq!((count(), error()), (3, None), "a signal is obeyed at once");
-        shared.look(false);
+        shared.poll(false);
         assert_eq!(count(), 3);
         std::fs::remove_file(&path).expect("there is one");
     }

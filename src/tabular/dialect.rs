@@ -4,7 +4,7 @@
 use super::message::{Message, shown};
 use super::number::{is_number, small_integer};
 use super::options::{Named, Options, Quote};
-use super::read::{Backslashes, Dialect, Source};
+use super::read::{Backslashes, Dialect, TableReader};
 use super::record::{Cell, Kind, Record};
 use super::sample::{Sample, is_typed};
 use std::cmp::Reverse;
@@ -13,14 +13,18 @@ use std::cmp::Reverse;
 const SEPARATORS: [u8; 4] = *b",|;\t";
 
 /// Sets the dialect of `source`. `has_columns`: it is known to have several.
-pub fn detect(source: &mut Source, options: &Options, has_columns: bool) -> Result<(), Message> {
+pub fn detect(
+    source: &mut TableReader,
+    options: &Options,
+    has_columns: bool,
+) -> Result<(), Message> {
     let separator = options.separator.or(source.dialect.separator.map(Some));
     let seen = if options.escapes == Some(false) {
         Backslashes::default()
     } else {
         source.backslashes()?
     };
-    let read = |source: &mut Source, escapes: bool| {
+    let read = |source: &mut TableReader, escapes: bool| {
         source.dialect.escapes = escapes;
         source.dialect.keeps_cr = seen.has_line_feeds;
         let found = separator.map_or_else(|| best_separator(source, options, has_columns), Ok)?;
@@ -58,7 +62,7 @@ pub fn detect(source: &mut Source, options: &Options, has_columns: bool) -> Resu
 
 /// `None`: the file has one column.
 fn best_separator(
-    source: &mut Source,
+    source: &mut TableReader,
     options: &Options,
     has_columns: bool,
 ) -> Result<Option<u8>, Message> {
@@ -140,7 +144,7 @@ fn has_quoting(sample: &Sample, bare: &Sample) -> bool {
 }
 
 /// Sets the separator and the quotes that suit it, and gives the sample.
-fn try_separator(source: &mut Source, options: &Options, separator: Option<u8>) -> Sample {
+fn try_separator(source: &mut TableReader, options: &Options, separator: Option<u8>) -> Sample {
     source.dialect.separator = separator;
     let has_escapes = source.dialect.escapes;
     let is_copy = has_escapes && matches!(separator, None | Some(b'\t' | b'|'));

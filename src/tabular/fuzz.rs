@@ -1,6 +1,6 @@
 //! The entry of the fuzz targets `tabular` and `dump`.
 
-use super::{Database, Dump, Input, Message, Options, Plan, Source, Sql, Target, WriteError};
+use super::{Database, Dump, Input, Message, Options, Plan, Sql, TableReader, Target, WriteError};
 
 /// An empty database that takes every statement.
 struct Sink;
@@ -37,7 +37,7 @@ pub fn fuzz_file(bytes: &[u8]) {
         }
         return;
     }
-    let Ok(mut source) = Source::open(input, "", &options) else { return };
+    let Ok(mut source) = TableReader::open(input, "", &options) else { return };
     let Ok(plan) = Plan::make(&mut source, options, "t", &[], &mut |_, _| Ok(())) else { return };
     let mut values = Vec::new();
     let read = plan.read(&mut source, &mut |record| {

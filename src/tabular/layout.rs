@@ -3,7 +3,7 @@
 use super::header;
 use super::message::{Message, counted, shown};
 use super::options::{Format, Options};
-use super::read::Source;
+use super::read::TableReader;
 use super::record::{Cell, Kind, Record};
 use super::sample::{Sample, is_comment};
 
@@ -79,7 +79,7 @@ impl Likeness {
 impl Layout {
     /// `table` is empty if it is new.
     pub fn of(
-        source: &mut Source,
+        source: &mut TableReader,
         options: &Options,
         table: &[TableColumn],
     ) -> Result<Layout, Message> {

@@ -3,7 +3,7 @@
 use super::batches::{Insert, Outcome, write_rows};
 use super::message::Message;
 use super::plan::Plan;
-use super::read::Source;
+use super::read::TableReader;
 use super::survey::Progress;
 use super::target::{Target, quoted, run_all};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ const DEFINITION_BYTES_MAX: usize = 100;
 
 /// Makes the table if it is new, and writes the rows. `progress` counts rows.
 pub fn load<T: Target>(
-    source: &mut Source,
+    source: &mut TableReader,
     plan: &Plan,
     target: &mut T,
     progress: &mut Progress,

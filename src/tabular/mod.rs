@@ -51,5 +51,5 @@ pub(crate) use load::load;
 pub(crate) use message::{Message, Spelling};
 pub(crate) use options::Options;
 pub(crate) use plan::Plan;
-pub(crate) use read::{Input, Source};
+pub(crate) use read::{Input, TableReader};
 pub(crate) use target::{Database, Sql, Target, WriteError};

@@ -7,7 +7,7 @@ use super::infer::{Inference, unanimous};
 use super::layout::{self, Layout, TableColumn};
 use super::message::{Message, shown};
 use super::options::{Format, Named, Options, Type};
-use super::read::{Dialect, Source};
+use super::read::{Dialect, TableReader};
 use super::record::{Record, Visit};
 use super::survey::{Progress, Role, Survey, roles};
 use crate::command::Value;
@@ -34,7 +34,7 @@ pub struct Plan {
 impl Plan {
     /// Reads the whole file. `existing` has the columns of the table, or none if it is new.
     pub fn make(
-        source: &mut Source,
+        source: &mut TableReader,
         options: Options,
         table: &str,
         existing: &[TableColumn],
@@ -129,7 +129,7 @@ impl Plan {
     }
 
     /// Visits the records that are rows.
-    pub(super) fn read(&self, source: &mut Source, visit: &mut Visit) -> Result<(), Message> {
+    pub(super) fn read(&self, source: &mut TableReader, visit: &mut Visit) -> Result<(), Message> {
         let (mut role_of, mut left) =
             (roles(&self.layout, &self.options, source.format()), self.rows);
         source.read(&mut |record| {
@@ -146,7 +146,7 @@ impl Plan {
     }
 
     /// The first rows.
-    pub fn preview(&self, source: &mut Source) -> Result<Vec<Vec<Value>>, Message> {
+    pub fn preview(&self, source: &mut TableReader) -> Result<Vec<Vec<Value>>, Message> {
         let mut rows = Vec::new();
         self.read(source, &mut |record| {
             rows.push(self.values(record).collect());
@@ -192,7 +192,7 @@ fn unfilled(existing: &[TableColumn], columns: &[Column]) -> Option<Message> {
 }
 
 fn decisions(
-    source: &Source,
+    source: &TableReader,
     layout: &Layout,
     footer: usize,
     columns: &[Column],

@@ -133,12 +133,12 @@ fn a_random_table_comes_back_equal_or_with_a_message() {
         let mut dice = Dice(seed);
         let (text, expected, options) = random_file(&mut dice);
         let bytes = encode(&text, &mut dice);
-        let (table, told) = import(&bytes, "");
+        let (table, reported) = import(&bytes, "");
         if table != expected {
             asked += 1;
-            let has_hint = told.contains("decimal=") || told.contains("dates=dmy");
+            let has_hint = reported.contains("decimal=") || reported.contains("dates=dmy");
             if !has_hint || import(&bytes, &options).0 != expected {
-                wrong += &format!("seed {seed}: {text:?}\n{table:?}\n{expected:?}\n{told}\n");
+                wrong += &format!("seed {seed}: {text:?}\n{table:?}\n{expected:?}\n{reported}\n");
             }
         }
     }

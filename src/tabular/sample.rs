@@ -4,7 +4,7 @@ use super::date::is_date;
 use super::literal::is_missing;
 use super::message::Message;
 use super::number::{is_number, small_integer};
-use super::read::Source;
+use super::read::TableReader;
 use super::record::{Kind, Record};
 
 const RECORDS_MAX: usize = 120;
@@ -38,7 +38,7 @@ pub fn is_comment(record: &Record) -> bool {
 }
 
 impl Sample {
-    pub fn of(source: &mut Source, mut skip: usize) -> Sample {
+    pub fn of(source: &mut TableReader, mut skip: usize) -> Sample {
         let (mut sample, mut bytes) = (Sample::default(), 0);
         let read = source.read(&mut |record| {
             if skip == 0 {

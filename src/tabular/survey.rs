@@ -6,7 +6,7 @@ use super::layout::Layout;
 use super::message::{Message, Sighting, counted, shown};
 use super::number::{self, Mark};
 use super::options::{FOOTER_ROWS_MAX, Format, Options};
-use super::read::Source;
+use super::read::TableReader;
 use super::record::{Kind, RECORD_BYTES_MAX, Record, too_large};
 use super::sample::{is_comment, is_typed};
 use std::collections::VecDeque;
@@ -118,7 +118,7 @@ pub struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     pub fn of(
-        source: &mut Source,
+        source: &mut TableReader,
         layout: &'a Layout,
         options: &'a Options,
         is_new: bool,

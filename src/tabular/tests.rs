@@ -37,7 +37,7 @@ impl Target for Memory {
 }
 
 /// `query` has options, and `into=NAME TYPE` for each column of a table that exists.
-fn plan(bytes: &[u8], query: &str) -> Result<(Source, Plan), Message> {
+fn plan(bytes: &[u8], query: &str) -> Result<(TableReader, Plan), Message> {
     let (mut options, mut table) = (Options::default(), Vec::new());
     for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
         if !options.set(name, value).expect("a valid value") {
@@ -46,24 +46,24 @@ fn plan(bytes: &[u8], query: &str) -> Result<(Source, Plan), Message> {
             ));
         }
     }
-    let mut source = Source::open(Input::memory(bytes.to_vec()), "", &options)?;
+    let mut source = TableReader::open(Input::memory(bytes.to_vec()), "", &options)?;
     let plan = Plan::make(&mut source, options, "t", &table, &mut |_, _| Ok(()))?;
     Ok((source, plan))
 }
 
 /// The table as `a,b(1,'x')(2,NULL)`, or nothing if it is refused; and all messages.
 pub fn import(bytes: &[u8], query: &str) -> (String, String) {
-    let told = |message: &Message| {
+    let reported = |message: &Message| {
         format!("{}: {}\n", message.line.unwrap_or(0), message.spelled(Spelling::Parameter))
     };
     let (mut source, plan) = match plan(bytes, query) {
         Ok(planned) => planned,
-        Err(error) => return (String::new(), told(&error)),
+        Err(error) => return (String::new(), reported(&error)),
     };
     let mut memory = Memory { values: Vec::new(), requests_left: usize::MAX };
     if let Some(error) = load(&mut source, &plan, &mut memory, &mut |_, _| Ok(())).error {
         assert_eq!(memory.requests_left, usize::MAX, "a refused file writes nothing");
-        return (String::new(), told(&error));
+        return (String::new(), reported(&error));
     }
     let mut table = plan.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(",");
     for row in memory.values.chunks(plan.columns.len()) {
@@ -76,16 +76,16 @@ pub fn import(bytes: &[u8], query: &str) -> (String, String) {
         });
         table += &format!("({})", literals.collect::<Vec<_>>().join(","));
     }
-    (table, plan.notes.iter().map(told).collect())
+    (table, plan.notes.iter().map(reported).collect())
 }
 
 /// Each case has a file, options, the table, and a part of the messages if there are some.
 pub fn check(cases: &[(&str, &str, &str, &str)]) {
     let wrong = cases.iter().filter_map(|(file, query, expected, note)| {
-        let (table, told) = import(file.as_bytes(), query);
+        let (table, reported) = import(file.as_bytes(), query);
         let is_right =
-            table == *expected && told.contains(note) && told.is_empty() == note.is_empty();
-        (!is_right).then(|| format!("{file:?} {query}\n  {table}\n  {told}\n"))
+            table == *expected && reported.contains(note) && reported.is_empty() == note.is_empty();
+        (!is_right).then(|| format!("{file:?} {query}\n  {table}\n  {reported}\n"))
     });
     let wrong: String = wrong.collect();
     assert!(wrong.is_empty(), "{wrong}");
@@ -238,9 +238,9 @@ fn legacy_encodings_are_recognised() {
         ("windows-1252", "a", "5 µg/m³ ±2 ©2024 ® ¥300"),
     ] {
         let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).expect("known");
-        let (table, told) = import(&encoding.encode(&format!("{name};n\n{text};1\n")).0, "");
-        assert_eq!(table, format!("{name},n('{text}',1)"), "{told}");
-        assert!(told.contains("encoding="), "{told}");
+        let (table, reported) = import(&encoding.encode(&format!("{name};n\n{text};1\n")).0, "");
+        assert_eq!(table, format!("{name},n('{text}',1)"), "{reported}");
+        assert!(reported.contains("encoding="), "{reported}");
     }
 }
 
@@ -268,11 +268,11 @@ fn dates_are_read_in_many_spellings() {
 
 #[test]
 fn a_sheet_keeps_leading_zeros_and_names_what_is_missing() {
-    let (table, told) = import(include_bytes!("../../tests/inputs/formats.xlsx"), "");
+    let (table, reported) = import(include_bytes!("../../tests/inputs/formats.xlsx"), "");
     assert_eq!(table, "region,zip,2024-01-01,twice('North','00501',1,NULL)(NULL,'12345',2,NULL)");
     assert!(
-        told.contains("2: cells are merged") && told.contains("2: the saved results"),
-        "{told}"
+        reported.contains("2: cells are merged") && reported.contains("2: the saved results"),
+        "{reported}"
     );
 }
 
@@ -353,13 +353,13 @@ fn columns_of_a_table_are_found_by_name() {
 #[test]
 fn a_workbook_gives_the_sheet_that_has_a_table() {
     let book = include_bytes!("../../tests/inputs/sheets.xlsx");
-    let (table, told) = import(book, "");
+    let (table, reported) = import(book, "");
     assert_eq!(
         table,
         "zip,price,day,at,time,paid('007',1.234,'2024-02-29','2024-03-02 00:00:00','09:30:00',1)\
          ('12',2,'1999-12-31','2024-03-02 23:59:59','17:05:01',0)"
     );
-    assert!(told.contains("sheet=Notes") && told.contains("6: the footer"), "{told}");
+    assert!(reported.contains("sheet=Notes") && reported.contains("6: the footer"), "{reported}");
     assert_eq!(import(book, "sheet=1").0, "About('Prices in EUR')");
 }
 

@@ -45,12 +45,12 @@ pub struct NodeCertificates {
 
 /// Encrypts the connections between nodes. Any thread may use it.
 pub struct NodeTls {
-    source: Source,
+    source: Credentials,
     current: RwLock<Contexts>,
     reminder: Reminder,
 }
 
-enum Source {
+enum Credentials {
     Certificates(NodeCertificates),
     KeyFile(PathBuf),
 }
@@ -71,16 +71,16 @@ impl NodeTls {
     /// # Errors
     /// What is wrong with the files, with the name of the file.
     pub fn with_certificates(settings: NodeCertificates) -> Result<NodeTls, String> {
-        NodeTls::new(Source::Certificates(settings))
+        NodeTls::new(Credentials::Certificates(settings))
     }
 
     /// # Errors
     /// What is wrong with the key file.
     pub fn with_key_file(path: PathBuf) -> Result<NodeTls, String> {
-        NodeTls::new(Source::KeyFile(path))
+        NodeTls::new(Credentials::KeyFile(path))
     }
 
-    fn new(source: Source) -> Result<NodeTls, String> {
+    fn new(source: Credentials) -> Result<NodeTls, String> {
         let current = RwLock::new(source.read()?);
         let tls = NodeTls { source, current, reminder: Reminder::default() };
         tls.remind();
@@ -102,7 +102,8 @@ impl NodeTls {
 
     /// Warns in time before the certificate ends.
     fn remind(&self) {
-        if let (Source::Certificates(settings), Some(days)) = (&self.source, self.days_left()) {
+        if let (Credentials::Certificates(settings), Some(days)) = (&self.source, self.days_left())
+        {
             self.reminder.look("mux", "other nodes", &settings.own.certificate, days);
         }
     }
@@ -132,8 +133,8 @@ impl NodeTls {
             Outgoing::Keys(contexts) => Ssl::new(&contexts[attempt.min(contexts.len() - 1)])?,
             Outgoing::Certificates(connector) => {
                 let name = match &self.source {
-                    Source::Certificates(settings) => settings.server_name.as_deref(),
-                    Source::KeyFile(_) => None,
+                    Credentials::Certificates(settings) => settings.server_name.as_deref(),
+                    Credentials::KeyFile(_) => None,
                 };
                 connector.configure()?.into_ssl(name.unwrap_or(host))?
             }
@@ -154,7 +155,7 @@ impl NodeTls {
     pub fn reload(&self) -> Result<(), String> {
         let new = self.source.read()?;
         *self.current.write() = new;
-        if let Source::Certificates(NodeCertificates { own, .. }) = &self.source {
+        if let Credentials::Certificates(NodeCertificates { own, .. }) = &self.source {
             let CertificateFiles { certificate, key } = own;
             let (certificate, key) = (certificate.display(), key.display());
             log::info!(target: "cert-reloader", "reloading certificate at {certificate} and key at {key}");
@@ -167,16 +168,16 @@ impl NodeTls {
     /// Whether a node that calls this one must prove that it belongs to the cluster.
     pub fn checks_callers(&self) -> bool {
         match &self.source {
-            Source::KeyFile(_) => true,
-            Source::Certificates(settings) => settings.callers.is_some(),
+            Credentials::KeyFile(_) => true,
+            Credentials::Certificates(settings) => settings.callers.is_some(),
         }
     }
 
     /// The files that [`NodeTls::reload`] reads.
     pub fn files(&self) -> Vec<PathBuf> {
         match &self.source {
-            Source::KeyFile(path) => vec![path.clone()],
-            Source::Certificates(settings) => {
+            Credentials::KeyFile(path) => vec![path.clone()],
+            Credentials::Certificates(settings) => {
                 let callers = settings.callers.as_ref().and_then(|check| check.authorities.clone());
                 let mut files = vec![settings.own.certificate.clone(), settings.own.key.clone()];
                 files.extend(settings.authorities.clone());
@@ -195,8 +196,8 @@ impl NodeTls {
     /// The file with the secret, if other users of this machine can read it.
     pub fn exposed_file(&self) -> Option<&Path> {
         let file = match &self.source {
-            Source::KeyFile(path) => path,
-            Source::Certificates(settings) => &settings.own.key,
+            Credentials::KeyFile(path) => path,
+            Credentials::Certificates(settings) => &settings.own.key,
         };
         let mode = std::fs::metadata(file).map_or(0, |metadata| metadata.permissions().mode());
         (mode & READABLE_BY_OTHERS != 0).then_some(file)
@@ -204,7 +205,7 @@ impl NodeTls {
 
     /// Whether the nodes know each other by a cluster key.
     pub fn uses_key(&self) -> bool {
-        matches!(self.source, Source::KeyFile(_))
+        matches!(self.source, Credentials::KeyFile(_))
     }
 }
 
@@ -212,8 +213,8 @@ impl NodeTls {
 impl fmt::Display for NodeTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let settings = match &self.source {
-            Source::KeyFile(path) => return write!(f, "cluster key: {}", path.display()),
-            Source::Certificates(settings) => settings,
+            Credentials::KeyFile(path) => return write!(f, "cluster key: {}", path.display()),
+            Credentials::Certificates(settings) => settings,
         };
         let CertificateFiles { certificate, key } = &settings.own;
         write!(f, "cert: {}, key: {}", certificate.display(), key.display())?;
@@ -229,11 +230,11 @@ impl fmt::Display for NodeTls {
     }
 }
 
-impl Source {
+impl Credentials {
     fn read(&self) -> Result<Contexts, String> {
         match self {
-            Source::KeyFile(path) => with_keys(path),
-            Source::Certificates(settings) => with_certificates(settings),
+            Credentials::KeyFile(path) => with_keys(path),
+            Credentials::Certificates(settings) => with_certificates(settings),
         }
     }
 }
@@ -279,9 +280,9 @@ fn with_keys(path: &Path) -> Result<Contexts, String> {
         // A node that shows a certificate instead is refused.
         context.set_verify(SslVerifyMode::PEER);
         context.set_verify_cert_store(store_of(&[], false).map_err(text)?).map_err(text)?;
-        context.set_psk_client_callback(move |_, _, name_room, secret_room| {
+        context.set_psk_client_callback(move |_, _, name_buffer, secret_buffer| {
             let (Some(name_to), Some(secret_to)) =
-                (name_room.get_mut(..=name.len()), secret_room.get_mut(..secret.len()))
+                (name_buffer.get_mut(..=name.len()), secret_buffer.get_mut(..secret.len()))
             else {
                 return Ok(0);
             };
@@ -293,10 +294,10 @@ fn with_keys(path: &Path) -> Result<Contexts, String> {
         outgoing.push(context.build());
     }
     let mut incoming = key_context(SslMethod::tls_server()).map_err(text)?;
-    incoming.set_psk_server_callback(move |_, name, room| {
+    incoming.set_psk_server_callback(move |_, name, buffer| {
         let secret = known.iter().find(|(known, _)| Some(known.as_bytes()) == name);
-        let (Some((_, secret)), true) = (secret, room.len() >= 32) else { return Ok(0) };
-        room[..secret.len()].copy_from_slice(secret);
+        let (Some((_, secret)), true) = (secret, buffer.len() >= 32) else { return Ok(0) };
+        buffer[..secret.len()].copy_from_slice(secret);
         Ok(secret.len())
     });
     Ok(Contexts { incoming: incoming.build(), outgoing: Outgoing::Keys(outgoing), end: None })

@@ -133,24 +133,24 @@ impl Session {
         Ok(())
     }
 
-    /// Reads until `room` is full or nothing more has arrived. Returns the number of bytes, and 0
+    /// Reads until `buffer` is full or nothing more has arrived. Returns the number of bytes, and 0
     /// only at the end of the other end's data.
     ///
     /// # Errors
     /// `WouldBlock` if nothing has arrived. After any other error the connection is not usable.
-    pub fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.handshake()?;
         let wire = self.stream.get_mut();
         (wire.was_short, wire.is_drained) = (false, false);
-        let got = self.read_records(room);
+        let got = self.read_records(buffer);
         self.stream.get_mut().input.leave_thread();
         got
     }
 
-    fn read_records(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read_records(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut got = 0;
-        while got < room.len() {
-            match self.stream.ssl_read(&mut room[got..]) {
+        while got < buffer.len() {
+            match self.stream.ssl_read(&mut buffer[got..]) {
                 Ok(0) => break,
                 Ok(count) => {
                     got += count;
@@ -281,7 +281,7 @@ impl Input {
     }
 
     /// An empty buffer for the next bytes.
-    fn room(&mut self) -> &mut [u8] {
+    fn buffer(&mut self) -> &mut [u8] {
         (self.start, self.end) = (0, 0);
         if self.bytes.len() < INPUT_BYTES {
             self.bytes = INPUT.take();
@@ -332,7 +332,7 @@ fn send_now(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
 
 impl Read for Wire {
     /// OpenSSL reads the header of a record and then the rest of it.
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.records_left == 0 {
             return Err(flood("sends nothing but records without data"));
         }
@@ -340,7 +340,7 @@ impl Read for Wire {
             if self.is_drained {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
-            match recv(&self.socket, self.input.room(), RecvFlags::DONTWAIT) {
+            match recv(&self.socket, self.input.buffer(), RecvFlags::DONTWAIT) {
                 Ok((_, 0)) => return Ok(0),
                 Ok((_, got)) => {
                     self.input.end = got;
@@ -350,9 +350,9 @@ impl Read for Wire {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.records_left -= u32::from(room.len() == HEADER_BYTES);
-        let count = self.input.rest().len().min(room.len());
-        room[..count].copy_from_slice(&self.input.rest()[..count]);
+        self.records_left -= u32::from(buffer.len() == HEADER_BYTES);
+        let count = self.input.rest().len().min(buffer.len());
+        buffer[..count].copy_from_slice(&self.input.rest()[..count]);
         self.input.start += count;
         Ok(count)
     }

@@ -96,14 +96,14 @@ fn nodes_check_certificates_as_they_are_told() {
     let called = node(&good);
     let (mut one, mut two) = call(&node(&good), &called, 0).expect("both are right");
     assert_eq!(one.write(b"hello").expect("open"), 5);
-    let mut room = [0; 16];
+    let mut buffer = [0; 16];
     let got = loop {
-        match two.read(&mut room) {
+        match two.read(&mut buffer) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             got => break got.expect("open"),
         }
     };
-    assert_eq!(&room[..got], b"hello");
+    assert_eq!(&buffer[..got], b"hello");
 
     let foreign = NodeCertificates { own: other.issue("localhost"), ..good.clone() };
     let misnamed = NodeCertificates { own: pki.issue("elsewhere"), ..good.clone() };
@@ -133,7 +133,7 @@ fn what_is_written_was_taken_by_the_kernel() {
     let node = NodeTls::with_key_file(key_file(pki.dir(), "key", &[&key])).expect("valid");
     let (mut one, mut two) = call(&node, &node, 0).expect("the same key");
     let sent: Vec<u8> = (0..8 << 20).map(|at: usize| (at / 251) as u8).collect();
-    let (mut written, mut arrived, mut room) = (0, Vec::new(), vec![0; 100_000]);
+    let (mut written, mut arrived, mut buffer) = (0, Vec::new(), vec![0; 100_000]);
     let mut stops = 0;
     while arrived.len() < sent.len() {
         // Write until the kernel takes nothing more, in pieces of changing length.
@@ -151,8 +151,8 @@ fn what_is_written_was_taken_by_the_kernel() {
         }
         // Everything that counts as written arrives without a further write.
         while arrived.len() < written {
-            match two.read(&mut room) {
-                Ok(got) => arrived.extend_from_slice(&room[..got]),
+            match two.read(&mut buffer) {
+                Ok(got) => arrived.extend_from_slice(&buffer[..got]),
                 Err(error) => assert_eq!(error.kind(), io::ErrorKind::WouldBlock),
             }
         }
@@ -188,18 +188,18 @@ fn one_read_gets_all_that_has_arrived() {
         assert_eq!(one.write(piece).expect("open"), piece.len());
     }
     wait_for_bytes(&two, 100 * (1_000 + OVERHEAD_BYTES));
-    let mut room = vec![0; 200_000];
-    assert_eq!(two.read(&mut room).expect("open"), sent.len());
-    assert!(room.starts_with(&sent) && !two.is_ended());
-    let nothing = two.read(&mut room).expect_err("all is read");
+    let mut buffer = vec![0; 200_000];
+    assert_eq!(two.read(&mut buffer).expect("open"), sent.len());
+    assert!(buffer.starts_with(&sent) && !two.is_ended());
+    let nothing = two.read(&mut buffer).expect_err("all is read");
     assert_eq!(nothing.kind(), io::ErrorKind::WouldBlock);
     // The end may come together with data. No event tells of it later.
     assert_eq!(one.write(b"last").expect("open"), 4);
     one.close_write();
     wait_for_bytes(&two, 4 + 2 + 2 * OVERHEAD_BYTES);
-    assert_eq!(two.read(&mut room).expect("open"), 4);
+    assert_eq!(two.read(&mut buffer).expect("open"), 4);
     assert!(two.is_ended());
-    assert_eq!(two.read(&mut room).expect("ended"), 0);
+    assert_eq!(two.read(&mut buffer).expect("ended"), 0);
 }
 
 #[test]
@@ -227,9 +227,9 @@ fn sessions_of_one_thread_do_not_mix_their_input() {
     let mut arrived = [Vec::new(), Vec::new()];
     while arrived.iter().any(|bytes| bytes.len() < 50_000) {
         for ((_, two), bytes) in calls.iter_mut().zip(&mut arrived) {
-            let mut room = [0; 333];
-            match two.read(&mut room) {
-                Ok(got) => bytes.extend_from_slice(&room[..got]),
+            let mut buffer = [0; 333];
+            match two.read(&mut buffer) {
+                Ok(got) => bytes.extend_from_slice(&buffer[..got]),
                 Err(error) => assert_eq!(error.kind(), io::ErrorKind::WouldBlock),
             }
         }

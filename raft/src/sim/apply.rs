@@ -61,9 +61,10 @@ impl World {
     pub(super) fn give_to_applier(&mut self, at: usize, first: Index, entries: Vec<Entry>) {
         let Some(process) = &mut self.nodes[at].process else { return };
         let jobs = &mut process.applier.jobs;
-        let place = jobs.iter().position(|job| matches!(job, Job::InLog(index) if *index == first));
-        let place = place.expect("the applier waits for what is read for it");
-        let after = jobs.split_off(place + 1);
+        let position =
+            jobs.iter().position(|job| matches!(job, Job::InLog(index) if *index == first));
+        let position = position.expect("the applier waits for what is read for it");
+        let after = jobs.split_off(position + 1);
         jobs.pop_back();
         jobs.extend(entries.into_iter().map(Job::Entry));
         jobs.extend(after);
@@ -116,8 +117,8 @@ impl World {
         let Some(process) = &mut node.process else { return };
         let Some((term, client, op)) = process.writes.remove(&entry.id.index) else { return };
         match done {
-            Some((key, place)) if term == entry.id.term => {
-                self.answer(client, op, Answer::Written { key, place })
+            Some((key, position)) if term == entry.id.term => {
+                self.answer(client, op, Answer::Written { key, position })
             }
             // An entry of another term is at this index, so the proposed one is never committed.
             _ => self.answer(client, op, Answer::Refused { leader: None }),

@@ -32,7 +32,7 @@ pub(super) enum ClientEvent {
 pub(super) enum Answer {
     Written {
         key: usize,
-        place: usize,
+        position: usize,
     },
     Read {
         key: usize,
@@ -141,9 +141,9 @@ impl World {
         };
         self.clients[client].pending = None;
         match answer {
-            Answer::Written { key, place } => {
+            Answer::Written { key, position } => {
                 self.stats.writes += 1;
-                self.checks.linear.wrote(key, op, place, pending.floor);
+                self.checks.linear.wrote(key, op, position, pending.floor);
             }
             Answer::Read { key, list } => {
                 self.stats.reads += 1;

@@ -138,8 +138,8 @@ pub(super) struct Process {
     /// The nodes that it keeps connections to.
     pub(super) contacts: Vec<Contact>,
     inbox: Vec<Input>,
-    /// When its next turn is scheduled.
-    turn_us: Option<u64>,
+    /// When its next iteration is scheduled.
+    iteration_us: Option<u64>,
     pub(super) log: LogThread,
     pub(super) applier: Applier,
     /// The proposals of clients of this node, by index: term, client, operation.
@@ -159,7 +159,7 @@ impl Process {
             replica,
             contacts: Vec::new(),
             inbox: Vec::new(),
-            turn_us: None,
+            iteration_us: None,
             log,
             applier: Applier::default(),
             writes: BTreeMap::new(),
@@ -253,33 +253,33 @@ impl Node {
 }
 
 impl World {
-    /// Adds an input for the raft thread, which takes a turn soon.
+    /// Adds an input for the raft thread, which runs an iteration soon.
     pub(super) fn input(&mut self, at: usize, input: Input) {
         let delay_us = self.chance.between(20, 250);
         let Some(process) = &mut self.nodes[at].process else { return };
         process.inbox.push(input);
-        self.turn_by(at, self.now_us + delay_us);
+        self.iterate_by(at, self.now_us + delay_us);
     }
 
-    fn turn_by(&mut self, at: usize, at_us: u64) {
+    fn iterate_by(&mut self, at: usize, at_us: u64) {
         let run = self.nodes[at].run;
         let Some(process) = &mut self.nodes[at].process else { return };
-        if process.turn_us.is_none_or(|due_us| due_us > at_us) {
-            process.turn_us = Some(at_us);
-            self.push_at(at_us, Event::Turn { at, run });
+        if process.iteration_us.is_none_or(|due_us| due_us > at_us) {
+            process.iteration_us = Some(at_us);
+            self.push_at(at_us, Event::Iteration { at, run });
         }
     }
 
-    /// One turn: the time, all inputs, then the effects.
+    /// One iteration: the time, all inputs, then the effects.
     /// Timeouts may come before or after the inputs.
-    pub(super) fn turn(&mut self, at: usize) {
+    pub(super) fn iterate(&mut self, at: usize) {
         let local_ms = self.nodes[at].clock.local_us(self.now_us) / 1000;
         let process =
             self.nodes[at].process.as_mut().expect("a turn is taken by a process that lives");
-        if process.turn_us.is_none_or(|due_us| due_us > self.now_us) {
+        if process.iteration_us.is_none_or(|due_us| due_us > self.now_us) {
             return;
         }
-        process.turn_us = None;
+        process.iteration_us = None;
         let ticks_first = self.now_us.is_multiple_of(2);
         match ticks_first {
             true => process.replica.tick(local_ms),
@@ -308,7 +308,7 @@ impl World {
         let due_ms = process.replica.next_deadline_ms();
         if due_ms < u64::MAX {
             let due_us = self.nodes[at].clock.global_us(due_ms.max(local_ms + 1));
-            self.turn_by(at, due_us);
+            self.iterate_by(at, due_us);
         }
     }
 
@@ -583,14 +583,14 @@ impl World {
         }
     }
 
-    /// Runs the checks on a node after its turn.
+    /// Runs the checks on a node after its iteration.
     fn check_node(&mut self, at: usize) {
         self.check_commit(at);
         changes::check_in_force(&self.nodes[at]);
         let node = &mut self.nodes[at];
         let Some(process) = &mut node.process else { return };
         let replica = &process.replica;
-        self.checks.monotonic.after_turn(at, node.run, replica);
+        self.checks.monotonic.after_iteration(at, node.run, replica);
         memory::check(replica);
         promises::check_disk(replica, process.log.waiting_us(node.clock.local_us(self.now_us)));
         if replica.role() == RoleKind::Leader && process.led_term != Some(replica.term()) {

@@ -90,7 +90,7 @@ impl World {
         self.trace.note(self.now_us, || {
             format!("n{at} starts: term {term}, log to {last}, applied {applied}")
         });
-        // The first turn starts the replica's timers.
+        // The first iteration starts the replica's timers.
         self.input(at, Input::Applied(applied.index));
         if self.nodes[at].announces {
             let run = self.nodes[at].run;

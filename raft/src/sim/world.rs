@@ -22,8 +22,8 @@ use std::rc::Rc;
 /// ignored.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// The raft thread of a node takes a turn.
-    Turn {
+    /// The raft thread of a node runs an iteration.
+    Iteration {
         at: usize,
         run: u64,
     },
@@ -252,11 +252,14 @@ impl World {
             return self.push_at(self.nodes[at].paused_until_us, event);
         }
         match event {
-            Event::Turn { at, run } if self.is_running(at, run) => self.turn(at),
+            Event::Iteration { at, run } if self.is_running(at, run) => self.iterate(at),
             Event::Input { at, run, input } if self.is_running(at, run) => self.input(at, input),
             Event::Log { at, run } if self.is_running(at, run) => self.continue_log(at),
             Event::Apply { at, run } if self.is_running(at, run) => self.continue_applier(at),
-            Event::Turn { .. } | Event::Input { .. } | Event::Log { .. } | Event::Apply { .. } => {}
+            Event::Iteration { .. }
+            | Event::Input { .. }
+            | Event::Log { .. }
+            | Event::Apply { .. } => {}
             Event::Packet { from, to, packet } => self.receive(from, to, packet),
             Event::Start { at } => self.start(at),
             Event::Announce { at, run, left } if self.is_running(at, run) => {
@@ -381,7 +384,7 @@ impl World {
 impl Event {
     fn node(&self) -> Option<usize> {
         match self {
-            Event::Turn { at, .. }
+            Event::Iteration { at, .. }
             | Event::Input { at, .. }
             | Event::Log { at, .. }
             | Event::Apply { at, .. }

@@ -79,8 +79,8 @@ impl Wal {
             return self.put(record, hard_state);
         }
         self.marked = false;
-        let (header, place) = self.writer.push(record)?;
-        let applied = self.state.apply(&header, hard_state.cloned(), place);
+        let (header, location) = self.writer.push(record)?;
+        let applied = self.state.apply(&header, hard_state.cloned(), location);
         assert_eq!(applied, Ok(()), "a batch keeps the laws of the log");
         Ok(())
     }

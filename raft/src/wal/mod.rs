@@ -422,7 +422,7 @@ impl Wal {
     /// All errors are fatal.
     pub fn prepare_spare(&mut self) -> Result<bool, WalError> {
         self.check_failed()?;
-        if self.pool.spare_count() > 0 || self.writer.room_bytes() > self.options.segment_bytes / 2
+        if self.pool.spare_count() > 0 || self.writer.free_bytes() > self.options.segment_bytes / 2
         {
             return Ok(false);
         }

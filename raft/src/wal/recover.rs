@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::format::{HeaderError, PAGE_BYTES, RecordKind, Seal, SegmentHeader, hard_state_of};
 use super::pool::{Pool, segment_name};
 use super::scan::{Scanned, Scanner, Step};
-use super::state::{LogState, Place};
+use super::state::{Location, LogState};
 use super::writer::SegmentWriter;
 use super::{Segment, WalError, WalOptions};
 use crate::ClusterId;
@@ -163,7 +163,7 @@ fn open_header(
 }
 
 fn take(state: &mut LogState, segment: &OpenSegment, scanned: &Scanned) -> Result<(), WalError> {
-    let place = Place {
+    let location = Location {
         segment: segment.header.seq,
         offset: scanned.offset,
         chain_before: scanned.chain_before,
@@ -175,7 +175,7 @@ fn take(state: &mut LogState, segment: &OpenSegment, scanned: &Scanned) -> Resul
     // The checksums are right, so this is not an unfinished write. The block is from another log,
     // or there is a bug.
     state
-        .apply(&scanned.header, hard_state, place)
+        .apply(&scanned.header, hard_state, location)
         .map_err(|reason| WalError::corrupt(&segment.name, scanned.offset, reason))
 }
 

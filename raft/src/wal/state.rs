@@ -39,7 +39,7 @@ pub(super) struct LogState {
 
 /// Where a record is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub segment: u64,
     pub offset: u64,
     pub chain_before: u32,
@@ -56,7 +56,7 @@ impl LogState {
         &mut self,
         header: &RecordHeader,
         hard_state: Option<HardState>,
-        place: Place,
+        location: Location,
     ) -> Result<(), &'static str> {
         match header.kind {
             RecordKind::Mark | RecordKind::Reopen => Ok(()),
@@ -64,7 +64,7 @@ impl LogState {
                 self.apply_hard_state(hard_state.ok_or("a vote that is not text")?)
             }
             RecordKind::Truncate => self.apply_truncate(header.id),
-            RecordKind::Entry(_) => self.apply_entry(header, place),
+            RecordKind::Entry(_) => self.apply_entry(header, location),
         }
     }
 
@@ -88,7 +88,11 @@ impl LogState {
         Ok(())
     }
 
-    fn apply_entry(&mut self, header: &RecordHeader, place: Place) -> Result<(), &'static str> {
+    fn apply_entry(
+        &mut self,
+        header: &RecordHeader,
+        location: Location,
+    ) -> Result<(), &'static str> {
         let id = header.id;
         if id.index == Index(0) || id.term == Term(0) || header.prev_term > id.term {
             return Err("an entry with an impossible id");
@@ -106,15 +110,15 @@ impl LogState {
             return Err("an entry that does not follow the one before it");
         }
         let far = self.points.back().is_none_or(|point| {
-            point.segment != place.segment || place.offset - point.offset >= POINT_BYTES
+            point.segment != location.segment || location.offset - point.offset >= POINT_BYTES
         });
         if self.cut || far {
             self.cut = false;
             self.points.push_back(Point {
                 prev,
-                segment: place.segment,
-                offset: place.offset,
-                chain: place.chain_before,
+                segment: location.segment,
+                offset: location.offset,
+                chain: location.chain_before,
             });
         }
         self.last = id;

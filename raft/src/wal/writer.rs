@@ -8,7 +8,7 @@ use super::WalError;
 use super::format::{
     PAGE_BYTES, RECORD_HEADER_BYTES, RecordHeader, RecordKind, Seal, SegmentHeader, record_bytes,
 };
-use super::state::Place;
+use super::state::Location;
 use crate::disk::DiskFile;
 use crate::{LogId, Term};
 
@@ -101,13 +101,13 @@ impl SegmentWriter {
     }
 
     /// The free space for records, in bytes.
-    pub fn room_bytes(&self) -> u64 {
+    pub fn free_bytes(&self) -> u64 {
         self.len_bytes - self.end()
     }
 
     /// Adds a record to the buffer. Returns its header and place. Nothing is guaranteed to be
     /// written before `flush`.
-    pub fn push(&mut self, record: &Record<'_>) -> Result<(RecordHeader, Place), WalError> {
+    pub fn push(&mut self, record: &Record<'_>) -> Result<(RecordHeader, Location), WalError> {
         assert!(self.fits(record.payload.len() as u64), "the owner rolls before a segment is full");
         let offset = self.end();
         let header = RecordHeader {
@@ -123,7 +123,7 @@ impl SegmentWriter {
             prev_chain: self.chain,
         };
         let (bytes, chain) = header.encode(self.seal);
-        let place = Place { segment: self.seq, offset, chain_before: self.chain };
+        let location = Location { segment: self.seq, offset, chain_before: self.chain };
         self.chain = chain;
         self.buf.extend_from_slice(&bytes);
         for part in record.payload.chunks(WRITE_BYTES_MAX / 4) {
@@ -137,7 +137,7 @@ impl SegmentWriter {
             offset + header.record_bytes(),
             "a record takes the place that it was given"
         );
-        Ok((header, place))
+        Ok((header, location))
     }
 
     /// Keeps the buffer small during a large batch.

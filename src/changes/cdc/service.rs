@@ -1,4 +1,4 @@
-//! The thread that sends the changes. See the module above.
+//! The thread that sends the changes.
 
 use super::message::{self, Group};
 use super::settings::{CdcSettings, Endpoint};
@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How often a node looks whether it leads.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a node checks whether it leads.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Most bytes of one message, unless a single entry has more.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// How much is kept of the list of changes if no flag says so.
@@ -178,7 +178,7 @@ fn is_enough(groups: &VecDeque<Group>, batch_max: usize) -> bool {
 fn pause_for_more(ready: usize, age: Duration, batch_delay: Duration) -> Duration {
     match ready {
         // However old they are, nothing can be sent yet.
-        0 => LOOK_INTERVAL,
+        0 => POLL_INTERVAL,
         _ => batch_delay.saturating_sub(age),
     }
 }
@@ -227,7 +227,7 @@ impl Transmitter {
                     log::info!(target: "cdc-service", "no longer leader, pausing CDC transmission");
                     *self.state.state.lock() = State::default();
                 }
-                pause = LOOK_INTERVAL;
+                pause = POLL_INTERVAL;
                 continue;
             }
             // A message that was interrupted in an earlier term must be read again.
@@ -236,7 +236,7 @@ impl Transmitter {
             }
             pause = match &mut way {
                 Some(way) => self.step(way),
-                None => LOOK_INTERVAL,
+                None => POLL_INTERVAL,
             };
         }
     }
@@ -272,7 +272,7 @@ impl Transmitter {
         });
         self.node.propose(action, done);
         while !self.cdc.cancel.is_cancelled() {
-            if let Ok(is_done) = done_rx.recv_timeout(LOOK_INTERVAL) {
+            if let Ok(is_done) = done_rx.recv_timeout(POLL_INTERVAL) {
                 return is_done;
             }
         }
@@ -307,7 +307,7 @@ impl Transmitter {
         match way.groups.is_empty() {
             _ if is_due || !is_all => Duration::ZERO,
             true if way.is_news => settings.note_interval.saturating_sub(since),
-            true => LOOK_INTERVAL,
+            true => POLL_INTERVAL,
             false => pause_for_more(ready, age, settings.batch_delay),
         }
     }
@@ -423,7 +423,7 @@ mod tests {
     #[test]
     fn an_old_entry_that_is_not_complete_does_not_keep_the_thread_busy() {
         let (age, batch_delay) = (Duration::from_millis(150), Duration::from_millis(200));
-        assert_eq!(pause_for_more(0, 2 * batch_delay, batch_delay), LOOK_INTERVAL);
+        assert_eq!(pause_for_more(0, 2 * batch_delay, batch_delay), POLL_INTERVAL);
         assert_eq!(pause_for_more(1, age, batch_delay), Duration::from_millis(50));
     }
 }

@@ -75,9 +75,9 @@ impl CdcSettings {
     /// # Errors
     /// The text for the operator.
     pub fn read(value: &str) -> Result<CdcSettings, String> {
-        let is_place =
+        let is_destination =
             value == "stdout" || value.starts_with("http://") || value.starts_with("https://");
-        let keys = if is_place {
+        let keys = if is_destination {
             Map::from_iter([("endpoint".to_owned(), Value::from(value))])
         } else if let Some((scheme, _)) = value.split_once("://") {
             return Err(format!("cdc: unsupported scheme {scheme:?}"));

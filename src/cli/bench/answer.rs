@@ -115,14 +115,14 @@ impl AnswerReader {
         let is_complete = match std::mem::take(&mut self.stage) {
             Stage::Length(left) if (piece.len() as u64) <= left => {
                 let left = left - piece.len() as u64;
-                self.look_at(piece, left == 0);
+                self.inspect(piece, left == 0);
                 self.stage = Stage::Length(left);
                 piece = &[];
                 left == 0
             }
             Stage::Chunked(mut chunked) => loop {
                 match chunked.next(&mut piece) {
-                    Ok(Piece::Data(data)) => self.look_at(data, false),
+                    Ok(Piece::Data(data)) => self.inspect(data, false),
                     Ok(Piece::More) => {
                         self.stage = Stage::Chunked(chunked);
                         break false;
@@ -132,7 +132,7 @@ impl AnswerReader {
                 }
             },
             Stage::UntilClose => {
-                self.look_at(piece, false);
+                self.inspect(piece, false);
                 self.stage = Stage::UntilClose;
                 return Ok(None);
             }
@@ -145,11 +145,11 @@ impl AnswerReader {
     }
 
     /// Looks for an error in a part of the body.
-    fn look_at(&mut self, part: &[u8], is_last: bool) {
+    fn inspect(&mut self, part: &[u8], is_last: bool) {
         let answer = &mut self.answer;
-        let room = EXCERPT_BYTES_MAX.saturating_sub(answer.excerpt.len());
+        let capacity = EXCERPT_BYTES_MAX.saturating_sub(answer.excerpt.len());
         if answer.has_error || !(200..300).contains(&answer.status) {
-            answer.excerpt.extend_from_slice(&part[..part.len().min(room)]);
+            answer.excerpt.extend_from_slice(&part[..part.len().min(capacity)]);
             return;
         }
         // The key may be divided between two parts.

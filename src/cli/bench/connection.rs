@@ -96,18 +96,18 @@ impl<'a> Connection<'a> {
         self.send(poller)
     }
 
-    /// To be called after an event. `room` is memory for what arrives.
-    pub fn proceed(&mut self, poller: &Poller, room: &mut [u8]) -> Option<Outcome> {
+    /// To be called after an event. `buffer` is memory for what arrives.
+    pub fn proceed(&mut self, poller: &Poller, buffer: &mut [u8]) -> Option<Outcome> {
         if self.job.is_none() {
             // Nobody has asked for anything. It is the end of the connection, or only a message of
             // TLS.
-            let read = self.stream.as_mut()?.read(room);
+            let read = self.stream.as_mut()?.read(buffer);
             if !read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
                 self.drop_stream();
             }
             return None;
         }
-        self.send(poller).or_else(|| self.receive(room))
+        self.send(poller).or_else(|| self.receive(buffer))
     }
 
     fn send(&mut self, poller: &Poller) -> Option<Outcome> {
@@ -126,15 +126,15 @@ impl<'a> Connection<'a> {
         None
     }
 
-    fn receive(&mut self, room: &mut [u8]) -> Option<Outcome> {
+    fn receive(&mut self, buffer: &mut [u8]) -> Option<Outcome> {
         loop {
-            let read = self.stream.as_mut()?.read(room);
+            let read = self.stream.as_mut()?.read(buffer);
             let answer = match read {
                 Ok(0) => match self.reader.close() {
                     Some(answer) => Ok(Some(answer)),
                     None => Err("the server closed the connection without an answer".to_owned()),
                 },
-                Ok(count) => self.reader.read(&room[..count]),
+                Ok(count) => self.reader.read(&buffer[..count]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
                 Err(error) => Err(error.to_string()),
             };
@@ -156,7 +156,7 @@ impl<'a> Connection<'a> {
     pub fn fail(&mut self, text: &str) -> String {
         self.job = None;
         self.drop_stream();
-        format!("{}: {text}", self.server.place)
+        format!("{}: {text}", self.server.endpoint)
     }
 
     fn drop_stream(&mut self) {

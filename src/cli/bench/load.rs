@@ -85,7 +85,7 @@ impl Tally {
     }
 
     /// Adds a measurement that came after this one.
-    pub fn add_turn(&mut self, other: &Tally) {
+    pub fn add_round(&mut self, other: &Tally) {
         self.add(other);
         self.elapsed += other.elapsed;
     }

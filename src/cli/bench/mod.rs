@@ -76,7 +76,7 @@ fn measure(options: &Options, stop: &AtomicBool) -> Result<String, String> {
     let find = |url: &String| Server::find(url, &options.access, options.load.timeout);
     let servers = options.urls.iter().map(find).collect::<Result<Vec<_>, _>>()?;
     let mut tables = Vec::new();
-    let measured = measure_in_turns(options, &servers, stop, &mut tables);
+    let measured = measure_in_rounds(options, &servers, stop, &mut tables);
     // Also after a failure.
     let removed: Vec<_> = tables.into_iter().map(OwnTable::remove).collect();
     let (measured, ratio) = measured?;
@@ -104,7 +104,7 @@ fn useless(tally: &Tally) -> Option<String> {
 
 type Outcome<'a> = (Vec<Measured<'a>>, Option<Ratio>);
 
-fn measure_in_turns<'a>(
+fn measure_in_rounds<'a>(
     options: &Options,
     servers: &'a [Server],
     stop: &AtomicBool,
@@ -120,7 +120,8 @@ fn measure_in_turns<'a>(
         let keeps = options.load.keeps_connections;
         requests.push(Requests::new(&options.work, server, table, keeps));
     }
-    let measured = |server: &'a Server| Measured { place: &server.place, tally: Tally::default() };
+    let measured =
+        |server: &'a Server| Measured { endpoint: &server.endpoint, tally: Tally::default() };
     let mut measured: Vec<_> = servers.iter().map(measured).collect();
     let mut rounds = Vec::new();
     for _ in 0..options.rounds {
@@ -128,9 +129,9 @@ fn measure_in_turns<'a>(
         for (at, server) in servers.iter().enumerate() {
             let settings = &options.load;
             let load = Load { server, requests: &requests[at], settings, stop };
-            let tally = load.run(&mut LiveLine::new(&server.place, servers.len() > 1).show())?;
+            let tally = load.run(&mut LiveLine::new(&server.endpoint, servers.len() > 1).show())?;
             values[at] = report::compared(&tally, settings);
-            measured[at].tally.add_turn(&tally);
+            measured[at].tally.add_round(&tally);
             if stop.load(Ordering::Relaxed) {
                 return Ok((measured, Ratio::of(&rounds)));
             }
@@ -145,7 +146,7 @@ fn in_words(options: &Options, measured: &[Measured], ratio: Option<Ratio>) -> S
     let tables: Vec<_> = measured.iter().map(|one| report::table(one, &options.load)).collect();
     let mut text = tables.join("\n");
     if let (Some(ratio), [first, second]) = (ratio, measured) {
-        text += &format!("\n{}\n", ratio.line(first.place, second.place, &options.load));
+        text += &format!("\n{}\n", ratio.line(first.endpoint, second.endpoint, &options.load));
     }
     text
 }
@@ -168,13 +169,13 @@ fn picture(options: &Options, measured: &[Measured]) -> String {
     for one in measured {
         // The line for all would only lie between the others.
         for (name, series) in report::series(&one.tally).into_iter().take(2) {
-            let place =
-                if measured.len() > 1 { format!(" of {}", one.place) } else { String::new() };
-            lines.push(Line { name: format!("{name}{place}"), times: series.times });
+            let endpoint =
+                if measured.len() > 1 { format!(" of {}", one.endpoint) } else { String::new() };
+            lines.push(Line { name: format!("{name}{endpoint}"), times: series.times });
         }
     }
-    let places: Vec<_> = measured.iter().map(|one| one.place).collect();
-    let title = format!("{}, {}", places.join(" and "), report::describe(&options.load));
+    let endpoints: Vec<_> = measured.iter().map(|one| one.endpoint).collect();
+    let title = format!("{}, {}", endpoints.join(" and "), report::describe(&options.load));
     chart::draw(&title, &lines)
 }
 
@@ -186,8 +187,8 @@ struct LiveLine {
 }
 
 impl LiveLine {
-    fn new(place: &str, names_place: bool) -> LiveLine {
-        let prefix = if names_place { format!("{place} ") } else { String::new() };
+    fn new(endpoint: &str, names_endpoint: bool) -> LiveLine {
+        let prefix = if names_endpoint { format!("{endpoint} ") } else { String::new() };
         LiveLine { prefix, is_watched: io::stderr().is_terminal(), before: Tally::default() }
     }
 

@@ -14,7 +14,7 @@ const BUSY_SHARE: f64 = 0.9;
 
 /// One server with everything that was measured there.
 pub struct Measured<'a> {
-    pub place: &'a str,
+    pub endpoint: &'a str,
     pub tally: Tally,
 }
 
@@ -65,7 +65,7 @@ pub fn live_line(before: &Tally, now: &Tally) -> String {
 /// The table of one server, with notes on what a reader must know.
 pub fn table(measured: &Measured, settings: &LoadSettings) -> String {
     let tally = &measured.tally;
-    let mut out = format!("{}, {}\n\n", measured.place, describe(settings));
+    let mut out = format!("{}, {}\n\n", measured.endpoint, describe(settings));
     out += "          requests/s   errors   p50 ms   p90 ms   p99 ms  p99.9 ms   max ms\n";
     for (name, series) in series(tally) {
         let requests = grouped(rate(&series, tally.elapsed).round() as u64);
@@ -128,7 +128,7 @@ pub fn json_of(measured: &Measured, settings: &LoadSettings) -> Value {
     let tally = &measured.tally;
     let all = tally.all();
     let mut value = json!({
-        "url": measured.place,
+        "url": measured.endpoint,
         "connections": settings.connections,
         "keeps_connections": settings.keeps_connections,
         "rate": settings.rate,
@@ -252,7 +252,7 @@ mod tests {
             tally.kinds[kind].answers += 1_000;
         }
         (tally.unsent, tally.first_error) = (7, Some("no such table: x".to_owned()));
-        let measured = Measured { place: "http://a", tally };
+        let measured = Measured { endpoint: "http://a", tally };
         let table =
             table(&measured, &LoadSettings { rate: Some(5_000), ..LoadSettings::default() });
         let expected = "\

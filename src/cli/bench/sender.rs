@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// How often timeouts are checked. After a failure, a connection pauses until then.
 const SWEEP: Duration = Duration::from_millis(20);
 /// Bytes that one call reads: more than most answers have.
-const ROOM_BYTES: usize = 32 * 1024;
+const BUFFER_BYTES: usize = 32 * 1024;
 
 pub struct Sender<'a> {
     load: &'a Load<'a>,
@@ -29,7 +29,7 @@ pub struct Sender<'a> {
     pace: Pace,
     mix: Mix,
     end: Instant,
-    room: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl<'a> Sender<'a> {
@@ -52,7 +52,7 @@ impl<'a> Sender<'a> {
             pace: Pace::new(load.settings.rate, number, threads),
             mix: Mix::new(load.requests.reads_percent),
             end: now,
-            room: vec![0; ROOM_BYTES],
+            buffer: vec![0; BUFFER_BYTES],
         };
         if is_kept {
             sender.open_all(now + load.settings.timeout)?;
@@ -90,14 +90,14 @@ impl<'a> Sender<'a> {
         let cpu_before = cpu_of_thread();
         self.end = begin + self.load.settings.duration;
         self.pace.begin = begin;
-        let (mut events, mut swept, mut looked, mut is_over) = (Vec::new(), begin, begin, false);
+        let (mut events, mut swept, mut checked, mut is_over) = (Vec::new(), begin, begin, false);
         loop {
             let now = Instant::now();
             let is_stopped = self.load.stop.load(Ordering::Relaxed);
             if !is_over && (is_stopped || now >= self.end) {
                 is_over = true;
                 self.end = self.end.min(now);
-                self.count_unsent(looked, &mut tally.lock());
+                self.count_unsent(checked, &mut tally.lock());
             }
             let is_busy = self.free.len() + self.resting.len() < self.connections.len();
             if is_stopped || (is_over && !is_busy) {
@@ -111,7 +111,7 @@ impl<'a> Sender<'a> {
                     self.sweep(now, tally);
                 }
                 self.start_free(now, tally);
-                looked = now;
+                checked = now;
             }
             self.poller.wait_for_all(self.pause(now), &mut events);
             let tally = &mut tally.lock();
@@ -122,13 +122,13 @@ impl<'a> Sender<'a> {
         tally.lock().own_cpu = cpu_of_thread().saturating_sub(cpu_before);
     }
 
-    /// Counts the requests that were due when this thread has `looked` last, but have found no free
-    /// connection. Clients have waited for them too, at least until the end.
-    fn count_unsent(&mut self, looked: Instant, tally: &mut Tally) {
+    /// Counts the requests that were due when this thread last checked, but have found no
+    /// free connection. Clients have waited for them too, at least until the end.
+    fn count_unsent(&mut self, checked: Instant, tally: &mut Tally) {
         if self.pace.rate.is_none() {
             return;
         }
-        while let Some(due) = self.pace.next(looked) {
+        while let Some(due) = self.pace.next(checked) {
             tally.unsent += 1;
             tally.kinds[self.mix.next()].times.add(nanoseconds(self.end - due));
         }
@@ -166,7 +166,7 @@ impl<'a> Sender<'a> {
     fn proceed(&mut self, at: usize, tally: &mut Tally) {
         let connection = &mut self.connections[at];
         let job = connection.job().copied();
-        let outcome = connection.proceed(&self.poller, &mut self.room);
+        let outcome = connection.proceed(&self.poller, &mut self.buffer);
         if let (Some(job), Some(outcome)) = (job, outcome) {
             self.finish(at, &job, outcome, tally);
         }

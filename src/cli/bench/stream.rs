@@ -36,10 +36,10 @@ impl Stream {
         }
     }
 
-    pub fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Stream::Plain(socket) => socket.read(room),
-            Stream::Tls(session) => session.read(room),
+            Stream::Plain(socket) => socket.read(buffer),
+            Stream::Tls(session) => session.read(buffer),
         }
     }
 

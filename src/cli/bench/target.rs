@@ -19,7 +19,7 @@ pub struct Access {
 
 pub struct Server {
     /// Scheme, host and port.
-    pub place: String,
+    pub endpoint: String,
     /// What stands before each path; empty unless a proxy serves the API below a path.
     prefix: String,
     /// The host as a certificate names it.
@@ -40,7 +40,7 @@ impl Server {
     pub fn find(url: &str, access: &Access, timeout: Duration) -> Result<Server, String> {
         // As curl does.
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-        let Target { uri, place, credentials } =
+        let Target { uri, endpoint, credentials } =
             Target::parse(&url).map_err(|error| error.to_string())?;
         let (host, port) = host_and_port(&uri);
         let host = host.trim_matches(['[', ']']).to_owned();
@@ -55,12 +55,12 @@ impl Server {
         let credentials = credentials.or_else(|| access.credentials.clone());
         let address = first_that_accepts(&host, port, timeout);
         Ok(Server {
-            address: address.map_err(|error| format!("{place}: {error}"))?,
+            address: address.map_err(|error| format!("{endpoint}: {error}"))?,
             tls: if is_https { Some(Connector::new(&access.tls)?) } else { None },
             client: Client::new(settings).map_err(|error| error.to_string())?,
             authorization: credentials.map(|(name, password)| basic(&name, &password)),
             prefix: uri.path().trim_end_matches('/').to_owned(),
-            place,
+            endpoint,
             host,
         })
     }
@@ -68,7 +68,7 @@ impl Server {
     /// The bytes of a request. Without a body it is a `GET`.
     pub fn request(&self, path: &str, body: Option<&str>, keeps_connection: bool) -> Vec<u8> {
         let method = if body.is_some() { "POST" } else { "GET" };
-        let (_, host) = self.place.split_once("://").unwrap_or_default();
+        let (_, host) = self.endpoint.split_once("://").unwrap_or_default();
         let mut text = format!("{method} {}{path} HTTP/1.1\r\nHost: {host}\r\n", self.prefix);
         if let Some(value) = &self.authorization {
             text += &format!("Authorization: {value}\r\n");
@@ -125,7 +125,7 @@ impl Server {
 
     fn run(&self, path: &str, statements: &[&str]) -> Result<(), String> {
         let body = Value::from(statements).to_string();
-        let url = format!("{}{}{path}", self.place, self.prefix);
+        let url = format!("{}{}{path}", self.endpoint, self.prefix);
         let mut request = self.client.post(&url).body(body.as_bytes()).attempts(1);
         if let Some(value) = &self.authorization {
             request = request.header("authorization", value);
@@ -140,7 +140,7 @@ impl Server {
         };
         let text = answer.ok().and_then(|answer| answer.text());
         let text = text.map_err(|error| format!("{error}{advice}"))?;
-        let wrong = |what: &str| format!("{}: {what}", self.place);
+        let wrong = |what: &str| format!("{}: {what}", self.endpoint);
         let answer: Value = serde_json::from_str(&text).map_err(|_| {
             wrong("the answer is not that of a database; is this the address of a node?")
         })?;

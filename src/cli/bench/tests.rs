@@ -200,13 +200,13 @@ fn an_encrypted_server_is_measured_with_its_authority_and_a_password() {
 
 #[test]
 fn two_servers_are_measured_in_turns() {
-    static TURNS: AtomicUsize = AtomicUsize::new(0);
+    static ROUNDS: AtomicUsize = AtomicUsize::new(0);
     let server = |number: usize, pause_ms| {
         Fake::start(move |_, _| {
             // Two bits for each turn.
-            let turns = TURNS.load(Ordering::SeqCst);
-            if turns % 4 != number {
-                TURNS.store(turns * 4 + number, Ordering::SeqCst);
+            let rounds = ROUNDS.load(Ordering::SeqCst);
+            if rounds % 4 != number {
+                ROUNDS.store(rounds * 4 + number, Ordering::SeqCst);
             }
             sleep(Duration::from_millis(pause_ms));
             good()
@@ -216,7 +216,7 @@ fn two_servers_are_measured_in_turns() {
     let flags = "-get / -connections 1 -duration 3s -rounds 2";
     let result = bench(&format!("{} -compare {} {flags}", fast.url(""), slow.url("")));
     let result = result.expect("both answer");
-    assert_eq!(TURNS.load(Ordering::SeqCst), 0b01_10_01_10);
+    assert_eq!(ROUNDS.load(Ordering::SeqCst), 0b01_10_01_10);
     assert!(number(&result["ratio"]["min"]) > 1.5, "{result}");
     assert_eq!(result["servers"][1]["url"], slow.url(""));
 }
@@ -227,14 +227,14 @@ fn what_is_wrong_is_said_before_anything_is_measured() {
     let other = Fake::start(|_, _| reply("200 OK", "", "<html>"));
     let fails =
         Fake::start(|_, _| reply("200 OK", "", "{\"results\":[{\"error\":\"read-only\"}]}"));
-    let (dead, place) = (dead_port(), |server: &Fake| server.url(""));
+    let (dead, endpoint) = (dead_port(), |server: &Fake| server.url(""));
     for (line, expected) in [
         (format!("localhost:{dead}"), "refused"),
         ("ftp://localhost".to_owned(), "it must begin with http:// or https://"),
-        (place(&refuses), "it wants a name and a password: see -user"),
-        (format!("{} -user a:b", place(&refuses)), "the name or the password is wrong"),
-        (place(&other), "is this the address of a node?"),
-        (place(&fails), "read-only"),
+        (endpoint(&refuses), "it wants a name and a password: see -user"),
+        (format!("{} -user a:b", endpoint(&refuses)), "the name or the password is wrong"),
+        (endpoint(&other), "is this the address of a node?"),
+        (endpoint(&fails), "read-only"),
     ] {
         let error = bench(&line).expect_err(&line);
         assert!(error.contains(expected), "{line}: {error}");

@@ -139,8 +139,8 @@ impl OwnTable<'_> {
             ),
         ])?;
         // Another node may lead, and reads at level `none` get what this one has.
-        let (look, began) = (format!("SELECT 1 FROM {name} LIMIT 1"), Instant::now());
-        while server.query(&look).is_err_and(|error| error.contains("no such table"))
+        let (probe, began) = (format!("SELECT 1 FROM {name} LIMIT 1"), Instant::now());
+        while server.query(&probe).is_err_and(|error| error.contains("no such table"))
             && began.elapsed() < ARRIVAL_TIME_MAX
         {
             std::thread::sleep(Duration::from_millis(5));

@@ -4,7 +4,7 @@ use super::answer::{self, Collected, Done, Failure, Results, Value};
 use super::commands;
 use super::editor::KEYWORDS;
 use super::flags::Flags;
-use super::format::{Format, Look, Mode};
+use super::format::{Format, Mode, Style};
 use super::nodes::{Call, Nodes, UNAUTHORIZED};
 use super::output::Output;
 use super::screen::harmless;
@@ -334,9 +334,9 @@ impl Session {
         };
         // A node of rqlite does not know `exact`. It gives a BLOB as a list.
         let is_exact = self.manner == Manner::Ferrolite && self.nodes.is_ferrolite();
-        let look = self.look();
+        let style = self.style();
         let mut printer = Printer {
-            look: &look,
+            style: &style,
             settings: &self.settings,
             manner: self.manner,
             // A script may have a million of them.
@@ -388,11 +388,11 @@ impl Session {
     /// An error of SQL with its line in the script, and with what was perhaps meant.
     fn explain(&self, text: &str, statement: Option<&(String, u64)>) -> String {
         let script = self.script.as_ref().filter(|_| self.manner == Manner::Ferrolite);
-        let place = script.zip(statement).map(|(script, (sql, line))| {
+        let location = script.zip(statement).map(|(script, (sql, line))| {
             let comments = &sql[..sql.len() - without_comments(sql).len()];
             format!(" near {script}{}", line + comments.matches('\n').count() as u64)
         });
-        let place = place.unwrap_or_default();
+        let location = location.unwrap_or_default();
         let names = self.names.iter().map(String::as_str);
         let unknown = ["no such table: ", "no such column: "]
             .into_iter()
@@ -404,26 +404,26 @@ impl Session {
                 .filter(|found| !found.eq_ignore_ascii_case(word))
         };
         match unknown.or_else(misspelled) {
-            Some(meant) => format!("Error{place}: {text}. Do you mean {meant}?"),
+            Some(meant) => format!("Error{location}: {text}. Do you mean {meant}?"),
             None if self.manner == Manner::Ferrolite
                 && matches!(text, "string or blob too big" | "statement too long") =>
             {
                 let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
                 format!(
-                    "Error{place}: {text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
+                    "Error{location}: {text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
                 )
             }
-            None => format!("Error{place}: {text}"),
+            None => format!("Error{location}: {text}"),
         }
     }
 
-    fn look(&self) -> Look {
+    fn style(&self) -> Style {
         let settings = &self.settings;
         // Who has chosen a mode for the screen still wants CSV in a file of that name.
         let is_free = self.manner == Manner::Ferrolite || !settings.mode_is_fixed;
         let is_chosen = |mode: &Mode| (*mode, settings.mode) == (Mode::Csv, Mode::Spreadsheet);
         let mode_of_file = self.out.mode_of_file().filter(|mode| is_free && !is_chosen(mode));
-        Look {
+        Style {
             mode: mode_of_file.unwrap_or(settings.mode),
             with_header: settings.with_header,
             null: match (self.manner, settings.mode) {
@@ -443,7 +443,7 @@ impl Session {
     /// # Errors
     /// The results cannot be written.
     pub fn print(&mut self, columns: &[&str], rows: Vec<Vec<Value>>) -> Result<(), String> {
-        let mut format = self.look().format();
+        let mut format = self.style().format();
         let out = &mut self.out;
         format
             .begin(out, columns.iter().map(ToString::to_string).collect())
@@ -512,7 +512,7 @@ fn without_comments(sql: &str) -> &str {
 
 /// Prints results while they arrive.
 struct Printer<'a> {
-    look: &'a Look,
+    style: &'a Style,
     settings: &'a Settings,
     manner: Manner,
     /// A person waits for the result of each statement.
@@ -542,7 +542,7 @@ impl Printer<'_> {
 
 impl Results for Printer<'_> {
     fn columns(&mut self, names: Vec<String>) -> io::Result<()> {
-        self.format.insert(self.look.format()).begin(self.out, names)
+        self.format.insert(self.style.format()).begin(self.out, names)
     }
 
     fn row(&mut self, values: Vec<Value>) -> io::Result<()> {

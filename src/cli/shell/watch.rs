@@ -31,7 +31,7 @@ enum End {
     /// The node has gone, or says that another one should be asked.
     Gone,
     /// The node gives a reason, and ends the stream.
-    Told(String),
+    Reported(String),
     /// Nobody reads the lines any more.
     Unread,
 }
@@ -51,17 +51,17 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<(), String> {
     let is_json = session.settings.mode == Mode::Json;
     let mut path = format!("db/changes?tables={}", encode(&tables.join(",")));
     path.push_str(if is_json { "" } else { "&exact" });
-    let mut place = None;
+    let mut cursor = None;
     let mut is_away = false;
     while !session.is_interrupted() {
-        let since = place.as_ref().map(|place| format!("&since={place}")).unwrap_or_default();
+        let since = cursor.as_ref().map(|cursor| format!("&since={cursor}")).unwrap_or_default();
         let end = match session.nodes.ask(&Call::stream(format!("{path}{since}"))) {
             Ok(answer) if answer.status() == 200 => {
                 if std::mem::take(&mut is_away) {
                     let address = session.nodes.address().to_owned();
                     session.say(format_args!("{address} goes on."));
                 }
-                follow(session, answer, &mut place, is_json)
+                follow(session, answer, &mut cursor, is_json)
             }
             Ok(answer) if answer.status() == 503 => End::Gone,
             Ok(answer) if answer.status() == 401 => return Err(UNAUTHORIZED.to_owned()),
@@ -69,18 +69,18 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<(), String> {
                 let mut text = String::new();
                 // The status says enough if the text cannot be read.
                 let _ = answer.take(ERROR_BYTES_MAX).read_to_string(&mut text);
-                End::Told(text.trim().to_owned())
+                End::Reported(text.trim().to_owned())
             }
-            Err(text) if place.is_none() && !session.is_interrupted() => return Err(text),
+            Err(text) if cursor.is_none() && !session.is_interrupted() => return Err(text),
             Err(_) => End::Gone,
         };
         match end {
             End::Unread => return Ok(()),
-            End::Told(text) => match text.split_once("since=").map(|(_, rest)| rest) {
+            End::Reported(text) => match text.split_once("since=").map(|(_, rest)| rest) {
                 // Some changes are no longer kept. What follows them is.
                 Some(rest) => {
                     let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-                    place = Some(rest[..digits].to_owned());
+                    cursor = Some(rest[..digits].to_owned());
                     session.complain(&format!("ERR! some changes are missing: {text}"));
                 }
                 None if text.starts_with("no changes are kept") => return Err(TEXT_OFF.to_owned()),
@@ -88,7 +88,7 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<(), String> {
             },
             End::Gone if session.is_interrupted() => {}
             End::Gone => {
-                if place.is_some() && !std::mem::replace(&mut is_away, true) {
+                if cursor.is_some() && !std::mem::replace(&mut is_away, true) {
                     let address = session.nodes.address().to_owned();
                     session.say(format_args!("{address} has gone. Asking the others."));
                 }
@@ -103,7 +103,12 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<(), String> {
 }
 
 /// Prints the events of one connection, and keeps the id of the last one.
-fn follow(session: &mut Session, answer: Answer, place: &mut Option<String>, is_json: bool) -> End {
+fn follow(
+    session: &mut Session,
+    answer: Answer,
+    cursor: &mut Option<String>,
+    is_json: bool,
+) -> End {
     let (mut id, mut event, mut data) = (None, String::new(), String::new());
     for line in BufReader::new(answer).lines() {
         let Ok(line) = line else { return End::Gone };
@@ -115,16 +120,16 @@ fn follow(session: &mut Session, answer: Answer, place: &mut Option<String>, is_
             // An empty line ends the event. Only then has all of it arrived.
             "" if line.is_empty() => {
                 if event == "end" {
-                    return End::Told(data);
+                    return End::Reported(data);
                 }
-                if place.is_none() && id.is_some() {
+                if cursor.is_none() && id.is_some() {
                     // From here on, nothing is missed.
                     session.say("Watching the changes. Ctrl-C ends it.");
                 }
                 if !data.is_empty() && print(session, &data, is_json).is_err() {
                     return End::Unread;
                 }
-                *place = id.take().or(place.take());
+                *cursor = id.take().or(cursor.take());
                 data.clear();
             }
             _ => {}

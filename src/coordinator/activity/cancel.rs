@@ -6,7 +6,7 @@
 use super::{APPLYING, Question, applying_id, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
 use crate::auth::Callers;
-use crate::coordinator::leader::Place;
+use crate::coordinator::leader::Route;
 use crate::coordinator::{Coordinator, Error};
 use crate::node::NodeHandle;
 use crate::node::applying::CancelError;
@@ -218,9 +218,9 @@ impl Coordinator {
     }
 
     fn cancel_on_leader(&self, name: &str, callers: &Callers) -> Verdict {
-        let address = match self.place() {
-            Ok(Place::Here(node)) => return cancel_applying(node, name),
-            Ok(Place::Leader(leader)) => leader.address,
+        let address = match self.route() {
+            Ok(Route::Here(node)) => return cancel_applying(node, name),
+            Ok(Route::Leader(leader)) => leader.address,
             Err(error) => return Verdict::Unavailable(error.to_string()),
         };
         let (question, (tx, answer)) = (Question::CancelWrite(name.to_owned()), bounded(1));

@@ -250,7 +250,7 @@ pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
         (Some(why), Repeat::Expired) => Err(Error::OutcomeUnknown { why, key: None }),
         (Some(text), _) => Err(Error::Request(text)),
         (None, repeat) => {
-            // A repeat changed nothing. The write that it repeats has its own place in the log.
+            // A repeat changed nothing. The write that it repeats has its own position in the log.
             let at = if let Repeat::Of(first) = repeat { first } else { id };
             Ok(Written { results: outcome.results, raft_index: at.index, served_by: None })
         }

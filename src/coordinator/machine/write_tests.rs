@@ -35,7 +35,7 @@ fn expired() -> Result<CallAnswer, CallError> {
 
 #[test]
 fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
-    for (first, told) in [
+    for (first, reported) in [
         (CallError::NotSent("refused".into()), "refused"),
         (
             CallError::Unknown("reset".into()),
@@ -43,7 +43,7 @@ fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
         ),
     ] {
         let now = Instant::now();
-        let (mut write, is_open) = (write(now, Some(b"k")), told != "refused");
+        let (mut write, is_open) = (write(now, Some(b"k")), reported != "refused");
         let id = forward(&mut write, now);
         assert!(matches!(write.answered(now, Err(first), String::new()), Step::RetryAt(_)));
         let again = forward(&mut write, now + SECOND);
@@ -54,7 +54,7 @@ fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
             "a forgotten id is refused"
         );
         let refused = Err(CallError::NotSent("refused".into()));
-        assert_eq!(error(write.answered(now + 30 * SECOND, refused, String::new())), told);
+        assert_eq!(error(write.answered(now + 30 * SECOND, refused, String::new())), reported);
     }
 }
 

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 /// How often deadlines are checked while any client waits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// See the module.
 pub(super) struct Entrance {
     coordinator: Arc<Coordinator>,
     queue_tx: Sender<QueueInput>,
@@ -101,7 +100,7 @@ impl Entrance {
         self.admit();
     }
 
-    /// Moves requests into the queue while it has room. Refuses them if it is closed.
+    /// Moves requests into the queue while it has capacity. Refuses them if it is closed.
     pub fn admit(&self) {
         loop {
             let mut line = self.line.lock();

@@ -29,7 +29,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thread::{QueueInput, QueueThread};
 
-/// How long [`QueueHandle::stop_collecting`] waits for room in the queue.
+/// How long [`QueueHandle::stop_collecting`] waits for capacity in the queue.
 const STOP_COLLECTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gets the sequence number of a queued request.
@@ -38,7 +38,8 @@ pub type QueueDone = Done<u64>;
 /// What the HTTP API asks about queued writes.
 pub trait QueueWrites: Send + Sync + 'static {
     /// `/db/execute?queue`: takes statements for a later batch, in order. They wait while the queue
-    /// is full, for `timeout` at most. The caller blocks only while it has no room for their bytes.
+    /// is full, for `timeout` at most. The caller blocks only while it has no capacity for their
+    /// bytes.
     ///
     /// `done` runs exactly once. Without `wait` it runs as soon as the statements are in the queue.
     /// With `wait` it runs when their batch is written, or when `timeout` is over. An empty list
@@ -78,7 +79,7 @@ struct Queued {
     statements: Vec<Statement>,
     waiter: Option<Waiter>,
     /// Dropped with the request.
-    _room: RoomTaken,
+    _capacity: RoomTaken,
 }
 
 /// At least as many as in a log entry.
@@ -109,7 +110,7 @@ pub struct QueueHandle {
     queue_tx: Sender<QueueInput>,
     entrance: Arc<Entrance>,
     written: Arc<AtomicU64>,
-    room: Arc<Room>,
+    capacity: Arc<Room>,
 }
 
 impl QueueWrites for QueueHandle {
@@ -129,12 +130,12 @@ impl QueueWrites for QueueHandle {
         let lock_wait_max = lock_wait_max(timeout);
         // Requests count until they are written. One above the share is taken when the queue is
         // empty, so each batch fits into a log entry, unless a single request does not.
-        let take = |deadline| self.room.take(bytes, budget::get().queue_bytes, deadline);
-        let room = take(Instant::now()).or_else(|| {
+        let take = |deadline| self.capacity.take(bytes, budget::get().queue_bytes, deadline);
+        let capacity = take(Instant::now()).or_else(|| {
             let _urgency = self.entrance.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
             take(deadline)
         });
-        let Some(room) = room else { return done(Err(Error::QueueWaitTimeout)) };
+        let Some(capacity) = capacity else { return done(Err(Error::QueueWaitTimeout)) };
         vars::queue::OBJECTS_RX.add(1);
         let (waiter, done) = match wait {
             true => {
@@ -143,7 +144,7 @@ impl QueueWrites for QueueHandle {
             }
             false => (None, Some(done)),
         };
-        let queued = Queued { sequence: 0, caller, statements, waiter, _room: room };
+        let queued = Queued { sequence: 0, caller, statements, waiter, _capacity: capacity };
         self.entrance.enter(Arrival { queued, done, deadline, urgency: None }, lock_wait_max);
     }
 
@@ -169,7 +170,8 @@ impl QueueHandle {
             QueueThread::new(Arc::clone(&coordinator), options, inbox, Arc::clone(&written));
         thread.entrance = Arc::downgrade(&entrance);
         let join = spawn_critical("queue", move || thread.run())?;
-        let handle = QueueHandle { coordinator, queue_tx, entrance, written, room: Arc::default() };
+        let handle =
+            QueueHandle { coordinator, queue_tx, entrance, written, capacity: Arc::default() };
         Ok((handle, join))
     }
 
@@ -193,7 +195,7 @@ mod tests {
 
     /// Otherwise requests could make a batch that no log entry can hold, and all would fail.
     #[test]
-    fn the_room_in_the_queue_counts_all_bytes_of_the_log_entry() {
+    fn the_capacity_of_the_queue_counts_all_bytes_of_the_log_entry() {
         let long = "x".repeat(100_000);
         let with = |sql: &str, name: Option<&String>, value: Value| {
             let parameters = vec![Parameter { name: name.cloned(), value }; 3];

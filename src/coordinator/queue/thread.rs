@@ -40,12 +40,11 @@ enum Stage {
     Retry { at: Instant },
 }
 
-/// See the module.
 pub struct QueueThread {
     coordinator: Arc<Coordinator>,
     options: QueueOptions,
     inbox: Receiver<QueueInput>,
-    /// It is told when the inbox has room again.
+    /// It is told when the inbox has capacity again.
     pub(super) entrance: Weak<Entrance>,
     written: Arc<AtomicU64>,
     answer_tx: Sender<Result<Written, Error>>,
@@ -192,7 +191,7 @@ impl QueueThread {
         let request = Request { statements, transaction, queued: true, ..Request::default() };
         let answer_tx = self.answer_tx.clone();
         let done = Box::new(move |answer| {
-            // This never blocks: the channel has room for one answer, and one batch is written.
+            // This never blocks: the channel has capacity for one answer, and one batch is written.
             let _ = answer_tx.send(answer);
         });
         let options =
@@ -336,13 +335,13 @@ mod tests {
     use std::path::PathBuf;
 
     fn batch(callers: impl IntoIterator<Item = String>) -> Vec<Queued> {
-        let room = Arc::new(Room::default());
+        let capacity = Arc::new(Room::default());
         let queued = |(n, name): (usize, String)| Queued {
             sequence: n as u64,
             caller: Credentials::new(name, "p".to_owned()).expect("short"),
             statements: Vec::new(),
             waiter: None,
-            _room: room.take(1, 1000, Instant::now()).expect("there is room"),
+            _capacity: capacity.take(1, 1000, Instant::now()).expect("there is room"),
         };
         callers.into_iter().enumerate().map(queued).collect()
     }

@@ -3,7 +3,7 @@
 
 use super::progress::{Answer, Mailbox, Progress, Waiting};
 use super::transaction::{self, Transaction};
-use super::turn::Turn;
+use super::write_lock::WriteLock;
 use super::{Session, Stage};
 use crate::activity::Kind as ActivityKind;
 use crate::auth::Operation;
@@ -25,7 +25,6 @@ use raft::Index;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// See the module.
 pub struct Job {
     session: Session,
     steps: Vec<Step>,
@@ -55,13 +54,13 @@ pub struct Job {
 /// What a job needs from the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
-    /// The permission to read this node's copy, at the level of the call.
+    /// The permission to read this node's replica, at the level of the call.
     Permit,
     /// That this node applies the index which the permit names.
     Applied(Index),
     /// The permission to read for the snapshot of a transaction.
     Snapshot,
-    Turn,
+    WriteLock,
     /// A log entry of the steps from the next one up to this one.
     Entry {
         end: usize,
@@ -141,7 +140,7 @@ impl Job {
             need: Need::Permit,
             began,
         });
-        job.turn_of_request().inspect(|turn| turn.begin_request());
+        job.lock_of_request().inspect(|write_lock| write_lock.begin_request());
         if let Stage::Open(transaction) = &mut job.session.stage {
             transaction.rowids = Default::default();
         }
@@ -178,7 +177,7 @@ impl Job {
                     }
                     match self.work() {
                         Ok(answer) => {
-                            self.turn_of_request().inspect(|turn| turn.end_request());
+                            self.lock_of_request().inspect(|write_lock| write_lock.end_request());
                             if let Stage::Open(transaction) = &mut self.session.stage {
                                 transaction.activity.idles();
                                 transaction.pause(None);
@@ -216,7 +215,7 @@ impl Job {
 
     fn stopped(&self) -> Error {
         match self.need {
-            Need::Permit | Need::Applied(_) | Need::Snapshot | Need::Turn | Need::Rowids => {
+            Need::Permit | Need::Applied(_) | Need::Snapshot | Need::WriteLock | Need::Rowids => {
                 Error::StoreNotOpen
             }
             _ => Error::OutcomeUnknown { why: "the node stops".to_owned(), key: None },
@@ -232,9 +231,12 @@ impl Job {
 
     /// The write lock of the open transaction. A call that only keeps the transaction alive does
     /// not end the silence of its client.
-    fn turn_of_request(&self) -> Option<&Turn> {
+    fn lock_of_request(&self) -> Option<&WriteLock> {
         let Stage::Open(transaction) = &self.session.stage else { return None };
-        transaction.turn.as_ref().filter(|_| !self.steps.is_empty() || self.to_describe.is_some())
+        transaction
+            .write_lock
+            .as_ref()
+            .filter(|_| !self.steps.is_empty() || self.to_describe.is_some())
     }
 
     // ---- what the cluster is asked, and what it answers
@@ -270,12 +272,12 @@ impl Job {
                 let options = ReadOptions { level: Level::Linearizable, ..self.options.clone() };
                 return coordinator.permit_read(&options, done);
             }
-            Need::Turn => {
+            Need::WriteLock => {
                 let timeout = self.options.timeout;
                 let waits_until = clock::now() + lock_wait_max(timeout);
                 let done = Box::new(move |taken: Result<_, _>| answered(taken.map(|()| None)));
-                let turn = self.transaction().turn.as_ref().expect("it has queued");
-                return turn.take(waits_until, timeout, done);
+                let write_lock = self.transaction().write_lock.as_ref().expect("it has queued");
+                return write_lock.take(waits_until, timeout, done);
             }
             Need::Entry { end } => Action::Batch(self.entry(end)),
             Need::Vacuum => {
@@ -364,8 +366,10 @@ impl Job {
             }
             (Need::Rowids, Err(Error::LeadershipLost)) => self.abort(Error::NotLeader.into()),
             (Need::Rowids, Err(error)) => self.abort(unavailable(error)),
-            (Need::Snapshot | Need::Turn, Ok(_)) => self.transaction().is_fresh = true,
-            (Need::Turn, Err(_)) => self.transaction().turn.iter().for_each(Turn::give_back),
+            (Need::Snapshot | Need::WriteLock, Ok(_)) => self.transaction().is_fresh = true,
+            (Need::WriteLock, Err(_)) => {
+                self.transaction().write_lock.iter().for_each(WriteLock::give_back)
+            }
             (Need::Entry { end }, answer) => match self.batch_result(answer) {
                 Ok(BatchResult { steps, state }) => {
                     // Without results, a transaction was left open: it needs a layer.
@@ -389,8 +393,8 @@ impl Job {
                 self.push(Some(result));
             }
             (Need::Commit, answer) => {
-                if let (Ok(_), Some(turn)) = (&answer, &self.transaction().turn) {
-                    turn.stop_renewing();
+                if let (Ok(_), Some(write_lock)) = (&answer, &self.transaction().write_lock) {
+                    write_lock.stop_renewing();
                 }
                 let result = self.commit_result(answer);
                 self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
@@ -709,7 +713,7 @@ impl Job {
         transaction.activity.runs(self.options.client(), &self.steps[at].statement.sql);
         if transaction.needs_lock(coordinator, &self.steps[at].statement, kind, may_write) {
             transaction.queue(coordinator, &self.options.callers);
-            return Err(Stop::Needs(Need::Turn));
+            return Err(Stop::Needs(Need::WriteLock));
         }
         if !transaction.is_fresh {
             return Err(Stop::Needs(Need::Snapshot));

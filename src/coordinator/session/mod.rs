@@ -4,7 +4,7 @@
 //!   entry together, with their conditions (`job`).
 //! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT sends all
 //!   its steps and the digests of their results to the leader, which decides (`transaction`).
-//! - A transaction that writes takes the write lock, so that it does not conflict (`turn`). A
+//! - A transaction that writes takes the write lock, so that it does not conflict (`write_lock`). A
 //!   concurrent one reserves the rowids of its new rows instead (`rowids`).
 //!
 //! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
@@ -14,7 +14,7 @@ mod mode;
 mod progress;
 mod rowids;
 mod transaction;
-mod turn;
+mod write_lock;
 
 pub use progress::{Answer, Progress, Ready, Waiting};
 
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use transaction::Transaction;
 
-/// See the module. Dropping it rolls its transaction back.
+/// One client's connection state. Dropping it rolls its transaction back.
 pub struct Session {
     coordinator: Arc<Coordinator>,
     access: Arc<AccessControl>,
@@ -123,7 +123,7 @@ impl Session {
         self.state
     }
 
-    /// The place of the session's last write in the log.
+    /// The position of the session's last write in the log.
     pub fn raft_index(&self) -> Option<Index> {
         self.raft_index
     }

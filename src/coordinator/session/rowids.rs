@@ -11,7 +11,6 @@ const ATTEMPTS_MAX: u32 = 4;
 /// The most writes for which one reservation provides.
 const WRITES_AHEAD_MAX: usize = 4096;
 
-/// See the module.
 #[derive(Default)]
 pub struct Rowids {
     spare: Vec<RowidRange>,

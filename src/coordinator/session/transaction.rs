@@ -6,7 +6,7 @@
 //! first write, so that a conflict shows early.
 
 use super::rowids::Rowids;
-use super::turn::Turn;
+use super::write_lock::WriteLock;
 use crate::activity::Activity;
 use crate::auth::Callers;
 use crate::command::{
@@ -46,7 +46,6 @@ static VALIDATES: LazyLock<bool> = LazyLock::new(|| {
     !is_off
 });
 
-/// See the module.
 pub struct Transaction {
     pub mode: Mode,
     start: Start,
@@ -64,7 +63,7 @@ pub struct Transaction {
     number: u32,
     /// Without a layer, the transaction counts itself as open.
     layer: Result<OpenLayer, OpenTransaction>,
-    pub turn: Option<Turn>,
+    pub write_lock: Option<WriteLock>,
     /// This node has applied everything that the transaction must see.
     pub is_fresh: bool,
     pub ending: Ending,
@@ -115,7 +114,7 @@ impl Transaction {
             base: Base::default(),
             number: 0,
             layer: Err(OpenTransaction::new()),
-            turn: None,
+            write_lock: None,
             is_fresh: false,
             ending: Ending::RolledBack,
             activity,
@@ -167,9 +166,9 @@ impl Transaction {
 
     pub fn queue(&mut self, coordinator: &Arc<Coordinator>, callers: &Callers) {
         self.leave_layer();
-        let turn = Turn::new(Arc::clone(coordinator), self.start.seed, callers.clone());
-        self.activity.locks(self.start.seed, turn.releaser());
-        self.turn = Some(turn);
+        let write_lock = WriteLock::new(Arc::clone(coordinator), self.start.seed, callers.clone());
+        self.activity.locks(self.start.seed, write_lock.releaser());
+        self.write_lock = Some(write_lock);
     }
 
     /// Whether it must ask for the write lock before it runs this step.
@@ -180,7 +179,7 @@ impl Transaction {
         kind: &Kind,
         may_write: bool,
     ) -> bool {
-        self.turn.is_none()
+        self.write_lock.is_none()
             && match self.mode {
                 Mode::Immediate => may_write,
                 Mode::Deferred => kind.writes(),
@@ -194,7 +193,9 @@ impl Transaction {
 
     /// Whether its new rows get reserved rowids. The holder of the write lock needs none.
     fn reserves_rowids(&self) -> bool {
-        self.mode == Mode::Concurrent && self.turn.is_none() && self.base.level >= Level::FOURTH
+        self.mode == Mode::Concurrent
+            && self.write_lock.is_none()
+            && self.base.level >= Level::FOURTH
     }
 
     /// Runs a step, the first of `steps_left` in its request. `None`: it must run again after
@@ -220,8 +221,10 @@ impl Transaction {
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
         (layer.supply, layer.ignores_rows) = (supply, ignores_rows);
         let began = clock::now();
-        let (result, mut step) = match self.turn.as_ref().filter(|_| kind.writes()) {
-            Some(turn) => turn.timing(layer.has_changed_schema, || layer.record(statement))?,
+        let (result, mut step) = match self.write_lock.as_ref().filter(|_| kind.writes()) {
+            Some(write_lock) => {
+                write_lock.timing(layer.has_changed_schema, || layer.record(statement))?
+            }
             None => layer.record(statement)?,
         };
         match layer.supply.take() {
@@ -300,7 +303,7 @@ impl Transaction {
     /// for `timeout`, because smaller commits could keep it waiting for ever.
     pub fn may_send_commit(&mut self, timeout: Duration) -> bool {
         self.steps.reserve_for_commit()
-            || self.turn.is_some()
+            || self.write_lock.is_some()
             || clock::since(*self.commit_waits_since.get_or_insert_with(clock::now)) >= timeout
     }
 
@@ -323,7 +326,7 @@ impl Transaction {
             seed,
             time_us,
             base: self.base.index,
-            has_asked_for_lock: self.turn.is_some(),
+            has_asked_for_lock: self.write_lock.is_some(),
             is_concurrent: self.reserves_rowids(),
             state,
             vm_steps_max,

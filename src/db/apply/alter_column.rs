@@ -11,11 +11,11 @@ use crate::db::apply::statement::{TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
 use crate::db::apply::steps::STEPS_PER_PORTION;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
+use crate::db::policy::context::{self, Authority, AuthorityGuard};
+use crate::db::policy::random::Random;
+use crate::db::policy::settings::PragmaSetting;
+use crate::db::policy::{authorizer, shadow};
 use crate::db::quote::{identifier, literal};
-use crate::db::rules::context::{self, Authority, AuthorityGuard};
-use crate::db::rules::random::Random;
-use crate::db::rules::settings::PragmaSetting;
-use crate::db::rules::{authorizer, shadow};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Script, SqliteError, Step, code};
 use crate::db::table_info;
@@ -51,8 +51,8 @@ impl<'a> AlterColumn<'a> {
         tokens.next()?.is("to").then_some(())?;
         let new_name = name(tokens.next()?)?;
         let rest = tokens.rest();
-        let last = placed(rest).filter(|(token, _)| *token != Token::Symbol(';')).last();
-        let definition = &rest[..last.map_or(0, |(_, place)| place.end)];
+        let last = with_positions(rest).filter(|(token, _)| *token != Token::Symbol(';')).last();
+        let definition = &rest[..last.map_or(0, |(_, position)| position.end)];
         Some(AlterColumn { sql, schema, table, column, new_name, definition })
     }
 
@@ -66,7 +66,7 @@ fn error(text: impl Into<String>) -> SqliteError {
 }
 
 /// The tokens and where they stand.
-fn placed(sql: &str) -> impl Iterator<Item = (Token<'_>, Range<usize>)> {
+fn with_positions(sql: &str) -> impl Iterator<Item = (Token<'_>, Range<usize>)> {
     let mut end = 0;
     tokens::pieces(sql).filter_map(move |(token, text)| {
         end += text.len();
@@ -75,14 +75,14 @@ fn placed(sql: &str) -> impl Iterator<Item = (Token<'_>, Range<usize>)> {
 }
 
 /// Where the definition of a column stands in a CREATE TABLE, behind its name.
-fn place_of(create: &str, column: usize) -> Option<Range<usize>> {
+fn position_of(create: &str, column: usize) -> Option<Range<usize>> {
     let (mut depth, mut number, mut found) = (0, 0, None::<Range<usize>>);
-    for (token, place) in placed(create) {
+    for (token, position) in with_positions(create) {
         match token {
             Token::Symbol(',' | ')') if depth == 1 && number == column => return found,
             Token::Symbol(',') if depth == 1 => number += 1,
             _ if depth > 0 && number == column => {
-                found = Some(found.map_or(place.end, |found| found.start)..place.end);
+                found = Some(found.map_or(position.end, |found| found.start)..position.end);
             }
             _ => {}
         }
@@ -207,7 +207,8 @@ impl Applier {
         }
         let columns = table_info::columns(&self.connection, &table)?;
         let number = columns.iter().position(|it| it.name.eq_ignore_ascii_case(&alter.column));
-        let Some((number, place)) = number.and_then(|it| Some((it, place_of(&old, it)?))) else {
+        let Some((number, position)) = number.and_then(|it| Some((it, position_of(&old, it)?)))
+        else {
             return Err(error(format!("no such column: {}", alter.column)));
         };
         if !alter.new_name.eq_ignore_ascii_case(&alter.column) {
@@ -222,22 +223,22 @@ impl Applier {
         if !column.is_plain {
             return Err(alter.refused("it is generated: rebuild the table"));
         }
-        if layout(&old[place.clone()]) != layout(alter.definition) {
+        if layout(&old[position.clone()]) != layout(alter.definition) {
             return Err(alter.refused(
                 "PRIMARY KEY, UNIQUE, COLLATE and GENERATED must stay as they are: repeat them, or rebuild the table",
             ));
         }
         let definition = format!(" {}", alter.definition.trim_start());
         let definition = definition.trim_end_matches(' ');
-        let create = [&old[..place.start], definition, &old[place.end..]].concat();
-        if place_of(&create, number) != Some(place.start..place.start + definition.len()) {
+        let create = [&old[..position.start], definition, &old[position.end..]].concat();
+        if position_of(&create, number) != Some(position.start..position.start + definition.len()) {
             return Err(alter.refused("the text behind TO is not the definition of one column"));
         }
         // SQLite and the authorizer judge it as a new table. A CHECK may use its name.
-        let body = placed(&create).find(|(token, _)| *token == Token::Symbol('('));
-        let body = &create[body.map_or(0, |(_, place)| place.start)..];
-        let trial = format!("EXPLAIN CREATE TEMP TABLE {}{body}", identifier(&table));
-        self.next_statement(&mut Script::new(&trial), run.entry)?;
+        let body = with_positions(&create).find(|(token, _)| *token == Token::Symbol('('));
+        let body = &create[body.map_or(0, |(_, position)| position.start)..];
+        let probe = format!("EXPLAIN CREATE TEMP TABLE {}{body}", identifier(&table));
+        self.next_statement(&mut Script::new(&probe), run.entry)?;
         Ok(Plan { table, column: identifier(&column.name), create })
     }
 

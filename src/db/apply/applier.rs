@@ -25,9 +25,9 @@ use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::Record;
 use crate::db::own_table::{self, catalogue};
-use crate::db::rules::context::{self, Changes};
-use crate::db::rules::settings::PragmaSettings;
-use crate::db::rules::{authorizer, functions};
+use crate::db::policy::context::{self, Changes};
+use crate::db::policy::settings::PragmaSettings;
+use crate::db::policy::{authorizer, functions};
 use crate::db::sqlite::page_cache::PageCache;
 use crate::db::sqlite::{Connection, PreparedStatement};
 use crate::sys::budget;
@@ -40,7 +40,7 @@ const CACHE_KIB: u32 = 4096;
 const CHECKS: &str =
     "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON; PRAGMA cell_size_check = ON";
 
-/// The state of everything that applies entries. See the module.
+/// The state of everything that applies entries.
 pub struct Applier {
     statements: TransactionStatements,
     pub observers: Observers,

@@ -12,8 +12,8 @@ use crate::db::fatal::Fatal;
 use crate::db::limits::COLUMNS_MAX;
 use crate::db::own_table;
 use crate::db::own_table::changes::CHUNK_BYTES;
+use crate::db::policy::captured::Captured;
 use crate::db::quote::identifier;
-use crate::db::rules::captured::Captured;
 use crate::db::sqlite::{Connection, Step};
 use crate::db::table_info;
 use std::collections::HashMap;
@@ -42,7 +42,7 @@ impl ChangedTables {
         bytes_max: usize,
     ) -> Result<(Vec<u8>, Vec<String>), Fatal> {
         let mut records = Vec::with_capacity(captured.rows.len() + 128);
-        let mut without_room = Vec::new();
+        let mut without_capacity = Vec::new();
         for (number, run) in captured.runs.iter().enumerate() {
             let end = captured.runs.get(number + 1).map_or(captured.rows.len(), |next| next.start);
             let table = match self.0.entry(run.table.clone()) {
@@ -54,15 +54,15 @@ impl ChangedTables {
                 }
             };
             let rows = &captured.rows[run.start..end];
-            let has_room = records.len() + table.len() + rows.len() <= bytes_max;
-            if has_room && table.len() <= TABLE_BYTES_MAX {
+            let has_capacity = records.len() + table.len() + rows.len() <= bytes_max;
+            if has_capacity && table.len() <= TABLE_BYTES_MAX {
                 records.extend_from_slice(table);
                 records.extend_from_slice(rows);
-            } else if !without_room.contains(&run.table) {
-                without_room.push(run.table.clone());
+            } else if !without_capacity.contains(&run.table) {
+                without_capacity.push(run.table.clone());
             }
         }
-        Ok((records, without_room))
+        Ok((records, without_capacity))
     }
 }
 
@@ -125,8 +125,8 @@ pub fn encode_copied(
         let rowid = rows.column_integer(0).unwrap_or(number);
         let value = |column| rows.column(column + 1);
         let row = EncodeRow { rowid, columns: table.columns.len(), value: &value };
-        let room = bytes_max.saturating_sub(records.len() - start);
-        if !encode_row(records, None, Some(&row), room) {
+        let capacity = bytes_max.saturating_sub(records.len() - start);
+        if !encode_row(records, None, Some(&row), capacity) {
             records.truncate(start);
             return Ok(Some(name));
         }
@@ -152,18 +152,18 @@ pub fn are_in_force(connection: &Connection, records: &[u8]) -> Result<bool, Fat
     let changes: Vec<Change> = Changes::new(records).collect::<Result<_, _>>().map_err(damaged)?;
     // Each row before and after the statement. It may have changed several times.
     let mut rows: Vec<(RowKey, Option<&RowState>, Option<&RowState>)> = Vec::new();
-    let mut places = HashMap::new();
+    let mut positions = HashMap::new();
     for change in &changes {
         let Change::Row(row) = change else { continue };
         let steps = [(row.before.as_ref(), None), (row.after.as_ref(), row.after.as_ref())];
         for (state, after) in steps {
             let Some(state) = state else { continue };
             let key = RowKey::new(connection, &row.table, state)?;
-            let place = *places.entry(format!("{key:?}")).or_insert_with(|| {
+            let position = *positions.entry(format!("{key:?}")).or_insert_with(|| {
                 rows.push((key, row.before.as_ref().filter(|_| after.is_none()), None));
                 rows.len() - 1
             });
-            rows[place].2 = after;
+            rows[position].2 = after;
         }
     }
     for (key, before, after) in &rows {

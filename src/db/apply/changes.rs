@@ -7,7 +7,7 @@
 //!
 //! # How a change gets into the list
 //!
-//! 1. While a statement runs, the hook notes its rows in `rules::captured`.
+//! 1. While a statement runs, the hook notes its rows in `policy::captured`.
 //! 2. When it has ended, [`Changes::statement_ended`] adds the columns' names and keeps the records
 //!    in memory, where savepoints can undo them.
 //! 3. With the commit, or at the end of the entry, they are packed into chunks, and the chunks are
@@ -32,9 +32,9 @@ use crate::db::own_table::changes::{
     Chunks, ENTRY_BYTES_MAX, ROW_CHUNK_BEHIND, ROW_CHUNK_FIRST, ROW_SETTING, Setting, index_of,
     row_behind, row_of,
 };
-use crate::db::rules::authorizer::RESERVED_TABLE;
-use crate::db::rules::captured::{Captured, on_row};
-use crate::db::rules::context;
+use crate::db::policy::authorizer::RESERVED_TABLE;
+use crate::db::policy::captured::{Captured, on_row};
+use crate::db::policy::context;
 use crate::db::sqlite::{Connection, PreparedStatement};
 use raft::Index;
 
@@ -43,7 +43,6 @@ use raft::Index;
 const TRIM_ROWS_MAX: u64 = 2048;
 const US_PER_SECOND: i64 = 1_000_000;
 
-/// See the module.
 #[derive(Default)]
 pub struct Changes {
     /// `None`: nothing is kept.
@@ -137,8 +136,8 @@ impl Changes {
         if self.list.is_none() {
             return Ok(Began::default());
         }
-        let room = ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes);
-        context::with(|c| c.captured.replace(Captured::with_room(room)));
+        let capacity = ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes);
+        context::with(|c| c.captured.replace(Captured::with_limit(capacity)));
         Ok(Began {
             total_changes: connection.total_changes(),
             schema: if copies(info) { schema_version(connection)? } else { 0 },
@@ -162,7 +161,7 @@ impl Changes {
             return Ok(());
         }
         let mut listed = self.entry.listed().clone();
-        let room = ENTRY_BYTES_MAX.saturating_sub(listed.bytes);
+        let capacity = ENTRY_BYTES_MAX.saturating_sub(listed.bytes);
         let mut records = Vec::new();
         if info.ddl {
             list.tables.forget();
@@ -172,19 +171,19 @@ impl Changes {
                 return Ok(());
             }
             if !copies(info) {
-                changed_tables::encode_statement(&mut records, statement.sql(), room);
+                changed_tables::encode_statement(&mut records, statement.sql(), capacity);
             } else if schema_version(connection)? != began.schema {
-                let unlisted = changed_tables::encode_copied(connection, &mut records, room)?;
+                let unlisted = changed_tables::encode_copied(connection, &mut records, capacity)?;
                 unlisted.iter().for_each(|table| listed.add_unlisted(&mut records, table));
             }
         } else {
-            let without_room;
-            (records, without_room) = list.tables.describe(connection, &captured, room)?;
+            let without_capacity;
+            (records, without_capacity) = list.tables.describe(connection, &captured, capacity)?;
             if has_failed && !remains(connection, began, statement.sql(), &records)? {
                 records.clear();
             }
             // Also after a failure: to read a table once too often does no harm.
-            let unlisted = without_room.iter().chain(&captured.unlisted);
+            let unlisted = without_capacity.iter().chain(&captured.unlisted);
             unlisted.for_each(|table| listed.add_unlisted(&mut records, table));
         }
         if !records.is_empty() {
@@ -209,8 +208,8 @@ impl Changes {
         if let Some(list) = &mut self.list {
             list.tables.forget();
             let (mut records, mut listed) = (Vec::new(), self.entry.listed().clone());
-            let room = ENTRY_BYTES_MAX.saturating_sub(listed.bytes);
-            changed_tables::encode_statement(&mut records, sql, room);
+            let capacity = ENTRY_BYTES_MAX.saturating_sub(listed.bytes);
+            changed_tables::encode_statement(&mut records, sql, capacity);
             if let Some(table) = converted {
                 listed.add_unlisted(&mut records, table);
             }

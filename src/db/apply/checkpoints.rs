@@ -17,8 +17,8 @@ use crate::db::apply::checkpointer::Checkpointer;
 use crate::db::apply::observer::Observer;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
+use crate::db::policy::context;
 use crate::db::read::pool::Readers;
-use crate::db::rules::context;
 use crate::db::sqlite::Connection;
 use crate::sys::clock;
 use std::sync::Arc;
@@ -67,7 +67,6 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// If the WAL is far too large, reads that have run for longer than this are interrupted.
 const READ_TIME_GRANTED: Duration = Duration::from_secs(10);
 
-/// See the module.
 pub struct Checkpoints {
     /// Page size of the database.
     page_bytes: u32,

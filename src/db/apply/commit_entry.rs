@@ -7,7 +7,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::apply::supply::Supply;
 use crate::db::fatal::Fatal;
-use crate::db::rules::context;
+use crate::db::policy::context;
 use crate::db::session::statement::{conflict, has_digest};
 use crate::db::writer::Writer;
 use raft::Index;

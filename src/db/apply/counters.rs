@@ -3,11 +3,10 @@
 
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::fatal::Fatal;
-use crate::db::rules::context;
-use crate::db::rules::functions::NO_ROWID;
+use crate::db::policy::context;
+use crate::db::policy::functions::NO_ROWID;
 use crate::db::sqlite::Connection;
 
-/// See the module.
 pub struct Counters {
     /// Some SQL may call `changes()`. Only then is that number reset for each entry.
     pub uses_changes: bool,

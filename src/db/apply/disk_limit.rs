@@ -20,7 +20,7 @@
 
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, record::WRITTEN_UNIT_BYTES};
-use crate::db::rules::context::{self, Context};
+use crate::db::policy::context::{self, Context};
 use crate::db::sqlite::{self, Connection, bytes_written, page_cache};
 use std::cell::Cell;
 

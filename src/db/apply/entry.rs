@@ -18,8 +18,8 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, EntryProgress};
 use crate::db::own_table::{catalogue, settings};
-use crate::db::rules::context;
-use crate::db::rules::settings::PragmaSettings;
+use crate::db::policy::context;
+use crate::db::policy::settings::PragmaSettings;
 use crate::db::session::kind::{self, Agreed};
 use crate::db::slow;
 use raft::{Index, LogId};
@@ -370,7 +370,7 @@ impl Applier {
                 let request_error = self.vacuum()?;
                 self.observers.changes.add_schema("VACUUM");
                 self.begin()?;
-                catalogue::write(&self.connection, catalogue::place_first)?;
+                catalogue::write(&self.connection, catalogue::move_to_front)?;
                 Outcome { request_error, ..Outcome::default() }
             }
             Action::Optimize { mask } => {

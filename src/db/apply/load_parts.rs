@@ -13,7 +13,7 @@ use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::own_table::changes::ROW_CHUNK_BEHIND;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 
 const ROW_LOAD: i64 = 6;
@@ -37,7 +37,7 @@ struct UnderWay {
     time_us: i64,
 }
 
-/// See the module. Its statements change the connection's counters.
+/// The received parts of a load. Its statements change the connection's counters.
 pub struct LoadParts {
     put: PreparedStatement,
     delete_parts: PreparedStatement,

@@ -5,8 +5,8 @@
 //! every later write to its table would fail. To prevent that, such statements are compiled as soon
 //! as the trigger is made.
 
+use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
 use crate::db::quote::identifier;
-use crate::db::rules::context::{self, Authority, AuthorityGuard, Noticed};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Connection, SqliteError, code};
 use crate::db::table_info;

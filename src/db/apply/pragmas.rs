@@ -4,7 +4,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::result::Ran;
 use crate::db::apply::run::Run;
 use crate::db::fatal::Fatal;
-use crate::db::rules::settings::{FLAGS, PragmaSetting, PragmaSettings};
+use crate::db::policy::settings::{FLAGS, PragmaSetting, PragmaSettings};
 use crate::db::tokens;
 
 impl Applier {

@@ -35,7 +35,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::own_table::changes::ROW_CHUNK_FIRST;
 use crate::db::own_table::record::{ROW_TRIMMED, TRIMMED_BYTES};
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use raft::{Index, LogId, Term};
 use std::collections::hash_map::{Entry, RandomState};
@@ -74,7 +74,6 @@ const VERSION: u8 = 1;
 /// All of a row's value but key and outcome.
 const HEAD_BYTES: usize = 28;
 
-/// See the module.
 pub struct RequestIds {
     insert: PreparedStatement,
     select: PreparedStatement,

@@ -14,10 +14,10 @@ use crate::db::apply::restored_tables::VirtualTable;
 use crate::db::apply::run::Run;
 use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::{self, catalogue};
+use crate::db::policy::authorizer;
+use crate::db::policy::context::{self, Authority, AuthorityGuard};
+use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::literal;
-use crate::db::rules::authorizer;
-use crate::db::rules::context::{self, Authority, AuthorityGuard};
-use crate::db::rules::shadow::{self, Names};
 use crate::db::sqlite::{Connection, Script, SqliteError};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
@@ -213,9 +213,9 @@ fn check(connection: &Connection, name: &str, sql: &str) -> Result<(), String> {
     }
     let _guard = AuthorityGuard::new(Authority::Client);
     context::with(|c| c.refusal.set(None));
-    let told =
+    let reported =
         |error: SqliteError| context::with(|c| c.refusal.take()).map_or(error.text, str::to_owned);
-    match connection.prepare(sql).map_err(told)? {
+    match connection.prepare(sql).map_err(reported)? {
         (Some(_), used) if used == sql.len() => Ok(()),
         _ => Err("its definition has something behind it".to_owned()),
     }

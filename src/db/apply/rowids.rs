@@ -13,8 +13,8 @@
 
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::policy::context;
 use crate::db::quote::identifier;
-use crate::db::rules::context;
 use crate::db::sqlite::Connection;
 use crate::db::table_info;
 use crate::db::tables::TableSet;

@@ -11,7 +11,6 @@ use raft::LogId;
 
 const TEXT_AFTER_CANCEL: &str = "not executed: an earlier statement of the request was cancelled";
 
-/// See the module.
 pub struct Run<'a> {
     pub entry: RunEntry<'a>,
     /// SQL statements met so far. Those inside one string are counted one by one.
@@ -135,7 +134,7 @@ impl ClientState {
 
 pub struct OpenTransaction {
     /// The place of its first result.
-    pub results: ResultPlace,
+    pub results: ResultPosition,
     /// A savepoint has begun it, and ends it when it is released.
     pub by_savepoint: bool,
     /// Savepoints around it. There are some only if the request is a transaction as a whole.
@@ -144,14 +143,14 @@ pub struct OpenTransaction {
 
 /// How many results there were: in the outcome, and in the trail.
 #[derive(Clone, Copy)]
-pub struct ResultPlace {
+pub struct ResultPosition {
     pub outcome: usize,
     pub trail: usize,
 }
 
 /// Results from a place on that must become errors with this text.
 pub struct UndoneResults {
-    pub from: ResultPlace,
+    pub from: ResultPosition,
     pub text: &'static str,
 }
 

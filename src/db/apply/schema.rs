@@ -6,10 +6,10 @@
 
 use crate::db::apply::observer::Observer;
 use crate::db::fatal::Fatal;
+use crate::db::policy::context::{self, Noticed};
+use crate::db::policy::settings::PragmaSettings;
+use crate::db::policy::shadow::{self, Names};
 use crate::db::read::pool::Readers;
-use crate::db::rules::context::{self, Noticed};
-use crate::db::rules::settings::PragmaSettings;
-use crate::db::rules::shadow::{self, Names};
 use crate::db::sqlite::{Connection, StatementCache};
 use crate::db::tokens;
 use std::sync::Arc;
@@ -46,7 +46,6 @@ pub fn may_fail_partly<'a>(
     Ok(found.map_err(|error| Fatal::sqlite("looking for FAIL", &error))?.is_some())
 }
 
-/// See the module.
 pub struct SchemaMemory {
     /// The statements of requests, and those of sessions, which are compiled by other rules.
     caches: [StatementCache<StatementInfo>; 2],

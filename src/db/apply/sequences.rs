@@ -12,15 +12,15 @@ use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::apply::supply::{ROWID_MAX, Supply};
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::own_table::{self, marks::Marks};
+use crate::db::policy::context;
 use crate::db::quote::identifier;
-use crate::db::rules::context;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use crate::db::table_info;
 use std::collections::BTreeMap;
 
 const QUERIES_MAX: usize = 64;
 
-/// See the module. It reads and prepares nothing before it has to.
+/// The allocator of rowids. It reads and prepares nothing before it has to.
 #[derive(Default)]
 pub(crate) struct Sequences {
     marks: Option<Marks>,

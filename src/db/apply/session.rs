@@ -25,8 +25,8 @@ use crate::db::apply::supervision;
 use crate::db::apply::supply::Supply;
 use crate::db::apply::temporary::Ending;
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::rules::context::{self, Changes, Noticed};
-use crate::db::rules::settings::{PragmaSetting, PragmaSettings};
+use crate::db::policy::context::{self, Changes, Noticed};
+use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::db::session::kind::{self, Control, Kind};
 use crate::db::session::statement;
 use crate::db::slow;
@@ -170,16 +170,16 @@ fn as_read(cached: &Cached<StatementInfo>) -> Option<StatementInfo> {
 }
 
 /// Makes the authorizer use the rules for sessions until it is dropped.
-struct SessionRules;
+struct SessionPolicy;
 
-impl SessionRules {
-    fn begin() -> SessionRules {
+impl SessionPolicy {
+    fn begin() -> SessionPolicy {
         context::with(|c| c.is_session.set(true));
-        SessionRules
+        SessionPolicy
     }
 }
 
-impl Drop for SessionRules {
+impl Drop for SessionPolicy {
     fn drop(&mut self) {
         context::with(|c| c.is_session.set(false));
     }
@@ -229,7 +229,7 @@ impl Applier {
         session: &mut SessionRun,
         step: &Statement,
     ) -> Result<Stepped, Fatal> {
-        let _rules = SessionRules::begin();
+        let _policy = SessionPolicy::begin();
         let total_before = self.connection.total_changes();
         context::with(|c| c.total_changes_base.set(total_before - session.total_changes));
         let is_fourth = self.record.level >= Level::FOURTH;
@@ -294,7 +294,7 @@ impl Applier {
         if AlterColumn::parse(sql).is_some() {
             return Ok(Ok(Description::default()));
         }
-        let _rules = SessionRules::begin();
+        let _policy = SessionPolicy::begin();
         Ok(match self.prepare_step(&mut session.run(), sql)? {
             Ok(cached) => Ok(statement::describe(&cached.statement)),
             Err(Stepped::Done(Err(error))) => Err(error),

@@ -9,9 +9,9 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::apply::temporary::Ending;
 use crate::db::fatal::Fatal;
-use crate::db::rules::context;
+use crate::db::policy::context;
 use crate::db::session::kind::Control;
-use crate::db::session::statement::{conflict, is_as_told};
+use crate::db::session::statement::{conflict, matches_observed};
 use crate::db::tokens;
 use crate::sys::mutant::mutant;
 use raft::Index;
@@ -90,7 +90,8 @@ impl Applier {
                 Stepped::Done(Ok(_)) if is_last && session.is_autocommit() => {
                     return Ok(Some(Ok(StepRows::default())));
                 }
-                Stepped::Done(result) if is_as_told(&step.statement.sql, &result, *digest) => {}
+                Stepped::Done(result)
+                    if matches_observed(&step.statement.sql, &result, *digest) => {}
                 Stepped::Done(_) | Stepped::Lost(_) => break,
             }
         }

@@ -8,8 +8,8 @@
 //! any from before the database was last made durable. Nothing here changes its content.
 
 use crate::db::fatal::Fatal;
+use crate::db::policy::context;
 use crate::db::read::pool::Readers;
-use crate::db::rules::context;
 use crate::db::sqlite::wal::{Squashed, Wal, WalPosition};
 use crate::db::sqlite::{Connection, SqliteError};
 use crate::sys::clock;
@@ -27,7 +27,6 @@ const TAIL_BYTES_MAX: u32 = 2 * WINDOW_BYTES;
 const HOLD_TIME: Duration = Duration::from_millis(1);
 const HOLD_STEP: Duration = Duration::from_micros(20);
 
-/// See the module.
 pub struct Squashing {
     /// Commits up to here stay as they are. `None`: not known, so all of them do.
     kept: Option<WalPosition>,

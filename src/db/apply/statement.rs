@@ -17,10 +17,10 @@ use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::own_table::catalogue;
 use crate::db::own_table::record::EntryProgress;
-use crate::db::rules::authorizer;
-use crate::db::rules::context::{self, Authority, AuthorityGuard, Changes};
-use crate::db::rules::functions::NO_ROWID;
-use crate::db::rules::random::Random;
+use crate::db::policy::authorizer;
+use crate::db::policy::context::{self, Authority, AuthorityGuard, Changes};
+use crate::db::policy::functions::NO_ROWID;
+use crate::db::policy::random::Random;
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Cached, Connection, PreparedStatement, SqliteError, Step, code};
 use crate::db::tables::TableSet;
@@ -196,7 +196,7 @@ impl Applier {
             self.record.vacuum_us = self.record.time_us;
         }
         self.begin()?;
-        catalogue::write(&self.connection, catalogue::place_first)?;
+        catalogue::write(&self.connection, catalogue::move_to_front)?;
         match self.commit_statement(run, &ran)? {
             None => Ok(ran),
             Some(text) => Err(Fatal::new(format!(

@@ -12,13 +12,13 @@
 //! nodes may end such a statement some steps apart. Both then undo all of it and answer the same.
 //! Only a statement that ends by itself between these two steps could have different results.
 //!
-//! The work of our own SQL functions counts as steps of the statement itself (`rules::work`).
+//! The work of our own SQL functions counts as steps of the statement itself (`policy::work`).
 //! Steps do not show how much a statement writes: `disk_limit` has the limit for that.
 
 use crate::db::apply::disk_limit::{self, Bytes, bytes_max};
 use crate::db::apply::supervision;
 use crate::db::fatal::Fatal;
-use crate::db::rules::{context, work};
+use crate::db::policy::{context, work};
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::sys::cancel;
 use std::cell::Cell;
@@ -30,8 +30,8 @@ pub const STEPS_PER_PORTION: u64 = 100;
 /// The budget of a request without a limit, whose steps are counted all the same.
 pub const UNLIMITED: u64 = 1 << 60;
 
-/// Steps between two looks whether the client has gone.
-const STEPS_PER_LOOK: u64 = 10_000;
+/// Steps between two checks whether the client has gone.
+const STEPS_PER_CHECK: u64 = 10_000;
 
 /// Most steps of inner statements, for one statement of a client. Some minutes.
 const INNER_STEPS_MAX: u64 = 10_000_000_000;
@@ -152,7 +152,7 @@ fn count(is_own: bool) -> bool {
         let left = counter.get();
         counter.set(left.saturating_sub(STEPS_PER_PORTION));
         // Only the statement of an open transaction runs on a thread that has a client.
-        let is_unwanted = left % STEPS_PER_LOOK < STEPS_PER_PORTION
+        let is_unwanted = left % STEPS_PER_CHECK < STEPS_PER_PORTION
             && c.is_session.get()
             && cancel::is_work_unwanted();
         let exceeded = left < STEPS_PER_PORTION

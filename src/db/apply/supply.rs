@@ -6,7 +6,6 @@ use crate::command::{CommitStep, RowidRange};
 /// Larger rowids come from no sequence, so that a mark never fills a table.
 pub(super) const ROWID_MAX: i64 = 1 << 62;
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Supply {
     /// In the order in which they are taken.

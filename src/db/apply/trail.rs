@@ -19,7 +19,7 @@ use crate::db::apply::request_ids::OUTCOME_BYTES_MAX;
 use crate::db::apply::result::{PendingRows, Ran, Rows};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use raft::bytes::Reader;
 
@@ -33,7 +33,6 @@ const ENDED_ROWS: u8 = 2;
 const ENDED_ERROR: u8 = 3;
 const ENDED_ERROR_OF_READ: u8 = 4;
 
-/// See the module.
 pub struct Trail {
     insert: PreparedStatement,
     delete: PreparedStatement,
@@ -134,8 +133,8 @@ impl Trail {
     }
 
     /// The gathered results from a place on, to correct them.
-    pub fn results_from(&mut self, place: usize) -> impl Iterator<Item = &mut StatementResult> {
-        self.of_entry.results.iter_mut().skip(place)
+    pub fn results_from(&mut self, position: usize) -> impl Iterator<Item = &mut StatementResult> {
+        self.of_entry.results.iter_mut().skip(position)
     }
 
     /// A string has ended, with this result if it has one.

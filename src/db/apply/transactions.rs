@@ -15,13 +15,13 @@ use crate::command::{Outcome, StatementResult};
 use crate::db::apply::applier::{Applier, SavepointStep};
 use crate::db::apply::result::{PendingRows, Ran};
 use crate::db::apply::run::{
-    ClientTransaction, OpenTransaction, ResultPlace, Run, UndoneResults, Used,
+    ClientTransaction, OpenTransaction, ResultPosition, Run, UndoneResults, Used,
 };
 use crate::db::apply::statement::TEXT_FOREIGN_KEY;
 use crate::db::apply::trail::Trail;
 use crate::db::fatal::Fatal;
-use crate::db::rules::context::Control;
-use crate::db::rules::settings::PragmaSettings;
+use crate::db::policy::context::Control;
+use crate::db::policy::settings::PragmaSettings;
 use crate::db::tokens;
 
 pub const TEXT_UNFINISHED: &str = "the request ends within a transaction: COMMIT is missing, and nothing that follows BEGIN was kept";
@@ -31,7 +31,8 @@ pub const TEXT_AFTER_REFUSAL: &str = "not run: a statement before it was refused
 
 impl Run<'_> {
     fn open(&self, by_savepoint: bool, trail: &Trail) -> ClientTransaction {
-        let results = ResultPlace { outcome: self.string.results_before, trail: trail.results() };
+        let results =
+            ResultPosition { outcome: self.string.results_before, trail: trail.results() };
         let around = self.client.savepoints.len();
         ClientTransaction::Open(OpenTransaction { results, by_savepoint, around })
     }

@@ -10,7 +10,6 @@ use crate::db::sqlite::Connection;
 use crate::db::tables::TableSet;
 use std::sync::Arc;
 
-/// See the module.
 #[derive(Default)]
 pub struct Written {
     /// Since the last commit. What was rolled back stays: one answer too many does no harm.

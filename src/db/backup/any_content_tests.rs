@@ -6,7 +6,7 @@ use super::{Backup, BackupOptions, Format};
 use crate::command::{Action, Request, Statement, ValueRef};
 use crate::db::dump;
 use crate::db::load::tests::{Node, entries_if_fit};
-use crate::db::rules::shadow;
+use crate::db::policy::shadow;
 use crate::db::sqlite::{Access, Connection, Step};
 use crate::db::tests::{execute, show};
 use std::fmt::Write;

@@ -2,8 +2,8 @@
 //! continue.
 //!
 //! Runs on the thread that sends the backup. The snapshot is a read transaction, as for a copy
-//! (`super::copy`). Memory use does not grow with the database. Only the vacuumed format needs a
-//! file, whose name is removed as soon as it is made.
+//! (`super::transfer`). Memory use does not grow with the database. Only the vacuumed format needs
+//! a file, whose name is removed as soon as it is made.
 //!
 //! No format contains our own table. That table tells to which cluster a database belongs, up to
 //! which entry it is applied, and which requests it has seen. All of this would be wrong in any

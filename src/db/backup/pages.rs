@@ -12,7 +12,7 @@ use crate::db::fatal::Fatal;
 use crate::db::hash::{self, LogicalHash};
 use crate::db::own_table;
 use crate::db::own_table::extensions::InForce;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use crate::sys::random;
@@ -32,13 +32,13 @@ pub(super) struct Stripped {
 }
 
 /// Reads the pages of the snapshot, and holds the snapshot.
-struct Source {
+struct SnapshotPages {
     pages: PreparedStatement,
     may_go_on: MayGoOn,
     _connection: Connection,
 }
 
-impl Source {
+impl SnapshotPages {
     fn read(&mut self, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
         let broken = |text: String| SqliteError { code: code::SQLITE_IOERR, text };
         (self.may_go_on)().map_err(|error| broken(error.to_string()))?;
@@ -63,8 +63,11 @@ impl Stripped {
         let extensions = InForce::read(&connection)?.extensions;
         let statement =
             own_table::prepare(&connection, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;
-        let mut source =
-            Source { pages: statement, may_go_on: may_go_on.clone(), _connection: connection };
+        let mut source = SnapshotPages {
+            pages: statement,
+            may_go_on: may_go_on.clone(),
+            _connection: connection,
+        };
         let overlay =
             Overlay::new(page_bytes, pages, Box::new(move |page, out| source.read(page, out)));
         let stripped = Stripped { overlay, page_bytes, may_go_on: may_go_on.clone(), extensions };

@@ -31,7 +31,6 @@ impl From<SqliteError> for Fault {
     }
 }
 
-/// See the module.
 pub(super) struct Rows<'a, 'o> {
     pub out: BufWriter<&'o mut (dyn Write + 'o)>,
     connection: &'a Connection,

@@ -4,7 +4,7 @@
 use super::*;
 use crate::command::{Action, Request, Statement};
 use crate::db::dump::logical_dump;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, Scratch, show};
 use std::io::Read;

@@ -16,9 +16,9 @@ use super::rows::{Fault, Rows};
 use super::{MayGoOn, depends};
 use crate::command::ValueRef;
 use crate::db::own_table;
+use crate::db::policy::authorizer::RESERVED_TABLE;
+use crate::db::policy::shadow::Names;
 use crate::db::quote::literal;
-use crate::db::rules::authorizer::RESERVED_TABLE;
-use crate::db::rules::shadow::Names;
 use crate::db::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
 use std::io::{self, Write};
 

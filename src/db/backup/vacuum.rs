@@ -6,9 +6,9 @@
 
 use super::pages::Stripped;
 use super::{BUFFER_BYTES, MayGoOn};
-use crate::db::copy::swap::dir_of;
 use crate::db::disk;
 use crate::db::fatal::Fatal;
+use crate::db::transfer::swap::dir_of;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -65,12 +65,12 @@ pub(super) fn write_to(
     may_go_on: &MayGoOn,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let mut room = vec![0; BUFFER_BYTES];
+    let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         may_go_on()?;
-        match file.read(&mut room)? {
+        match file.read(&mut buffer)? {
             0 => return Ok(()),
-            got => out.write_all(&room[..got])?,
+            got => out.write_all(&buffer[..got])?,
         }
     }
 }

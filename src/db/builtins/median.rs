@@ -1,7 +1,7 @@
 //! The aggregate and window function `median`.
 
 use crate::command::ValueRef;
-use crate::db::rules::work;
+use crate::db::policy::work;
 use crate::db::sqlite::memory::Held;
 use crate::db::sqlite::{Aggregate, Arguments, SqliteError};
 

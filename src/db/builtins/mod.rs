@@ -2,7 +2,7 @@
 //!
 //! Reads always have them. Writes have them from feature level 4 on, because an older entry that
 //! called one has failed and must fail again. From then on their results, their errors and what
-//! they charge (`rules::work`, `memory::Held`) are part of the state machine.
+//! they charge (`policy::work`, `memory::Held`) are part of the state machine.
 //!
 //! A name that an extension defines stays the extension's, for every number of arguments.
 
@@ -14,7 +14,7 @@ mod vector;
 pub(super) mod vector_index;
 
 use crate::command::Extensions;
-use crate::db::rules::{context, work};
+use crate::db::policy::{context, work};
 use crate::db::sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
 use crate::sys::random;
 use crate::tls::digest;

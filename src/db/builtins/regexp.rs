@@ -4,7 +4,7 @@
 //! and byte. Its version is pinned: the syntax, the messages and the sizes decide writes.
 
 use crate::db::limits::LIKE_PATTERN_BYTES_MAX;
-use crate::db::rules::work;
+use crate::db::policy::work;
 use crate::db::sqlite::memory::Held;
 use crate::db::sqlite::{Arguments, SqliteError};
 use regex_lite::{Regex, RegexBuilder};

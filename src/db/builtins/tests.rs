@@ -2,8 +2,8 @@
 
 use super::vector::{Component, cosine, euclidean};
 use crate::command::{Action, Level, Request, SessionState, Settings, Statement};
-use crate::db::rules::callable::BUILT_IN;
-use crate::db::rules::random::Random;
+use crate::db::policy::callable::BUILT_IN;
+use crate::db::policy::random::Random;
 use crate::db::session::layers::{OpenLayer, Start};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, execute, request, request_of, show};

@@ -4,7 +4,7 @@
 //! their type. The errors have libSQL's words, because applications look for them.
 
 use crate::command::ValueRef;
-use crate::db::rules::work;
+use crate::db::policy::work;
 use crate::db::sqlite::memory::Held;
 use crate::db::sqlite::{Arguments, SqliteError, format_real};
 use std::borrow::Cow;

@@ -6,8 +6,8 @@
 
 use super::vector::{self, DIMENSIONS_MAX};
 use crate::command::ValueRef;
+use crate::db::policy::work;
 use crate::db::quote::{identifier, literal};
-use crate::db::rules::work;
 use crate::db::sqlite::{
     Arguments, Connection, PreparedStatement, SqliteError, Step, TableFunction,
 };

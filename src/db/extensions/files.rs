@@ -136,12 +136,12 @@ impl Kind {
 struct Taker<'a> {
     dir: &'a Path,
     /// Bytes that may still come.
-    room: u64,
+    capacity: u64,
 }
 
 impl Taker<'_> {
     fn new(dir: &Path) -> Taker<'_> {
-        Taker { dir, room: BYTES_MAX }
+        Taker { dir, capacity: BYTES_MAX }
     }
 
     /// `name` must be a plain name. What begins with a dot is left out.
@@ -152,8 +152,8 @@ impl Taker<'_> {
         let failed = |error: io::Error| format!("{name}: {error}");
         // A later file replaces an earlier one of the same name.
         let mut file = File::create(self.dir.join(name)).map_err(failed)?;
-        let copied = io::copy(&mut content.take(self.room + 1), &mut file).map_err(failed)?;
-        self.room = self.room.checked_sub(copied).ok_or_else(|| {
+        let copied = io::copy(&mut content.take(self.capacity + 1), &mut file).map_err(failed)?;
+        self.capacity = self.capacity.checked_sub(copied).ok_or_else(|| {
             format!("its files have more than {BYTES_MAX} bytes, which no extension needs")
         })?;
         Ok(())
@@ -289,7 +289,7 @@ mod tests {
     fn an_archive_has_only_so_much_room_for_all_its_files() {
         let dir = std::env::temp_dir().join(format!("ferrolite-taker-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let mut taker = Taker { dir: &dir, room: 10 };
+        let mut taker = Taker { dir: &dir, capacity: 10 };
         assert_eq!(taker.take("a", &b"123456"[..]), Ok(()));
         assert_eq!(taker.take(".hidden", io::repeat(0)), Ok(()));
         let error = taker.take("b", io::repeat(0)).unwrap_err();

@@ -1,15 +1,15 @@
-//! Makes a file of the parts of a load that can replace the database (`copy::swap`).
+//! Makes a file of the parts of a load that can replace the database (`transfer::swap`).
 //!
 //! Applier thread only. The old database is only read, so after a crash all of it is repeated.
 
 use crate::command::{Action, Command, LoadCommit, Outcome, time};
 use crate::db::apply::load_parts;
 use crate::db::apply::request_ids;
-use crate::db::copy::swap::{dir_of, remove_database, settle, step};
-use crate::db::copy::target::Incoming;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record::{self, EntryProgress, Record};
 use crate::db::sqlite::{self, Access, Connection};
+use crate::db::transfer::swap::{dir_of, remove_database, settle, step};
+use crate::db::transfer::target::Incoming;
 use crate::db::{Item, Writer, own_table};
 use raft::LogId;
 use std::fs::OpenOptions;

@@ -3,7 +3,7 @@
 
 use super::{Sections, Source, Staging};
 use crate::command::{Action, Command, Extensions, Level, Settings, StatementResult};
-use crate::db::copy::swap::remove_database;
+use crate::db::transfer::swap::remove_database;
 use crate::db::{Item, Writer, WriterOptions};
 use crate::sys::{clock, random};
 use raft::{ClusterId, LogId, Term};
@@ -32,7 +32,7 @@ impl Source {
         if self.read_at(0, &mut start).is_err() || !is_dump(&start) {
             return Ok(self);
         }
-        self.check_room_for_sql(dir)?;
+        self.check_space_for_sql(dir)?;
         let path = dir.join(FILE);
         let on_disk = |error: std::io::Error| format!("{}: {error}", path.display());
         remove_database(&path).map_err(on_disk)?;

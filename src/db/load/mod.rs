@@ -9,8 +9,8 @@
 //!    copy for another node and the divergence check need no special code for them.
 //! 3. [`crate::command::LoadCommit`] makes a file of the parts beside the database and adds our own
 //!    table to it (`assemble`). Then the file replaces the database as any copy does
-//!    (`copy::swap`). Until the rename, the old database is in place, with all parts and without
-//!    the entry. After the rename, the new one is in place, with the entry applied.
+//!    (`transfer::swap`). Until the rename, the old database is in place, with all parts and
+//!    without the entry. After the rename, the new one is in place, with the entry applied.
 //!
 //! The results of 2 and 3 depend only on the log. What depends on the machine (above all room on
 //! the disk) is checked in 1, or ends the process as for any other entry.

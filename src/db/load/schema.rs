@@ -11,11 +11,11 @@ use crate::command::Extensions;
 use crate::db::builtins;
 use crate::db::extensions;
 use crate::db::limits;
+use crate::db::policy::authorizer::{self, RESERVED_TABLE};
+use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
+use crate::db::policy::functions;
+use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::literal;
-use crate::db::rules::authorizer::{self, RESERVED_TABLE};
-use crate::db::rules::context::{self, Authority, AuthorityGuard, Noticed};
-use crate::db::rules::functions;
-use crate::db::rules::shadow::{self, Names};
 use crate::db::sqlite::{Access, Connection, SqliteError, Step, code};
 use std::path::Path;
 

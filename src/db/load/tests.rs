@@ -365,7 +365,7 @@ fn a_crash_at_any_step_leaves_the_old_database_or_the_new_one() {
     actions.into_iter().for_each(|action| drop(node.apply(action)));
     let id = LogId { term: Term(1), index: node.writer().applied().id.index.next() };
     let command = Command { unix_time_us: TIME_US, seed: 1, action: commit, request: None };
-    let at_steps = crate::db::copy::tests::left_at_steps(|| {
+    let at_steps = crate::db::transfer::tests::left_at_steps(|| {
         node.apply_item(id, Item::Command(command.clone()));
     });
     assert!(at_steps.len() >= 8, "{}", at_steps.len());

@@ -1,7 +1,7 @@
 //! Unpacks a file that arrives as a gzip stream, such as `/db/backup?compress` makes. Runs on a
 //! thread that may block.
 
-use super::upload::ROOM_FACTOR;
+use super::upload::SPACE_FACTOR;
 use super::{START_BYTES, Source};
 use crate::sys::machine::disk;
 use crate::sys::machine::unnamed::UnnamedFile;
@@ -17,7 +17,7 @@ pub const PACKED_START_BYTES: usize = 1024;
 
 /// Most bytes of a file that is to be loaded in the data directory `dir`.
 pub(crate) fn file_bytes_max(dir: &Path) -> u64 {
-    UNPACKED_BYTES_MAX.max(disk::free_bytes(dir).unwrap_or(0) / ROOM_FACTOR)
+    UNPACKED_BYTES_MAX.max(disk::free_bytes(dir).unwrap_or(0) / SPACE_FACTOR)
 }
 
 /// Whether these are the first bytes of a gzip stream.
@@ -66,7 +66,7 @@ impl Source {
         match bytes > bytes_max {
             true => Err(format!(
                 "no room to load the file: unpacked, it has more than {bytes_max} bytes, and the \
-                 disk needs {ROOM_FACTOR} times its size free"
+                 disk needs {SPACE_FACTOR} times its size free"
             )),
             false => Ok(Source::File { file, bytes }),
         }

@@ -11,7 +11,7 @@ use crate::command::{Extensions, LOAD_CHUNK_BYTES};
 use crate::db::builtins::vector_index;
 use crate::db::hash::{self, LogicalHash};
 use crate::db::own_table::record::Record;
-use crate::db::rules::functions;
+use crate::db::policy::functions;
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::db::sqlite::{Connection, SqliteError, code};
@@ -40,12 +40,12 @@ const USABLE_BYTES_MIN: u32 = 480;
 const CHECK_TIME_MAX: Duration = Duration::from_secs(900);
 const CHECKED_BYTES_PER_S_MIN: u64 = 100_000;
 /// VM steps between two checks of the clock.
-const STEPS_PER_LOOK: i32 = 10_000;
+const STEPS_PER_CHECK: i32 = 10_000;
 /// The page cache during the check, in KiB.
 const CACHE_KIB: u32 = 8192;
 /// The disk space that a node needs to load a database, as a multiple of its size: for the parts in
 /// the log, in the database and in its WAL, and for the file that is made of them.
-pub(super) const ROOM_FACTOR: u64 = 4;
+pub(super) const SPACE_FACTOR: u64 = 4;
 
 thread_local! {
     /// The deadline of the check that runs on this thread.
@@ -86,8 +86,8 @@ impl Source {
     }
 
     /// Checks that the disk of the directory `dir` has room for running it as SQL.
-    pub(crate) fn check_room_for_sql(&self, dir: &Path) -> Result<(), String> {
-        disk::check_room(dir, self.bytes().saturating_mul(ROOM_FACTOR), "to load the SQL")
+    pub(crate) fn check_space_for_sql(&self, dir: &Path) -> Result<(), String> {
+        disk::check_room(dir, self.bytes().saturating_mul(SPACE_FACTOR), "to load the SQL")
     }
 
     pub(super) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -136,17 +136,17 @@ impl Geometry {
         // The header holds the number of pages, unless the file was last written by a SQLite before
         // 3.7.
         let counted = u32_at(28);
-        let is_told = counted > 0 && u32_at(24) == u32_at(92);
+        let is_reported = counted > 0 && u32_at(24) == u32_at(92);
         let pages = match u32::try_from(pages) {
             Ok(pages)
                 if pages > 0
                     && bytes.is_multiple_of(u64::from(page_bytes))
-                    && (!is_told || counted == pages) =>
+                    && (!is_reported || counted == pages) =>
             {
                 pages
             }
             _ => {
-                let expected = if is_told { format!("{counted}") } else { "whole".to_owned() };
+                let expected = if is_reported { format!("{counted}") } else { "whole".to_owned() };
                 return Err(format!(
                     "the database is not whole: it has {bytes} bytes, and its header says {expected} pages of {page_bytes} \
                      bytes. Make a copy with VACUUM INTO, or with the command .backup of sqlite3, and send that"
@@ -240,12 +240,12 @@ impl Upload {
     /// # Errors
     /// How much space is needed, or the free space cannot be determined.
     pub fn check_room(&self, dir: &Path) -> Result<(), String> {
-        self.check_room_with(dir, 0)
+        self.check_space_with(dir, 0)
     }
 
     /// The same, if so many bytes are carried over from the database that it replaces.
-    pub(crate) fn check_room_with(&self, dir: &Path, carried_bytes: u64) -> Result<(), String> {
-        let bytes = self.bytes().saturating_mul(ROOM_FACTOR).saturating_add(carried_bytes);
+    pub(crate) fn check_space_with(&self, dir: &Path, carried_bytes: u64) -> Result<(), String> {
+        let bytes = self.bytes().saturating_mul(SPACE_FACTOR).saturating_add(carried_bytes);
         disk::check_room(dir, bytes, "to load the database")
     }
 
@@ -280,7 +280,7 @@ fn connect(overlay: &Overlay, extensions: &Extensions) -> Result<Connection, Sql
     ))?;
     extensions::add_for_reads(&connection, extensions)?;
     functions::install(&connection)?;
-    connection.set_progress_handler(STEPS_PER_LOOK, is_late);
+    connection.set_progress_handler(STEPS_PER_CHECK, is_late);
     Ok(connection)
 }
 

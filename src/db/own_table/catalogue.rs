@@ -8,9 +8,9 @@
 //! another way (`read::unlisted`).
 
 use crate::db::fatal::Fatal;
+use crate::db::policy::authorizer::RESERVED_TABLE;
+use crate::db::policy::context::{self, Changes, Noticed};
 use crate::db::quote::literal;
-use crate::db::rules::authorizer::RESERVED_TABLE;
-use crate::db::rules::context::{self, Changes, Noticed};
 use crate::db::sqlite::Connection;
 
 /// The row that is removed while a client's statement runs.
@@ -22,20 +22,20 @@ pub struct Row {
 
 /// Moves the row before all others and closes the gap that it leaves, inside a transaction. The
 /// connection must be allowed to write to the catalogue.
-pub fn place_first(connection: &Connection) -> Result<(), Fatal> {
+pub fn move_to_front(connection: &Connection) -> Result<(), Fatal> {
     let failed = |error| Fatal::sqlite("putting our own table first", &error);
-    let place = || {
+    let position = || {
         let sql =
             format!("SELECT rowid FROM sqlite_schema WHERE name = '{RESERVED_TABLE}' LIMIT 1");
         connection.query_integer(&sql).map_err(failed)
     };
-    let Some(before) = place()?.filter(|rowid| *rowid > 0) else { return Ok(()) };
+    let Some(before) = position()?.filter(|rowid| *rowid > 0) else { return Ok(()) };
     // A file from elsewhere may have any rowids. If there is no rowid left before them, the row
     // stays where it is.
     let first = "min(0, max((SELECT min(rowid) FROM sqlite_schema), -9223372036854775807) - 1)";
     let sql = format!("UPDATE OR IGNORE sqlite_schema SET rowid = {first} WHERE rowid = {before}");
     connection.execute(&sql).map_err(failed)?;
-    if place()? != Some(before) {
+    if position()? != Some(before) {
         let sql = format!("UPDATE sqlite_schema SET rowid = rowid - 1 WHERE rowid > {before}");
         connection.execute(&sql).map_err(failed)?;
     }
@@ -47,7 +47,7 @@ pub fn place_first(connection: &Connection) -> Result<(), Fatal> {
 pub fn settle(connection: &Connection) -> Result<(), Fatal> {
     let failed = |error| Fatal::sqlite("putting our own table first", &error);
     connection.execute("BEGIN IMMEDIATE; PRAGMA writable_schema = ON").map_err(failed)?;
-    place_first(connection)?;
+    move_to_front(connection)?;
     connection.execute("PRAGMA writable_schema = OFF; COMMIT").map_err(failed)
 }
 

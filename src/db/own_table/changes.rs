@@ -5,7 +5,7 @@
 
 use crate::command::ValueRef;
 use crate::db::limits::VALUE_BYTES_MAX;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use raft::Index;
 

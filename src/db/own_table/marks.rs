@@ -6,7 +6,7 @@
 use crate::command::{DecodeError, ValueRef};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use std::collections::BTreeMap;
 

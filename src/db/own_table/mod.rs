@@ -14,7 +14,7 @@ mod tests;
 
 use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 
 /// Prepares one statement.

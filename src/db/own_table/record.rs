@@ -19,8 +19,8 @@
 use crate::command::{Level, ValueRef};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
-use crate::db::rules::authorizer::RESERVED_TABLE;
-use crate::db::rules::settings::PragmaSettings;
+use crate::db::policy::authorizer::RESERVED_TABLE;
+use crate::db::policy::settings::PragmaSettings;
 use crate::db::sqlite::{Connection, PreparedStatement};
 use raft::{ClusterId, Index, LogId, Term};
 
@@ -249,7 +249,7 @@ impl Record {
             rows_since_format_2()
         );
         connection.execute(&create).map_err(failed)?;
-        catalogue::place_first(connection)?;
+        catalogue::move_to_front(connection)?;
         self.write(connection)?;
         connection.execute("COMMIT; PRAGMA writable_schema = OFF").map_err(failed)
     }

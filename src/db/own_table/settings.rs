@@ -3,7 +3,7 @@
 use crate::command::{Level, Settings, ValueRef};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::Connection;
 
 const ROW_SETTINGS: i64 = 10;

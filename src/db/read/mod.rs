@@ -1,8 +1,8 @@
 //! Reads of clients: a pool of read-only connections.
 
+pub mod policy;
 pub mod pool;
 pub mod reader;
-pub mod rules;
 mod sources;
 mod step;
 pub mod unlisted;

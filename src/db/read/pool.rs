@@ -13,8 +13,8 @@
 use crate::command::{
     Description, Extensions, Request, ResultSink, SqlError, Statement, StepResult,
 };
+use crate::db::policy::pragma::is_disallowed_pragma;
 use crate::db::read::reader::{ConnectionOptions, Reader};
-use crate::db::rules::pragma::is_disallowed_pragma;
 use crate::db::session::layers::Layers;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError, read_files};
 use crate::db::tables::{TableClock, TableSet};
@@ -110,7 +110,7 @@ pub struct PoolStatus {
     pub closed_idle: u64,
 }
 
-/// See the module. Shared as `Arc<Readers>`.
+/// The pool of read-only connections. Shared as `Arc<Readers>`.
 pub struct Readers {
     path: PathBuf,
     options: ReaderOptions,

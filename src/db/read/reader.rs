@@ -12,11 +12,11 @@ use crate::command::{
 use crate::db::bind::{BindError, Binder};
 use crate::db::extensions;
 use crate::db::limits;
+use crate::db::policy::work;
 use crate::db::read::pool::ReadError;
 use crate::db::read::step::StepSink;
 use crate::db::read::unlisted::Unlisted;
-use crate::db::read::{rules, sources};
-use crate::db::rules::work;
+use crate::db::read::{policy, sources};
 use crate::db::session::statement as of_session;
 use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
@@ -71,7 +71,6 @@ pub struct ConnectionOptions {
     pub extensions: Arc<Extensions>,
 }
 
-/// See the module.
 pub struct Reader {
     cache: StatementCache<Meta>,
     /// `HOLD_SNAPSHOT`.
@@ -213,9 +212,9 @@ impl Reader {
             "PRAGMA query_only=1; PRAGMA synchronous=0; PRAGMA cache_size=-{cache_kib}"
         ))?;
         extensions::add_for_reads(&connection, &options.extensions)?;
-        rules::install(&connection)?;
+        policy::install(&connection)?;
         connection.set_progress_handler(STEPS_PER_CHECK, |_| must_stop());
-        let (snapshot, _) = rules::without_client_rules(|| connection.prepare(HOLD_SNAPSHOT))?;
+        let (snapshot, _) = policy::without_client_policy(|| connection.prepare(HOLD_SNAPSHOT))?;
         let snapshot = snapshot.expect("our own SQL is a statement");
         let cache = StatementCache::new(CACHED_STATEMENTS_MAX);
         Ok(Reader {
@@ -244,7 +243,7 @@ impl Reader {
         &mut self,
         ask: impl FnOnce(&Connection) -> Result<T, SqliteError>,
     ) -> Result<T, SqliteError> {
-        rules::without_client_rules(|| ask(&self.connection))
+        policy::without_client_policy(|| ask(&self.connection))
     }
 
     /// No transaction is open, and nothing holds a snapshot.
@@ -263,7 +262,7 @@ impl Reader {
     /// Forgets the schema and loads it again. This is internal SQL.
     fn forget_schema(&mut self) -> Result<(), SqliteError> {
         self.cache.clear();
-        rules::without_client_rules(|| {
+        policy::without_client_policy(|| {
             self.connection.forget_schema()?;
             self.connection.prepare(HOLD_SNAPSHOT).map(drop)
         })
@@ -334,7 +333,7 @@ impl Reader {
         if described.is_ok() || !memory::is_budget_exceeded() {
             return described;
         }
-        let _turn = reserve_large_read(sql, TURN_WAIT_MAX).map_err(error_of)?;
+        let _permit = reserve_large_read(sql, TURN_WAIT_MAX).map_err(error_of)?;
         let _budget = Budget::begin_large_read(sql.len());
         self.try_describe(sql)
     }
@@ -405,7 +404,7 @@ impl Reader {
     /// the snapshot. SQLite itself would check the schema only when a statement runs. That is too
     /// late for statements that answer from the schema.
     fn begin(&mut self) -> Result<(), SqliteError> {
-        rules::without_client_rules(|| self.snapshot.step())?;
+        policy::without_client_policy(|| self.snapshot.step())?;
         let schemas_seen = self.snapshot.times_reprepared();
         if self.schemas_seen != schemas_seen {
             self.schemas_seen = schemas_seen;
@@ -427,9 +426,9 @@ impl Reader {
         sink: &mut dyn ResultSink,
     ) -> Result<(), SqliteError> {
         let mut is_schema_fresh = false;
-        let mut turn = None;
+        let mut permit = None;
         loop {
-            let budget = match turn {
+            let budget = match permit {
                 None => self.small_budget(),
                 Some(_) => Budget::begin_large_read(sql.sql.len()),
             };
@@ -446,11 +445,11 @@ impl Reader {
                     return answered.or_else(|error| send_error(Failure::Sqlite(error), sink));
                 }
                 Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
-                    if turn.is_some() {
+                    if permit.is_some() {
                         return send_error(Failure::Client(TEXT_READ_MEMORY.to_owned()), sink);
                     }
                     match reserve_large_read(&sql.sql, time_left().min(TURN_WAIT_MAX)) {
-                        Ok(reserved) => turn = Some(reserved),
+                        Ok(reserved) => permit = Some(reserved),
                         Err(busy) => return send_error(busy, sink),
                     }
                 }
@@ -519,7 +518,7 @@ impl Reader {
         stop_at_write: bool,
     ) -> Result<(), Failure> {
         // Forgets what was noticed about earlier statements of this thread.
-        rules::forget();
+        policy::forget();
         let mut script = Script::new(sql);
         while let Some(part) = self.cache.next(&self.connection, &mut script, Meta::of)? {
             let is_read = part.meta.is_read;
@@ -573,13 +572,13 @@ impl Reader {
         let answers = parts.iter().rposition(|part| !part.meta.columns.is_empty());
         // No statement changes anything. So the one whose rows are answered can run last, and no
         // error follows its rows.
-        for (place, part) in parts.iter_mut().enumerate() {
-            if answers != Some(place) {
+        for (position, part) in parts.iter_mut().enumerate() {
+            if answers != Some(position) {
                 discard_rows(&mut part.statement)?;
             }
         }
-        if let Some(place) = answers {
-            return self.stream(&mut parts[place], form, started, sink);
+        if let Some(position) = answers {
+            return self.stream(&mut parts[position], form, started, sink);
         }
         sink.begin_rows(&[]);
         sink.end_rows(started.elapsed().as_secs_f64());
@@ -662,7 +661,7 @@ fn error_of(failure: Failure) -> SqlError {
                 code::SQLITE_INTERRUPT if cancel::is_cancelled() => TEXT_READ_CANCELLED,
                 code::SQLITE_INTERRUPT if is_deadline_passed() => TIMED_OUT,
                 code::SQLITE_READONLY => WRITE_REFUSED,
-                code::SQLITE_AUTH => rules::take_refusal().unwrap_or(&error.text),
+                code::SQLITE_AUTH => policy::take_refusal().unwrap_or(&error.text),
                 _ => &error.text,
             };
             SqlError::new(Code(error.code), text)
@@ -705,12 +704,12 @@ fn is_damage(error: &SqliteError) -> bool {
 
 impl Meta {
     fn of(statement: &PreparedStatement) -> Meta {
-        let reads_journal_mode = rules::take_reads_journal_mode();
+        let reads_journal_mode = policy::take_reads_journal_mode();
         let is_read = statement.is_explain() || statement.is_readonly() || reads_journal_mode;
-        let acts_if_logged = rules::take_has_ignored_pragma();
-        let checks_content = rules::take_checks_content();
-        let reads_catalogue = rules::take_reads_catalogue();
-        let is_control = rules::take_is_control();
+        let acts_if_logged = policy::take_has_ignored_pragma();
+        let checks_content = policy::take_checks_content();
+        let reads_catalogue = policy::take_reads_catalogue();
+        let is_control = policy::take_is_control();
         let columns = if is_read { read_columns(statement, false) } else { Vec::new() };
         Meta {
             is_read,

@@ -3,9 +3,9 @@
 //! SQLite's authorizer names every table that a statement reads, also inside views. This module
 //! adds what the names stand for. If that is not clear, the answer is "all tables".
 
+use crate::db::policy::shadow;
 use crate::db::quote::literal;
-use crate::db::read::rules::{self, Sources};
-use crate::db::rules::shadow;
+use crate::db::read::policy::{self, Sources};
 use crate::db::sqlite::{Connection, Script, SqliteError, StatementCache};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
@@ -17,7 +17,7 @@ use crate::db::tokens::{Token, Tokens};
 /// SQLite's message if it refuses the SQL.
 pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, SqliteError> {
     let mut script = Script::new(sql);
-    let (prepared, Sources { tables, is_unclear }) = rules::noting_sources(|| {
+    let (prepared, Sources { tables, is_unclear }) = policy::noting_sources(|| {
         // Without a cache, because the authorizer is asked only when a statement is compiled.
         while StatementCache::new(0).next(connection, &mut script, |_| ())?.is_some() {}
         Ok(())
@@ -26,7 +26,7 @@ pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, Sqlit
     if is_unclear {
         return Ok(TableSet::ALL);
     }
-    rules::without_client_rules(|| {
+    policy::without_client_policy(|| {
         tables.iter().try_fold(TableSet::NONE, |mut all, name| {
             all.add(behind(connection, name)?);
             Ok(all)

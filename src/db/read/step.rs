@@ -6,7 +6,6 @@ use crate::command::{
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::sys::admission::{self, LARGE_RESULT_BYTES};
 
-/// See the module.
 pub struct StepSink {
     pub result: StepResult,
     /// The step is part of a script.

@@ -7,9 +7,9 @@
 //! connection and cost nothing more.
 
 use crate::command::ValueRef;
+use crate::db::policy::authorizer::RESERVED_TABLE;
+use crate::db::read::policy::without_client_policy;
 use crate::db::read::reader::{ConnectionOptions, Reader};
-use crate::db::read::rules::without_client_rules;
-use crate::db::rules::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 
@@ -17,7 +17,6 @@ use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 /// well.
 const CACHE_KIB_MAX: u32 = 256;
 
-/// See the module.
 pub struct Unlisted {
     /// A reader on the layer.
     pub reader: Reader,
@@ -41,7 +40,7 @@ impl Unlisted {
     ) -> Result<Unlisted, SqliteError> {
         let page_bytes = usize::try_from(ask(connection, "PRAGMA page_size")?.unwrap_or_default())
             .unwrap_or_default();
-        let (source, _) = without_client_rules(|| {
+        let (source, _) = without_client_policy(|| {
             connection.prepare("SELECT data FROM sqlite_dbpage WHERE pgno = ?1")
         })?;
         let mut source = source.expect("SQL of our own is not empty");
@@ -102,7 +101,7 @@ impl Unlisted {
 }
 
 fn ask(connection: &Connection, pragma: &str) -> Result<Option<i64>, SqliteError> {
-    without_client_rules(|| connection.query_integer(pragma))
+    without_client_policy(|| connection.query_integer(pragma))
 }
 
 fn pages(connection: &Connection) -> Result<u32, SqliteError> {
@@ -118,7 +117,7 @@ pub fn read_page(
     out: &mut [u8],
 ) -> Result<(), SqliteError> {
     source.bind(1, ValueRef::Integer(i64::from(page)))?;
-    let step = without_client_rules(|| source.step());
+    let step = without_client_policy(|| source.step());
     let is_whole = matches!(step, Ok(Step::Row)) && source.column_bytes(0).len() == out.len();
     if is_whole {
         out.copy_from_slice(source.column_bytes(0));

@@ -3,10 +3,9 @@
 //! The applier uses it too, so what it says is part of feature level 3.
 
 use crate::command::Step;
-use crate::db::rules::pragma::{self, Rule};
+use crate::db::policy::pragma::{self, Rule};
 use crate::db::tokens::{self, Token, Tokens};
 
-/// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     Control(Control),
@@ -29,7 +28,7 @@ pub enum Control {
     RollbackTo(String),
 }
 
-/// When a transaction takes its turn.
+/// When a transaction takes the write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// At its first write.

@@ -12,7 +12,7 @@ use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::fatal::{self, Fatal};
 use crate::db::limits;
 use crate::db::own_table::record::{self, Record};
-use crate::db::rules::{context, shadow};
+use crate::db::policy::{context, shadow};
 use crate::db::spill::{Charge, Spill};
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::pages::PageReader;
@@ -47,8 +47,8 @@ pub struct Start {
     pub is_new: bool,
 }
 
-/// See the module. Between two transactions it holds no snapshot, but it keeps the schema and its
-/// prepared statements.
+/// A copy-on-write view of the database for one transaction. Between two transactions it holds no
+/// snapshot, but it keeps the schema and its prepared statements.
 pub struct Layer {
     /// The first field: statements must be closed before their connection.
     read_record: PreparedStatement,

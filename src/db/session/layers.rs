@@ -50,7 +50,6 @@ const CLOSED_AT_ONCE_MAX: usize = 128;
 /// An interrupt ends only one statement, so it is repeated.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 
-/// See the module.
 #[derive(Default)]
 pub struct Layers {
     pool: Mutex<Pool>,
@@ -102,7 +101,7 @@ impl Pool {
     }
 }
 
-/// The place of a layer while a transaction has it. It is locked while a statement runs.
+/// The slot of a layer while a transaction has it. It is locked while a statement runs.
 struct Slot {
     held: Mutex<Option<Held>>,
     user: String,

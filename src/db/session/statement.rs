@@ -155,8 +155,8 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
 }
 
 /// Whether a step has given the result that its client was told.
-pub fn is_as_told(sql: &str, result: &StepResult, told: u128) -> bool {
-    told == Told::ANY || told == digest(sql, result)
+pub fn matches_observed(sql: &str, result: &StepResult, observed: u128) -> bool {
+    observed == Told::ANY || observed == digest(sql, result)
 }
 
 /// The digest of a result from feature level 4 on. It also leaves out the numbers with which SQLite
@@ -177,9 +177,11 @@ pub fn digest_of_data(sql: &str, result: &StepResult) -> u128 {
     }
 }
 
-/// As [`is_as_told`], for a digest of either level.
-pub fn has_digest(sql: &str, result: &StepResult, told: u128) -> bool {
-    told == Told::ANY || told == digest_of_data(sql, result) || told == digest(sql, result)
+/// As [`matches_observed`], for a digest of either level.
+pub fn has_digest(sql: &str, result: &StepResult, observed: u128) -> bool {
+    observed == Told::ANY
+        || observed == digest_of_data(sql, result)
+        || observed == digest(sql, result)
 }
 
 pub fn conflict() -> SqlError {

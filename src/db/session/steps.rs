@@ -12,7 +12,6 @@ const BLOCK_BYTES: usize = 4096;
 /// On their way to the log, the steps exist as values, as a payload, and as a log entry.
 const COPIES_IN_A_COMMIT: usize = 3;
 
-/// See the module.
 pub struct KeptSteps {
     earlier: Option<Earlier>,
     recent: Vec<CommitStep>,

@@ -14,7 +14,7 @@ use crate::command::{
     RequestId, SessionState, Statement, StatementResult, Step, StepResult, Told, Value,
 };
 use crate::db::changes::{ChangesFound, Place, find};
-use crate::db::rules::random::Random;
+use crate::db::policy::random::Random;
 use crate::db::sqlite::{self, Access, Connection};
 use crate::db::tests::{Node, Scratch};
 use crate::db::{Item, ReaderOptions, Readers, hash};

@@ -8,7 +8,7 @@ use crate::command::{
     Action, Batch, Code, Command, Commit, CommitStep, Level, Outcome, RequestId, Reservation,
     SessionState, Settings, Statement, StatementResult, Step, StepResult, Told,
 };
-use crate::db::rules::random::Random;
+use crate::db::policy::random::Random;
 use crate::db::tests::Node;
 use crate::db::{Item, ReaderOptions, Readers, hash};
 use raft::{Index, LogId, Term};

@@ -16,7 +16,7 @@ const SMALL_BYTES: usize = 128 * 1024;
 /// About what an entry of either map takes.
 const ENTRY_BYTES: usize = 48;
 
-/// See the module. What was never written reads as zeros.
+/// A temporary file, partly in memory. What was never written reads as zeros.
 pub(crate) struct SpillFile {
     spill: Arc<Spill>,
     block_bytes: usize,

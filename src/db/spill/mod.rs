@@ -27,7 +27,8 @@ use std::sync::Arc;
 /// well, and gives the memory back when it is needed.
 const FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// See the module. The budget has several accounts, so that no kind of use starves another.
+/// The memory budget of open transactions. The budget has several accounts, so that no kind of use
+/// starves another.
 pub(crate) struct Spill {
     /// What transactions hold between their statements: blocks, their indexes, and page caches.
     pub(crate) held: Arc<Account>,

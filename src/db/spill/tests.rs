@@ -1,7 +1,7 @@
 //! Files that spill behave like bytes in memory, and give back what they took.
 
 use super::*;
-use crate::db::rules::random::Random;
+use crate::db::policy::random::Random;
 use crate::db::tests::Scratch;
 use std::os::unix::fs::MetadataExt;
 

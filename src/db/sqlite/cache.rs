@@ -75,7 +75,7 @@ impl<'a> Script<'a> {
     }
 }
 
-/// See the module. It holds a limited number of statements.
+/// Prepared statements by their SQL text. It holds a limited number of statements.
 pub struct StatementCache<M> {
     slots: HashMap<Box<str>, Slot<M>>,
     capacity: usize,

@@ -219,20 +219,20 @@ impl Connection {
         // SAFETY: it forgets what the library may have registered for all later connections. Those
         // for writes must not get everything.
         unsafe { ffi::sqlite3_reset_auto_extension() };
-        let told = match text.is_null() {
+        let reported = match text.is_null() {
             true => None,
             // SAFETY: it is a text that the library has allocated with SQLite's allocator.
             false => unsafe {
-                let told = CStr::from_ptr(text).to_string_lossy().into_owned();
+                let reported = CStr::from_ptr(text).to_string_lossy().into_owned();
                 ffi::sqlite3_free(text.cast());
-                Some(told)
+                Some(reported)
             },
         };
         match rc {
             ffi::SQLITE_OK | ffi::SQLITE_OK_LOAD_PERMANENTLY => Ok(()),
             _ => Err(SqliteError {
                 code: rc,
-                text: told.unwrap_or_else(|| SqliteError::from_code(rc).text),
+                text: reported.unwrap_or_else(|| SqliteError::from_code(rc).text),
             }),
         }
     }

@@ -2,8 +2,8 @@
 //! functions.
 //!
 //! SQLite calls them on the thread that prepares or steps. The functions have no state of their own
-//! (see `rules::context`), so there is nothing that must stay in memory for them. They must not use
-//! the connection that calls them. A panic in them aborts the process.
+//! (see `policy::context`), so there is nothing that must stay in memory for them. They must not
+//! use the connection that calls them. A panic in them aborts the process.
 
 use super::statement::value_of;
 use super::{Connection, PreparedStatement, SqliteError};

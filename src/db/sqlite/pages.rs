@@ -9,7 +9,7 @@ use std::path::Path;
 
 const BUSY_TIMEOUT_MS: i32 = 5000;
 
-/// See the module. The database must be in WAL mode.
+/// A connection that reads raw pages. The database must be in WAL mode.
 pub(crate) struct PageReader(Connection);
 
 /// What a snapshot holds. `additions.c` has the same struct.

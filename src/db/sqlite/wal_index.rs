@@ -83,14 +83,13 @@ impl Header {
     }
 }
 
-/// See the module.
 pub(super) struct Index<'a> {
     database: *mut ffi::sqlite3_file,
     _mapped: PhantomData<&'a Block>,
 }
 
 /// The block of a frame, and its word there.
-fn place(frame: u32) -> (u32, usize) {
+fn position(frame: u32) -> (u32, usize) {
     let word = frame - 1 + FIXED_WORDS;
     (word / BLOCK_WORDS, (word % BLOCK_WORDS) as usize)
 }
@@ -132,7 +131,7 @@ impl<'a> Index<'a> {
     }
 
     pub fn page_of(&self, frame: u32) -> Option<u32> {
-        let (block, word) = place(frame);
+        let (block, word) = position(frame);
         Some(self.block(block)?.words[word].load(Relaxed))
     }
 
@@ -146,7 +145,7 @@ impl<'a> Index<'a> {
     /// Needs the locks of writers and readers.
     pub fn replace(&self, after: u32, pages: &[u32], header: Header) {
         for (frame, page) in (after + 1..).zip(pages) {
-            let (number, word) = place(frame);
+            let (number, word) = position(frame);
             let block = self.mapped(number);
             let kept = (word - if number == 0 { FIXED_WORDS as usize } else { 0 }) as u16;
             if frame == after + 1 || word == 0 {

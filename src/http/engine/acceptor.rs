@@ -8,7 +8,7 @@ use super::conn::{Conn, ConnStage, SURPLUS_WAIT_MS};
 use super::drain::{HANDSHAKE_WAIT_MS, ignore_new_connections};
 use super::handshake::Handshake;
 use super::poller::Poller;
-use super::pool::{Advice, LOOK_FAST_MS, PoolWatch};
+use super::pool::{Advice, POLL_FAST_MS, PoolWatch};
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{LATE, NEVER, Phase};
 use super::socket::Socket;
@@ -90,7 +90,7 @@ impl Acceptor {
         while !self.shared.is_ending() {
             if self.shared.is_stopping() && !self.listeners.is_empty() {
                 self.listeners.clear();
-            } else if self.shared.drain.turns_clients_away() && !self.listeners.is_empty() {
+            } else if self.shared.drain.refuses_clients() && !self.listeners.is_empty() {
                 self.close_gently();
             }
             match self.poller.wait(self.timeout_ms()) {
@@ -102,7 +102,7 @@ impl Acceptor {
                 self.swept_ms = now_ms;
                 self.sweep(now_ms);
             }
-            self.look_at_pool(now_ms);
+            self.check_pool(now_ms);
         }
     }
 
@@ -124,7 +124,7 @@ impl Acceptor {
 
     fn timeout_ms(&self) -> Option<u64> {
         if PoolWatch::is_fast(&self.shared.pool) {
-            return Some(LOOK_FAST_MS);
+            return Some(POLL_FAST_MS);
         }
         let quiet = self.shared.slots.in_use() == 0
             && self.shared.pool.alive() == self.shared.config.workers_base.max(1)
@@ -243,7 +243,7 @@ impl Acceptor {
         }
     }
 
-    fn look_at_pool(&mut self, now_ms: u64) {
+    fn check_pool(&mut self, now_ms: u64) {
         let is_running = &self.shared.spare.is_running;
         if self.shared.pool.is_exhausted() && !is_running.swap(true, Ordering::AcqRel) {
             let worker = Worker::new(Arc::clone(&self.shared), Arc::default());
@@ -253,7 +253,7 @@ impl Acceptor {
                 is_running.store(false, Ordering::Release);
             }
         }
-        match self.watch.look(&self.shared.pool, now_ms) {
+        match self.watch.poll(&self.shared.pool, now_ms) {
             Advice::Nothing => {}
             Advice::Start(missing) => {
                 for _ in 0..missing {

@@ -2,7 +2,7 @@
 //! that owns the connection. Only streams block it, see `stream`.
 
 use super::config::{ANSWER_COPY_BYTES_MAX, LINGER_BYTES_MAX, count};
-use super::conn::{Conn, ConnStage, NextStep, QueuedStream, TransferWindow, TurnUsage, Writing};
+use super::conn::{Conn, ConnStage, NextStep, QueuedStream, SliceUsage, TransferWindow, Writing};
 use super::feed::Feeding;
 use super::head::{HeadScan, Refusal};
 use super::output::{Output, Progress};
@@ -192,7 +192,7 @@ impl Conn {
         NextStep::Again
     }
 
-    pub(super) fn step_linger(&mut self, worker: &mut Worker, turn: &mut TurnUsage) -> NextStep {
+    pub(super) fn step_linger(&mut self, worker: &mut Worker, slice: &mut SliceUsage) -> NextStep {
         let ConnStage::Linger(left) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
@@ -202,6 +202,6 @@ impl Conn {
         if *left == 0 {
             return NextStep::Close;
         }
-        if self.flow.readable { self.read_more(worker, turn) } else { NextStep::Park }
+        if self.flow.readable { self.read_more(worker, slice) } else { NextStep::Park }
     }
 }

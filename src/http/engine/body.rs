@@ -27,7 +27,7 @@ pub struct BodySink {
 }
 
 /// There is no room for the body.
-const NO_ROOM: Refusal = Refusal(503);
+const NO_CAPACITY: Refusal = Refusal(503);
 
 impl BodySink {
     pub fn new(memory: &Arc<ByteBudget>, scratch: &ScratchFiles) -> BodySink {
@@ -47,7 +47,7 @@ impl BodySink {
     /// # Errors
     /// 503 if the body has to be in a file and there is no room for it.
     pub fn push(&mut self, data: &[u8], scratch: &ScratchFiles) -> Result<bool, Refusal> {
-        let looked = self.bytes / DISK_LOOK_BYTES;
+        let checked = self.bytes / DISK_LOOK_BYTES;
         self.bytes += data.len() as u64;
         if intake::COUNTED_BYTES.contains(&self.bytes) {
             self.commas += memchr::memchr_iter(b',', data).count() as u64;
@@ -58,24 +58,24 @@ impl BodySink {
                 self.memory.extend_from_slice(data);
                 return Ok(false);
             }
-            let (file, descriptor) = scratch.file().map_err(|error| no_room(&error))?;
+            let (file, descriptor) = scratch.file().map_err(|error| no_capacity(&error))?;
             (self.file, self.descriptor) = (Some(file), Some(descriptor));
             moved = true;
         }
         // Only the disk bounds a file to load.
         if !self.file_charge.set(self.bytes.min(SCRATCH_BYTES_MAX / 2))
-            || looked < self.bytes / DISK_LOOK_BYTES && !scratch.has_room()
+            || checked < self.bytes / DISK_LOOK_BYTES && !scratch.has_capacity()
         {
-            return Err(NO_ROOM);
+            return Err(NO_CAPACITY);
         }
         let file = self.file.as_mut().expect("just made");
         if moved {
-            file.write_all(&self.memory).map_err(|error| no_room(&error))?;
+            file.write_all(&self.memory).map_err(|error| no_capacity(&error))?;
             self.memory = Vec::new();
             let given_back = self.memory_charge.set(0);
             assert!(given_back, "a smaller number of bytes is always allowed");
         }
-        file.write_all(data).map_err(|error| no_room(&error))?;
+        file.write_all(data).map_err(|error| no_capacity(&error))?;
         Ok(moved)
     }
 
@@ -110,12 +110,12 @@ impl BodySink {
             return false;
         }
         if need > self.memory.capacity() {
-            let room =
+            let capacity =
                 if self.memory.is_empty() { need } else { (need * 2).min(BODY_MEMORY_BYTES_MAX) };
-            if !self.memory_charge.set(room as u64) {
+            if !self.memory_charge.set(capacity as u64) {
                 return false;
             }
-            self.memory.reserve_exact(room - self.memory.len());
+            self.memory.reserve_exact(capacity - self.memory.len());
         }
         true
     }
@@ -128,14 +128,14 @@ impl BodySink {
         match self.file {
             None => Ok(Body::Memory(self.memory)),
             Some(mut file) => {
-                file.seek(SeekFrom::Start(0)).map_err(|error| no_room(&error))?;
+                file.seek(SeekFrom::Start(0)).map_err(|error| no_capacity(&error))?;
                 Ok(Body::File { file, bytes: self.bytes })
             }
         }
     }
 }
 
-fn no_room(error: &std::io::Error) -> Refusal {
+fn no_capacity(error: &std::io::Error) -> Refusal {
     log::warn!("a request's body cannot be kept in the scratch folder: {error}");
-    NO_ROOM
+    NO_CAPACITY
 }

@@ -113,7 +113,7 @@ impl ScratchFiles {
     }
 
     /// Whether enough of the disk is free.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         // If the free space is not known, a write will fail when the disk is full.
         disk::free_bytes(&self.dir).map_or(true, |bytes| bytes >= DISK_FREE_BYTES_MIN)
     }

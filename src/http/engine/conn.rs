@@ -189,8 +189,8 @@ impl Conn {
         }
     }
 
-    /// Whether the connection waits for its turn to begin the handshake.
-    pub(super) fn waits_for_turn(&self) -> bool {
+    /// Whether the connection waits for a permit to begin the handshake.
+    pub(super) fn waits_for_permit(&self) -> bool {
         matches!(&self.stage, ConnStage::Handshake(handshake) if handshake.is_queued)
     }
 
@@ -210,7 +210,7 @@ impl Conn {
         if worker.is_spare && !self.suits_spare() {
             return self.defer(&worker.shared, signals);
         }
-        if self.waits_for_turn() && signals & (STOP | HANGUP) != 0 {
+        if self.waits_for_permit() && signals & (STOP | HANGUP) != 0 {
             return NextStep::Close;
         }
         let may_close = signals & EVICT != 0 && self.is_idle()
@@ -250,10 +250,10 @@ impl Conn {
         first: fn(&mut Conn, &mut Worker, &Slot) -> NextStep,
     ) -> NextStep {
         worker.input.load(&mut self.parked);
-        let mut turn = TurnUsage { requests: 0, reads: 0 };
+        let mut slice = SliceUsage { requests: 0, reads: 0 };
         let mut step = first(self, worker, slot);
         while step == NextStep::Again {
-            step = self.step(worker, slot, &mut turn);
+            step = self.step(worker, slot, &mut slice);
         }
         if step == NextStep::Close || worker.input.unload(&mut self.parked, &mut self.parked_charge)
         {
@@ -261,7 +261,7 @@ impl Conn {
         }
         step = self.on_lost_input(worker, step);
         while step == NextStep::Again {
-            step = self.step(worker, slot, &mut turn);
+            step = self.step(worker, slot, &mut slice);
         }
         worker.input.clear();
         step
@@ -285,21 +285,21 @@ impl Conn {
         }
     }
 
-    fn step(&mut self, worker: &mut Worker, slot: &Slot, turn: &mut TurnUsage) -> NextStep {
+    fn step(&mut self, worker: &mut Worker, slot: &Slot, slice: &mut SliceUsage) -> NextStep {
         match &mut self.stage {
             ConnStage::Handshake(_) => self.step_handshake(worker),
-            ConnStage::Head(..) => self.step_head(worker, slot, turn),
-            ConnStage::Body(_) => self.step_body(worker, slot, turn),
+            ConnStage::Head(..) => self.step_head(worker, slot, slice),
+            ConnStage::Body(_) => self.step_body(worker, slot, slice),
             ConnStage::Waiting => self.step_waiting(worker, slot),
             ConnStage::Writing(_) => self.step_writing(worker),
             ConnStage::Queued(_) => self.step_queued(worker),
-            ConnStage::Feeding(_) => self.step_feeding(worker, turn),
-            ConnStage::Talking(_) => self.step_talking(worker, turn),
-            ConnStage::Linger(_) => self.step_linger(worker, turn),
+            ConnStage::Feeding(_) => self.step_feeding(worker, slice),
+            ConnStage::Talking(_) => self.step_talking(worker, slice),
+            ConnStage::Linger(_) => self.step_linger(worker, slice),
         }
     }
 
-    fn step_head(&mut self, worker: &mut Worker, slot: &Slot, turn: &mut TurnUsage) -> NextStep {
+    fn step_head(&mut self, worker: &mut Worker, slot: &Slot, slice: &mut SliceUsage) -> NextStep {
         let ConnStage::Head(scan, since) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
@@ -314,8 +314,8 @@ impl Conn {
         match scan.advance(worker.input.filled()) {
             Ok(Some((start, end))) => {
                 self.is_probe = spare::is_probe(worker.input.filled());
-                turn.requests += 1;
-                if turn.requests > TURN_REQUESTS_MAX {
+                slice.requests += 1;
+                if slice.requests > TURN_REQUESTS_MAX {
                     *scan = HeadScan::default();
                     return NextStep::Yield;
                 }
@@ -331,7 +331,7 @@ impl Conn {
             Err(refusal) => return self.refuse(worker, refusal),
         }
         if self.flow.readable {
-            return self.read_more(worker, turn);
+            return self.read_more(worker, slice);
         }
         let ConnStage::Head(_, since) = &mut self.stage else { unreachable!("not changed above") };
         let now = worker.shared.now_ms();
@@ -356,15 +356,15 @@ impl Conn {
     }
 
     /// Reads once into the worker's buffer.
-    pub(super) fn read_more(&mut self, worker: &mut Worker, turn: &mut TurnUsage) -> NextStep {
-        turn.reads += 1;
-        if turn.reads > TURN_READS_MAX {
+    pub(super) fn read_more(&mut self, worker: &mut Worker, slice: &mut SliceUsage) -> NextStep {
+        slice.reads += 1;
+        if slice.reads > TURN_READS_MAX {
             return NextStep::Yield;
         }
         let most = if worker.is_spare { spare::READ_BYTES_MAX } else { usize::MAX };
-        let room = worker.input.room();
-        let asked = room.len().min(most);
-        match self.socket.read(&mut room[..asked]) {
+        let buffer = worker.input.buffer();
+        let asked = buffer.len().min(most);
+        match self.socket.read(&mut buffer[..asked]) {
             Ok(0) => {
                 self.flow.readable = false;
                 self.flow.ended = true;
@@ -494,7 +494,7 @@ impl TransferWindow {
 }
 
 /// What a worker has done for one connection since it served others.
-pub(super) struct TurnUsage {
+pub(super) struct SliceUsage {
     requests: u32,
     reads: u32,
 }

@@ -19,7 +19,7 @@ impl Drain {
         self.0.fetch_max(BEGUN, Ordering::AcqRel);
     }
 
-    pub fn turn_clients_away(&self) {
+    pub fn refuse_clients(&self) {
         self.0.fetch_max(TURNING_AWAY, Ordering::AcqRel);
     }
 
@@ -31,7 +31,7 @@ impl Drain {
         self.0.load(Ordering::Acquire) >= BEGUN
     }
 
-    pub fn turns_clients_away(&self) -> bool {
+    pub fn refuses_clients(&self) -> bool {
         self.0.load(Ordering::Acquire) >= TURNING_AWAY
     }
 

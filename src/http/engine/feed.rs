@@ -3,7 +3,7 @@
 
 use super::budget::{ByteBudget, Charge};
 use super::config::{HEAD_BYTES_MAX, count};
-use super::conn::{Conn, ConnStage, NextStep, TransferWindow, TurnUsage};
+use super::conn::{Conn, ConnStage, NextStep, SliceUsage, TransferWindow};
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{ConnToken, RESUME};
 use super::socket::Socket;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Pieces that are sent to one connection before others are served.
-const TURN_PIECES_MAX: u32 = 16;
+const SLICE_PIECES_MAX: u32 = 16;
 /// Bytes of the line with a chunk's size, before its data.
 const SIZE_LINE_BYTES: usize = 10;
 
@@ -70,7 +70,7 @@ pub(super) fn write_all(
     out: &mut dyn io::Write,
     is_over: impl Fn() -> bool,
 ) -> io::Result<()> {
-    const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+    const POLL_INTERVAL: Duration = Duration::from_millis(500);
     let bell = Bell(Target::Thread(std::thread::current()));
     let mut piece = Vec::new();
     while !is_over() {
@@ -80,7 +80,7 @@ pub(super) fn write_all(
         piece.clear();
         match step {
             FeedStep::Piece => {}
-            FeedStep::Wait(time) => std::thread::park_timeout(time.min(LOOK_INTERVAL)),
+            FeedStep::Wait(time) => std::thread::park_timeout(time.min(POLL_INTERVAL)),
             FeedStep::End => return Ok(()),
         }
     }
@@ -178,11 +178,11 @@ impl Feeding {
 }
 
 impl Conn {
-    pub(super) fn step_feeding(&mut self, worker: &mut Worker, turn: &mut TurnUsage) -> NextStep {
+    pub(super) fn step_feeding(&mut self, worker: &mut Worker, slice: &mut SliceUsage) -> NextStep {
         // A client that closes its side listens no more. What it sends is the next request.
         if self.flow.readable {
             return match worker.input.filled().len() {
-                ..HEAD_BYTES_MAX => self.read_more(worker, turn),
+                ..HEAD_BYTES_MAX => self.read_more(worker, slice),
                 _ => NextStep::Close,
             };
         }
@@ -190,8 +190,8 @@ impl Conn {
         let ConnStage::Feeding(feeding) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
-        for _ in 0..TURN_PIECES_MAX {
-            let must_end = worker.shared.is_stopping() || worker.shared.drain.turns_clients_away();
+        for _ in 0..SLICE_PIECES_MAX {
+            let must_end = worker.shared.is_stopping() || worker.shared.drain.refuses_clients();
             if must_end && !feeding.is_over && !feeding.is_blocked {
                 feeding.end();
             }

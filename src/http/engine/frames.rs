@@ -195,10 +195,10 @@ struct Pipe<'a> {
 }
 
 impl Read for Pipe<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self.input.is_empty() {
             true => Err(io::ErrorKind::WouldBlock.into()),
-            false => self.input.read(room),
+            false => self.input.read(buffer),
         }
     }
 }

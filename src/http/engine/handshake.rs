@@ -1,11 +1,11 @@
 //! The TLS handshake of a new connection. Runs on the worker that owns the connection.
 //!
 //! The first step of a handshake needs about a millisecond of processor time, as much as many
-//! requests. So [`Turns`] lets only a part of the workers compute first steps, and the others serve
-//! requests meanwhile. Clients at different addresses take turns: one that opens hundreds of
-//! connections delays no client but itself.
+//! requests. So [`HandshakeQueue`] lets only a part of the workers compute first steps, and the
+//! others serve requests meanwhile. Clients at different addresses take turns: one that opens
+//! hundreds of connections delays no client but itself.
 //!
-//! A connection that waits for its turn, or has sent nothing yet, has no memory for encryption. The
+//! A connection that waits for a permit, or has sent nothing yet, has no memory for encryption. The
 //! number of handshakes that have begun is limited: for a further one, the oldest is ended.
 
 use super::Response;
@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// What a connection does before its first request.
 #[derive(Default)]
 pub struct Handshake {
-    /// It waits for its turn.
+    /// It waits for a permit.
     pub is_queued: bool,
     /// It has begun.
     begun: Option<Begun>,
@@ -44,7 +44,7 @@ struct Begun(Arc<EngineShared>);
 
 impl Begun {
     fn new(shared: &Arc<EngineShared>) -> Begun {
-        let others = shared.turns.begun.fetch_add(1, Ordering::AcqRel);
+        let others = shared.handshake_queue.begun.fetch_add(1, Ordering::AcqRel);
         if others >= HANDSHAKES_MAX {
             shared.evict(Phase::Handshake, 1);
         }
@@ -54,7 +54,7 @@ impl Begun {
 
 impl Drop for Begun {
     fn drop(&mut self) {
-        self.0.turns.begun.fetch_sub(1, Ordering::AcqRel);
+        self.0.handshake_queue.begun.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -81,7 +81,7 @@ impl Conn {
                 }
                 Greeting::Other => return self.handshake_failed(worker, None),
             }
-            if !shared.turns.take(self.token, address, handshake.is_queued) {
+            if !shared.handshake_queue.take(self.token, address, handshake.is_queued) {
                 handshake.is_queued = true;
                 return NextStep::Park;
             }
@@ -93,7 +93,7 @@ impl Conn {
         let done = started.and_then(|()| self.socket.handshake());
         worker.leave_handler();
         if is_first {
-            shared.turns.give_back(&shared);
+            shared.handshake_queue.give_back(&shared);
         }
         match done {
             Ok(()) => {
@@ -145,15 +145,15 @@ fn use_https() -> Response {
 
 /// Decides which connection may compute the first step of its handshake. The others wait. Each
 /// address in its turn may send one of its connections, in the order in which they came.
-pub struct Turns {
+pub struct HandshakeQueue {
     max: usize,
-    state: Mutex<TurnsState>,
+    state: Mutex<QueueState>,
     /// Handshakes that have begun and are not complete.
     begun: AtomicUsize,
 }
 
 #[derive(Default)]
-struct TurnsState {
+struct QueueState {
     taken: usize,
     /// These were called, but found that another one had taken the turn.
     called: VecDeque<ConnToken>,
@@ -177,7 +177,7 @@ impl Origin {
     }
 }
 
-impl TurnsState {
+impl QueueState {
     fn is_empty(&self) -> bool {
         self.called.is_empty() && self.order.is_empty()
     }
@@ -206,13 +206,14 @@ impl TurnsState {
     }
 }
 
-impl Turns {
-    pub fn new(max: usize) -> Turns {
-        Turns { max, state: Mutex::default(), begun: AtomicUsize::new(0) }
+impl HandshakeQueue {
+    pub fn new(max: usize) -> HandshakeQueue {
+        HandshakeQueue { max, state: Mutex::default(), begun: AtomicUsize::new(0) }
     }
 
-    /// `true`: it is the turn of this connection, and [`Turns::give_back`] must be called later.
-    /// Otherwise the connection gets the signal `RESUME`, and calls this again with `was_called`.
+    /// `true`: it is the turn of this connection, and [`HandshakeQueue::give_back`] must be called
+    /// later. Otherwise the connection gets the signal `RESUME`, and calls this again with
+    /// `was_called`.
     fn take(&self, token: ConnToken, address: IpAddr, was_called: bool) -> bool {
         let mut state = self.state.lock();
         if state.taken < self.max && (was_called || state.is_empty()) {
@@ -267,29 +268,29 @@ mod tests {
         let config = EngineConfig { workers_base: 2, ..EngineConfig::default() };
         let shared = EngineShared::new(config, Arc::new(Nothing)).expect("descriptors");
         let tokens: Vec<_> = (0..5).map(|_| shared.slots.take().expect("free")).collect();
-        let turns = &shared.turns;
+        let handshake_queue = &shared.handshake_queue;
         let address = IpAddr::from([10, 0, 0, 1]);
-        assert!(turns.take(tokens[0], address, false));
-        assert!(tokens[1..].iter().all(|token| !turns.take(*token, address, false)));
+        assert!(handshake_queue.take(tokens[0], address, false));
+        assert!(tokens[1..].iter().all(|token| !handshake_queue.take(*token, address, false)));
         shared.slots.give_back(tokens[1]);
-        turns.give_back(&shared);
+        handshake_queue.give_back(&shared);
         assert_eq!(called(&shared), Some(tokens[2]), "the first that is still open");
         // The called one is closed before it takes its turn. Who closes it calls the next.
         shared.slots.give_back(tokens[2]);
-        turns.call_next(&shared);
+        handshake_queue.call_next(&shared);
         assert_eq!(called(&shared), Some(tokens[3]));
         // Nobody takes the turn of one that was called.
         let late = shared.slots.take().expect("free");
-        assert!(!turns.take(late, address, false));
-        assert!(turns.take(tokens[3], address, true));
-        turns.give_back(&shared);
+        assert!(!handshake_queue.take(late, address, false));
+        assert!(handshake_queue.take(tokens[3], address, true));
+        handshake_queue.give_back(&shared);
         assert_eq!(called(&shared), Some(tokens[4]));
-        assert!(turns.take(tokens[4], address, true));
+        assert!(handshake_queue.take(tokens[4], address, true));
         // Called too early, it keeps its place.
-        turns.call_next(&shared);
+        handshake_queue.call_next(&shared);
         assert_eq!(called(&shared), Some(late));
-        assert!(!turns.take(late, address, true));
-        turns.give_back(&shared);
+        assert!(!handshake_queue.take(late, address, true));
+        handshake_queue.give_back(&shared);
         assert_eq!(called(&shared), Some(late));
         assert_eq!(called(&shared), None);
     }
@@ -301,17 +302,21 @@ mod tests {
         let tokens: Vec<_> = (0..10).map(|_| shared.slots.take().expect("free")).collect();
         let (many, others) = tokens.split_at(7);
         let address = |text: &str| text.parse::<IpAddr>().expect("valid");
-        assert!(shared.turns.take(many[0], address("fe80::1:1"), false));
+        assert!(shared.handshake_queue.take(many[0], address("fe80::1:1"), false));
         for (number, token) in many[1..].iter().enumerate() {
             // One network, and a new address in it each time.
-            assert!(!shared.turns.take(*token, address(&format!("fe80::2:{number}")), false));
+            assert!(!shared.handshake_queue.take(
+                *token,
+                address(&format!("fe80::2:{number}")),
+                false
+            ));
         }
         for (token, other) in others.iter().zip(["10.0.0.1", "::ffff:10.0.0.1", "10.0.0.2"]) {
-            assert!(!shared.turns.take(*token, address(other), false));
+            assert!(!shared.handshake_queue.take(*token, address(other), false));
         }
         let order = [many[1], others[0], others[2], many[2], others[1], many[3], many[4]];
         for token in order {
-            shared.turns.call_next(&shared);
+            shared.handshake_queue.call_next(&shared);
             assert_eq!(called(&shared), Some(token));
         }
     }

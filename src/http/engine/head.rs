@@ -108,9 +108,9 @@ impl HeadScan {
 /// 400, 413, 417, 431, 501 or 505 for what RFC 9112 forbids or this server does not support.
 pub fn parse(bytes: &[u8], body_bytes_max: u64) -> Result<Head, Refusal> {
     let is_http_1_0 = version(bytes)?;
-    let mut room = [const { MaybeUninit::uninit() }; HEADERS_MAX];
+    let mut buffer = [const { MaybeUninit::uninit() }; HEADERS_MAX];
     let mut parsed = httparse::Request::new(&mut []);
-    match parsed.parse_with_uninit_headers(bytes, &mut room) {
+    match parsed.parse_with_uninit_headers(bytes, &mut buffer) {
         Ok(httparse::Status::Complete(used)) if used == bytes.len() => {}
         Ok(_) => return Err(BAD),
         Err(httparse::Error::TooManyHeaders) => return Err(Refusal(431)),

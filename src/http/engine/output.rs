@@ -18,7 +18,7 @@ pub struct Output {
 }
 
 /// Bytes that are read from a scratch file together.
-const FILE_ROOM_BYTES: usize = 64 * 1024;
+const FILE_BUFFER_BYTES: usize = 64 * 1024;
 
 enum Store {
     Memory(Vec<u8>),
@@ -93,19 +93,19 @@ impl Output {
     /// # Errors
     /// The connection is broken, or the scratch file cannot be read.
     pub fn write(&mut self, socket: &mut Socket) -> io::Result<Progress> {
-        let mut room = match self.store {
+        let mut buffer = match self.store {
             Store::Memory(_) => Vec::new(),
-            Store::File { .. } => vec![0; FILE_ROOM_BYTES],
+            Store::File { .. } => vec![0; FILE_BUFFER_BYTES],
         };
         while self.at < self.bytes {
             let wrote = match &self.store {
                 Store::Memory(all) => socket.write(&all[self.at as usize..], &[]),
                 Store::File { file, .. } => {
-                    let got = file.read_at(&mut room, self.at)?;
+                    let got = file.read_at(&mut buffer, self.at)?;
                     if got == 0 {
                         return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
                     }
-                    socket.write(&room[..got], &[])
+                    socket.write(&buffer[..got], &[])
                 }
             };
             match wrote {

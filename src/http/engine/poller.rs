@@ -99,8 +99,8 @@ impl Poller {
             tv_sec: (ms / 1000).cast_signed(),
             tv_nsec: ((ms % 1000) * 1_000_000).cast_signed(),
         });
-        let mut room = [MaybeUninit::uninit(); 1];
-        self.wait_in(&mut room, timeout.as_ref()).first().map(Event::from)
+        let mut buffer = [MaybeUninit::uninit(); 1];
+        self.wait_in(&mut buffer, timeout.as_ref()).first().map(Event::from)
     }
 
     /// Waits for events and adds them to `events`, up to [`EVENTS_MAX`]. Adds none after `timeout`.
@@ -116,16 +116,16 @@ impl Poller {
             let _ = poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&timeout));
             timeout = Timespec::default();
         }
-        let mut room = [MaybeUninit::uninit(); EVENTS_MAX];
-        events.extend(self.wait_in(&mut room, Some(&timeout)).iter().map(Event::from));
+        let mut buffer = [MaybeUninit::uninit(); EVENTS_MAX];
+        events.extend(self.wait_in(&mut buffer, Some(&timeout)).iter().map(Event::from));
     }
 
     fn wait_in<'a>(
         &self,
-        room: &'a mut [MaybeUninit<epoll::Event>],
+        buffer: &'a mut [MaybeUninit<epoll::Event>],
         timeout: Option<&Timespec>,
     ) -> &'a [epoll::Event] {
-        match epoll::wait(&self.epoll, room, timeout) {
+        match epoll::wait(&self.epoll, buffer, timeout) {
             Ok((events, _)) => events,
             Err(rustix::io::Errno::INTR) => &[],
             // The descriptor and the arguments are always valid, so that no other error is

@@ -3,10 +3,10 @@
 //! `workers_max` in total. Workers that are no longer needed end.
 //!
 //! Only time shows whether a handler blocks. So the accept thread checks the workers: rarely while
-//! one of them is free, and every `LOOK_FAST_MS` while all are in handlers. A worker is blocked if
-//! it sleeps and has been in the same handler for `BLOCKED_LOOKS` checks. A worker that runs, or
+//! one of them is free, and every `POLL_FAST_MS` while all are in handlers. A worker is blocked if
+//! it sleeps and has been in the same handler for `BLOCKED_POLLS` checks. A worker that runs, or
 //! waits for a processor, is not blocked yet: on a busy machine even short handlers take
-//! milliseconds, and more threads would make that worse. After `LONG_LOOKS` checks it counts as
+//! milliseconds, and more threads would make that worse. After `LONG_POLLS` checks it counts as
 //! blocked too, because other requests must not wait for a long computation.
 
 use super::config::EngineConfig;
@@ -18,13 +18,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering};
 
 /// How often the accept thread checks the workers while all of them are in handlers.
-pub const LOOK_FAST_MS: u64 = 2;
+pub const POLL_FAST_MS: u64 = 2;
 /// After this number of checks, a worker that sleeps in the same handler is blocked.
-const BLOCKED_LOOKS: u64 = 2;
+const BLOCKED_POLLS: u64 = 2;
 /// After this number of checks, a worker in the same handler is blocked, even if it does not sleep.
-const LONG_LOOKS: u64 = 10;
+const LONG_POLLS: u64 = 10;
 /// After this number of checks with a free worker, the checks become rare again.
-const LOOKS_WITHOUT_REASON_MAX: u32 = 100;
+const IDLE_POLLS_MAX: u32 = 100;
 
 /// What the pool knows of a worker.
 #[derive(Default)]
@@ -41,12 +41,12 @@ impl WorkerStat {
         self.thread.store(gettid().as_raw_nonzero().get(), Ordering::Relaxed);
     }
 
-    fn is_blocked(&self, look: u64) -> bool {
+    fn is_blocked(&self, poll: u64) -> bool {
         let since = self.busy_since.load(Ordering::Relaxed);
-        let looks = look.saturating_sub(since);
+        let polls = poll.saturating_sub(since);
         since != 0
-            && looks >= BLOCKED_LOOKS
-            && (looks >= LONG_LOOKS || !is_runnable(self.thread.load(Ordering::Relaxed)))
+            && polls >= BLOCKED_POLLS
+            && (polls >= LONG_POLLS || !is_runnable(self.thread.load(Ordering::Relaxed)))
     }
 }
 
@@ -68,8 +68,8 @@ pub struct WorkerPool {
     alive: AtomicUsize,
     in_handlers: AtomicUsize,
     /// Number of the current check.
-    look: AtomicU64,
-    looks_fast: AtomicBool,
+    poll: AtomicU64,
+    polls_fast: AtomicBool,
     /// Number of workers that should end.
     surplus: AtomicUsize,
     /// Wakes the accept thread.
@@ -88,8 +88,8 @@ impl WorkerPool {
             workers: Mutex::new(Vec::new()),
             alive: AtomicUsize::new(0),
             in_handlers: AtomicUsize::new(0),
-            look: AtomicU64::new(1),
-            looks_fast: AtomicBool::new(false),
+            poll: AtomicU64::new(1),
+            polls_fast: AtomicBool::new(false),
             surplus: AtomicUsize::new(0),
             watcher: Waker::new()?,
         })
@@ -119,10 +119,10 @@ impl WorkerPool {
 
     /// A worker calls this before it does something that may block.
     pub fn enter(&self, stat: &WorkerStat) {
-        stat.busy_since.store(self.look.load(Ordering::Relaxed), Ordering::Relaxed);
+        stat.busy_since.store(self.poll.load(Ordering::Relaxed), Ordering::Relaxed);
         let busy = self.in_handlers.fetch_add(1, Ordering::AcqRel) + 1;
-        if busy >= self.alive() && !self.looks_fast.load(Ordering::Relaxed) {
-            self.looks_fast.store(true, Ordering::Release);
+        if busy >= self.alive() && !self.polls_fast.load(Ordering::Relaxed) {
+            self.polls_fast.store(true, Ordering::Release);
             self.watcher.wake();
         }
     }
@@ -164,25 +164,25 @@ impl PoolWatch {
         PoolWatch { without_reason: 0, surplus_since_ms: None }
     }
 
-    /// Whether the next check should follow after `LOOK_FAST_MS`.
+    /// Whether the next check should follow after `POLL_FAST_MS`.
     pub fn is_fast(pool: &WorkerPool) -> bool {
-        pool.looks_fast.load(Ordering::Acquire)
+        pool.polls_fast.load(Ordering::Acquire)
     }
 
     /// Checks the workers.
-    pub fn look(&mut self, pool: &WorkerPool, now_ms: u64) -> Advice {
-        let look = pool.look.fetch_add(1, Ordering::Relaxed) + 1;
+    pub fn poll(&mut self, pool: &WorkerPool, now_ms: u64) -> Advice {
+        let poll = pool.poll.fetch_add(1, Ordering::Relaxed) + 1;
         let alive = pool.alive();
         let all_busy = pool.in_handlers.load(Ordering::Acquire) >= alive;
         if all_busy {
             self.without_reason = 0;
         } else {
             self.without_reason += 1;
-            if self.without_reason > LOOKS_WITHOUT_REASON_MAX {
-                pool.looks_fast.store(false, Ordering::Release);
+            if self.without_reason > IDLE_POLLS_MAX {
+                pool.polls_fast.store(false, Ordering::Release);
             }
         }
-        let blocked = pool.workers.lock().iter().filter(|stat| stat.is_blocked(look)).count();
+        let blocked = pool.workers.lock().iter().filter(|stat| stat.is_blocked(poll)).count();
         let free = alive.saturating_sub(blocked);
         if blocked >= pool.max {
             crate::sys::admission::note_overload();
@@ -216,18 +216,18 @@ mod tests {
         let pool = WorkerPool::new(&config).expect("a pool");
         let mut watch = PoolWatch::new();
         let stats: Vec<_> = (0..2).map(|_| pool.started()).collect();
-        assert_eq!(watch.look(&pool, 0), Advice::Nothing);
+        assert_eq!(watch.poll(&pool, 0), Advice::Nothing);
         pool.enter(&stats[0]);
         pool.enter(&stats[1]);
         assert!(PoolWatch::is_fast(&pool));
-        assert_eq!(watch.look(&pool, 2), Advice::Nothing, "not known to block yet");
-        assert_eq!(watch.look(&pool, 4), Advice::Start(1), "two are missing, one is allowed");
+        assert_eq!(watch.poll(&pool, 2), Advice::Nothing, "not known to block yet");
+        assert_eq!(watch.poll(&pool, 4), Advice::Start(1), "two are missing, one is allowed");
         let third = pool.started();
-        assert_eq!(watch.look(&pool, 6), Advice::Nothing, "no more are allowed");
+        assert_eq!(watch.poll(&pool, 6), Advice::Nothing, "no more are allowed");
         pool.leave(&stats[0]);
         pool.leave(&stats[1]);
-        assert_eq!(watch.look(&pool, 8), Advice::Nothing);
-        assert_eq!(watch.look(&pool, 8 + 5_000), Advice::End(1));
+        assert_eq!(watch.poll(&pool, 8), Advice::Nothing);
+        assert_eq!(watch.poll(&pool, 8 + 5_000), Advice::End(1));
         assert!(pool.may_retire());
         assert!(!pool.may_retire());
         pool.ended(&third);
@@ -243,11 +243,11 @@ mod tests {
         stat.set_thread();
         pool.enter(&stat);
         // The worker's thread is this one, so that it runs during every check.
-        for look in 1..LONG_LOOKS {
-            assert_eq!(watch.look(&pool, 2 * look), Advice::Nothing);
+        for poll in 1..LONG_POLLS {
+            assert_eq!(watch.poll(&pool, 2 * poll), Advice::Nothing);
         }
         assert_eq!(
-            watch.look(&pool, 2 * LONG_LOOKS),
+            watch.poll(&pool, 2 * LONG_POLLS),
             Advice::Start(1),
             "others must not wait for what it computes"
         );

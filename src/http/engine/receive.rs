@@ -5,7 +5,7 @@ use super::body::BodySink;
 use super::budget::Charge;
 use super::chunked::{Chunked, Piece};
 use super::config::count;
-use super::conn::{Conn, ConnStage, NextStep, TransferWindow, TurnUsage};
+use super::conn::{Conn, ConnStage, NextStep, SliceUsage, TransferWindow};
 use super::head::{Framing, Head, Refusal};
 use super::intake;
 use super::presence::working_for;
@@ -115,7 +115,7 @@ impl Conn {
         &mut self,
         worker: &mut Worker,
         slot: &Slot,
-        turn: &mut TurnUsage,
+        slice: &mut SliceUsage,
     ) -> NextStep {
         let ConnStage::Body(reading) = &mut self.stage else {
             unreachable!("only called in this stage")
@@ -128,7 +128,7 @@ impl Conn {
         match progress {
             Ok(BodyProgress::Whole) => {}
             Ok(BodyProgress::Queued) => return NextStep::Park,
-            Ok(BodyProgress::More) if self.flow.readable => return self.read_more(worker, turn),
+            Ok(BodyProgress::More) if self.flow.readable => return self.read_more(worker, slice),
             Ok(BodyProgress::More) => return NextStep::Park,
             Err(refusal) => return self.refuse(worker, refusal),
         }

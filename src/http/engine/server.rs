@@ -87,7 +87,7 @@ impl Engine {
     /// served, and so is the work of the [`Executor`].
     #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     pub(crate) fn close_port(&self) {
-        self.shared.drain.turn_clients_away();
+        self.shared.drain.refuse_clients();
         self.shared.pool.watcher.wake();
         for (token, _) in self.shared.slots.each().filter(|(_, slot)| slot.is_phase(Phase::Busy)) {
             self.shared.post(WorkerJob::Signal(token, WRITABLE));

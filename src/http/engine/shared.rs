@@ -12,7 +12,7 @@ use super::config::{
 };
 use super::drain::Drain;
 use super::executor::Work;
-use super::handshake::Turns;
+use super::handshake::HandshakeQueue;
 use super::intake::Intake;
 use super::poller::{Poller, Waker};
 use super::pool::WorkerPool;
@@ -55,9 +55,9 @@ pub struct EngineShared {
     /// Limits how many workers write to scratch files at the same time.
     pub disk: Gate,
     /// Limits how many workers begin TLS handshakes at the same time.
-    pub turns: Turns,
+    pub handshake_queue: HandshakeQueue,
     /// A worker needs one of these to poll, so that many cores are not all kept busy.
-    pub polling_places: [Mutex<()>; 2],
+    pub polling_slots: [Mutex<()>; 2],
     jobs: Mutex<VecDeque<WorkerJob>>,
     /// A worker was woken for the queue of jobs and has not emptied it yet.
     worker_is_coming: AtomicBool,
@@ -91,8 +91,8 @@ impl EngineShared {
             spare: Spare::default(),
             streams: Gate::new((config.workers_max / 2).max(1)),
             disk: Gate::new(DISK_WRITERS_MAX),
-            turns: Turns::new((config.workers_base / 2).max(1)),
-            polling_places: Default::default(),
+            handshake_queue: HandshakeQueue::new((config.workers_base / 2).max(1)),
+            polling_slots: Default::default(),
             jobs: Mutex::new(VecDeque::new()),
             worker_is_coming: AtomicBool::new(false),
             jobs_waker,

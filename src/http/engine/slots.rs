@@ -38,7 +38,7 @@ pub enum Phase {
     Free = 0,
     /// Between requests, or before the first byte.
     Idle = 1,
-    /// A head has arrived in part, or a TLS handshake waits for its turn.
+    /// A head has arrived in part, or a TLS handshake waits for a permit.
     Head = 2,
     /// A body arrives, a handler runs, or an answer is sent.
     Busy = 3,

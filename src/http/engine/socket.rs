@@ -76,16 +76,16 @@ impl Socket {
         matches!(self, Socket::Tls(session) if session.has_output())
     }
 
-    /// Reads into `room` and returns the number of bytes. A smaller number than asked for means
+    /// Reads into `buffer` and returns the number of bytes. A smaller number than asked for means
     /// that there is no more now, except at the end (see [`Socket::is_ended`]).
     ///
     /// # Errors
     /// `WouldBlock` if there is nothing to read yet. After any other error the connection is not
     /// usable.
-    pub fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Socket::Plain(stream) => retry(|| stream.read(room)),
-            Socket::Tls(session) => session.read(room),
+            Socket::Plain(stream) => retry(|| stream.read(buffer)),
+            Socket::Tls(session) => session.read(buffer),
             Socket::Failed => Err(io::ErrorKind::NotConnected.into()),
         }
     }

@@ -3,7 +3,7 @@
 //! limits the number of streams at the same time.
 //!
 //! What is sent often comes from a snapshot of the database, which must end when others need it.
-//! So a write that has waited for a moment returns `Interrupted`, and its caller can look whether
+//! So a write that has waited for a moment returns `Interrupted`, and its caller can check whether
 //! to go on. `write_all` goes on without looking.
 
 use super::config::Deadlines;

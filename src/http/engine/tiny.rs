@@ -297,10 +297,10 @@ impl Worker {
             return Err(Refusal(413));
         }
         let mut sink = BodySink::new(&self.shared.memory, &self.shared.scratch);
-        let mut room = vec![0; BODY_PIECE_BYTES];
+        let mut buffer = vec![0; BODY_PIECE_BYTES];
         let mut total = 0;
         loop {
-            let got = request.as_reader().read(&mut room).map_err(|_| Refusal(400))?;
+            let got = request.as_reader().read(&mut buffer).map_err(|_| Refusal(400))?;
             if got == 0 {
                 break;
             }
@@ -308,7 +308,7 @@ impl Worker {
             if total > limit {
                 return Err(Refusal(413));
             }
-            sink.push(&room[..got], &self.shared.scratch)?;
+            sink.push(&buffer[..got], &self.shared.scratch)?;
         }
         let short = request.body_length().is_some_and(|length| length as u64 != total);
         if short {

@@ -4,7 +4,7 @@
 use super::Response;
 use super::budget::Charge;
 use super::config::count;
-use super::conn::{Conn, ConnStage, NextStep, TransferWindow, TurnUsage};
+use super::conn::{Conn, ConnStage, NextStep, SliceUsage, TransferWindow};
 use super::frames::{Closing, Incoming, MessageReader, write_ping};
 use super::output::{Output, Progress};
 use super::presence::working_for;
@@ -236,7 +236,7 @@ impl Talking {
     /// Whether a drain should close the connection now. The protocol cannot announce that, so it
     /// picks a moment at which a request is unlikely: after the last stream, or in a pause.
     fn suits_drain(&mut self, shared: &EngineShared) -> bool {
-        if !shared.drain.turns_clients_away() || self.window.is_some() {
+        if !shared.drain.refuses_clients() || self.window.is_some() {
             return false;
         }
         let usage = self.dialog.usage();
@@ -265,7 +265,7 @@ impl Talking {
         if !is_awaited {
             self.window = None;
             let pause_ms = self.silent_since.0 + PAUSE_MS;
-            let awaits_pause = shared.drain.turns_clients_away() && now < pause_ms;
+            let awaits_pause = shared.drain.refuses_clients() && now < pause_ms;
             return if awaits_pause { pause_ms } else { self.ping_at_ms(shared) };
         }
         let ends_ms = now + shared.config.deadlines.window_ms;
@@ -305,7 +305,7 @@ impl Conn {
         NextStep::Again
     }
 
-    pub(super) fn step_talking(&mut self, worker: &mut Worker, turn: &mut TurnUsage) -> NextStep {
+    pub(super) fn step_talking(&mut self, worker: &mut Worker, slice: &mut SliceUsage) -> NextStep {
         let ConnStage::Talking(talking) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
@@ -341,7 +341,7 @@ impl Conn {
         }
         self.deadline_ms = talking.deadline_ms(&worker.shared);
         match wants_input {
-            true if self.flow.readable => self.read_more(worker, turn),
+            true if self.flow.readable => self.read_more(worker, slice),
             true if talking.suits_drain(&worker.shared) => {
                 self.close_talking(worker, &Closing::new(Closing::GOING_AWAY, STOPPING))
             }

@@ -96,12 +96,12 @@ impl Worker {
 
     fn next_event(&self) -> Option<Event> {
         let poller = &self.shared.poller;
-        let Some(place) = self.shared.polling_places.iter().find_map(Mutex::try_lock) else {
+        let Some(polling_slot) = self.shared.polling_slots.iter().find_map(Mutex::try_lock) else {
             return poller.wait(None);
         };
-        let place = Cell::new(Some(place));
+        let polling_slot = Cell::new(Some(polling_slot));
         let sleep = || {
-            place.take();
+            polling_slot.take();
             poller.wait(None)
         };
         self.polling.wait(|| poller.wait(Some(0)).map(Some), sleep)
@@ -171,8 +171,8 @@ impl Worker {
                         self.input.clear();
                         let closed = guard.take();
                         self.shared.slots.give_back(token);
-                        if closed.as_ref().is_some_and(|conn| conn.waits_for_turn()) {
-                            self.shared.turns.call_next(&self.shared);
+                        if closed.as_ref().is_some_and(|conn| conn.waits_for_permit()) {
+                            self.shared.handshake_queue.call_next(&self.shared);
                         }
                         drop(closed);
                     }
@@ -245,7 +245,7 @@ impl InputBuffer {
 
     /// The free part of the buffer. It is never empty: a head that fills the buffer is refused, and
     /// the bytes of a body are taken out at once.
-    pub fn room(&mut self) -> &mut [u8] {
+    pub fn buffer(&mut self) -> &mut [u8] {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
             self.end -= self.start;

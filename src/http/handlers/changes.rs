@@ -2,7 +2,7 @@
 //! listens. With `q`, it sends the answer to that query whenever the answer changes.
 //!
 //! The format is that of server-sent events, which `curl` shows and browsers understand. The id of
-//! an event names the place of the change in the log, which is the same on every node. A client
+//! an event names the position of the change in the log, which is the same on every node. A client
 //! that names it later, in `since` or `Last-Event-ID`, gets exactly what follows.
 
 use super::to_request;
@@ -45,14 +45,14 @@ const TEXT_COMING: &str = "the list of changes is about to begin: try again in a
 pub fn handle(call: ApiCall, reply: ApiReply) {
     let last = call.request.headers.get("last-event-id");
     let since = last.or(call.params.since.as_deref());
-    let place = match since.map(parse_place) {
+    let cursor = match since.map(parse_cursor) {
         Some(None) => {
             let text = "since must be the id of an event, or the index of an entry";
             return reply.send(reply::text_error(400, text));
         }
-        place => place.flatten(),
+        cursor => cursor.flatten(),
     };
-    let Some(follower) = call.api.changes.follow(place) else {
+    let Some(follower) = call.api.changes.follow(cursor) else {
         return reply.send(reply::text_error(503, "store not open"));
     };
     let mut rights = Rights::of(&call);
@@ -63,18 +63,18 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
         return reply.send(stream(Answers::of(call, follower, sql), rights));
     }
     let (api, timeout) = (Arc::clone(&call.api), call.params.timeout);
-    let answer = match Changes::of(call, follower, place.is_none()) {
+    let answer = match Changes::of(call, follower, cursor.is_none()) {
         Ok(feed) => stream(feed, rights),
         Err(refusal) => return reply.send(refusal),
     };
-    let Some(place) = place.filter(|place| api.changes.ends_long_before(*place)) else {
+    let Some(cursor) = cursor.filter(|cursor| api.changes.ends_long_before(*cursor)) else {
         return reply.send(answer);
     };
     // The id is from another cluster, or this node still waits for a snapshot. The leader can tell.
     let judge = move |leader: Result<NodeReport, _>| {
         reply.send(match leader.map_or(0, |leader| leader.commit_index) {
             0 => reply::text_error(503, TEXT_BEHIND),
-            end if is_foreign(place, Index(end)) => reply::text_error(410, foreign(place, end)),
+            end if is_foreign(cursor, Index(end)) => reply::text_error(410, foreign(cursor, end)),
             _ => answer,
         });
     };
@@ -89,7 +89,7 @@ fn stream(feed: Box<dyn Feed>, rights: Rights) -> Response {
 }
 
 /// Reads `INDEX-NUMBER`: behind that change, or `INDEX`: behind all changes of that entry.
-fn parse_place(text: &str) -> Option<Place> {
+fn parse_cursor(text: &str) -> Option<Place> {
     let (index, number) = match text.split_once('-') {
         Some((index, number)) => (index, number.parse().ok()?),
         None => (text, u32::MAX),
@@ -97,10 +97,10 @@ fn parse_place(text: &str) -> Option<Place> {
     Some(Place { index: Index(index.parse().ok().filter(|index| *index < INDEX_END)?), number })
 }
 
-fn write_place(out: &mut Vec<u8>, place: Place) {
-    let text = match place.number {
-        u32::MAX => format!("id: {}\n", place.index),
-        number => format!("id: {}-{number}\n", place.index),
+fn write_cursor(out: &mut Vec<u8>, cursor: Place) {
+    let text = match cursor.number {
+        u32::MAX => format!("id: {}\n", cursor.index),
+        number => format!("id: {}-{number}\n", cursor.index),
     };
     out.extend_from_slice(text.as_bytes());
 }
@@ -111,10 +111,10 @@ fn gone(after: Index) -> String {
     )
 }
 
-fn foreign(place: Place, end: u64) -> String {
+fn foreign(cursor: Place, end: u64) -> String {
     format!(
         "entry {} is not part of this cluster's history: read the tables again, then follow with since={end} or later",
-        place.index
+        cursor.index
     )
 }
 
@@ -188,13 +188,13 @@ struct Changes {
     /// When the client has last heard something. `None`: never.
     heard: Option<Instant>,
     /// The client has got an id. With it, it can go on at another node and miss nothing.
-    knows_place: bool,
+    knows_cursor: bool,
 }
 
 impl Changes {
     /// Looks into the list once, so that a client learns with the status that it cannot follow.
     fn of(call: ApiCall, mut follower: Follower, is_new: bool) -> Result<Box<dyn Feed>, Response> {
-        let place = follower.place();
+        let cursor = follower.place();
         // The leader begins the list when it has the flag and everything else runs.
         let is_list_coming = change_list::wanted(&call.api.config).is_some();
         match follower.next(Box::new(|| {})) {
@@ -206,15 +206,15 @@ impl Changes {
             Next::NotReady => return Err(reply::text_error(503, "store not open")),
             Next::Changes(_) | Next::Nothing => {}
         }
-        follower.go_back_to(place);
+        follower.go_back_to(cursor);
         let values = match (call.params.row_ids_only, call.params.has(Flag::Exact)) {
             (true, _) => Values::None,
             (false, true) => Values::Exact,
             (false, false) => Values::Json,
         };
-        let (tables, heard, knows_place) = (call.params.tables.clone(), None, false);
+        let (tables, heard, knows_cursor) = (call.params.tables.clone(), None, false);
         let changes =
-            Changes { follower, tables, values, is_new, is_list_coming, heard, knows_place };
+            Changes { follower, tables, values, is_new, is_list_coming, heard, knows_cursor };
         Ok(Box::new(changes))
     }
 
@@ -241,11 +241,11 @@ impl Feed for Changes {
                 self.is_new = false;
                 for placed in &changes {
                     if self.wants(placed.change.table()) {
-                        write_place(out, placed.place);
+                        write_cursor(out, placed.place);
                         out.extend_from_slice(b"data: ");
                         write_change(out, placed, self.values);
                         out.extend_from_slice(b"\n\n");
-                        (self.heard, self.knows_place) = (Some(now), true);
+                        (self.heard, self.knows_cursor) = (Some(now), true);
                     }
                 }
                 match self.follower.rest_after(changes.len()) {
@@ -257,10 +257,10 @@ impl Feed for Changes {
                 // It gets an id now, so it must hear of any gap after that.
                 self.is_new = false;
                 let silent = self.heard.map_or(HEARTBEAT, |heard| now.duration_since(heard));
-                if silent >= HEARTBEAT || !self.knows_place {
-                    write_place(out, self.follower.place());
+                if silent >= HEARTBEAT || !self.knows_cursor {
+                    write_cursor(out, self.follower.place());
                     out.push(b'\n');
-                    (self.heard, self.knows_place) = (Some(now), true);
+                    (self.heard, self.knows_cursor) = (Some(now), true);
                     return FeedStep::Wait(HEARTBEAT);
                 }
                 FeedStep::Wait(HEARTBEAT - silent)
@@ -360,7 +360,7 @@ impl Feed for Answers {
         let hash = blake3::hash(&body);
         if self.hash != Some(hash) {
             (self.hash, self.heard) = (Some(hash), now);
-            write_place(out, Place::behind(changed));
+            write_cursor(out, Place::behind(changed));
             // With `pretty` there are several lines.
             for line in body.split(|byte| *byte == b'\n') {
                 out.extend_from_slice(b"data: ");
@@ -378,21 +378,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_id_of_an_event_leads_back_to_its_place() {
-        for (text, place) in [
+    fn the_id_of_an_event_leads_back_to_its_cursor() {
+        for (text, cursor) in [
             ("12-3", Place { index: Index(12), number: 3 }),
             ("12", Place::behind(Index(12))),
             ("0", Place::behind(Index(0))),
         ] {
-            assert_eq!(parse_place(text), Some(place));
+            assert_eq!(parse_cursor(text), Some(cursor));
             let mut out = Vec::new();
-            write_place(&mut out, place);
+            write_cursor(&mut out, cursor);
             assert_eq!(String::from_utf8(out).expect("ASCII"), format!("id: {text}\n"));
         }
         for text in
             ["", "-", "1-", "-1", "x", "1-2-3", "9999999999999999999", "99999999999999999999"]
         {
-            assert_eq!(parse_place(text), None, "{text}");
+            assert_eq!(parse_cursor(text), None, "{text}");
         }
     }
 }

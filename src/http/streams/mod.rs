@@ -5,7 +5,7 @@
 //! Between two requests the client has a `ticket`, and the session waits in the `registry` of the
 //! node that began it. Other nodes send their requests there (`relay`).
 //!
-//! No worker waits for the log, for a turn or for another node: see [`when_done`].
+//! No worker waits for the log, for the write lock or for another node: see [`when_done`].
 
 mod hrana;
 mod registry;
@@ -128,9 +128,9 @@ impl Streams {
             Ok(read) => read,
             Err(answer) => return reply.send(readable(route, answer)),
         };
-        let ApiCall { request, params, caller, turn, .. } = call;
+        let ApiCall { request, params, caller, turn: permit, .. } = call;
         let asked = Asked { path, query: request.query, params, caller, key, body };
-        self.serve(asked, Back::Client(reply, turn));
+        self.serve(asked, Back::Client(reply, permit));
     }
 
     fn serve(self: &Arc<Self>, asked: Asked, back: Back) {
@@ -236,7 +236,7 @@ impl Asked {
 impl Back {
     fn send(self, response: Response) {
         match self {
-            Back::Client(reply, _turn) => reply.send(response),
+            Back::Client(reply, _permit) => reply.send(response),
             Back::Node(reply, _) => reply.send(relay::answer(response)),
         }
     }
@@ -244,7 +244,9 @@ impl Back {
     /// Runs `work` on a worker. Any thread may call it.
     fn resume(self, work: impl FnOnce(Back) + Send + 'static) {
         match self {
-            Back::Client(reply, turn) => reply.resume(move |reply| work(Back::Client(reply, turn))),
+            Back::Client(reply, permit) => {
+                reply.resume(move |reply| work(Back::Client(reply, permit)))
+            }
             Back::Node(reply, executor) => {
                 let same = executor.clone();
                 executor.run(Box::new(move || work(Back::Node(reply, same))));

@@ -64,7 +64,7 @@ struct Entry {
     stream: Option<Stream>,
 }
 
-/// The place of a stream while its request runs. If it is dropped, the stream has ended.
+/// The slot of a stream while its request runs. If it is dropped, the stream has ended.
 pub(super) struct Lease {
     registry: Option<Arc<Registry>>,
     id: StreamId,
@@ -144,7 +144,7 @@ impl Registry {
     /// Keeps a stream until `ticket` comes. A new stream has no lease.
     ///
     /// # Errors
-    /// There is no room for a new one. It is rolled back.
+    /// There is no capacity for a new one. It is rolled back.
     pub fn hold(
         self: &Arc<Self>,
         ticket: &Ticket,

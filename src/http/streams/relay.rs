@@ -24,7 +24,7 @@ pub(super) struct Request {
 
 impl Request {
     pub fn of(asked: &Asked) -> Request {
-        // The other node may wait for a turn, and then for the log.
+        // The other node may wait for the write lock, and then for the log.
         let timeout =
             asked.params.timeout.saturating_mul(2).saturating_add(asked.params.db_timeout);
         Request { caller: asked.caller.clone(), bytes: encode(asked), timeout }

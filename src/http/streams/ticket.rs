@@ -61,8 +61,8 @@ impl Ticket {
     /// `None`: no node has given this to `user`.
     pub fn decode(text: &str, user: &Credentials) -> Option<Ticket> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (content, told) = bytes.split_last_chunk::<CHECK_BYTES>()?;
-        if *told != check(content, user) {
+        let (content, claimed) = bytes.split_last_chunk::<CHECK_BYTES>()?;
+        if *claimed != check(content, user) {
             return None;
         }
         let (kind, rest) = content.split_first()?;

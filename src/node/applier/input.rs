@@ -41,7 +41,7 @@ impl ApplierInput {
                     .for_each(|done| done(Err(NodeError::LeadershipLost)));
             }
             ApplierInput::Snapshot { done, .. } => done(Err(error.clone())),
-            ApplierInput::Install(copy) => (copy.done)(Err(error.to_string())),
+            ApplierInput::Install(snapshot) => (snapshot.done)(Err(error.to_string())),
             ApplierInput::CaughtUp | ApplierInput::Skip(_) | ApplierInput::Stop => {}
         }
     }

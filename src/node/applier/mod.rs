@@ -20,7 +20,7 @@ use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, st
 use super::state::NodeState;
 use crate::command::{Action, Command, Level, Outcome, Settings};
 use crate::db::applying::Next;
-use crate::db::copy::swap;
+use crate::db::transfer::swap;
 use crate::db::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::{metrics, vars};
@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 const READERS_GRACE: Duration = Duration::from_secs(1);
 
 /// Entries that stay in the log after a load. The parts of the database are a megabyte each, so a
-/// follower that is far behind gets a copy of the database sooner.
+/// follower that is far behind gets a snapshot of the database sooner.
 const TRAILING_LOADED: u64 = 64;
 
 /// What the driver must do after a task, in order.
@@ -169,7 +169,7 @@ impl Applier {
             }
         }
         if let Some((last, Item::Command(Command { action: Action::Hash, .. }))) = items.last() {
-            self.hash_copy(*last);
+            self.hash_replica(*last);
         }
     }
 
@@ -181,7 +181,7 @@ impl Applier {
     ) -> Vec<Outcome> {
         let (_, item) = items.last().expect("a batch has an entry");
         if let Some(lack) = self.writer.lack_for(items).map(str::to_owned) {
-            self.take_copy_for(&lack);
+            self.take_snapshot_for(&lack);
         }
         if let Item::Command(Command { action, .. }) = item {
             match action {
@@ -215,9 +215,9 @@ impl Applier {
 
     fn tidy(&mut self) {
         let last = self.writer.applied().id;
-        // Some file systems need room to overwrite, and a failure in the middle would stop reads.
-        let has_room = || self.state.space.level() == space::Level::Ample;
-        let squashed = self.writer.squash_wal(|| has_room() && self.note.may_set_back(last));
+        // Some file systems need space to overwrite, and a failure in the middle would stop reads.
+        let has_space = || self.state.space.level() == space::Level::Ample;
+        let squashed = self.writer.squash_wal(|| has_space() && self.note.may_set_back(last));
         let is_pinned = self.state.copy.pins.is_any();
         if let Err(fatal) = squashed.and_then(|()| self.writer.tidy_up(is_pinned)) {
             self.stop(&fatal);
@@ -225,7 +225,7 @@ impl Applier {
     }
 
     /// For the divergence check: hashes the database as it is after exactly this entry.
-    fn hash_copy(&mut self, id: LogId) {
+    fn hash_replica(&mut self, id: LogId) {
         self.state.copy.hashes.begin(id.index);
         let Some(pin) = self.state.copy.pins.take() else {
             return self.state.copy.hashes.end(id.index, None);
@@ -287,7 +287,7 @@ impl Applier {
 
     /// These entries need extensions of SQLite that this node does not have, for example earlier
     /// versions. Their result is in the leader's database.
-    fn take_copy_for(&mut self, lack: &str) {
+    fn take_snapshot_for(&mut self, lack: &str) {
         if self.state.raft.members.lock().len() <= 1 {
             stop_process("the log cannot be applied", &lack);
         }
@@ -303,16 +303,16 @@ impl Applier {
 
     fn distrust(&mut self, why: &str) {
         self.state.copy.quarantine.begin(why);
-        // No other node may get a copy of this database, and its hashes are useless.
+        // No other node may get a snapshot of this database, and its hashes are useless.
         self.state.copy.pins.cancel();
         self.effects.push(Effect::Report(RaftInput::Distrust));
     }
 
-    /// Takes over a copy of the leader's database. Running reads finish first, new ones wait. If it
-    /// fails in the middle, the process ends, and the next start finds either the old database or
-    /// the new one.
-    fn install(&mut self, copy: ArrivedCopy) {
-        let ArrivedCopy { meta, incoming, done } = copy;
+    /// Takes over a snapshot of the leader's database. Running reads finish first, new ones wait.
+    /// If it fails in the middle, the process ends, and the next start finds either the old
+    /// database or the new one.
+    fn install(&mut self, snapshot: ArrivedCopy) {
+        let ArrivedCopy { meta, incoming, done } = snapshot;
         let applied = self.exchange(incoming);
         assert_eq!(applied, meta.last, "the copy is what was offered");
         self.state.copy.hashes.begin_at(applied.index);

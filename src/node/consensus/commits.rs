@@ -34,7 +34,7 @@ pub(super) struct Commits {
     window: Window,
 }
 
-/// A transaction that has no place in the log yet.
+/// A transaction that has no position in the log yet.
 pub(super) struct Candidate {
     commit: Arc<Commit>,
     request: Option<RequestId>,
@@ -86,7 +86,7 @@ impl Commits {
             }
     }
 
-    /// No transaction waits for its verdict or its place.
+    /// No transaction waits for its verdict or its position.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && !self.is_window_open()
     }
@@ -255,7 +255,7 @@ impl Consensus {
     }
 
     /// Proposes a winner with the entry that it follows, or with `None` that it is not committed.
-    /// `Err(Some)`: the replica has no room now. `Err(None)`: the proposal was refused.
+    /// `Err(Some)`: the replica has no capacity now. `Err(None)`: the proposal was refused.
     fn propose_commit(
         &mut self,
         candidate: Candidate,
@@ -267,7 +267,7 @@ impl Consensus {
         let payload = Command::encode_unstamped(&entry, request.as_ref());
         match self.try_propose(Held { payload, done, since }) {
             Ok(index) => Ok(index),
-            Err(Unproposed::NoRoom(Held { done, .. })) => {
+            Err(Unproposed::NoCapacity(Held { done, .. })) => {
                 Err(Some(Candidate { commit, request, done, since }))
             }
             Err(Unproposed::Refused) => Err(None),

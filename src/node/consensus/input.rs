@@ -34,10 +34,10 @@ pub enum RaftInput {
         done: ApplyDone,
     },
     ReadIndex(ReadDone),
-    /// A transaction asks for a turn, keeps it, or gives it back.
+    /// A transaction asks for the write lock, keeps it, or gives it back.
     TakeTurn(u64, ReadDone),
     RenewTurn(u64),
-    HoldTurn(u64),
+    HoldWriteLock(u64),
     EndTurn(u64),
     /// From the thread `validate`: whether each of the first transactions of its group commits.
     Validated(Vec<Result<(), Rejection>>),
@@ -99,21 +99,22 @@ pub enum RaftInput {
     },
     /// From the applier: something was applied, and this thread waits for that.
     Applied,
-    /// From a peer: it needs a copy of the database, even if the log would be enough.
+    /// From a peer: it needs a snapshot of the database, even if the log would be enough.
     CopyWanted(NodeId),
-    /// From a copy's thread: what it contains.
+    /// From a snapshot's thread: what it contains.
     CopyBegun {
         peer: NodeId,
         last: LogId,
     },
-    /// From a copy's thread, at its end: the peer has taken the copy over, or the reason why not.
+    /// From a snapshot's thread, at its end: the peer has taken the snapshot over, or the reason
+    /// why not.
     CopyEnded {
         peer: NodeId,
         sent: Result<LogId, String>,
     },
-    /// From a peer: a copy of its database.
+    /// From a peer: a snapshot of its database.
     CopyArrived(Box<ArrivedCopy>),
-    /// From the applier: the database is that copy now.
+    /// From the applier: the database is that snapshot now.
     CopyInstalled(SnapshotMeta),
     /// The database differs from the others.
     Distrust,
@@ -133,13 +134,13 @@ impl RaftInput {
             }
             RaftInput::Transfer { done, .. } => done(Err(AdminError::Failed(error.to_string()))),
             RaftInput::Snapshot { done, .. } => done(Err(error)),
-            RaftInput::CopyArrived(copy) => (copy.done)(Err(error.to_string())),
+            RaftInput::CopyArrived(snapshot) => (snapshot.done)(Err(error.to_string())),
             _ => {}
         }
     }
 }
 
-/// A complete copy of the database that has arrived. `done` hears whether it was taken over.
+/// A complete snapshot of the database that has arrived. `done` hears whether it was taken over.
 pub struct ArrivedCopy {
     pub meta: SnapshotMeta,
     pub incoming: Incoming,

@@ -77,7 +77,7 @@ pub(crate) struct Consensus {
     proposals: proposals::Proposals,
     pending: pending::Pending,
     reads: reads::Reads,
-    turns: write_lock::Turns,
+    write_lock: write_lock::WriteLock,
     commits: commits::Commits,
     peers: peers::Peers,
     snapshots: snapshots::Snapshots,
@@ -119,7 +119,7 @@ impl Consensus {
             proposals: Default::default(),
             pending: Default::default(),
             reads: Default::default(),
-            turns: Default::default(),
+            write_lock: Default::default(),
             commits: Default::default(),
             peers: peers::Peers::new(started, retires_when_removed),
             snapshots: snapshots::Snapshots::new(started),
@@ -168,11 +168,11 @@ impl Consensus {
         inputs.for_each(|input| self.take(input, links));
         self.replica.tick(self.now_ms());
         self.tell_applied();
-        self.expire_turns();
+        self.expire_write_lock();
         self.decide();
         self.propose_held();
         self.follow_replica();
-        self.grant_turn();
+        self.grant_write_lock();
         self.pending.expire(now.at, &mut self.effects);
         self.poll_contacts(links);
         self.wait()
@@ -197,7 +197,7 @@ impl Consensus {
         self.state.added().applying.give_up(Index(u64::MAX));
         // Others may have these entries, and will apply them.
         self.pending.fail_all(&NodeError::LeadershipLost, &mut self.effects);
-        self.refuse_turns(&stopped);
+        self.refuse_write_lock(&stopped);
         self.commits.refuse_all(&stopped, &mut self.effects);
         self.proposals.refuse_all(&stopped, &mut self.effects);
         self.end_transfer(Err(AdminError::Unknown));
@@ -213,7 +213,7 @@ impl Consensus {
         let others = [
             propose_at,
             self.tail_until,
-            self.turns.due_at(),
+            self.write_lock.due_at(),
             self.holder_gives_way_at(),
             self.skips.decisions.due_at,
         ];
@@ -243,10 +243,10 @@ impl Consensus {
         match input {
             RaftInput::Propose { payload, done } => self.hold(payload, done),
             RaftInput::ReadIndex(done) => self.read_index(done),
-            RaftInput::TakeTurn(id, done) => self.ask_for_turn(id, done),
-            RaftInput::RenewTurn(id) => self.turns.renew(id, false, self.now.at),
-            RaftInput::HoldTurn(id) => self.turns.renew(id, true, self.now.at),
-            RaftInput::EndTurn(id) => self.end_turn(id),
+            RaftInput::TakeTurn(id, done) => self.request_write_lock(id, done),
+            RaftInput::RenewTurn(id) => self.write_lock.renew(id, false, self.now.at),
+            RaftInput::HoldWriteLock(id) => self.write_lock.renew(id, true, self.now.at),
+            RaftInput::EndTurn(id) => self.release_write_lock(id),
             RaftInput::Validated(verdicts) => self.commits.take_verdicts(verdicts),
             RaftInput::ChangeMembership { change, done } => self.change_membership(change, done),
             RaftInput::Transfer { target, done } => self.transfer(target, done),
@@ -282,11 +282,11 @@ impl Consensus {
                 self.database_durable(durable, trailing)
             }
             RaftInput::Applied => {}
-            RaftInput::CopyWanted(peer) => self.want_copy(peer),
-            RaftInput::CopyBegun { peer, last } => self.copy_begun(peer, last),
-            RaftInput::CopyEnded { peer, sent } => self.copy_ended(peer, sent),
-            RaftInput::CopyArrived(copy) => self.copy_arrived(*copy),
-            RaftInput::CopyInstalled(meta) => self.copy_installed(meta),
+            RaftInput::CopyWanted(peer) => self.want_snapshot(peer),
+            RaftInput::CopyBegun { peer, last } => self.transfer_begun(peer, last),
+            RaftInput::CopyEnded { peer, sent } => self.transfer_ended(peer, sent),
+            RaftInput::CopyArrived(snapshot) => self.snapshot_arrived(*snapshot),
+            RaftInput::CopyInstalled(meta) => self.snapshot_installed(meta),
             RaftInput::Distrust => self.replica.distrust_state_machine(),
             RaftInput::TryAgain => self.skips.suspect(None),
             RaftInput::Stop => unreachable!("the driver calls `stop`"),

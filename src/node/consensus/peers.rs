@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Between two looks at the peers for `/status` and the reaper.
+/// Between two polls of the peers for `/status` and the reaper.
 const CONTACTS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Peers {
@@ -24,7 +24,7 @@ pub(super) struct Peers {
     pub(super) backlog: Backlog,
     contacts_next: Instant,
     log_ages: LogAges,
-    /// Whether this node was a member at the last look.
+    /// Whether this node was a member at the last poll.
     standing: Standing,
     /// `-raft-remove-shutdown`: a removed node says that it is shut down.
     retires_when_removed: bool,
@@ -89,7 +89,7 @@ impl Consensus {
         }
         let from_leader = envelope.message.is_from_leader().then(|| envelope.from.clone());
         match self.replica.step_from(address, envelope) {
-            // Only the current leader shows that this copy is up to date. An old leader may not
+            // Only the current leader shows that this replica is up to date. An old leader may not
             // know yet that it is not the leader any more.
             Ok(()) if from_leader.is_some() && self.replica.leader() == from_leader.as_ref() => {
                 self.state.raft.leader_heard_ms.store(self.now_ms().max(1), Ordering::Relaxed);
@@ -114,7 +114,7 @@ impl Consensus {
             self.effects.push(Effect::Log(WalInput::ReadForPeer(read)));
         }
         for peer in asked.snapshots_needed.drain(..) {
-            self.want_copy(peer);
+            self.want_snapshot(peer);
         }
         if asked.membership.take().is_some() {
             self.show_members();
@@ -123,7 +123,7 @@ impl Consensus {
         for alarm in asked.alarms.drain(..) {
             self.raise(alarm);
         }
-        self.begin_copies();
+        self.begin_transfers();
     }
 
     fn raise(&mut self, alarm: raft::Alarm) {

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Pending {
-    /// Each with the time at which it got its place in the log.
+    /// Each with the time at which it got its position in the log.
     waiting: VecDeque<(LogId, ApplyDone, Instant)>,
     /// Set when this node does not lead any more. At this time the clients hear that the outcome is
     /// unknown.
@@ -63,7 +63,7 @@ impl Pending {
     }
 
     /// Everything up to `index` is or will be applied without passing through [`Pending::take`]: it
-    /// came in a copy of the database, or is read back from the log. The clients that wait for
+    /// came in a snapshot of the database, or is read back from the log. The clients that wait for
     /// these entries hear that the outcome is unknown.
     pub fn pass(&mut self, index: Index, effects: &mut Effects) {
         while self.waiting.front().is_some_and(|(id, ..)| id.index <= index) {
@@ -122,20 +122,20 @@ mod tests {
 
     #[test]
     fn only_what_another_entry_has_replaced_is_said_to_be_overwritten() {
-        let (mut pending, told) = waiting(&[id(2, 10), id(2, 11)]);
+        let (mut pending, answers) = waiting(&[id(2, 10), id(2, 11)]);
         assert!(pending.take(id(3, 10), Instant::now()).is_none());
-        assert_eq!(told.try_recv(), Ok((id(2, 10), NodeError::Overwritten)));
+        assert_eq!(answers.try_recv(), Ok((id(2, 10), NodeError::Overwritten)));
         assert!(pending.take(id(2, 11), Instant::now()).is_some());
     }
 
     #[test]
     fn an_entry_that_came_in_a_copy_of_the_database_is_not_said_to_be_overwritten() {
-        let (mut pending, told) = waiting(&[id(2, 10), id(2, 11), id(2, 12)]);
+        let (mut pending, answers) = waiting(&[id(2, 10), id(2, 11), id(2, 12)]);
         pending.pass(Index(11));
         assert!(pending.take(id(2, 12), Instant::now()).is_some());
-        let told: Vec<_> = told.try_iter().collect();
+        let answers: Vec<_> = answers.try_iter().collect();
         assert_eq!(
-            told,
+            answers,
             [(id(2, 10), NodeError::LeadershipLost), (id(2, 11), NodeError::LeadershipLost)]
         );
     }

@@ -40,7 +40,7 @@ pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Proposals {
     /// In order of arrival.
     held: VecDeque<Held>,
-    behind_turn: BehindTurn,
+    behind_lock: BehindLock,
     /// Writes that wait while transactions are validated (`commits`).
     behind_window: VecDeque<Held>,
     batch: Option<Batch>,
@@ -48,7 +48,7 @@ pub(super) struct Proposals {
     waits_until: Option<Instant>,
 }
 
-/// A proposal that has no place in the log yet.
+/// A proposal that has no position in the log yet.
 pub(super) struct Held {
     pub payload: Vec<u8>,
     pub done: ApplyDone,
@@ -57,22 +57,22 @@ pub(super) struct Held {
 
 /// Why a proposal did not get into the log.
 pub(super) enum Unproposed {
-    /// The replica has no room now.
-    NoRoom(Held),
+    /// The replica has no capacity now.
+    NoCapacity(Held),
     /// Its client has the answer.
     Refused,
 }
 
 /// Writes that wait for the write lock (`write_lock`).
 #[derive(Default)]
-struct BehindTurn {
+struct BehindLock {
     writes: VecDeque<Held>,
     bytes: usize,
     /// When one of them cannot wait any longer.
     until: Option<Instant>,
 }
 
-impl BehindTurn {
+impl BehindLock {
     fn push(&mut self, held: Held, wait_max: Duration) {
         self.bytes += held.payload.len();
         let crowded = (self.bytes > CROWDED_BYTES).then_some(CROWDED_WAIT_MAX);
@@ -127,12 +127,12 @@ impl Proposals {
 
     /// When one of the writes that wait for the write lock cannot wait any longer.
     pub(super) fn needs_lock_at(&self) -> Option<Instant> {
-        self.behind_turn.until
+        self.behind_lock.until
     }
 
-    pub(super) fn release_from_turn(&mut self) {
-        self.held.append(&mut self.behind_turn.writes);
-        (self.behind_turn.bytes, self.behind_turn.until) = (0, None);
+    pub(super) fn release_blocked_writes(&mut self) {
+        self.held.append(&mut self.behind_lock.writes);
+        (self.behind_lock.bytes, self.behind_lock.until) = (0, None);
     }
 
     /// They are older than all that are held.
@@ -141,7 +141,7 @@ impl Proposals {
     }
 
     fn len(&self) -> usize {
-        self.held.len() + self.behind_turn.writes.len() + self.behind_window.len()
+        self.held.len() + self.behind_lock.writes.len() + self.behind_window.len()
     }
 
     pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
@@ -161,18 +161,20 @@ impl Consensus {
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.added().upgrade.is_founding());
         let held = Held { payload, done, since: self.now.at };
-        let turn = codec::turn(&held.payload);
-        let has_turn = turn.is_some_and(|id| self.turns.is_of(id));
+        let lock_id = codec::lock_id(&held.payload);
+        let holds_lock = lock_id.is_some_and(|id| self.write_lock.is_of(id));
         match goes_first {
-            false if self.turns.is_taken() && !has_turn && codec::is_write(&held.payload) => {
+            false
+                if self.write_lock.is_taken() && !holds_lock && codec::is_write(&held.payload) =>
+            {
                 let wait_max = self.lock_times().wait;
-                self.proposals.behind_turn.push(held, wait_max);
+                self.proposals.behind_lock.push(held, wait_max);
             }
             true => self.proposals.held.push_front(held),
             false => self.proposals.held.push_back(held),
         }
-        if let Some(id) = turn {
-            self.end_turn(id);
+        if let Some(id) = lock_id {
+            self.release_write_lock(id);
         }
     }
 
@@ -212,8 +214,8 @@ impl Consensus {
                 continue;
             }
             let held = self.proposals.held.remove(at).expect("it is there");
-            // While an entry is withheld, the replica soon has no room for more. The entry that
-            // decides about the withheld one must still find room.
+            // While an entry is withheld, the replica soon has no capacity for more. The entry that
+            // decides about the withheld one must still find capacity.
             let waits_for_skip = self.skips.is_waiting() && codec::skipped(&held.payload).is_none();
             let waits_for_settings = self.state.added().upgrade.is_founding()
                 && self.replica.is_leader()
@@ -227,7 +229,7 @@ impl Consensus {
             let Err(held) = self.take_commit(held) else { continue };
             if self.replica.is_leader() && self.commits.holds_back(&held.payload) {
                 self.proposals.behind_window.push_back(held);
-            } else if let Err(Unproposed::NoRoom(back)) = self.try_propose(held) {
+            } else if let Err(Unproposed::NoCapacity(back)) = self.try_propose(held) {
                 self.proposals.held.insert(at, back);
                 break;
             }
@@ -260,7 +262,7 @@ impl Consensus {
             }
             Err(ProposeError::Busy) => {
                 codec::set_label(&mut payload, label);
-                return Err(Unproposed::NoRoom(Held { payload, done, since }));
+                return Err(Unproposed::NoCapacity(Held { payload, done, since }));
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring { .. }) => {
                 self.effects.answer(done, Err(NodeError::NotLeader))

@@ -82,7 +82,7 @@ impl Replay {
     }
 
     /// Everything up to `applied` is applied: passes on what can go now, and asks for the next
-    /// piece if there is room.
+    /// piece if there is capacity.
     pub fn go_on(&mut self, applied: Index, effects: &mut Effects) {
         while let Some((last, bytes)) = self.unapplied.front().copied()
             && last <= applied

@@ -17,7 +17,6 @@ struct Skip {
     entry: LogId,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Skips {
     /// In log order.

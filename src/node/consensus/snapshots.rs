@@ -10,43 +10,43 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Copies that this node sends at the same time. Each reads the whole database.
-const COPIES_USUAL: usize = 2;
-/// Copies over slow links must not hold up the others. So one more begins after each such time, up
-/// to `COPIES_MAX`.
-const EXTRA_COPY_INTERVAL: Duration = Duration::from_secs(2);
-const COPIES_MAX: usize = 16;
-/// Between two attempts to send a copy to the same peer.
-const COPY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Snapshots that this node sends at the same time. Each reads the whole database.
+const TRANSFERS_USUAL: usize = 2;
+/// Snapshots over slow links must not hold up the others. So one more begins after each such time,
+/// up to `TRANSFERS_MAX`.
+const EXTRA_TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
+const TRANSFERS_MAX: usize = 16;
+/// Between two attempts to send a snapshot to the same peer.
+const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// After a copy, the log is kept for the peer. But if the peer makes no progress for this time, the
-/// log is dropped.
+/// After a snapshot, the log is kept for the peer. But if the peer makes no progress for this time,
+/// the log is dropped.
 const COPIED_PATIENCE: Duration = Duration::from_secs(30);
 /// The log is also dropped if the peer has not caught up after this time: it is slower than the
 /// writes, and the log must not grow for ever.
 const COPIED_TIME_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Snapshots {
-    /// Copies that are being sent, and the last entry in each. Its receiver needs the log after
+    /// Snapshots that are being sent, and the last entry in each. Its receiver needs the log after
     /// that entry.
-    copies: BTreeMap<NodeId, Option<LogId>>,
-    /// Peers that wait for a copy, and the time from which they may get it.
-    copies_wanted: BTreeMap<NodeId, Instant>,
-    /// Peers that have taken over a copy and now need the log after it.
+    transfers: BTreeMap<NodeId, Option<LogId>>,
+    /// Peers that wait for a snapshot, and the time from which they may get it.
+    transfers_wanted: BTreeMap<NodeId, Instant>,
+    /// Peers that have taken over a snapshot and now need the log after it.
     copied: BTreeMap<NodeId, Copied>,
-    /// Peers to which a copy could not be sent, and the time until which they wait.
+    /// Peers to which a snapshot could not be sent, and the time until which they wait.
     resting: BTreeMap<NodeId, Instant>,
-    extra_copy_from: Instant,
+    extra_transfer_from: Instant,
 }
 
 impl Snapshots {
     pub(super) fn new(now: Instant) -> Snapshots {
         Snapshots {
-            copies: BTreeMap::new(),
-            copies_wanted: BTreeMap::new(),
+            transfers: BTreeMap::new(),
+            transfers_wanted: BTreeMap::new(),
             copied: BTreeMap::new(),
             resting: BTreeMap::new(),
-            extra_copy_from: now,
+            extra_transfer_from: now,
         }
     }
 
@@ -83,41 +83,42 @@ impl Copied {
 }
 
 impl Consensus {
-    pub(super) fn want_copy(&mut self, peer: NodeId) {
-        if !self.snapshots.copies.contains_key(&peer) {
+    pub(super) fn want_snapshot(&mut self, peer: NodeId) {
+        if !self.snapshots.transfers.contains_key(&peer) {
             let from = self.snapshots.resting.remove(&peer).unwrap_or(self.now.at);
-            self.snapshots.copies_wanted.insert(peer, from);
+            self.snapshots.transfers_wanted.insert(peer, from);
         }
     }
 
-    pub(super) fn begin_copies(&mut self) {
+    pub(super) fn begin_transfers(&mut self) {
         let now = self.now.at;
-        while self.snapshots.copies.len() < COPIES_USUAL
-            || (self.snapshots.copies.len() < COPIES_MAX && now >= self.snapshots.extra_copy_from)
+        while self.snapshots.transfers.len() < TRANSFERS_USUAL
+            || (self.snapshots.transfers.len() < TRANSFERS_MAX
+                && now >= self.snapshots.extra_transfer_from)
         {
             let next = self
                 .snapshots
-                .copies_wanted
+                .transfers_wanted
                 .iter()
                 .filter(|(_, at)| **at <= now)
                 .min_by_key(|(_, at)| **at)
                 .map(|(peer, _)| peer.clone());
             let Some(peer) = next else { return };
-            self.snapshots.copies_wanted.remove(&peer);
+            self.snapshots.transfers_wanted.remove(&peer);
             let address = self.address_of(&peer);
             if !self.replica.is_leader() || address.is_empty() {
                 continue;
             }
             log::info!(target: "store", "sending a copy of the database to node {peer} at {address}");
-            self.snapshots.copies.insert(peer.clone(), None);
-            self.snapshots.extra_copy_from = now + EXTRA_COPY_INTERVAL;
+            self.snapshots.transfers.insert(peer.clone(), None);
+            self.snapshots.extra_transfer_from = now + EXTRA_TRANSFER_INTERVAL;
             self.effects.push(Effect::SendSnapshot { peer, address });
         }
     }
 
-    /// The receivers of copies need the log from this index on, while a copy is sent and until they
-    /// have caught up. If the next compaction dropped it, they would need another copy, and under a
-    /// steady load that would never end.
+    /// The receivers of snapshots need the log from this index on, while a snapshot is sent and
+    /// until they have caught up. If the next compaction dropped it, they would need another
+    /// snapshot, and under a steady load that would never end.
     fn log_needed_from(&mut self) -> Option<Index> {
         let now = self.now.at;
         let log = &self.log;
@@ -128,16 +129,16 @@ impl Consensus {
                 Index(log.database_durable.index.0.saturating_sub(log.trailing_entries));
             peer.is_some_and(|peer| copied.needs_log(peer.matched, kept_anyway_from, now))
         });
-        let under_way = self.snapshots.copies.values().flatten().map(|last| last.index);
+        let under_way = self.snapshots.transfers.values().flatten().map(|last| last.index);
         under_way.chain(self.snapshots.copied.values().map(|copied| copied.matched)).min()
     }
 
-    pub(super) fn copy_begun(&mut self, peer: NodeId, last: LogId) {
-        self.snapshots.copies.insert(peer, Some(last));
+    pub(super) fn transfer_begun(&mut self, peer: NodeId, last: LogId) {
+        self.snapshots.transfers.insert(peer, Some(last));
     }
 
-    pub(super) fn copy_ended(&mut self, peer: NodeId, sent: Result<LogId, String>) {
-        self.snapshots.copies.remove(&peer);
+    pub(super) fn transfer_ended(&mut self, peer: NodeId, sent: Result<LogId, String>) {
+        self.snapshots.transfers.remove(&peer);
         match sent {
             Ok(last) => {
                 log::info!(target: "store", "node {peer} has taken over a copy of the database up to {last}");
@@ -149,29 +150,30 @@ impl Consensus {
                 log::warn!(target: "store", "a copy of the database did not get through to node {peer}: {error}");
                 self.replica.snapshot_failed(&peer);
                 // The replica asks again when it hears from the peer.
-                self.snapshots.resting.insert(peer, self.now.at + COPY_RETRY_INTERVAL);
+                self.snapshots.resting.insert(peer, self.now.at + TRANSFER_RETRY_INTERVAL);
             }
         }
     }
 
-    /// A complete copy has arrived. The applier takes it over if the replica agrees.
-    pub(super) fn copy_arrived(&mut self, copy: ArrivedCopy) {
-        match self.replica.offer_snapshot(&copy.meta) {
+    /// A complete snapshot has arrived. The applier takes it over if the replica agrees.
+    pub(super) fn snapshot_arrived(&mut self, snapshot: ArrivedCopy) {
+        match self.replica.offer_snapshot(&snapshot.meta) {
             Ok(()) => {
                 // The log may never bring the decisions about the entries before it.
-                self.state.added().applying.give_up(copy.meta.last.index);
-                self.send_applier(ApplierInput::Install(Box::new(copy)));
+                self.state.added().applying.give_up(snapshot.meta.last.index);
+                self.send_applier(ApplierInput::Install(Box::new(snapshot)));
             }
             Err(error) => {
-                let why = format!("the copy up to {} is of no use here: {error:?}", copy.meta.last);
-                self.effects.answer(copy.done, Err(why));
+                let why =
+                    format!("the copy up to {} is of no use here: {error:?}", snapshot.meta.last);
+                self.effects.answer(snapshot.done, Err(why));
             }
         }
     }
 
-    /// The applier has taken the copy over.
-    pub(super) fn copy_installed(&mut self, meta: SnapshotMeta) {
-        // Set it before the log is reset. Otherwise the entries that are only in the copy would
+    /// The applier has taken the snapshot over.
+    pub(super) fn snapshot_installed(&mut self, meta: SnapshotMeta) {
+        // Set it before the log is reset. Otherwise the entries that are only in the snapshot would
         // seem to be lost.
         self.log.database_durable = meta.last;
         self.pending.pass(meta.last.index, &mut self.effects);

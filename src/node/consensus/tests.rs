@@ -201,10 +201,10 @@ fn a_migration_gives_way_to_no_write_until_it_renews_as_any_other_holder() {
     let _granted = bench.ask_for_lock(7);
     bench.propose(&write());
     for _ in 0..20 {
-        bench.round([RaftInput::HoldTurn(7)]);
+        bench.round([RaftInput::HoldWriteLock(7)]);
         bench.wait(2000);
     }
-    bench.round([RaftInput::EndTurn(crate::net::call::ANY_TURN)]);
+    bench.round([RaftInput::EndTurn(crate::net::call::ANY_LOCK_HOLDER)]);
     assert!(bench.logged.is_empty() && bench.wakes_at > bench.now);
     bench.round([RaftInput::RenewTurn(7)]);
     assert_eq!(bench.logged.len(), 1);
@@ -219,7 +219,7 @@ fn waiting_writes_go_before_the_next_holder_and_a_waiter_whose_node_is_silent_is
     bench.round([RaftInput::RenewTurn(1), RaftInput::RenewTurn(3)]);
     bench.wait(2000);
     bench.round([RaftInput::EndTurn(1)]);
-    assert!(!silent.is_empty() && next.is_empty() && bench.consensus.turns.is_of(3));
+    assert!(!silent.is_empty() && next.is_empty() && bench.consensus.write_lock.is_of(3));
     bench.sync();
     assert_eq!(next.try_recv(), Ok(Ok(bench.logged[0].0)));
 }

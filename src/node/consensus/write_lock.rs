@@ -1,4 +1,4 @@
-//! The write lock: the leader lets one transaction at a time have its turn on the newest data, and
+//! The write lock: the leader lets one transaction at a time work on the newest data, and
 //! holds other writes back meanwhile.
 //!
 //! The lock only prevents conflicts. A transaction that does not get it, or loses it, goes on and
@@ -12,7 +12,7 @@
 use super::Consensus;
 use crate::command::Level;
 use crate::config::WriteLockTimes;
-use crate::net::call::ANY_TURN;
+use crate::net::call::ANY_LOCK_HOLDER;
 use crate::node::handle::{NodeError, ReadDone};
 use crate::sys::mutant::mutant;
 use raft::Index;
@@ -26,9 +26,9 @@ const LEASE: Duration = Duration::from_secs(3);
 const QUEUE_MAX: usize = 4096;
 
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct WriteLock {
     queue: VecDeque<Asked>,
-    current: Option<Turn>,
+    current: Option<Grant>,
     /// What the node's state says of the writes that wait.
     shown_until: Option<Instant>,
 }
@@ -41,9 +41,9 @@ struct Asked {
     done: ReadDone,
 }
 
-struct Turn {
+struct Grant {
     id: u64,
-    /// Called when the writes before the turn are committed.
+    /// Called when the writes ahead of the holder are committed.
     done: Option<ReadDone>,
     /// The last of them, once all are proposed.
     after: Option<Index>,
@@ -53,20 +53,20 @@ struct Turn {
     is_migration: bool,
 }
 
-impl Turns {
+impl WriteLock {
     pub(super) fn is_taken(&self) -> bool {
         self.current.is_some()
     }
 
     pub(super) fn is_of(&self, id: u64) -> bool {
-        self.current.as_ref().is_some_and(|turn| turn.id == id)
+        self.current.as_ref().is_some_and(|grant| grant.id == id)
     }
 
     pub(super) fn renew(&mut self, id: u64, is_migration: bool, now: Instant) {
         let lease = match &mut self.current {
-            Some(turn) if turn.id == id => {
-                turn.is_migration = is_migration;
-                turn.lease_ends.as_mut()
+            Some(grant) if grant.id == id => {
+                grant.is_migration = is_migration;
+                grant.lease_ends.as_mut()
             }
             _ => self.queue.iter_mut().find(|it| it.id == id).map(|it| &mut it.lease_ends),
         };
@@ -78,7 +78,7 @@ impl Turns {
     /// When a lease or a wait ends next.
     pub(super) fn due_at(&self) -> Option<Instant> {
         let waited = self.queue.front().map(|asked| asked.waits_until);
-        self.current.iter().filter_map(|turn| turn.lease_ends).chain(waited).min()
+        self.current.iter().filter_map(|grant| grant.lease_ends).chain(waited).min()
     }
 }
 
@@ -89,22 +89,22 @@ impl Consensus {
 
     /// When the holder loses the lock to the writes that wait for it.
     pub(super) fn holder_gives_way_at(&self) -> Option<Instant> {
-        let is_migration = self.turns.current.as_ref().is_some_and(|turn| turn.is_migration);
+        let is_migration = self.write_lock.current.as_ref().is_some_and(|grant| grant.is_migration);
         self.proposals.needs_lock_at().filter(|_| !is_migration)
     }
 
     /// `done` gets the index that the transaction's snapshot must have.
-    pub(super) fn ask_for_turn(&mut self, id: u64, done: ReadDone) {
+    pub(super) fn request_write_lock(&mut self, id: u64, done: ReadDone) {
         // It asks again if the answer was lost.
-        self.end_turn(id);
-        if self.turns.queue.len() >= QUEUE_MAX {
+        self.release_write_lock(id);
+        if self.write_lock.queue.len() >= QUEUE_MAX {
             return self.let_go_on(done);
         }
         let now = self.now.at;
         let (waits_until, lease_ends) = (now + self.lock_times().wait, now + LEASE);
-        self.turns.queue.push_back(Asked { id, waits_until, lease_ends, done });
-        if self.turns.current.is_none() {
-            self.next_turn();
+        self.write_lock.queue.push_back(Asked { id, waits_until, lease_ends, done });
+        if self.write_lock.current.is_none() {
+            self.next_holder();
         }
     }
 
@@ -115,78 +115,84 @@ impl Consensus {
     }
 
     /// The transaction is over, or does not wait for the lock any longer.
-    pub(super) fn end_turn(&mut self, id: u64) {
-        if let Some(at) = self.turns.queue.iter().position(|asked| asked.id == id) {
-            let asked = self.turns.queue.remove(at).expect("just found");
+    pub(super) fn release_write_lock(&mut self, id: u64) {
+        if let Some(at) = self.write_lock.queue.iter().position(|asked| asked.id == id) {
+            let asked = self.write_lock.queue.remove(at).expect("just found");
             self.let_go_on(asked.done);
         }
-        if self.turns.is_of(id) || (id == ANY_TURN && self.holder_gives_way_at().is_some()) {
-            self.next_turn();
+        if self.write_lock.is_of(id)
+            || (id == ANY_LOCK_HOLDER && self.holder_gives_way_at().is_some())
+        {
+            self.next_holder();
         }
     }
 
     /// The writes that have waited go first. So none waits for more than one holder.
-    fn next_turn(&mut self) {
-        if let Some(done) = self.turns.current.take().and_then(|turn| turn.done) {
+    fn next_holder(&mut self) {
+        if let Some(done) = self.write_lock.current.take().and_then(|grant| grant.done) {
             self.let_go_on(done);
         }
-        self.proposals.release_from_turn();
-        while let Some(Asked { id, lease_ends, done, .. }) = self.turns.queue.pop_front() {
+        self.proposals.release_blocked_writes();
+        while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
             // Below level 4, a node may have a build that renews nothing while it waits.
             if self.now.at >= lease_ends && self.state.added().upgrade.level() >= Level::FOURTH {
                 self.let_go_on(done);
                 continue;
             }
             let (done, after, lease_ends) = (Some(done), None, None);
-            self.turns.current = Some(Turn { id, done, after, lease_ends, is_migration: false });
+            self.write_lock.current =
+                Some(Grant { id, done, after, lease_ends, is_migration: false });
             return;
         }
     }
 
     /// Ends what has taken too long. Call it before proposing.
-    pub(super) fn expire_turns(&mut self) {
-        let Some(lease_ends) = self.turns.current.as_ref().map(|turn| turn.lease_ends) else {
+    pub(super) fn expire_write_lock(&mut self) {
+        let Some(lease_ends) = self.write_lock.current.as_ref().map(|grant| grant.lease_ends)
+        else {
             return;
         };
         if !self.replica.is_leader() {
-            return self.refuse_turns(&NodeError::NotLeader);
+            return self.refuse_write_lock(&NodeError::NotLeader);
         }
         let now = self.now.at;
-        while let Some(asked) = self.turns.queue.pop_front_if(|asked| now >= asked.waits_until) {
+        while let Some(asked) = self.write_lock.queue.pop_front_if(|asked| now >= asked.waits_until)
+        {
             self.let_go_on(asked.done);
         }
         if [lease_ends, self.holder_gives_way_at()].into_iter().flatten().any(|at| now >= at) {
-            self.next_turn();
+            self.next_holder();
         }
     }
 
-    /// Tells the transaction whose turn it is when it can begin, and shows how long writes can wait
-    /// for it. Call it after proposing.
-    pub(super) fn grant_turn(&mut self) {
+    /// Tells the transaction that holds the lock when it can begin, and shows how long writes can
+    /// wait for it. Call it after proposing.
+    pub(super) fn grant_write_lock(&mut self) {
         let until = self.holder_gives_way_at();
-        if std::mem::replace(&mut self.turns.shown_until, until) != until {
+        if std::mem::replace(&mut self.write_lock.shown_until, until) != until {
             *self.state.added().writes_wait_until.lock() = until;
         }
-        let holder = self.turns.current.as_ref().map_or(0, |turn| turn.id);
+        let holder = self.write_lock.current.as_ref().map_or(0, |grant| grant.id);
         self.state.added().lock_holder.store(holder, Ordering::Relaxed);
-        let Some(turn) = &mut self.turns.current else { return };
-        if turn.after.is_none() && self.proposals.is_empty() && self.commits.is_empty() {
-            turn.after = Some(self.replica.last().index);
+        let Some(grant) = &mut self.write_lock.current else { return };
+        if grant.after.is_none() && self.proposals.is_empty() && self.commits.is_empty() {
+            grant.after = Some(self.replica.last().index);
         }
         let commit = self.replica.commit();
         let is_committed = |last| last <= commit || mutant!("lock_before_earlier_writes");
-        if let Some(done) = turn.done.take_if(|_| turn.after.is_some_and(is_committed)) {
-            turn.lease_ends = Some(self.now.at + LEASE);
+        if let Some(done) = grant.done.take_if(|_| grant.after.is_some_and(is_committed)) {
+            grant.lease_ends = Some(self.now.at + LEASE);
             self.effects.answer(done, Ok(commit));
         }
     }
 
-    pub(super) fn refuse_turns(&mut self, error: &NodeError) {
-        let (queue, current) = (std::mem::take(&mut self.turns.queue), self.turns.current.take());
+    pub(super) fn refuse_write_lock(&mut self, error: &NodeError) {
+        let (queue, current) =
+            (std::mem::take(&mut self.write_lock.queue), self.write_lock.current.take());
         let waiting = queue.into_iter().map(|asked| asked.done);
-        for done in current.and_then(|turn| turn.done).into_iter().chain(waiting) {
+        for done in current.and_then(|grant| grant.done).into_iter().chain(waiting) {
             self.effects.answer(done, Err(error.clone()));
         }
-        self.proposals.release_from_turn();
+        self.proposals.release_blocked_writes();
     }
 }

@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// While clients wait for the first settings.
 const FOUNDING_INTERVAL: Duration = Duration::from_millis(10);
 /// A new cluster that has had a leader for so long serves at level 1: a member is silent or old.
@@ -90,7 +90,6 @@ impl NodeHandle {
     }
 }
 
-/// See the module.
 pub(crate) struct Upgrade {
     net: NetHandle,
     own_id: String,
@@ -184,7 +183,7 @@ impl Upgrade {
                     state.is_founding.store(false, Ordering::Release);
                 }
             }
-            let pause = if state.is_founding() { FOUNDING_INTERVAL } else { LOOK_INTERVAL };
+            let pause = if state.is_founding() { FOUNDING_INTERVAL } else { POLL_INTERVAL };
             let mut in_force = state.in_force.lock();
             if *in_force == seen {
                 state.woken.wait_for(&mut in_force, pause);
@@ -201,7 +200,7 @@ impl Upgrade {
         let has_risen = self.build.level != roster.in_force.level;
         self.asked.retain(|id, _| is_member(id) && !has_risen);
         self.build.level = roster.in_force.level;
-        // On a full disk the node must go on. The next look tries again.
+        // On a full disk the node must go on. The next poll tries again.
         if self.on_disk.as_ref() != Some(&self.build) && self.build.write(&self.dir).is_ok() {
             self.on_disk = Some(self.build.clone());
         }

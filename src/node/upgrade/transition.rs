@@ -21,7 +21,7 @@ pub(crate) struct Transition {
     /// Different engines are the reason.
     is_of_engines: bool,
     was_mixed: bool,
-    /// At the last look: the level, and the last entry that could change data.
+    /// At the last poll: the level, and the last entry that could change data.
     seen: Option<(Level, Index)>,
     /// The processes that were compared after the last doubtful write.
     compared: HashSet<u64>,
@@ -32,7 +32,7 @@ pub(crate) struct Transition {
 
 impl Transition {
     /// To be called regularly. `leads_in` is `None` on a follower.
-    pub fn look(&mut self, roster: &Roster, changed: Index, leads_in: Option<Term>) {
+    pub fn poll(&mut self, roster: &Roster, changed: Index, leads_in: Option<Term>) {
         let is_mixed = roster.has_mixed_engines() || roster.has_mixed_flags();
         let level = roster.in_force.level;
         let (old_level, old_changed) =
@@ -133,7 +133,7 @@ mod tests {
             ("nnn", 4, false),
         ] {
             let roster = with_engines(engines);
-            transition.look(&roster, Index(changed), Some(Term(1)));
+            transition.poll(&roster, Index(changed), Some(Term(1)));
             assert_eq!(transition.is_due(&roster, |_| true), is_due, "{engines} {changed}");
             transition.note(&roster, &report(&[1, 1, 1]), Term(1));
         }
@@ -143,9 +143,9 @@ mod tests {
     fn the_results_that_clients_were_told_outrank_a_majority_with_another_engine() {
         let reference = |engines: &str, hashes: &[u8], term| {
             let mut transition = Transition::default();
-            transition.look(&with_engines("oo"), Index(1), Some(Term(1)));
+            transition.poll(&with_engines("oo"), Index(1), Some(Term(1)));
             let roster = with_engines(engines);
-            transition.look(&roster, Index(2), Some(Term(term)));
+            transition.poll(&roster, Index(2), Some(Term(term)));
             transition.reference(&roster, &report(hashes), Term(term)).map(|hash| hash[0])
         };
         assert_eq!(reference("onn", &[1, 2, 2], 1), Some(1));

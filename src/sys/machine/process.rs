@@ -2,7 +2,7 @@
 
 use std::fs;
 
-/// See the module.
+/// The kernel's figures for this process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     pub cpu_seconds: f64,

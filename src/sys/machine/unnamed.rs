@@ -24,7 +24,7 @@ impl UnnamedFile<'_> {
     /// # Errors
     /// The file cannot be made, or the disk has no room.
     pub fn new(dir: &Path) -> io::Result<UnnamedFile<'_>> {
-        check_room(dir)?;
+        check_space(dir)?;
         let file = disk::unnamed_file(dir)?;
         Ok(UnnamedFile { dir, file, bytes: 0, on_disk: 0, writeback: Writeback::default() })
     }
@@ -36,7 +36,7 @@ impl Write for UnnamedFile<'_> {
         if portion >= u64::from(PORTION_BYTES) {
             self.writeback.write_out(&self.file, self.on_disk, portion)?;
             self.on_disk = self.bytes;
-            check_room(self.dir)?;
+            check_space(self.dir)?;
         }
         let count = self.file.write(data)?;
         self.bytes += count as u64;
@@ -48,7 +48,7 @@ impl Write for UnnamedFile<'_> {
     }
 }
 
-fn check_room(dir: &Path) -> io::Result<()> {
+fn check_space(dir: &Path) -> io::Result<()> {
     if disk::free_bytes(dir)? >= FREE_BYTES_MIN {
         return Ok(());
     }

@@ -123,7 +123,7 @@ enum Reader {
     Sheet(Box<Workbook>),
 }
 
-pub struct Source {
+pub struct TableReader {
     reader: Reader,
     pub input: Input,
     pub choices: Vec<Choice>,
@@ -132,9 +132,9 @@ pub struct Source {
     pub dialect: Dialect,
 }
 
-impl Source {
+impl TableReader {
     /// `name` is that of the file, or empty. Where its ending says nothing, the content decides.
-    pub fn open(input: Input, name: &str, options: &Options) -> Result<Source, Message> {
+    pub fn open(input: Input, name: &str, options: &Options) -> Result<TableReader, Message> {
         let (mut choices, mut notes, mut dialect) = (Vec::new(), Vec::new(), Dialect::default());
         let reader = if let Some(mut content) = unpack(&input, options, &mut choices)? {
             refuse_foreign(&content.start()?, options)?;
@@ -174,7 +174,7 @@ impl Source {
             Reader::Sheet(Box::new(workbook))
         };
         notes.extend(choices.iter().filter_map(Choice::note));
-        Ok(Source { reader, input, choices, notes, dialect })
+        Ok(TableReader { reader, input, choices, notes, dialect })
     }
 
     pub fn format(&self) -> Format {

@@ -64,13 +64,13 @@ impl<'a> Text<'a> {
         let wanted = PIECE_BYTES.max(self.window.len() / 4);
         let count = self.input.by_ref().take(wanted as u64).read_to_end(&mut self.piece)?;
         self.is_complete = count < wanted;
-        let mut room = [0; 4096];
-        let room = str::from_utf8_mut(&mut room).expect("zeros are UTF-8");
+        let mut buffer = [0; 4096];
+        let buffer = str::from_utf8_mut(&mut buffer).expect("zeros are UTF-8");
         let mut piece = &self.piece[..];
         loop {
             let (result, read, written) =
-                self.decoder.decode_to_str_without_replacement(piece, room, self.is_complete);
-            self.window.push_str(&room[..written]);
+                self.decoder.decode_to_str_without_replacement(piece, buffer, self.is_complete);
+            self.window.push_str(&buffer[..written]);
             piece = &piece[read..];
             match result {
                 DecoderResult::InputEmpty => return Ok(true),

@@ -39,7 +39,7 @@ impl Raised {
     }
 }
 
-type Source = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+type Provider = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// Clones share their alarms. Nothing here writes to the log.
 #[derive(Clone, Default)]
@@ -49,7 +49,7 @@ pub(crate) struct Board(Arc<Mutex<State>>);
 struct State {
     /// By alarm and subject: the detail, and when it was last raised.
     raised: BTreeMap<(Alarm, String), (String, Instant)>,
-    watched: Vec<(Alarm, Source)>,
+    watched: Vec<(Alarm, Provider)>,
 }
 
 impl Board {

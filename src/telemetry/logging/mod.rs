@@ -121,14 +121,14 @@ impl Log for Logger {
 /// write blocks while stderr is not read, and a process that has to end would hang.
 fn log_panic(info: &PanicHookInfo, outlet: &Outlet) {
     let thread = std::thread::current();
-    let place = info.location().map_or_else(String::new, |location| format!(" at {location}"));
+    let location = info.location().map_or_else(String::new, |location| format!(" at {location}"));
     let payload = info.payload();
     let text = payload
         .downcast_ref::<&str>()
         .copied()
         .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     let text = text.unwrap_or("no message");
-    log::error!(target: PROCESS, "thread '{}' panicked{place}: {text}", thread.name().unwrap_or("?"));
+    log::error!(target: PROCESS, "thread '{}' panicked{location}: {text}", thread.name().unwrap_or("?"));
     let backtrace = Backtrace::capture();
     if backtrace.status() == BacktraceStatus::Captured {
         outlet.put(&backtrace.to_string(), true);

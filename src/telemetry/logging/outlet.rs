@@ -50,9 +50,9 @@ impl State {
 impl Outlet {
     /// Takes a line without its newline, or drops it if the queue is full. Never waits.
     pub fn put(&self, line: &str, is_error: bool) {
-        let room = WAITING_BYTES_MAX - if is_error { 0 } else { FOR_ERRORS_BYTES };
+        let capacity = WAITING_BYTES_MAX - if is_error { 0 } else { FOR_ERRORS_BYTES };
         let mut state = self.state.lock();
-        if state.waiting.len() + line.len() > room {
+        if state.waiting.len() + line.len() > capacity {
             state.missing += 1;
             return;
         }
@@ -125,11 +125,11 @@ mod tests {
 
     fn read_until(reader: &mut io::PipeReader, last: &str) -> String {
         let mut text = String::new();
-        let mut room = [0u8; 64 * 1024];
+        let mut capacity = [0u8; 64 * 1024];
         while !text.contains(last) {
-            let got = reader.read(&mut room).expect("the pipe can be read");
+            let got = reader.read(&mut capacity).expect("the pipe can be read");
             text.push_str(
-                std::str::from_utf8(&room[..got]).expect("only whole characters were written"),
+                std::str::from_utf8(&capacity[..got]).expect("only whole characters were written"),
             );
         }
         text
@@ -149,8 +149,8 @@ mod tests {
         let (mut next, mut gaps) = (0, 0);
         for line in text.lines().take_while(|line| *line != "the last words") {
             match line.split_once(" lines are missing here") {
-                Some((told, _)) => {
-                    let missing = told.rsplit(' ').next().and_then(|it| it.parse::<u64>().ok());
+                Some((reported, _)) => {
+                    let missing = reported.rsplit(' ').next().and_then(|it| it.parse::<u64>().ok());
                     (next, gaps) = (next + missing.expect("a count"), gaps + 1);
                 }
                 None => {

@@ -33,16 +33,18 @@ impl Linear {
         self.lists[key].floor
     }
 
-    pub(in crate::sim) fn wrote(&mut self, key: usize, value: u64, place: usize, floor: usize) {
-        if place <= floor {
+    pub(in crate::sim) fn wrote(&mut self, key: usize, value: u64, position: usize, floor: usize) {
+        if position <= floor {
             violated(
                 CHECKER,
-                format!("value {value} was written to place {place}, but {floor} were seen before"),
+                format!(
+                    "value {value} was written to place {position}, but {floor} were seen before"
+                ),
             );
         }
-        self.see(key, place - 1, value);
+        self.see(key, position - 1, value);
         let list = &mut self.lists[key];
-        list.floor = list.floor.max(place);
+        list.floor = list.floor.max(position);
     }
 
     pub(in crate::sim) fn read(&mut self, key: usize, seen: &[u64], floor: usize) {

@@ -37,9 +37,9 @@ pub(in crate::sim) fn missing(world: &World) -> Option<String> {
                 member.id, node.address, member.address
             ));
         }
-        let told = world.replica(at).map_or(Standing::Unknown, crate::Replica::standing);
-        if told != Standing::Member(member.suffrage) {
-            return Some(format!("{} takes itself for {told:?}", member.id));
+        let reported = world.replica(at).map_or(Standing::Unknown, crate::Replica::standing);
+        if reported != Standing::Member(member.suffrage) {
+            return Some(format!("{} takes itself for {reported:?}", member.id));
         }
         if node.incarnation != member.incarnation || member.suffrage == Suffrage::Learner {
             return Some(format!(

@@ -4,7 +4,7 @@
 use super::violated;
 use crate::Replica;
 
-/// The entries of one turn or one message may exceed a limit before it is checked.
+/// The entries of one iteration or one message may exceed a limit before it is checked.
 const SLACK_BYTES: u64 = 16 * 1024;
 
 /// Other things in memory (reads, held messages, peers) are bounded by their number. Only the log

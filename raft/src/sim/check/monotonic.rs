@@ -12,7 +12,7 @@ pub(in crate::sim) struct Monotonic {
 }
 
 impl Monotonic {
-    pub(in crate::sim) fn after_turn(&mut self, at: usize, run: u64, replica: &Replica) {
+    pub(in crate::sim) fn after_iteration(&mut self, at: usize, run: u64, replica: &Replica) {
         let now = (run, replica.term(), replica.commit(), replica.applied_index());
         let before = self.seen.insert(at, now).filter(|before| before.0 == run).unwrap_or_default();
         if now.1 < before.1 || now.2 < before.2 || now.3 < before.3 {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 const CHECKER: &str = "promises are durable";
 
 /// Checks a message that is being sent. `shadow` is what the sender's disk holds, `installed` the
-/// last entry in its state machine, and `now` its term at the end of the turn.
+/// last entry in its state machine, and `now` its term at the end of the iteration.
 pub(in crate::sim) fn check(envelope: &Envelope, shadow: &Shadow, installed: LogId, now: Term) {
     let disk = &shadow.durable;
     let from = &envelope.from;
@@ -47,8 +47,8 @@ pub(in crate::sim) fn check(envelope: &Envelope, shadow: &Shadow, installed: Log
         return;
     }
     if term < now {
-        // The acknowledgement is for the leader of a term that ended in the same turn. Entries may
-        // have been replaced since then, and that is not on disk yet.
+        // The acknowledgement is for the leader of a term that ended in the same iteration. Entries
+        // may have been replaced since then, and that is not on disk yet.
         if matched > disk.last().index {
             violated(
                 CHECKER,

@@ -72,7 +72,7 @@ impl Mode {
 
 /// Everything that decides how a result looks.
 #[derive(Clone, Debug)]
-pub struct Look {
+pub struct Style {
     pub mode: Mode,
     /// For CSV, tables and Markdown.
     pub with_header: bool,
@@ -96,7 +96,7 @@ pub trait Format {
     fn end(&mut self, out: &mut dyn Write) -> io::Result<()>;
 }
 
-impl Look {
+impl Style {
     pub fn format(&self) -> Box<dyn Format> {
         match self.mode {
             Mode::Table | Mode::Column => Box::new(table::Table::new(self.clone())),

@@ -1,7 +1,7 @@
 //! The modes that print each row when it arrives: CSV, JSON, lines, lists, Markdown and
 //! INSERT statements.
 
-use super::{Format, Look, Mode, literal, name, without_controls};
+use super::{Format, Mode, Style, literal, name, without_controls};
 use crate::cli::shell::answer::Value;
 use crate::cli::shell::screen::Guarded;
 use crate::tabular::is_blob;
@@ -10,23 +10,23 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 pub struct Rows {
-    look: Look,
+    style: Style,
     columns: Vec<String>,
     count: u64,
 }
 
 impl Rows {
-    pub fn new(look: Look) -> Rows {
-        Rows { look, columns: Vec::new(), count: 0 }
+    pub fn new(style: Style) -> Rows {
+        Rows { style, columns: Vec::new(), count: 0 }
     }
 
     fn csv(&self, out: &mut dyn Write, values: &[Value]) -> io::Result<()> {
         for (at, value) in values.iter().enumerate() {
-            let text = self.look.text(value);
+            let text = self.style.text(value);
             let is_text = matches!(value, Value::Text(_));
             // Without the quotes, these texts would be read as NULL or as a BLOB.
             let is_quoted =
-                is_text && (text.is_empty() || text == self.look.null_text() || is_blob(&text));
+                is_text && (text.is_empty() || text == self.style.null_text() || is_blob(&text));
             let text = if is_text { self.defused(&text) } else { Cow::Borrowed(&*text) };
             self.csv_field(out, at, &text, is_quoted)?;
         }
@@ -38,7 +38,7 @@ impl Rows {
         let is_formula = || {
             text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@'])
         };
-        match self.look.mode == Mode::Spreadsheet && is_formula() {
+        match self.style.mode == Mode::Spreadsheet && is_formula() {
             true => Cow::Owned(format!("'{text}")),
             false => Cow::Borrowed(text),
         }
@@ -51,13 +51,13 @@ impl Rows {
         text: &str,
         is_quoted: bool,
     ) -> io::Result<()> {
-        let separator = if self.look.mode == Mode::Tsv { '\t' } else { ',' };
+        let separator = if self.style.mode == Mode::Tsv { '\t' } else { ',' };
         if at > 0 {
             write!(out, "{separator}")?;
         }
         // Spreadsheets of some countries would divide the field there.
         let is_quoted =
-            is_quoted || self.look.mode == Mode::Spreadsheet && text.contains([';', '\t']);
+            is_quoted || self.style.mode == Mode::Spreadsheet && text.contains([';', '\t']);
         match is_quoted || text.contains([separator, '"', '\n', '\r']) || text.starts_with(' ') {
             true => write!(out, "\"{}\"", text.replace('"', "\"\"")),
             false => write!(out, "{text}"),
@@ -73,8 +73,10 @@ impl Rows {
                 Value::Null => write!(out, "null")?,
                 // JSON has no infinity, and many readers refuse numbers that are too large.
                 Value::Number(digits) if digits.ends_with("e999") => write!(out, "\"{digits}\"")?,
-                Value::Boolean(_) | Value::Number(_) => write!(out, "{}", self.look.text(value))?,
-                Value::Blob(_) if self.look.blob_array => write!(out, "{}", self.look.text(value))?,
+                Value::Boolean(_) | Value::Number(_) => write!(out, "{}", self.style.text(value))?,
+                Value::Blob(_) if self.style.blob_array => {
+                    write!(out, "{}", self.style.text(value))?
+                }
                 // The same string for all readers of JSON, but `.import` takes it for no BLOB.
                 Value::Text(text) if is_blob(text) => write!(
                     out,
@@ -82,7 +84,7 @@ impl Rows {
                     Json::from(text.as_str()).to_string().replace('\'', "\\u0027")
                 )?,
                 Value::Text(_) | Value::Blob(_) => {
-                    write!(out, "{}", Json::from(self.look.text(value)))?
+                    write!(out, "{}", Json::from(self.style.text(value)))?
                 }
             }
         }
@@ -95,37 +97,37 @@ impl Rows {
         }
         let width = self.columns.iter().map(|name| name.chars().count()).max().unwrap_or(0);
         for (column, value) in self.columns.iter().zip(values) {
-            let text = self.look.text(value);
-            let text = if self.look.width.is_some() { without_controls(&text) } else { text };
+            let text = self.style.text(value);
+            let text = if self.style.width.is_some() { without_controls(&text) } else { text };
             writeln!(out, "{column:>width$} = {text}")?;
         }
         Ok(())
     }
 
     fn list(&self, out: &mut dyn Write, values: &[Value]) -> io::Result<()> {
-        let values: Vec<_> = values.iter().map(|value| self.look.text(value)).collect();
+        let values: Vec<_> = values.iter().map(|value| self.style.text(value)).collect();
         writeln!(out, "{}", values.join("|"))
     }
 
     fn insert(&self, out: &mut dyn Write, values: &[Value]) -> io::Result<()> {
         let values: Vec<_> = values.iter().map(literal).collect();
-        writeln!(out, "INSERT INTO {} VALUES({});", name(&self.look.table), values.join(","))
+        writeln!(out, "INSERT INTO {} VALUES({});", name(&self.style.table), values.join(","))
     }
 }
 
 impl Format for Rows {
     fn begin(&mut self, out: &mut dyn Write, columns: Vec<String>) -> io::Result<()> {
-        let out = &mut Guarded { out, is_screen: self.look.width.is_some() };
+        let out = &mut Guarded { out, is_screen: self.style.width.is_some() };
         self.columns = columns;
-        if self.look.mode == Mode::Spreadsheet && !out.is_screen {
+        if self.style.mode == Mode::Spreadsheet && !out.is_screen {
             // Without this mark, Excel does not read UTF-8.
             write!(out, "\u{feff}")?;
         }
-        if !self.look.with_header {
+        if !self.style.with_header {
             return Ok(());
         }
         let names = self.columns.iter();
-        match self.look.mode {
+        match self.style.mode {
             Mode::Csv | Mode::Tsv | Mode::Spreadsheet => {
                 names.enumerate().try_for_each(|(at, name)| {
                     self.csv_field(out, at, &self.defused(name), false)
@@ -141,15 +143,15 @@ impl Format for Rows {
     }
 
     fn row(&mut self, out: &mut dyn Write, values: Vec<Value>) -> io::Result<()> {
-        let out = &mut Guarded { out, is_screen: self.look.width.is_some() };
-        match self.look.mode {
+        let out = &mut Guarded { out, is_screen: self.style.width.is_some() };
+        match self.style.mode {
             Mode::Csv | Mode::Tsv | Mode::Spreadsheet => self.csv(out, &values)?,
             Mode::Json => self.json(out, &values)?,
             Mode::Line => self.line(out, &values)?,
             Mode::List => self.list(out, &values)?,
             Mode::Insert => self.insert(out, &values)?,
             _ => {
-                let cells: Vec<_> = values.iter().map(|v| markdown(&self.look.text(v))).collect();
+                let cells: Vec<_> = values.iter().map(|v| markdown(&self.style.text(v))).collect();
                 writeln!(out, "| {} |", cells.join(" | "))?;
             }
         }
@@ -158,7 +160,7 @@ impl Format for Rows {
     }
 
     fn end(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        match (self.look.mode, self.count) {
+        match (self.style.mode, self.count) {
             (Mode::Json, 0) => writeln!(out, "[]"),
             (Mode::Json, _) => writeln!(out, "\n]"),
             _ => Ok(()),

@@ -1,7 +1,7 @@
 //! Tables. On a terminal they fit its width: long texts are wrapped and cut, columns without room
 //! are left out, and so are rows after the first ones. A last line says what is missing.
 
-use super::{Format, Look, Mode, without_controls};
+use super::{Format, Mode, Style, without_controls};
 use crate::cli::shell::answer::Value;
 use comfy_table::{
     Cell, CellAlignment, ColumnConstraint, ContentArrangement, LineStyle, Width, presets,
@@ -20,7 +20,7 @@ const FRAME: usize = 3;
 const ROWS_EACH: usize = 1000;
 
 pub struct Table {
-    look: Look,
+    style: Style,
     columns: Vec<String>,
     rows: Vec<Vec<Value>>,
     /// All rows, with those that are not kept.
@@ -28,16 +28,16 @@ pub struct Table {
 }
 
 impl Table {
-    pub fn new(look: Look) -> Table {
-        Table { look, columns: Vec::new(), rows: Vec::new(), count: 0 }
+    pub fn new(style: Style) -> Table {
+        Table { style, columns: Vec::new(), rows: Vec::new(), count: 0 }
     }
 
     fn cell(&self, value: &Value) -> String {
-        let text = match (value, self.look.mode, &self.look.null) {
+        let text = match (value, self.style.mode, &self.style.null) {
             (Value::Null, Mode::Column, None) => "<nil>".into(),
-            _ => self.look.text(value),
+            _ => self.style.text(value),
         };
-        if self.look.width.is_none() {
+        if self.style.width.is_none() {
             return text.into_owned();
         }
         match text.char_indices().nth(TEXT_CHARS_MAX) {
@@ -48,7 +48,7 @@ impl Table {
 
     /// How many columns fit into the terminal, from the left.
     fn columns_that_fit(&self) -> usize {
-        let Some(room) = self.look.width.filter(|_| self.look.mode == Mode::Table) else {
+        let Some(capacity) = self.style.width.filter(|_| self.style.mode == Mode::Table) else {
             return self.columns.len();
         };
         let width = |text: &str| text.lines().map(|line| line.chars().count()).max().unwrap_or(0);
@@ -57,7 +57,7 @@ impl Table {
             let texts = self.rows.iter().map(|row| self.cell(&row[at]));
             let all = texts.map(|text| width(&text)).chain([width(&self.columns[at])]);
             used += all.max().unwrap_or(0).min(WIDE) + FRAME;
-            if used > room {
+            if used > capacity {
                 return at.max(1);
             }
         }
@@ -67,18 +67,18 @@ impl Table {
     /// Some rows with lines around them.
     fn grid(&self, rows: &[Vec<Value>], shown: usize, with_header: bool) -> comfy_table::Table {
         let mut table = comfy_table::Table::new();
-        let is_plain = self.look.mode == Mode::Column;
+        let is_plain = self.style.mode == Mode::Column;
         // All rules of the grid are the same.
         let rule = LineStyle::new('+', '-', '+', '+');
         table.load_style(match is_plain {
             true => presets::ASCII_FULL.header_separator(rule).row_separator(rule),
             false => presets::UTF8_FULL_CONDENSED,
         });
-        if let (Some(width), false) = (self.look.width, is_plain) {
+        if let (Some(width), false) = (self.style.width, is_plain) {
             table.set_content_arrangement(ContentArrangement::Dynamic);
             table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
         }
-        if self.look.with_header && with_header {
+        if self.style.with_header && with_header {
             table.set_header(&self.columns[..shown]);
         }
         for values in rows {
@@ -94,7 +94,7 @@ impl Table {
     /// Prints lines of the grid. The header is what stands between the first line and the first
     /// rule.
     fn print(&self, out: &mut dyn Write, lines: &[String]) -> io::Result<()> {
-        let mut is_header = self.look.with_colours && self.look.with_header;
+        let mut is_header = self.style.with_colours && self.style.with_header;
         for (number, line) in lines.iter().enumerate() {
             let is_rule = line.starts_with(['+', '╞']);
             is_header = is_header && (number == 0 || !is_rule);
@@ -128,7 +128,7 @@ impl Table {
 
 impl Format for Table {
     fn begin(&mut self, _: &mut dyn Write, columns: Vec<String>) -> io::Result<()> {
-        self.columns = match self.look.width {
+        self.columns = match self.style.width {
             Some(_) => columns.iter().map(|name| without_controls(name).into_owned()).collect(),
             None => columns,
         };
@@ -137,7 +137,7 @@ impl Format for Table {
 
     fn row(&mut self, _: &mut dyn Write, values: Vec<Value>) -> io::Result<()> {
         self.count += 1;
-        if self.look.width.is_none() || self.rows.len() < self.look.rows_max {
+        if self.style.width.is_none() || self.rows.len() < self.style.rows_max {
             self.rows.push(values);
         }
         Ok(())
@@ -145,9 +145,9 @@ impl Format for Table {
 
     fn end(&mut self, out: &mut dyn Write) -> io::Result<()> {
         let shown = self.columns_that_fit();
-        let is_plain = self.look.mode == Mode::Column;
+        let is_plain = self.style.mode == Mode::Column;
         // A terminal shows few rows, and their widths depend on each other.
-        let rows_each = if self.look.width.is_some() { usize::MAX } else { ROWS_EACH };
+        let rows_each = if self.style.width.is_some() { usize::MAX } else { ROWS_EACH };
         let mut pieces: Vec<&[Vec<Value>]> = self.rows.chunks(rows_each).collect();
         if pieces.is_empty() {
             pieces.push(&[]);

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn look(mode: Mode) -> Look {
-    Look {
+fn style(mode: Mode) -> Style {
+    Style {
         mode,
         with_header: true,
         null: None,
@@ -15,8 +15,8 @@ fn look(mode: Mode) -> Look {
     }
 }
 
-fn printed(look: &Look, columns: &[&str], rows: &[Vec<Value>]) -> String {
-    let (mut out, mut format) = (Vec::new(), look.format());
+fn printed(style: &Style, columns: &[&str], rows: &[Vec<Value>]) -> String {
+    let (mut out, mut format) = (Vec::new(), style.format());
     format.begin(&mut out, columns.iter().map(ToString::to_string).collect()).expect("memory");
     for row in rows {
         format.row(&mut out, row.clone()).expect("memory");
@@ -51,7 +51,7 @@ fn markdown_renders_a_value_as_it_is() {
         (r"\* &lt;", r"\\\* &amp;lt;"),
     ] {
         let expected = format!("| {cell} |\n|---|\n| {cell} |\n");
-        assert_eq!(printed(&look(Mode::Markdown), &[value], &[vec![text(value)]]), expected);
+        assert_eq!(printed(&style(Mode::Markdown), &[value], &[vec![text(value)]]), expected);
     }
 }
 
@@ -59,10 +59,10 @@ fn markdown_renders_a_value_as_it_is() {
 fn no_mode_lets_a_value_reverse_the_text_on_a_screen() {
     let rows = [vec![text("a\u{202e}b\u{2067}")]];
     for mode in [Mode::Table, Mode::Csv, Mode::Json, Mode::Line, Mode::Markdown, Mode::Insert] {
-        let shown = printed(&Look { width: Some(80), ..look(mode) }, &["\u{202e}"], &rows);
+        let shown = printed(&Style { width: Some(80), ..style(mode) }, &["\u{202e}"], &rows);
         assert!(!shown.contains(['\u{202e}', '\u{2067}']), "{mode:?}: {shown}");
     }
-    assert_eq!(printed(&look(Mode::List), &["a"], &rows), "a\u{202e}b\u{2067}\n");
+    assert_eq!(printed(&style(Mode::List), &["a"], &rows), "a\u{202e}b\u{2067}\n");
 }
 
 #[test]
@@ -90,16 +90,16 @@ fn every_mode_tells_null_from_an_empty_text() {
              \"a\": null,\n    \"b\": \"\"\n  },\n  {\n    \"a\": \"x'00ff'\",\n    \"b\": \"007\"\n  }\n]\n",
         ),
     ] {
-        assert_eq!(printed(&look(mode), &["a", "b"], &awkward()), expected, "{mode:?}");
+        assert_eq!(printed(&style(mode), &["a", "b"], &awkward()), expected, "{mode:?}");
     }
-    assert_eq!(printed(&look(Mode::Json), &["a"], &[]), "[]\n");
+    assert_eq!(printed(&style(Mode::Json), &["a"], &[]), "[]\n");
 }
 
 #[test]
 fn column_is_the_grid_that_scripts_know() {
     let rows = [vec![number("1"), text("fiona")], vec![number("20"), Value::Null]];
     assert_eq!(
-        printed(&look(Mode::Column), &["id", "name"], &rows),
+        printed(&style(Mode::Column), &["id", "name"], &rows),
         "+----+-------+\n| id | name  |\n+----+-------+\n| 1  | fiona |\n+----+-------+\n\
          | 20 | <nil> |\n+----+-------+\n"
     );
@@ -109,12 +109,12 @@ fn column_is_the_grid_that_scripts_know() {
 fn a_table_fits_the_terminal_and_says_what_is_missing() {
     let rows: Vec<_> = (0..50).map(|n| vec![number(&n.to_string()); 30]).collect();
     let names = vec!["column"; 30];
-    let narrow = Look { width: Some(60), ..look(Mode::Table) };
+    let narrow = Style { width: Some(60), ..style(Mode::Table) };
     let shown = printed(&narrow, &names, &rows);
     assert!(shown.lines().all(|line| line.chars().count() <= 90), "{shown}");
     assert!(shown.lines().rev().skip(1).all(|line| line.chars().count() <= 60), "{shown}");
     assert!(shown.contains("40 of 50 rows, 6 of 30 columns"), "{shown}");
-    let whole = printed(&look(Mode::Table), &names, &rows);
+    let whole = printed(&style(Mode::Table), &names, &rows);
     assert!(whole.contains(" 49 ") && !whole.contains(" of "), "{whole}");
     let long = [vec![number("1"), text(&"word ".repeat(1000))]];
     let shown = printed(&narrow, &["id", "text"], &long);
@@ -127,7 +127,7 @@ fn a_long_table_looks_like_a_short_one() {
     let rows: Vec<_> =
         (0..2500).map(|n| vec![number(&format!("{}", 4_u64.pow(n / 100)))]).collect();
     for (mode, rules) in [(Mode::Table, 3), (Mode::Column, 2502)] {
-        let shown = printed(&look(mode), &["a\nb"], &rows);
+        let shown = printed(&style(mode), &["a\nb"], &rows);
         let lines: Vec<&str> = shown.lines().collect();
         assert_eq!(lines.len(), 2502 + rules, "{mode:?}");
         let widths = lines.iter().map(|line| line.chars().count());
@@ -139,7 +139,7 @@ fn a_long_table_looks_like_a_short_one() {
 fn data_cannot_command_the_terminal() {
     let rows = [vec![text("\x1b[2Jgone\u{9b}")]];
     for mode in Mode::ALL {
-        let shown = printed(&Look { width: Some(80), ..look(mode) }, &["\x1ba"], &rows);
+        let shown = printed(&Style { width: Some(80), ..style(mode) }, &["\x1ba"], &rows);
         let word = if mode == Mode::Insert { "676f6e65" } else { "gone" };
         assert!(!shown.contains(['\x1b', '\u{9b}']) && shown.contains(word), "{shown}");
     }

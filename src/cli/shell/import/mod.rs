@@ -9,7 +9,7 @@ use super::session::Session;
 use crate::command::Value;
 use crate::sys::machine::disk::unnamed_file;
 use crate::tabular::{
-    self, Dump, Input, Message, Options, Outcome, Plan, Source, Spelling, TableColumn,
+    self, Dump, Input, Message, Options, Outcome, Plan, Spelling, TableColumn, TableReader,
 };
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::fs::File;
@@ -141,32 +141,32 @@ fn located(file: &str, message: Message) -> String {
 pub fn run(session: &mut Session, arguments: &[String]) -> Result<(), String> {
     let began = Instant::now();
     let Wish { file, table, options, is_dry } = wish(arguments)?;
-    let told = |message| located(file, message);
-    let input = open(file).map_err(|error| told(error.into()))?;
-    if let Some(dump) = Dump::open(&input, &options).map_err(told)? {
+    let locate = |message| located(file, message);
+    let input = open(file).map_err(|error| locate(error.into()))?;
+    if let Some(dump) = Dump::open(&input, &options).map_err(locate)? {
         return dump::run(session, dump, file, table, is_dry);
     }
     let stem = || Path::new(file).file_name()?.to_str()?.split('.').next();
     let table = table.or_else(stem).unwrap_or("data");
-    let mut source = Source::open(input, file, &options).map_err(told)?;
+    let mut source = TableReader::open(input, file, &options).map_err(locate)?;
     let existing = columns_of(session, table)?;
     let plan =
         Plan::make(&mut source, options, table, &existing, &mut progress(session, "reading"));
-    let mut plan = plan.map_err(told)?;
-    plan.notes.drain(..).for_each(|note| session.say(told(note)));
+    let mut plan = plan.map_err(locate)?;
+    plan.notes.drain(..).for_each(|note| session.say(locate(note)));
     if is_dry {
         session.say(format_args!(
             "{} rows would go into {table}: {}",
             plan.rows,
             summary(&plan, &[])
         ));
-        let rows = plan.preview(&mut source).map_err(told)?;
+        let rows = plan.preview(&mut source).map_err(locate)?;
         let names: Vec<&str> = plan.columns.iter().map(|column| column.name.as_str()).collect();
         session.print(
             &names,
             rows.into_iter().map(|row| row.into_iter().map(cell).collect()).collect(),
         )?;
-        return plan.obstacle.map(told).map_or(Ok(()), Err);
+        return plan.obstacle.map(locate).map_or(Ok(()), Err);
     }
 
     session.schema_is_old |= plan.is_new;

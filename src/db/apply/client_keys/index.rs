@@ -17,7 +17,7 @@ use super::{ROW_FIRST, unreadable};
 use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
@@ -58,7 +58,6 @@ pub(super) struct Sweep {
     pub slots: u64,
 }
 
-/// See the module.
 pub(super) struct HashIndex {
     select: PreparedStatement,
     insert: PreparedStatement,

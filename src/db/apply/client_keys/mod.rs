@@ -26,7 +26,7 @@ use crate::db::apply::request_ids::{
 };
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
-use crate::db::rules::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use index::{HashIndex, STEP_KEYS, Sweep};
 use raft::{Index, LogId, Term};
@@ -183,7 +183,6 @@ impl Records {
     }
 }
 
-/// See the module.
 pub(super) struct ClientKeys {
     /// The budget: the setting `-idempotency-keys-max` of the cluster.
     keys_max: u64,

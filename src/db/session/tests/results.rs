@@ -23,8 +23,8 @@ const COUNTERS: &str = "SELECT changes(), last_insert_rowid()";
 fn last_answers(level: Level, script: &[&str]) -> [String; 2] {
     let mut db = at_level(level, &INDEXED);
     let mut open = db.begin();
-    let told = script.iter().map(|sql| open.ask(sql)).collect();
-    [told, db.run(script)].map(|mut answers: Vec<_>| answers.pop().unwrap())
+    let observed = script.iter().map(|sql| open.ask(sql)).collect();
+    [observed, db.run(script)].map(|mut answers: Vec<_>| answers.pop().unwrap())
 }
 
 #[test]
@@ -212,8 +212,8 @@ fn a_reused_layer_knows_that_the_largest_rowid_is_taken() {
     let mut db = Db::new(&INDEXED);
     drop(db.begin());
     db.run(&["INSERT INTO log(rowid) VALUES (9223372036854775807)"]);
-    let told = db.begin().ask("INSERT INTO log VALUES (1)");
-    assert!(told.contains("the largest rowid"), "{told}");
+    let observed = db.begin().ask("INSERT INTO log VALUES (1)");
+    assert!(observed.contains("the largest rowid"), "{observed}");
 }
 
 /// How a temporary object is made, what would go wrong without it, and how it is dropped.
@@ -248,9 +248,12 @@ fn a_batch_that_leaves_a_temporary_object_on_which_others_rely_writes_nothing() 
             &[SCRATCH, create, fails, "DELETE FROM t", drop],
             &[SCRATCH, create, "BEGIN", drop],
         ] {
-            let told = db.run(script);
-            assert_eq!(told.len(), script.len());
-            assert!(told.iter().all(|told| told.contains(cause)), "{script:?}: {told:?}");
+            let observed = db.run(script);
+            assert_eq!(observed.len(), script.len());
+            assert!(
+                observed.iter().all(|observed| observed.contains(cause)),
+                "{script:?}: {observed:?}"
+            );
             assert_eq!(db.node.dump(), before, "{script:?}");
         }
         assert_eq!(db.run(&["BEGIN", SCRATCH, create, "COMMIT", drop]), [""; 5]);
@@ -266,8 +269,8 @@ fn a_transaction_commits_once_it_has_dropped_such_an_object() {
     for (create, cause, drop) in LEFTOVERS {
         let mut open = db.begin();
         assert_eq!([SCRATCH, create].map(|sql| open.ask(sql)), [""; 2]);
-        let told = open.ask("COMMIT");
-        assert!(told.contains(cause) && !open.layer.is_autocommit, "{told}");
+        let observed = open.ask("COMMIT");
+        assert!(observed.contains(cause) && !open.layer.is_autocommit, "{observed}");
         assert_eq!([drop, "COMMIT"].map(|sql| open.ask(sql)), [""; 2]);
     }
 }

@@ -24,7 +24,6 @@ const IN_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Reads a page (counted from 1) into the buffer, which it must fill completely.
 pub type ReadPage = Box<dyn FnMut(u32, &mut [u8]) -> Result<(), SqliteError> + Send>;
 
-/// See the module.
 pub struct Overlay {
     content: Arc<Mutex<Content>>,
     name: vfs::Name,
@@ -183,8 +182,8 @@ mod tests {
     #[test]
     fn the_error_of_a_failing_source_is_reported() {
         let failure = SqliteError { code: ffi::SQLITE_IOERR, text: "the disk is gone".to_owned() };
-        let told = failure.clone();
-        let overlay = Overlay::new(PAGE_BYTES, 3, Box::new(move |_, _| Err(told.clone())));
+        let reported = failure.clone();
+        let overlay = Overlay::new(PAGE_BYTES, 3, Box::new(move |_, _| Err(reported.clone())));
         let read = overlay
             .connect()
             .and_then(|connection| connection.execute("SELECT * FROM sqlite_schema"));

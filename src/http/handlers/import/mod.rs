@@ -14,7 +14,9 @@ use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers, json as encoding};
 use crate::sys::admission::IMPORTS;
 use crate::sys::cancel::is_work_unwanted;
-use crate::tabular::{self, Dump, Input, Message, Options, Outcome, Plan, Source, TableColumn};
+use crate::tabular::{
+    self, Dump, Input, Message, Options, Outcome, Plan, TableColumn, TableReader,
+};
 use crate::text::quote;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -100,14 +102,14 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
 }
 
 fn answer(call: &ApiCall, import: Import) -> Response {
-    let Some(turn) = IMPORTS.enter() else {
+    let Some(permit) = IMPORTS.enter() else {
         return reply::text_error(503, "busy with other imports (2 at a time): try again");
     };
     if import.wish.shows_progress {
         let mut answer =
             reply::with(reply::empty(200), headers::CONTENT_TYPE, "application/x-ndjson");
         answer.body = ResponseBody::Stream(Box::new(move |out| {
-            let _turn = turn;
+            let _permit = permit;
             let (_, report) = import.run(out);
             writeln!(out, "{report}")
         }));
@@ -159,7 +161,7 @@ impl Import {
 
     fn import_table(&mut self, report: &mut Value, out: &mut dyn Write) -> Result<(), Message> {
         let Wish { table, name, options, is_dry, .. } = &self.wish;
-        let mut source = Source::open(self.input.clone(), name, options)?;
+        let mut source = TableReader::open(self.input.clone(), name, options)?;
         report::add_choices(report, &source);
         if options.header.is_none() && source.lacks_line_ends()? {
             return Err(Message::new(format!("the file has no line ends. {ADVICE_JOINED}")).hint(

@@ -2,7 +2,7 @@
 
 use crate::command;
 use crate::json::write_literal;
-use crate::tabular::{DumpPlan, Message, Outcome, Plan, Source, Spelling};
+use crate::tabular::{DumpPlan, Message, Outcome, Plan, Spelling, TableReader};
 use serde_json::{Value, json};
 
 fn message(message: &Message) -> Value {
@@ -12,7 +12,7 @@ fn message(message: &Message) -> Value {
     json!({ "line": message.line, "text": message.text, "hints": hints.collect::<Value>() })
 }
 
-pub fn add_choices(report: &mut Value, source: &Source) {
+pub fn add_choices(report: &mut Value, source: &TableReader) {
     for choice in &source.choices {
         report["choices"][choice.option] = json!(choice.names);
     }

@@ -29,7 +29,7 @@ const PENDING_MAX: usize = 4096;
 const PENDING_BYTES_MAX: usize = 4 << 20;
 /// The same while the node is short of memory.
 const SCARCE_BYTES_MAX: usize = 64 << 10;
-/// A request of this size is taken even if the node has no room for waiting requests.
+/// A request of this size is taken even if the node has no capacity for waiting requests.
 const SMALL_BYTES: usize = 1024;
 /// While so many bytes of answers wait for the client, no further request is begun.
 const OUTBOX_BYTES_MAX: usize = 1 << 20;

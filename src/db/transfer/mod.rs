@@ -1,4 +1,4 @@
-//! Copies of the whole database, from one node to another.
+//! Snapshots of the whole database, from one node to another.
 
 pub(crate) mod delta;
 mod progress;

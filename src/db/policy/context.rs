@@ -5,10 +5,10 @@
 //! applier fills it for each statement. On all other threads it keeps its defaults: real time, and
 //! internal authority unless another is set.
 
-use crate::db::rules::captured::Captured;
-use crate::db::rules::random::Random;
-use crate::db::rules::settings::PragmaSetting;
-use crate::db::rules::shadow::Names;
+use crate::db::policy::captured::Captured;
+use crate::db::policy::random::Random;
+use crate::db::policy::settings::PragmaSetting;
+use crate::db::policy::shadow::Names;
 use crate::db::tables::TableSet;
 use std::cell::{Cell, RefCell};
 

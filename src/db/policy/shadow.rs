@@ -5,8 +5,8 @@
 //! FTS5 writes whenever a savepoint is set, so this would go on until the stack is used up.
 
 use crate::db::fatal::{self, Fatal};
+use crate::db::policy::context;
 use crate::db::quote;
-use crate::db::rules::context;
 use crate::db::sqlite::{Connection, SqliteError};
 use crate::db::table_info;
 use crate::db::tables::TableSet;

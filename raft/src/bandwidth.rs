@@ -23,7 +23,7 @@ const BUSY_INTERVALS: u64 = 5;
 
 /// What the caller has turned on.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Thrift {
+pub(crate) struct BandwidthOptions {
     pub(crate) is_ordered: bool,
     pub(crate) snapshot_before: Index,
     /// The pause that this node asks of its leader.
@@ -34,7 +34,7 @@ pub(crate) struct Thrift {
 
 /// The leader's notes on one peer.
 #[derive(Debug, Default)]
-pub(crate) struct PeerThrift {
+pub(crate) struct PeerBandwidth {
     pause_ms: u64,
     /// The time and the configuration index of the last heartbeat; `None`: the next is due.
     last_heartbeat: Option<(u64, Index)>,
@@ -61,27 +61,27 @@ impl Replica {
     /// which they were sent. Entries are then sent again only after a rejection. A broken promise
     /// costs bytes and nothing else.
     pub fn expect_ordered_appends(&mut self) {
-        self.thrift.is_ordered = !mutant!("slow_appends_sent_again");
+        self.bandwidth.is_ordered = !mutant!("slow_appends_sent_again");
     }
 
     /// This node asks its leaders for one heartbeat in `pause_ms` while it is a non-voter. The
     /// caller carries the request to [`Replica::grant_pause`].
     pub fn expect_pause(&mut self, pause_ms: u64) {
-        self.thrift.pause_ms = pause_ms;
+        self.bandwidth.pause_ms = pause_ms;
     }
 
     /// `peer` asks for one heartbeat in `pause_ms`; 0 ends that. It counts only for a non-voter,
     /// and for this term. Entries and commits are still sent at once.
     pub fn grant_pause(&mut self, peer: &NodeId, pause_ms: u64) {
         if let Some(peer) = self.progress_of(peer) {
-            peer.thrift.pause_ms = pause_ms;
+            peer.bandwidth.pause_ms = pause_ms;
         }
     }
 
     /// A snapshot is cheaper than the log from before `index`. A non-voter that returns and needs
     /// such entries gets one. If that fails, it gets the log.
     pub fn prefer_snapshot_before(&mut self, index: Index) {
-        self.thrift.snapshot_before = index;
+        self.bandwidth.snapshot_before = index;
     }
 
     /// `None`: this node does not lead, or `peer` is not its peer.
@@ -90,16 +90,16 @@ impl Replica {
         let peer = leader.peers.iter().find(|progress| progress.id == *peer)?;
         let (now_ms, contact_ms) = (self.clock.now_ms, peer.answers.contact_ms);
         let since_ms = match peer.pauses() {
-            true => peer.thrift.asked_ms.unwrap_or(now_ms).max(contact_ms),
+            true => peer.bandwidth.asked_ms.unwrap_or(now_ms).max(contact_ms),
             false => contact_ms,
         };
-        Some(Delivery { silent_ms: now_ms - since_ms, failures: peer.thrift.failures })
+        Some(Delivery { silent_ms: now_ms - since_ms, failures: peer.bandwidth.failures })
     }
 
     /// The peer looks for a leader, or may be gone. Either must not wait for the end of a pause.
     pub(crate) fn interrupt_pause(&mut self, peer: &NodeId) {
         if let Some(peer) = self.progress_of(peer) {
-            peer.thrift.last_heartbeat = None;
+            peer.bandwidth.last_heartbeat = None;
         }
     }
 
@@ -108,7 +108,7 @@ impl Replica {
         let own = self.memberships.current().and_then(|m| m.get(&self.config.id));
         own.is_some_and(|member| member.suffrage == Suffrage::NonVoter)
             && self.leader().is_some()
-            && self.clock.now_ms < self.thrift.patient_until_ms
+            && self.clock.now_ms < self.bandwidth.patient_until_ms
     }
 
     fn progress_of(&mut self, peer: &NodeId) -> Option<&mut PeerProgress> {
@@ -119,7 +119,7 @@ impl Replica {
 
 impl PeerProgress {
     fn pauses(&self) -> bool {
-        self.thrift.pause_ms > 0 && self.suffrage == Suffrage::NonVoter && self.removal.is_none()
+        self.bandwidth.pause_ms > 0 && self.suffrage == Suffrage::NonVoter && self.removal.is_none()
     }
 
     /// Whether the peer takes part in a round of heartbeats. `last` is the end of the log, and
@@ -131,34 +131,34 @@ impl PeerProgress {
         last: Index,
         membership: Index,
     ) -> bool {
-        let Some((sent_ms, told)) = self.thrift.last_heartbeat else { return true };
-        if !self.pauses() || told != membership {
+        let Some((sent_ms, announced)) = self.bandwidth.last_heartbeat else { return true };
+        if !self.pauses() || announced != membership {
             return true;
         }
         let busy_ms = BUSY_INTERVALS * timing.heartbeat_interval_ms;
-        let wait_ms = match self.thrift.asked_ms {
+        let wait_ms = match self.bandwidth.asked_ms {
             // The longer a peer is away, the less often it is called.
             Some(asked_ms) => busy_ms.max((now_ms - asked_ms) / 8),
             None if self.state == PeerState::Replicate && self.matched == last => u64::MAX,
             None => busy_ms,
         };
-        now_ms - sent_ms >= wait_ms.min(self.thrift.pause_ms)
+        now_ms - sent_ms >= wait_ms.min(self.bandwidth.pause_ms)
     }
 
     pub(crate) fn heartbeat_sent(&mut self, now_ms: u64, membership: Index) {
-        self.thrift.last_heartbeat = Some((now_ms, membership));
-        self.thrift.asked_ms.get_or_insert(now_ms);
+        self.bandwidth.last_heartbeat = Some((now_ms, membership));
+        self.bandwidth.asked_ms.get_or_insert(now_ms);
     }
 
     /// How long the peer may stand still before a check. A peer that drops entries again and again
     /// (its disk is full) gets them less often.
     pub(crate) fn check_after_ms(&self, heartbeat_interval_ms: u64) -> u64 {
-        (2 * heartbeat_interval_ms) << self.thrift.failures.saturating_sub(3).min(4)
+        (2 * heartbeat_interval_ms) << self.bandwidth.failures.saturating_sub(3).min(4)
     }
 
-    pub(crate) fn prefers_snapshot(&self, thrift: &Thrift) -> bool {
+    pub(crate) fn prefers_snapshot(&self, bandwidth: &BandwidthOptions) -> bool {
         self.suffrage == Suffrage::NonVoter
-            && self.next < thrift.snapshot_before
-            && !self.thrift.had_snapshot
+            && self.next < bandwidth.snapshot_before
+            && !self.bandwidth.had_snapshot
     }
 }

@@ -5,9 +5,9 @@
 //! connection. Internal SQL (`Authority::Internal`, the default of a thread) may do everything that
 //! the connection's DEFENSIVE mode allows.
 
-use crate::db::rules::context::{self, Authority, Context, Control};
-use crate::db::rules::pragma::{self, Rule};
-use crate::db::rules::{callable, shadow};
+use crate::db::policy::context::{self, Authority, Context, Control};
+use crate::db::policy::pragma::{self, Rule};
+use crate::db::policy::{callable, shadow};
 use crate::db::sqlite::{AuthRequest, Verdict, code};
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Token, Tokens};
@@ -281,7 +281,7 @@ fn table(c: &Context, request: &AuthRequest<'_>) -> Verdict {
             }
         }
         // Replicas do not agree on the layout of pages, so it must not get into the data. Readers
-        // may see it (`read::rules`): it shows names of tables and sizes, but no content, and a
+        // may see it (`read::policy`): it shows names of tables and sizes, but no content, and a
         // read ends at its deadline.
         Some(b'd') if name.eq_ignore_ascii_case("dbstat") => refuse(c, TEXT_PHYSICAL),
         _ => Verdict::Allow,

@@ -5,11 +5,11 @@
 use crate::auth::{Callers, Operation};
 use crate::command::Level;
 use crate::coordinator::access::error_of;
-use crate::coordinator::leader::Place;
+use crate::coordinator::leader::Route;
 use crate::coordinator::machine::lease::Lease;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
-use crate::net::call::{ANY_TURN, Call, CallAnswer, TurnStep};
+use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, TurnStep};
 use crate::sys::mutant::mutant;
 use crate::sys::{admission, clock};
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The write lock as a transaction has it, or has asked for it. Dropping it gives it back.
-pub struct Turn(Arc<Claim>);
+pub struct WriteLock(Arc<Claim>);
 
 struct Claim {
     coordinator: Arc<Coordinator>,
@@ -37,13 +37,13 @@ struct State {
     renewal: Option<TimerKey>,
 }
 
-impl Turn {
-    pub fn new(coordinator: Arc<Coordinator>, id: u64, callers: Callers) -> Turn {
-        Turn(Arc::new(Claim { coordinator, id, callers, state: Mutex::default() }))
+impl WriteLock {
+    pub fn new(coordinator: Arc<Coordinator>, id: u64, callers: Callers) -> WriteLock {
+        WriteLock(Arc::new(Claim { coordinator, id, callers, state: Mutex::default() }))
     }
 
     /// `done` runs when the transaction can begin: this node has applied everything before the
-    /// turn, and is as fresh as for a linearizable read. It may take `timeout` to get there. At
+    /// lock, and is as fresh as for a linearizable read. It may take `timeout` to get there. At
     /// `waits_until` the transaction leaves the queue and begins without the lock.
     pub fn take(&self, waits_until: Instant, timeout: Duration, done: Done<()>) {
         let mut state = self.0.state.lock();
@@ -60,12 +60,15 @@ impl Turn {
             }
             Err(error) => done(Err(error)),
         };
-        match self.0.coordinator.place() {
+        match self.0.coordinator.route() {
             Err(error) => granted(Err(error)),
-            Ok(Place::Here(node)) => {
-                node.take_turn(self.0.id, Box::new(|index| granted(index.map_err(Error::from))));
+            Ok(Route::Here(node)) => {
+                node.acquire_write_lock(
+                    self.0.id,
+                    Box::new(|index| granted(index.map_err(Error::from))),
+                );
             }
-            Ok(Place::Leader(leader)) => {
+            Ok(Route::Leader(leader)) => {
                 let coordinator = Arc::clone(&self.0.coordinator);
                 let answered = Box::new(move |answer| match (answer, coordinator.node()) {
                     (Ok(CallAnswer::Readable { term, index, .. }), Ok(node)) => {
@@ -113,13 +116,14 @@ impl Turn {
         move || claim.upgrade().iter().for_each(|claim| claim.give_back())
     }
 
-    /// Enough if the leader has ended the turn, because it got the COMMIT. False: it was over.
+    /// Enough if the leader has released the write lock, because it got the COMMIT. False: it was
+    /// over.
     pub fn stop_renewing(&self) -> bool {
         self.0.stop_renewing()
     }
 }
 
-impl Drop for Turn {
+impl Drop for WriteLock {
     fn drop(&mut self) {
         self.give_back();
     }
@@ -169,10 +173,10 @@ impl Claim {
     }
 
     fn hold(&self) {
-        match self.coordinator.place() {
-            Ok(Place::Here(node)) => node.hold_turn(self.id),
-            Ok(Place::Leader(leader)) => {
-                let call = Call::HoldTurn { id: self.id }.in_name_of(self.callers.clone());
+        match self.coordinator.route() {
+            Ok(Route::Here(node)) => node.hold_write_lock(self.id),
+            Ok(Route::Leader(leader)) => {
+                let call = Call::HoldWriteLock { id: self.id }.in_name_of(self.callers.clone());
                 leader.call(call, CALL_TIMEOUT, Box::new(drop));
             }
             Err(_) => {}
@@ -187,11 +191,11 @@ impl Claim {
 impl Coordinator {
     /// Has the holder of the write lock give way to the writes that wait for it. Never blocks.
     pub(in crate::coordinator) fn release_writes(&self, callers: &Callers) {
-        self.tell_leader(ANY_TURN, TurnStep::End, callers, |_| {});
+        self.tell_leader(ANY_LOCK_HOLDER, TurnStep::End, callers, |_| {});
     }
 
-    /// Renews a turn or ends it. If the message is lost, the lease runs out. If writes wait for the
-    /// lock, `writes_wait` is told how much longer they can.
+    /// Renews the write lock or ends it. If the message is lost, the lease runs out. If writes wait
+    /// for the lock, `writes_wait` is told how much longer they can.
     fn tell_leader(
         &self,
         id: u64,
@@ -199,14 +203,14 @@ impl Coordinator {
         callers: &Callers,
         writes_wait: impl FnOnce(Duration) + Send + 'static,
     ) {
-        match self.place() {
-            Ok(Place::Here(node)) => {
-                node.keep_turn(id, step == TurnStep::Renew);
+        match self.route() {
+            Ok(Route::Here(node)) => {
+                node.keep_write_lock(id, step == TurnStep::Renew);
                 if let Some(left) = node.writes_can_wait() {
                     writes_wait(left);
                 }
             }
-            Ok(Place::Leader(leader)) => {
+            Ok(Route::Leader(leader)) => {
                 let answered = Box::new(|answer| {
                     if let Ok(CallAnswer::WritesWait { left }) = answer {
                         writes_wait(left);

@@ -1,11 +1,11 @@
-//! Records how much of an incoming copy is safely on disk, for the next attempt after a crash or a
-//! broken connection.
+//! Records how much of an incoming snapshot is safely on disk, for the next attempt after a crash
+//! or a broken connection.
 //!
 //! A small file with two places that are written in turn. Its size never changes. Replacing the
 //! file each time would free its blocks. If the disk is told of freed blocks (mount option
 //! `discard`), every next sync on that disk waits for it.
 
-use crate::db::copy::source::{CopyHash, CopyMeta};
+use crate::db::transfer::source::{CopyHash, CopyMeta};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -15,45 +15,44 @@ use std::path::Path;
 pub const PROGRESS_FILE: &str = "db.sqlite.incoming-state";
 const MAGIC: [u8; 8] = *b"ferrcpy2";
 /// Each place has a block of its own, so that an interrupted write cannot damage both.
-const PLACE_BYTES: usize = 4096;
-const PLACES: usize = 2;
+const SLOT_BYTES: usize = 4096;
+const SLOTS: usize = 2;
 /// Bytes received, running checksum, checksum of both.
 const NOTE_BYTES: usize = 8 + 32 + 32;
 
-/// See the module.
-pub struct CopyProgress {
+pub struct TransferProgress {
     file: File,
     /// Where the next note goes.
-    place: usize,
+    slot: usize,
 }
 
-impl CopyProgress {
+impl TransferProgress {
     /// # Errors
     /// The directory cannot be written.
-    pub fn create(dir: &Path) -> io::Result<CopyProgress> {
+    pub fn create(dir: &Path) -> io::Result<TransferProgress> {
         let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .open(dir.join(PROGRESS_FILE))?;
-        file.set_len((PLACES * PLACE_BYTES) as u64)?;
-        Ok(CopyProgress { file, place: 0 })
+        file.set_len((SLOTS * SLOT_BYTES) as u64)?;
+        Ok(TransferProgress { file, slot: 0 })
     }
 
-    /// What the last note about this copy says: the bytes on disk, and the running checksum there.
-    /// `None`: there is no such note.
-    pub fn resume(dir: &Path, meta: &CopyMeta) -> Option<(CopyProgress, u64, CopyHash)> {
+    /// What the last note about this snapshot says: the bytes on disk, and the running checksum
+    /// there. `None`: there is no such note.
+    pub fn resume(dir: &Path, meta: &CopyMeta) -> Option<(TransferProgress, u64, CopyHash)> {
         let file = OpenOptions::new().read(true).write(true).open(dir.join(PROGRESS_FILE)).ok()?;
-        let mut notes = (0..PLACES).filter_map(|place| {
+        let mut notes = (0..SLOTS).filter_map(|slot| {
             let mut note = [0; NOTE_BYTES];
-            file.read_exact_at(&mut note, (place * PLACE_BYTES) as u64).ok()?;
-            decode(&note, meta).map(|(received, state)| (received, state, place))
+            file.read_exact_at(&mut note, (slot * SLOT_BYTES) as u64).ok()?;
+            decode(&note, meta).map(|(received, state)| (received, state, slot))
         });
         let first = notes.next()?;
-        let (received, state, place) =
+        let (received, state, slot) =
             notes.next().filter(|second| second.0 > first.0).unwrap_or(first);
         Some((
-            CopyProgress { file, place: (place + 1) % PLACES },
+            TransferProgress { file, slot: (slot + 1) % SLOTS },
             received,
             CopyHash::resume(state),
         ))
@@ -70,13 +69,13 @@ impl CopyProgress {
         note.extend_from_slice(&state);
         let checksum = checksum(&note, meta);
         note.extend_from_slice(&checksum);
-        self.file.write_all_at(&note, (self.place * PLACE_BYTES) as u64)?;
-        self.place = (self.place + 1) % PLACES;
+        self.file.write_all_at(&note, (self.slot * SLOT_BYTES) as u64)?;
+        self.slot = (self.slot + 1) % SLOTS;
         Ok(())
     }
 }
 
-/// `None`: the note is damaged or belongs to another copy.
+/// `None`: the note is damaged or belongs to another snapshot.
 fn decode(note: &[u8; NOTE_BYTES], meta: &CopyMeta) -> Option<(u64, [u8; 32])> {
     let (content, found) = note.split_last_chunk::<32>()?;
     let (received, state) = content.split_first_chunk()?;
@@ -114,10 +113,10 @@ mod tests {
     fn the_newest_complete_note_counts() {
         let scratch = Scratch::new();
         let received = |copy_id| {
-            CopyProgress::resume(scratch.dir(), &meta(copy_id)).map(|(_, received, _)| received)
+            TransferProgress::resume(scratch.dir(), &meta(copy_id)).map(|(_, received, _)| received)
         };
         assert_eq!(received(1), None);
-        let mut progress = CopyProgress::create(scratch.dir()).unwrap();
+        let mut progress = TransferProgress::create(scratch.dir()).unwrap();
         assert_eq!(received(1), None, "there is no note yet");
         for (at, count) in [4096, 8192, 12_288].into_iter().enumerate() {
             progress.note(&meta(1), count, [at as u8; 32]).unwrap();
@@ -129,10 +128,10 @@ mod tests {
         bytes[9] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
         assert_eq!(received(1), Some(8192), "the last one is torn");
-        let (mut progress, ..) = CopyProgress::resume(scratch.dir(), &meta(1)).unwrap();
+        let (mut progress, ..) = TransferProgress::resume(scratch.dir(), &meta(1)).unwrap();
         progress.note(&meta(1), 12_288, [3; 32]).unwrap();
         bytes = std::fs::read(&path).unwrap();
-        bytes[PLACE_BYTES + 9] ^= 1;
+        bytes[SLOT_BYTES + 9] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
         assert_eq!(received(1), Some(12_288), "it has replaced the torn one");
         std::fs::write(&path, [7; 10]).unwrap();

@@ -1,4 +1,4 @@
-//! Replaces the database with a verified copy.
+//! Replaces the database with a verified snapshot.
 //!
 //! Runs on the applier thread, or before there is one. After a crash at any point, the next start
 //! finds the old database or the new one, complete.
@@ -8,9 +8,9 @@
 //! nothing without its WAL. Then the new one first takes the name `*.next`. From that moment the
 //! exchange counts as made, and [`finish_interrupted`] completes it after a crash.
 
-use crate::db::copy::target::Incoming;
 use crate::db::fatal::Fatal;
-use crate::db::rules::context;
+use crate::db::policy::context;
+use crate::db::transfer::target::Incoming;
 use crate::db::writer::{Writer, WriterOptions};
 use std::fs::File;
 use std::io;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 const NEXT_SUFFIX: &str = ".next";
 
 impl Writer {
-    /// Replaces the database with a copy and opens it.
+    /// Replaces the database with a snapshot and opens it.
     ///
     /// Nothing else in this process may have the database open meanwhile. The required order is:
     /// 1. Drop every [`super::source::CopySource`] and [`crate::db::HashSource`].

@@ -4,7 +4,7 @@
 //! `datetime('now')`, `CURRENT_TIMESTAMP`, defaults, triggers and generated values get it through
 //! the VFS, which SQLite asks once per statement.
 
-use crate::db::rules::context;
+use crate::db::policy::context;
 use crate::db::sqlite;
 
 /// Registers the clock with SQLite, and UTC as the meaning of `localtime`. May be called any number

@@ -4,7 +4,7 @@
 //! the API promises. The authorizer uses [`rule`]: it sees the names as SQLite has parsed them, so
 //! no spelling can mislead it.
 
-use crate::db::rules::settings::PragmaSetting;
+use crate::db::policy::settings::PragmaSetting;
 use crate::db::tokens::{Token, Tokens};
 
 /// What happens to a PRAGMA.

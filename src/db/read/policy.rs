@@ -5,13 +5,13 @@
 //! EXPLAIN of a write is a read and looks the same to an authorizer. `reader` checks the finished
 //! statement, and the connection is opened read-only with `query_only`.
 
-use crate::db::rules::authorizer::{
+use crate::db::policy::authorizer::{
     RESERVED_TABLE, TEXT_ATTACH, TEXT_PHYSICAL, TEXT_PRAGMA, TEXT_RESERVED,
 };
-use crate::db::rules::pragma::{Rule, rule};
-use crate::db::rules::random::Random;
-use crate::db::rules::settings::PragmaSetting;
-use crate::db::rules::{callable, geopoly};
+use crate::db::policy::pragma::{Rule, rule};
+use crate::db::policy::random::Random;
+use crate::db::policy::settings::PragmaSetting;
+use crate::db::policy::{callable, geopoly};
 use crate::db::sqlite::{
     Arguments, AuthRequest, Connection, SqliteError, Verdict, Volatility, code,
 };
@@ -20,7 +20,7 @@ use std::hash::{BuildHasher, RandomState};
 
 /// Raw pages would show what the other rules hide. `dbstat`, which only counts pages, is allowed
 /// here as in rqlite: at worst it reads the whole file, and a read has a deadline. Through the log
-/// both are refused (`rules::authorizer`).
+/// both are refused (`policy::authorizer`).
 const RAW_PAGES_TABLE: &str = "sqlite_dbpage";
 
 thread_local! {
@@ -79,7 +79,7 @@ fn note_source(request: &AuthRequest<'_>) {
 }
 
 /// Runs `f` without the rules for clients.
-pub fn without_client_rules<T>(f: impl FnOnce() -> T) -> T {
+pub fn without_client_policy<T>(f: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
         fn drop(&mut self) {

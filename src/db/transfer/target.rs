@@ -1,16 +1,18 @@
-//! Receives a copy of another node's database: a file beside the database, written piece by piece
-//! and then verified. Only then can it replace the database (`swap`).
+//! Receives a snapshot of another node's database: a file beside the database, written piece by
+//! piece and then verified. Only then can it replace the database (`swap`).
 //!
 //! Runs on the thread that receives it. It never touches the database itself. What was received
 //! before a crash or a broken connection is not requested again: a small file records how much is
 //! safely on disk, and the running checksum there.
 
-use crate::db::copy::progress::{CopyProgress, PROGRESS_FILE};
-use crate::db::copy::source::{CopyHash, CopyMeta, PIECE_BYTES};
-use crate::db::copy::swap::{remove_companions, remove_database, remove_if_there, settle, step};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record;
 use crate::db::sqlite::{Access, Connection};
+use crate::db::transfer::progress::{PROGRESS_FILE, TransferProgress};
+use crate::db::transfer::source::{CopyHash, CopyMeta, PIECE_BYTES};
+use crate::db::transfer::swap::{
+    remove_companions, remove_database, remove_if_there, settle, step,
+};
 use crate::sys::machine::writeback::{PORTION_BYTES, Writeback};
 use raft::LogId;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -25,19 +27,19 @@ pub const INCOMING_FILE: &str = "db.sqlite.incoming";
 /// How much may have to be received again after an interruption.
 const STATE_INTERVAL_BYTES: u64 = if cfg!(test) { 4 } else { 32 } * PIECE_BYTES as u64;
 
-/// See the module.
+/// The receiving side of a snapshot transfer.
 pub struct CopyTarget {
     dir: PathBuf,
     meta: CopyMeta,
     file: File,
-    progress: CopyProgress,
+    progress: TransferProgress,
     hash: CopyHash,
     received: u64,
     /// `None`: nobody else uses the disk.
     writeback: Option<Writeback>,
 }
 
-/// A complete, verified copy on disk that can replace the database.
+/// A complete, verified snapshot on disk that can replace the database.
 #[derive(Debug)]
 pub struct Incoming {
     pub path: PathBuf,
@@ -51,7 +53,7 @@ impl Incoming {
     }
 }
 
-/// Removes the files that earlier copies have left in `dir`.
+/// Removes the files that earlier snapshots have left in `dir`.
 ///
 /// # Errors
 /// A file exists and cannot be removed.
@@ -61,7 +63,7 @@ pub fn discard(dir: &Path) -> io::Result<()> {
 }
 
 impl CopyTarget {
-    /// Begins a copy in `dir` and removes any other.
+    /// Begins a snapshot in `dir` and removes any other.
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -69,14 +71,14 @@ impl CopyTarget {
         discard(dir)?;
         let file = OpenOptions::new().write(true).create_new(true).open(dir.join(INCOMING_FILE))?;
         reserve(&file, meta)?;
-        let progress = CopyProgress::create(dir)?;
+        let progress = TransferProgress::create(dir)?;
         Ok(CopyTarget::new(dir, meta, file, progress, CopyHash::new(meta), 0))
     }
 
-    /// Continues exactly this copy, if part of it is there. What is not safely on disk is requested
-    /// again.
+    /// Continues exactly this snapshot, if part of it is there. What is not safely on disk is
+    /// requested again.
     pub fn resume(dir: &Path, meta: &CopyMeta) -> Option<CopyTarget> {
-        let (progress, received, hash) = CopyProgress::resume(dir, meta)?;
+        let (progress, received, hash) = TransferProgress::resume(dir, meta)?;
         if received > meta.bytes() {
             return None;
         }
@@ -89,8 +91,8 @@ impl CopyTarget {
         Some(CopyTarget::new(dir, meta, file, progress, hash, received))
     }
 
-    /// Continues this copy or begins it, and keeps whatever an interrupted copy has left behind
-    /// that point. [`CopyTarget::leftover`] reads it until it is overwritten.
+    /// Continues this snapshot or begins it, and keeps whatever an interrupted snapshot has left
+    /// behind that point. [`CopyTarget::leftover`] reads it until it is overwritten.
     pub(crate) fn over_leftovers(dir: &Path, meta: &CopyMeta) -> io::Result<CopyTarget> {
         let path = dir.join(INCOMING_FILE);
         let Ok(mut file) = OpenOptions::new().read(true).write(true).open(&path) else {
@@ -98,9 +100,9 @@ impl CopyTarget {
         };
         remove_companions(&path)?;
         let bytes = file.metadata()?.len().min(meta.bytes());
-        let (progress, received, hash) = match CopyProgress::resume(dir, meta) {
+        let (progress, received, hash) = match TransferProgress::resume(dir, meta) {
             Some(noted) if noted.1 <= bytes => noted,
-            _ => (CopyProgress::create(dir)?, 0, CopyHash::new(meta)),
+            _ => (TransferProgress::create(dir)?, 0, CopyHash::new(meta)),
         };
         file.set_len(bytes)?;
         reserve(&file, meta)?;
@@ -122,7 +124,7 @@ impl CopyTarget {
         dir: &Path,
         meta: &CopyMeta,
         file: File,
-        progress: CopyProgress,
+        progress: TransferProgress,
         hash: CopyHash,
         received: u64,
     ) -> CopyTarget {
@@ -151,11 +153,11 @@ impl CopyTarget {
         CopyTarget { writeback: None, ..self }
     }
 
-    /// Appends bytes of the copy, in pieces of any size. Blocks for the disk, and pauses after each
-    /// portion.
+    /// Appends bytes of the snapshot, in pieces of any size. Blocks for the disk, and pauses after
+    /// each portion.
     ///
     /// # Errors
-    /// The disk refuses the write, or there are more bytes than the copy has.
+    /// The disk refuses the write, or there are more bytes than the snapshot has.
     pub fn write(&mut self, mut chunk: &[u8]) -> io::Result<()> {
         if chunk.len() as u64 > self.meta.bytes() - self.received {
             let text = format!("more than {} bytes were sent for the copy", self.meta.bytes());
@@ -163,9 +165,9 @@ impl CopyTarget {
         }
         let portion = u64::from(PORTION_BYTES);
         while !chunk.is_empty() {
-            let room = portion - self.received % portion;
-            let (now, later) =
-                chunk.split_at(chunk.len().min(usize::try_from(room).expect("less than a MiB")));
+            let capacity = portion - self.received % portion;
+            let (now, later) = chunk
+                .split_at(chunk.len().min(usize::try_from(capacity).expect("less than a MiB")));
             self.file.write_all(now)?;
             self.hash.add(now);
             self.received += now.len() as u64;
@@ -189,7 +191,7 @@ impl CopyTarget {
     /// Verifies the whole copy, marks it as a copy, and makes it durable.
     ///
     /// # Errors
-    /// What is wrong with the copy. It is then useless and is removed, unless only the disk has
+    /// What is wrong with the snapshot. It is then useless and is removed, unless only the disk has
     /// failed.
     pub fn finish(self, checksum: [u8; 32]) -> Result<Incoming, String> {
         let CopyTarget { dir, meta, file, hash, received, .. } = self;
@@ -207,7 +209,7 @@ impl CopyTarget {
         file.sync_all().map_err(on_disk)?;
         // If this file were closed later, SQLite's locks would be dropped.
         drop(file);
-        // From here on, the file differs from the bytes that were sent. So the copy must not be
+        // From here on, the file differs from the bytes that were sent. So the snapshot must not be
         // resumed.
         remove_if_there(&dir.join(PROGRESS_FILE)).map_err(on_disk)?;
         step(&dir);

@@ -1,11 +1,11 @@
-//! Copies of a database: taken while writes continue, interrupted, damaged, and put in place with a
-//! crash at every step.
+//! Snapshots of a database: taken while writes continue, interrupted, damaged, and put in place
+//! with a crash at every step.
 
 use crate::command::{Action, Command, Request, ResultSink, StatementResult};
-use crate::db::copy::source::{CopyMeta, CopySource, PIECE_BYTES, READ_BYTES_MAX};
-use crate::db::copy::swap;
-use crate::db::copy::target::{CopyTarget, INCOMING_FILE, Incoming, discard};
 use crate::db::tests::{Node, Scratch, execute, open_with, request_of};
+use crate::db::transfer::source::{CopyMeta, CopySource, PIECE_BYTES, READ_BYTES_MAX};
+use crate::db::transfer::swap;
+use crate::db::transfer::target::{CopyTarget, INCOMING_FILE, Incoming, discard};
 use crate::db::*;
 use raft::{ClusterId, Index, LogId, Term};
 use std::cell::RefCell;
@@ -20,7 +20,7 @@ thread_local! {
     static AT_STEP: RefCell<Option<AtStep>> = const { RefCell::new(None) };
 }
 
-/// Called at every step while a copy replaces the database.
+/// Called at every step while a snapshot replaces the database.
 pub fn crash_here(dir: &Path) {
     let at_step = AT_STEP.take();
     if let Some(mut f) = at_step {
@@ -123,7 +123,7 @@ fn a_copy_has_the_state_of_the_database_at_its_start() {
     assert_eq!(incoming.applied(), at(4));
     assert_eq!(names(other.dir()), [INCOMING_FILE]);
     drop(source);
-    // The copy replaces a database with other data.
+    // The snapshot replaces a database with other data.
     let mut old = open_with(&other.file(), false);
     old.apply_batch(&[(at(1), Item::Noop)]).unwrap();
     let writer = old.replace_with(incoming, &options()).unwrap();
@@ -173,7 +173,7 @@ fn an_interrupted_copy_continues_after_the_last_sync() {
     let writer = open_with(&dir.file(), false).replace_with(incoming, &options()).unwrap();
     assert_eq!(dump::logical_dump(writer.connection()).unwrap(), node.dump());
 
-    // The copy is not resumed if the recorded state is damaged, or if the file is shorter than
+    // The snapshot is not resumed if the recorded state is damaged, or if the file is shorter than
     // recorded.
     let half = |dir: &Scratch| {
         let mut source = CopySource::open(&node.scratch.file()).unwrap();
@@ -213,7 +213,7 @@ fn a_source_that_starts_in_the_middle_has_the_checksum_of_the_whole_copy() {
     let last = source.meta().pages - 1;
     assert_eq!(source.read(last, &mut chunk).unwrap(), 1);
     let checksum = source.checksum().unwrap();
-    let mut whole = copy::source::CopyHash::new(source.meta());
+    let mut whole = transfer::source::CopyHash::new(source.meta());
     let mut page = 0;
     loop {
         let pages = source.read(page, &mut chunk).unwrap();
@@ -254,7 +254,7 @@ fn a_damaged_or_short_copy_is_refused() {
     target.write(&damaged).unwrap();
     assert!(target.finish(checksum).is_err());
 
-    // The sender describes the copy wrongly.
+    // The sender describes the snapshot wrongly.
     let applied = LogId { index: Index(99), ..meta.applied };
     for wrong in [
         CopyMeta { applied, ..meta.clone() },
@@ -263,7 +263,7 @@ fn a_damaged_or_short_copy_is_refused() {
     ] {
         let mut target = CopyTarget::create(dir.dir(), &wrong).unwrap();
         target.write(&chunk).unwrap();
-        let mut hash = copy::source::CopyHash::new(&wrong);
+        let mut hash = transfer::source::CopyHash::new(&wrong);
         hash.add(&chunk);
         assert!(target.finish(hash.checksum()).is_err(), "{wrong:?}");
         assert!(names(dir.dir()).is_empty());
@@ -357,7 +357,7 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_database() {
             "after step {step}"
         );
         is_new_seen |= is_new;
-        // The remaining files of the copy do no harm.
+        // The remaining files of the snapshot do no harm.
         drop(writer);
         discard(&dir).unwrap();
         assert_eq!(names(&dir), ["db.sqlite"], "after step {step}");

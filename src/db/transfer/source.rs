@@ -1,8 +1,8 @@
 //! A consistent copy of the database, read page by page from one snapshot while writes continue.
 //!
 //! Runs on the thread that sends it. Nothing is written to disk, and memory use does not grow with
-//! the database. While a copy exists, SQLite cannot reset the WAL. It must be dropped before the
-//! database file is replaced.
+//! the database. While a snapshot exists, SQLite cannot reset the WAL. It must be dropped before
+//! the database file is replaced.
 
 use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
@@ -22,17 +22,17 @@ pub const PIECE_BYTES: usize = 1024 * 1024;
 /// SQLite's page sizes are powers of two from 512 to 65,536 bytes.
 const PAGE_BYTES_MIN: u32 = 512;
 const PAGE_BYTES_MAX: u32 = 65_536;
-/// Longest membership that a copy may carry, in bytes.
+/// Longest membership that a snapshot may carry, in bytes.
 const MEMBERSHIP_BYTES_MAX: usize = 1024 * 1024;
 
-/// Describes a copy. Two copies are equal if all of this is equal.
+/// Describes a snapshot. Two snapshots are equal if all of this is equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyMeta {
     /// A random number that the sender chooses for each snapshot, so that pages of different
     /// snapshots never mix.
     pub copy_id: u128,
     pub cluster: ClusterId,
-    /// The last entry that the copy holds.
+    /// The last entry that the snapshot holds.
     pub applied: LogId,
     /// The membership in force there, as the log carries it; empty when there is none.
     pub membership: Vec<u8>,
@@ -43,7 +43,7 @@ pub struct CopyMeta {
 }
 
 impl CopyMeta {
-    /// The size of the copy in bytes.
+    /// The size of the snapshot in bytes.
     pub fn bytes(&self) -> u64 {
         u64::from(self.page_bytes) * self.pages
     }
@@ -63,7 +63,7 @@ impl CopyMeta {
         out
     }
 
-    /// `None`: these bytes do not describe a copy.
+    /// `None`: these bytes do not describe a snapshot.
     pub fn decode(bytes: &[u8]) -> Option<CopyMeta> {
         let mut input = Reader::<()>::new(bytes);
         let copy_id = u128::from_le_bytes(input.array().ok()?);
@@ -88,9 +88,10 @@ impl CopyMeta {
     }
 }
 
-/// The checksum of a copy, computed while it is sent or received. It is a chain over pieces, `state
-/// = BLAKE3(state, piece)`, that begins with the description of the copy. Between two pieces, its
-/// whole state is 32 bytes.
+/// The checksum of a snapshot, computed while it is sent or received. It is a chain over pieces,
+/// `state
+/// = BLAKE3(state, piece)`, that begins with the description of the snapshot. Between two pieces,
+/// its whole state is 32 bytes.
 #[derive(Clone)]
 pub struct CopyHash {
     state: [u8; 32],
@@ -133,7 +134,7 @@ impl CopyHash {
     }
 }
 
-/// See the module.
+/// The sending side of a snapshot transfer.
 pub struct CopySource {
     pages: PreparedStatement,
     meta: CopyMeta,
@@ -184,7 +185,7 @@ impl CopySource {
         self.is_half_applied
     }
 
-    /// The highest time of the entries in the copy, microseconds since the Unix epoch.
+    /// The highest time of the entries in the snapshot, microseconds since the Unix epoch.
     pub fn time_us(&self) -> i64 {
         self.time_us
     }
@@ -232,8 +233,8 @@ impl CopySource {
     }
 
     /// The hash of the content, by which nodes compare their databases. SQLite reads everything
-    /// once more for it, so it also tells of pages that were changed on their way into the copy.
-    /// `None`: `may_go_on` has ended it.
+    /// once more for it, so it also tells of pages that were changed on their way into the
+    /// snapshot. `None`: `may_go_on` has ended it.
     ///
     /// # Errors
     /// The database cannot be read.
@@ -241,7 +242,7 @@ impl CopySource {
         hash::of_snapshot(&self.connection, Pace::Background, may_go_on)
     }
 
-    /// The checksum of the whole copy, after all of it was read.
+    /// The checksum of the whole snapshot, after all of it was read.
     pub fn checksum(&self) -> Option<[u8; 32]> {
         (self.hashed == self.meta.pages).then(|| self.hash.checksum())
     }

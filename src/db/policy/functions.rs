@@ -3,7 +3,7 @@
 //!
 //! They run on the applier thread inside a step and read `context` only.
 
-use crate::db::rules::{context, geopoly};
+use crate::db::policy::{context, geopoly};
 use crate::db::sqlite::{Arguments, Connection, SqliteError, Volatility};
 
 /// The connection's `last_insert_rowid` is set to this when an entry begins. It means "nothing

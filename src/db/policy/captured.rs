@@ -2,11 +2,10 @@
 //! notes them here, and `apply::changes` takes them when the statement has ended.
 
 use crate::command::change::{EncodeRow, encode_row};
-use crate::db::rules::authorizer;
-use crate::db::rules::context::{self, Authority};
+use crate::db::policy::authorizer;
+use crate::db::policy::context::{self, Authority};
 use crate::db::sqlite::RowAccess;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Captured {
     /// The changes in their order, as encoded rows. The tables are in `runs`.
@@ -36,7 +35,7 @@ impl Captured {
     };
 
     /// For the next statement, which may list changes up to this size.
-    pub fn with_room(bytes_max: usize) -> Captured {
+    pub fn with_limit(bytes_max: usize) -> Captured {
         Captured { bytes_max, ..Captured::NOTHING }
     }
 
@@ -55,8 +54,8 @@ impl Captured {
         let start = self.rows.len();
         // After the first row that does not fit, no other is listed: a part of the later ones would
         // be of no use.
-        let room = if self.is_full { 0 } else { self.bytes_max - start };
-        if !encode_row(&mut self.rows, before.as_ref(), after.as_ref(), room) {
+        let capacity = if self.is_full { 0 } else { self.bytes_max - start };
+        if !encode_row(&mut self.rows, before.as_ref(), after.as_ref(), capacity) {
             self.is_full = true;
             self.note_unlisted(row.table);
         } else if self.runs.last().is_none_or(|run| run.table != row.table) {

@@ -32,12 +32,12 @@ pub fn set_aside(data_dir: &Path, name: &str) -> io::Result<PathBuf> {
 /// Moves what [`set_aside`] has not moved yet, if it was begun.
 pub(super) fn finish(data_dir: &Path) -> io::Result<()> {
     let Some(name) = durable::read(data_dir, MARK_FILE, 1024)? else { return Ok(()) };
-    let aside = data_dir.join(name);
+    let target = data_dir.join(name);
     // The directory of the log stays, with its lock.
-    let (log, log_aside) = (data_dir.join(WAL_DIR), aside.join(WAL_DIR));
-    fs::create_dir_all(&log_aside)?;
+    let (log, moved_log) = (data_dir.join(WAL_DIR), target.join(WAL_DIR));
+    fs::create_dir_all(&moved_log)?;
     for name in FILES_OF_HISTORY {
-        match fs::rename(data_dir.join(name), aside.join(name)) {
+        match fs::rename(data_dir.join(name), target.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -45,10 +45,10 @@ pub(super) fn finish(data_dir: &Path) -> io::Result<()> {
     for file in fs::read_dir(&log)? {
         let file = file?;
         if file.path().extension().is_some_and(|it| it == "wal" || it == "spare") {
-            fs::rename(file.path(), log_aside.join(file.file_name()))?;
+            fs::rename(file.path(), moved_log.join(file.file_name()))?;
         }
     }
-    for dir in [&log, &log_aside, &aside, data_dir] {
+    for dir in [&log, &moved_log, &target, data_dir] {
         File::open(dir)?.sync_all()?;
     }
     durable::remove(data_dir, MARK_FILE)
@@ -63,15 +63,15 @@ mod tests {
     #[test]
     fn a_start_moves_the_files_that_a_crash_has_left_behind() {
         let scratch = Scratch::new();
-        let (dir, aside) = (scratch.dir(), scratch.dir().join("overtaken-1"));
+        let (dir, target) = (scratch.dir(), scratch.dir().join("overtaken-1"));
         let left = ["db.sqlite-wal", "raft-wal/0000000000000007.wal"];
-        [&aside, &dir.join(WAL_DIR)].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
-        for file in [aside.join(DATABASE_FILE), dir.join(left[0]), dir.join(left[1])] {
+        [&target, &dir.join(WAL_DIR)].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
+        for file in [target.join(DATABASE_FILE), dir.join(left[0]), dir.join(left[1])] {
             fs::write(file, "data").unwrap();
         }
         fs::write(dir.join(MARK_FILE), "overtaken-1").unwrap();
         let _lock = Node::lock(dir).unwrap();
         assert!(!Node::exists(dir).unwrap() && !dir.join(MARK_FILE).exists());
-        assert!(left.iter().chain([&DATABASE_FILE]).all(|name| aside.join(name).exists()));
+        assert!(left.iter().chain([&DATABASE_FILE]).all(|name| target.join(name).exists()));
     }
 }
