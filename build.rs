@@ -60,12 +60,27 @@ const HOOKS: [(&str, &str); 2] = [
     ),
 ];
 
+/// Modules, crates and parts of C names whose code only optional features run. Linux maps code in
+/// pieces of 64 kB, so it takes memory if it lies between functions that every node runs.
+/// A name that no longer exists does no harm.
+const OPTIONAL_RUST: &str = "ferrolite::tabular ferrolite::backup ferrolite::changes \
+    ferrolite::client ferrolite::otlp cli::shell cli::bench cluster::disco http::streams \
+    coordinator::session db::session db::load db::backup db::builtins calamine zip rawzip tar \
+    quick_xml chardetng encoding_rs zlib_rs rustyline indicatif comfy_table hdrhistogram mdns_sd \
+    simple_dns ureq ureq_proto tungstenite argon2 regex_lite";
+const OPTIONAL_C: &str = "fts Fts rtree geopoly ZSTD HUF FSE quic QUIC dtls CMP CMS cms PKCS7 \
+    PKCS12 OCSP slh_dsa ml_dsa GF2m";
+
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     compile_sqlite();
     if is_release() && loads_packed_relocations() {
         // Unpacked, they take a megabyte of the file and of an idle node's memory.
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+        // Of the other linkers that people choose, gold and mold do not read such a script.
+        if !setting("CARGO_ENCODED_RUSTFLAGS").is_some_and(|flags| flags.contains("fuse-ld")) {
+            group_optional_code();
+        }
     }
     let tell = |name: &str, value: Option<String>| {
         println!("cargo:rustc-env={name}={}", value.as_deref().unwrap_or("unknown"));
@@ -119,6 +134,25 @@ fn compile_sqlite() {
         std::fs::write(&stamp, inputs).expect("OUT_DIR is writable");
     }
     build.object(object).link_lib_modifier("+whole-archive").compile("ferrolite_sqlite3");
+}
+
+/// Has the linker put the functions of each optional part together, behind the other code.
+fn group_optional_code() {
+    let of_rust = OPTIONAL_RUST.split_whitespace().map(|path| {
+        // A symbol spells the path of its function in one way, and that of a type in another.
+        let mangled: String =
+            path.split("::").map(|name| format!("{}{name}", name.len())).collect();
+        format!("*(.text.*{mangled}* .text.*{}..*)\n", path.replace("::", ".."))
+    });
+    let of_c = OPTIONAL_C.split_whitespace().map(|part| format!("*(.text.*{part}*)\n"));
+    let groups: String = of_rust.chain(of_c).collect();
+    let script = format!(
+        "SECTIONS {{ .text.optional : {{\n*(.text.unlikely*)\n{groups}}} }} INSERT AFTER .text;\n"
+    );
+    let path =
+        PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets it")).join("optional.ld");
+    std::fs::write(&path, script).expect("OUT_DIR is writable");
+    println!("cargo:rustc-link-arg-bins=-T{}", path.display());
 }
 
 /// Flags of a packager that no later flag undoes.
