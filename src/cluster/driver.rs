@@ -4,7 +4,7 @@
 use super::admin_threads::{AdminThreads, Answered};
 use super::ask::{Ask, ask_all};
 use super::control::NodeControl;
-use super::disco::Source;
+use super::disco::Discovery;
 use super::probe::first_that_serves_http;
 use super::state::ClusterState;
 use super::step::{Context, Effect, Outcome, Step};
@@ -27,7 +27,7 @@ pub struct Cluster {
     pub(super) state: ClusterState,
     ask: Arc<dyn Ask>,
     /// Where to look for other nodes.
-    pub(super) source: Arc<dyn Source>,
+    pub(super) source: Arc<dyn Discovery>,
     hosts: Hosts,
     /// A call was answered, so the bootstrap state may have changed.
     answered: (Sender<()>, Receiver<()>),
@@ -44,7 +44,7 @@ impl Cluster {
     pub fn new(
         settings: ClusterSettings,
         ask: Arc<dyn Ask>,
-        source: Arc<dyn Source>,
+        source: Arc<dyn Discovery>,
     ) -> Arc<Cluster> {
         Arc::new_cyclic(|me| Cluster {
             state: ClusterState::new(settings, source.registry().is_some(), Instant::now()),

@@ -19,7 +19,8 @@
 //! `driver` runs a machine on the calling thread and performs its effects, with the help of `ask`
 //! (calls to other nodes), `disco` (discovery) and `probe` (finds wrong `-join` addresses). In
 //! tests, `tasks` runs the same machines in virtual time. `report` keeps the key of a key-value
-//! service up to date, and `place` finds the address and name of a node that was given neither.
+//! service up to date, and `lan_address` finds the address and name of a node that was given
+//! neither.
 //!
 //! Threads: `open` and `leave` run on the main thread. `join` and `announce` run once after a
 //! start, `reaper`, `report` and `histories` always. Each call that must wait runs on its own
@@ -39,11 +40,11 @@ mod form;
 mod histories;
 pub mod identity;
 mod join;
+pub(crate) mod lan_address;
 mod leave;
 mod neighbours;
 pub(crate) mod open;
 pub mod peers_json;
-pub mod place;
 mod probe;
 mod readmit;
 mod reaper;
@@ -69,6 +70,9 @@ pub use join::JoinError;
 pub use leave::LEAVE_TIME_MAX;
 pub use survivors::SurvivorStanding;
 pub(crate) use watch::Watched;
+
+#[doc(hidden)]
+pub use crate::released::cluster::*;
 
 use crate::config::{ClusterConfig, Config};
 use raft::NodeId;

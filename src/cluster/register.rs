@@ -5,7 +5,8 @@ use super::form::{FormError, Formed};
 use super::identity;
 use super::join::JoinError;
 use super::step::{Context, Step, check, jitter, random, register, sleep};
-use crate::cluster::disco::registry::{Place, REGISTER_INTERVAL};
+use crate::cluster::disco::discovery::Registration;
+use crate::cluster::disco::registry::REGISTER_INTERVAL;
 use raft::Incarnation;
 use std::time::Duration;
 
@@ -30,12 +31,14 @@ impl Context<'_> {
                 return Step::Done(Err(FormError::Join(JoinError::Cancelled)));
             }
             match registered {
-                Ok(Place::Founder) => {
+                Ok(Registration::Founder) => {
                     log::info!(target: TARGET, "node registered as leader using discovery service");
                     return cx.found_alone();
                 }
-                Ok(Place::Member(address)) => return cx.join_registered(me, address, logged),
-                Ok(Place::Nowhere) => logged.clear(),
+                Ok(Registration::Member(address)) => {
+                    return cx.join_registered(me, address, logged);
+                }
+                Ok(Registration::Nowhere) => logged.clear(),
                 Err(error) if error == logged => {}
                 Err(error) => {
                     log::warn!(target: TARGET, "{error}");

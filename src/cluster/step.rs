@@ -4,7 +4,7 @@
 //! or one [`Effect`] together with its next state, a function that takes the [`Outcome`] of that
 //! effect. `driver` performs the effects on a thread, `tasks` in virtual time.
 
-use super::disco::registry::Place;
+use super::disco::discovery::Registration;
 use super::state::ClusterState;
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
@@ -96,7 +96,7 @@ pub(crate) enum Outcome {
     /// In the order of the calls.
     Answers(Vec<Answer>),
     Targets(Result<Vec<String>, String>),
-    Registered(Result<Place, String>),
+    Registered(Result<Registration, String>),
     Resolved(io::Result<()>),
     ServesHttp(Option<String>),
     /// `AdminError::Unknown` after the deadline.
@@ -191,7 +191,7 @@ pub(super) fn look_up() -> Step<Result<Vec<String>, String>> {
     effect!(Effect::LookUp => Targets)
 }
 
-pub(super) fn register(founder: u64, is_voter: bool) -> Step<Result<Place, String>> {
+pub(super) fn register(founder: u64, is_voter: bool) -> Step<Result<Registration, String>> {
     effect!(Effect::Register { founder, is_voter } => Registered)
 }
 

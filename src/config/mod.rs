@@ -38,7 +38,7 @@ pub struct Config {
     /// Absolute path of the data directory. It may not exist yet.
     pub data_dir: PathBuf,
     /// Without `-node-id` it is the advertised Raft address. Empty only with `-disco-mode=lan`,
-    /// until `cluster::place` has found a name.
+    /// until `cluster::lan_address` has found a name.
     pub node_id: String,
     pub auth: AuthConfig,
     pub http: HttpConfig,

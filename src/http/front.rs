@@ -17,7 +17,7 @@ use super::sites;
 use super::streams::{self, Streams};
 use crate::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
 use crate::changes::Hub;
-use crate::cluster::disco::Source;
+use crate::cluster::disco::Discovery;
 use crate::config::{Config, Launch, build_info};
 use crate::coordinator::queue::QueueWrites;
 use crate::coordinator::{Backend, Level, file_bytes_max};
@@ -45,7 +45,7 @@ pub struct Api {
     /// The changes of the database.
     pub changes: Arc<Hub>,
     /// Where this node looks for others.
-    pub source: Arc<dyn Source>,
+    pub source: Arc<dyn Discovery>,
     pub reloader: Reloader,
     /// `None`: the API speaks plain HTTP.
     pub https: Option<Arc<Https>>,

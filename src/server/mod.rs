@@ -18,7 +18,7 @@ use crate::changes::Following;
 use crate::changes::cdc::{Cdc, Sending};
 use crate::client::TlsSettings;
 use crate::cluster::disco;
-use crate::cluster::{self, Cluster, NetAsk, place};
+use crate::cluster::{self, Cluster, NetAsk, lan_address};
 use crate::config::address::{is_only_here, split_host_port};
 use crate::config::{AddedConfig, CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, build_info};
 use crate::coordinator::inbound::Inbound;
@@ -116,7 +116,7 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
         systemd::starting();
         let waiting = Cancel::default();
         events.cancel_also(waiting.clone());
-        let Some(placed) = place::find(config, &waiting)? else { return Ok(()) };
+        let Some(placed) = lan_address::find(config, &waiting)? else { return Ok(()) };
         let server = match start(&placed, added, launch, &events, &reloader) {
             Err(error) if events.has_signal() => {
                 log::info!(target: "rqlited", "a signal has ended the start: {error}");
@@ -132,7 +132,7 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
             started => started?,
         };
         systemd::ready(&placed.http.url());
-        let mut watch = place::Watch::new(config, &placed);
+        let mut watch = lan_address::Watch::new(config, &placed);
         let event = events.wait(&mut watch);
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
@@ -214,9 +214,9 @@ impl Events {
         self.waiting.lock().1
     }
 
-    fn wait(&self, watch: &mut place::Watch) -> Event {
+    fn wait(&self, watch: &mut lan_address::Watch) -> Event {
         while watch.is_needed() {
-            match self.rx.recv_timeout(place::LOOK_INTERVAL) {
+            match self.rx.recv_timeout(lan_address::POLL_INTERVAL) {
                 Ok(event) => return event,
                 Err(_) if watch.has_moved() => return Event::Moved,
                 Err(_) => {}

@@ -3,7 +3,7 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
 use super::calls::Calls;
-use super::destination::{Place, Trouble};
+use super::destination::{Destination, RestoreError};
 use super::fork_detection::Watch;
 use super::name::{BaseName, SegmentName};
 use super::segment::Segment;
@@ -44,12 +44,12 @@ pub fn log_chains<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<S
     segments.map(|it| SegmentName::log_chain_prefix(it.cluster, it.chapter)).collect()
 }
 
-fn failed(error: Error) -> Trouble {
-    Trouble::Failed(error.to_string())
+fn failed(error: Error) -> RestoreError {
+    RestoreError::Failed(error.to_string())
 }
 
-fn bad(name: &str, text: &str) -> Trouble {
-    Trouble::Bad { name: name.to_owned(), text: text.to_owned() }
+fn bad(name: &str, text: &str) -> RestoreError {
+    RestoreError::Bad { name: name.to_owned(), text: text.to_owned() }
 }
 
 impl Audit {
@@ -58,10 +58,10 @@ impl Audit {
     pub fn round(
         &mut self,
         calls: &Calls,
-        destination: &Place,
+        destination: &Destination,
         node: &NodeHandle,
         expected: &Expected,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RestoreError> {
         let base = expected.base.text();
         let BaseName { cluster, applied, .. } = expected.base;
         let log_chain = SegmentName::log_chain_prefix(cluster, applied.index);
@@ -90,9 +90,9 @@ impl Audit {
     fn check_all(
         &mut self,
         calls: &Calls,
-        destination: &Place,
+        destination: &Destination,
         expected: &Expected,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RestoreError> {
         let Expected { base, segments, verify } = expected;
         let mut prefixes = log_chains(segments.keys());
         prefixes.extend([base.text(), base.pages()]);
@@ -105,7 +105,7 @@ impl Audit {
         let mut good = BTreeMap::new();
         // Gives the object unless it is known to be good.
         let mut check_object =
-            |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, Trouble> {
+            |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, RestoreError> {
                 match listed.get(name) {
                     Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => {
                         Err(bad(name, "its size has changed"))

@@ -5,7 +5,7 @@ use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
 use super::restore_test::{self, WorkDir};
 use crate::backup::lineage::Origin;
-use crate::backup::periodic::trial::Fetched;
+use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::{Restore, fetch_single};
 use crate::backup::storage::Location;
 use crate::node::open::DATABASE_FILE;

@@ -6,8 +6,8 @@
 //!
 //! Everything is done in small steps, so that the log goes on in between.
 
-use super::destination::{Place, Trouble};
-use super::fingerprint::Rules;
+use super::destination::{Destination, RestoreError};
+use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
 use crate::db::{CopyMeta, LogicalHash, hash};
 use crate::node::backup::OwnCopy;
@@ -37,7 +37,7 @@ pub const DAMAGED: &str = "it is damaged or cut off: its checksum does not match
 /// Describes a base; the object with the name of the base.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    pub fingerprint: Rules,
+    pub fingerprint: Fingerprint,
     pub meta: CopyMeta,
     /// Of all pages, see [`crate::db::CopySource::checksum`].
     pub checksum: [u8; 32],
@@ -106,7 +106,7 @@ fn parse(content: &Value) -> Option<Description> {
         Some((part.get(0)?.as_u64()?, hash.try_into().ok()?))
     };
     Some(Description {
-        fingerprint: Rules::from_json(content.get("rules")?)?,
+        fingerprint: Fingerprint::from_json(content.get("rules")?)?,
         meta: CopyMeta::decode(&bytes_of("copy")?)?,
         checksum: bytes_of("checksum")?.try_into().ok()?,
         content: bytes_of("content")?.try_into().ok()?,
@@ -129,7 +129,7 @@ pub fn hash_of(part: &[u8]) -> [u8; 32] {
 pub struct Copying {
     copy: OwnCopy,
     pub name: BaseName,
-    fingerprint: Rules,
+    fingerprint: Fingerprint,
     /// For the description.
     pub entry: Option<EntryHash>,
     pub writer: Option<String>,
@@ -140,7 +140,7 @@ impl Copying {
     ///
     /// # Errors
     /// There are no random numbers.
-    pub fn begin(copy: OwnCopy, fingerprint: &Rules) -> io::Result<Option<Copying>> {
+    pub fn begin(copy: OwnCopy, fingerprint: &Fingerprint) -> io::Result<Option<Copying>> {
         let (source, meta) = (&copy.source, copy.source.meta());
         if source.is_half_applied() {
             return Ok(None);
@@ -250,14 +250,15 @@ impl Sending {
 /// # Errors
 /// A part is missing or damaged, or the error of `take`.
 pub fn read_pages(
-    destination: &Place,
+    destination: &Destination,
     name: &BaseName,
     description: &Description,
-    mut take: impl FnMut(&[u8]) -> Result<(), Trouble>,
-) -> Result<(), Trouble> {
+    mut take: impl FnMut(&[u8]) -> Result<(), RestoreError>,
+) -> Result<(), RestoreError> {
     let parts =
-        Parts { destination, name, parts: &description.parts, number: 0, now: None, trouble: None };
-    let failed = |error: io::Error| Trouble::Bad { name: name.text(), text: error.to_string() };
+        Parts { destination, name, parts: &description.parts, number: 0, now: None, error: None };
+    let failed =
+        |error: io::Error| RestoreError::Bad { name: name.text(), text: error.to_string() };
     let mut input = zstd::Decoder::new(parts).map_err(failed)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
@@ -265,8 +266,8 @@ pub fn read_pages(
             Ok(0) => return Ok(()),
             Ok(count) => take(&chunk[..count])?,
             Err(error) => {
-                let trouble = input.get_mut().get_mut().trouble.take();
-                return Err(trouble.unwrap_or_else(|| failed(error)));
+                let cause = input.get_mut().get_mut().error.take();
+                return Err(cause.unwrap_or_else(|| failed(error)));
             }
         }
     }
@@ -274,23 +275,23 @@ pub fn read_pages(
 
 /// All parts as one stream. A part is checked as a whole before any of it is used.
 struct Parts<'a> {
-    destination: &'a Place,
+    destination: &'a Destination,
     name: &'a BaseName,
     parts: &'a [(u64, [u8; 32])],
     /// Of the part that is being read.
     number: usize,
     now: Option<io::Cursor<Vec<u8>>>,
     /// The reason of the last error.
-    trouble: Option<Trouble>,
+    error: Option<RestoreError>,
 }
 
 impl Parts<'_> {
-    fn load(&self, (bytes, hash): (u64, [u8; 32])) -> Result<Vec<u8>, Trouble> {
+    fn load(&self, (bytes, hash): (u64, [u8; 32])) -> Result<Vec<u8>, RestoreError> {
         let name = self.name.page(self.number);
         let part = self.destination.read(&name, bytes)?;
         match part.len() as u64 == bytes && hash_of(&part) == hash {
             true => Ok(part),
-            false => Err(Trouble::Bad { name, text: DAMAGED.to_owned() }),
+            false => Err(RestoreError::Bad { name, text: DAMAGED.to_owned() }),
         }
     }
 }
@@ -309,8 +310,8 @@ impl Read for Parts<'_> {
             let Some(part) = self.parts.get(self.number) else { return Ok(0) };
             match self.load(*part) {
                 Ok(part) => self.now = Some(io::Cursor::new(part)),
-                Err(trouble) => {
-                    self.trouble = Some(trouble);
+                Err(error) => {
+                    self.error = Some(error);
                     return Err(io::Error::other("a part cannot be read"));
                 }
             }

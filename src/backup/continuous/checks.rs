@@ -1,7 +1,7 @@
 //! Compares a database that is being restored with the content hashes in its backup: that of the
 //! base backup, and the verdicts of divergence checks in the log.
 
-use super::fingerprint::Rules;
+use super::fingerprint::Fingerprint;
 use crate::db::{Fatal, HashSource, LogicalHash, Writer, build};
 use raft::Index;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(crate) struct Checks {
 }
 
 /// The engine of this fingerprint, unless it is the one of this build.
-pub(super) fn foreign_engine(fingerprint: &Rules) -> Option<&str> {
+pub(super) fn foreign_engine(fingerprint: &Fingerprint) -> Option<&str> {
     let engine = fingerprint.build.splitn(3, ' ').last()?;
     (!build::engine().is_ok_and(|own| own == engine)).then_some(engine)
 }

@@ -4,7 +4,7 @@
 //! does not count. An entry that steps back has a segment to itself, so names show every step.
 
 use super::catalog::{Backups, Point};
-use super::destination::{Place, Trouble};
+use super::destination::{Destination, RestoreError};
 use super::name::SegmentName;
 use super::segment::{Segment, time_after};
 use raft::Index;
@@ -23,7 +23,11 @@ pub enum Found {
     Among(Vec<Point>),
 }
 
-pub fn find(destination: &Place, backups: &Backups, time_us: i64) -> Result<Found, Trouble> {
+pub fn find(
+    destination: &Destination,
+    backups: &Backups,
+    time_us: i64,
+) -> Result<Found, RestoreError> {
     let names = || backups.segments.iter().map(|segment| &segment.name);
     let steps: Vec<_> = names().filter(|name| name.to_us < name.from_us).collect();
     if steps.is_empty() {
@@ -60,8 +64,8 @@ pub fn find(destination: &Place, backups: &Backups, time_us: i64) -> Result<Foun
     })
 }
 
-fn pass(destination: &Place, name: &SegmentName, time_us: i64) -> Result<Pass, Trouble> {
-    let bad = |text| Trouble::Bad { name: name.text(), text };
+fn pass(destination: &Destination, name: &SegmentName, time_us: i64) -> Result<Pass, RestoreError> {
+    let bad = |text| RestoreError::Bad { name: name.text(), text };
     let segment = Segment::fetch(destination, name)?;
     let mut point = Point { index: name.before.index, time_us: name.from_us };
     for entry in segment.entries().map_err(bad)? {

@@ -13,7 +13,7 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 0 } else 
 
 /// Why something cannot be restored.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
+pub enum RestoreError {
     /// An object is missing or damaged. Perhaps it can be done without it.
     #[error("{name}: {text}")]
     Bad { name: String, text: String },
@@ -24,12 +24,12 @@ pub enum Trouble {
 
 /// A storage with continuous backups, and the signal that cancels reads from it.
 #[derive(Clone)]
-pub struct Place {
+pub struct Destination {
     pub storage: Arc<dyn Storage>,
     pub cancel: Cancel,
 }
 
-impl Place {
+impl Destination {
     /// Reads an object without which backups can go on. `None`: it is missing, or the credentials
     /// cannot read.
     pub(super) fn read_if_permitted(
@@ -52,19 +52,20 @@ impl Place {
     ///
     /// # Errors
     /// It is missing or larger than `bytes_max`, or the destination does not answer.
-    pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, Trouble> {
+    pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RestoreError> {
         let mut attempt = 1;
         loop {
             let mut content = Vec::new();
             let read = self.storage.get(name, READ_TIME_MAX).map_err(std::io::Error::from);
             let read = read.and_then(|input| input.take(bytes_max + 1).read_to_end(&mut content));
-            let bad = |text: &str| Trouble::Bad { name: name.to_owned(), text: text.to_owned() };
+            let bad =
+                |text: &str| RestoreError::Bad { name: name.to_owned(), text: text.to_owned() };
             match read {
                 Ok(_) if content.len() as u64 > bytes_max => return Err(bad("it is too large")),
                 Ok(_) => return Ok(content),
                 Err(error) if is_missing(&error) => return Err(bad("it is missing")),
                 Err(error) if attempt == ATTEMPTS_MAX || self.cancel.sleep(ATTEMPT_INTERVAL) => {
-                    return Err(Trouble::Failed(format!("{name} cannot be read: {error}")));
+                    return Err(RestoreError::Failed(format!("{name} cannot be read: {error}")));
                 }
                 Err(_) => attempt += 1,
             }

@@ -22,7 +22,7 @@ const KEPT_MAX: usize = 16;
 
 /// The build and the settings that decide the result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct Fingerprint {
     /// See [`build::fingerprint_of_program`].
     pub build: String,
     /// Foreign keys are enforced (`-fk`).
@@ -33,13 +33,13 @@ pub struct Rules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RulesDigest(pub u32);
 
-impl Rules {
+impl Fingerprint {
     /// Of this process.
     ///
     /// # Errors
     /// SQLite cannot tell its options.
-    pub fn now(foreign_keys: bool) -> Result<Rules, String> {
-        Ok(Rules { build: build::fingerprint_of_program()?, foreign_keys })
+    pub fn now(foreign_keys: bool) -> Result<Fingerprint, String> {
+        Ok(Fingerprint { build: build::fingerprint_of_program()?, foreign_keys })
     }
 
     pub fn digest(&self) -> RulesDigest {
@@ -52,15 +52,15 @@ impl Rules {
         json!({ "build": self.build, "foreign_keys": self.foreign_keys })
     }
 
-    pub fn from_json(value: &Value) -> Option<Rules> {
-        Some(Rules {
+    pub fn from_json(value: &Value) -> Option<Fingerprint> {
+        Some(Fingerprint {
             build: value.get("build")?.as_str()?.to_owned(),
             foreign_keys: value.get("foreign_keys")?.as_bool()?,
         })
     }
 }
 
-impl fmt::Display for Rules {
+impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.build, if self.foreign_keys { " -fk" } else { "" })
     }
@@ -82,7 +82,7 @@ impl fmt::Display for RulesDigest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
     /// Each with the entry after which it begins. The last ones are in force.
-    parts: Vec<(Index, Rules)>,
+    parts: Vec<(Index, Fingerprint)>,
 }
 
 impl History {
@@ -91,13 +91,13 @@ impl History {
     ///
     /// # Errors
     /// The file cannot be read or written.
-    pub fn open(dir: &Path, now: &Rules, applied: Index) -> io::Result<History> {
+    pub fn open(dir: &Path, now: &Fingerprint, applied: Index) -> io::Result<History> {
         let mut parts =
             durable::read(dir, FILE, FILE_BYTES_MAX)?.map_or_else(Vec::new, |text| parse(&text));
         if parts.last().is_none_or(|(_, fingerprint)| fingerprint != now) {
             parts.push((applied, now.clone()));
             parts.drain(..parts.len().saturating_sub(KEPT_MAX));
-            let line = |(index, fingerprint): &(Index, Rules)| {
+            let line = |(index, fingerprint): &(Index, Fingerprint)| {
                 json!({ "format": FORMAT, "after": index.0, "rules": fingerprint.to_json() })
                     .to_string()
                     + "\n"
@@ -117,13 +117,13 @@ impl History {
     }
 
     /// In force now.
-    pub fn now(&self) -> &Rules {
+    pub fn now(&self) -> &Fingerprint {
         &self.parts.last().expect("`open` adds one").1
     }
 
     /// The fingerprint with which the entry was applied, and the last entry for which it holds.
     /// `None`: it is not known.
-    pub fn at(&self, entry: Index) -> Option<(&Rules, Index)> {
+    pub fn at(&self, entry: Index) -> Option<(&Fingerprint, Index)> {
         let at = self.parts.iter().rposition(|(after, _)| *after < entry)?;
         let upto = self.parts.get(at + 1).map_or(Index(u64::MAX), |(after, _)| *after);
         Some((&self.parts[at].1, upto))
@@ -131,13 +131,13 @@ impl History {
 }
 
 /// A damaged file, or one of a later format, is like none: the fingerprints are not known then.
-fn parse(text: &str) -> Vec<(Index, Rules)> {
+fn parse(text: &str) -> Vec<(Index, Fingerprint)> {
     let line = |line: &str| {
         let value: Value = serde_json::from_str(line).ok()?;
         if value.get("format").is_some_and(|format| *format != FORMAT) {
             return None;
         }
-        Some((Index(value.get("after")?.as_u64()?), Rules::from_json(value.get("rules")?)?))
+        Some((Index(value.get("after")?.as_u64()?), Fingerprint::from_json(value.get("rules")?)?))
     };
     text.lines().map(line).collect::<Option<_>>().unwrap_or_default()
 }
@@ -150,8 +150,8 @@ mod tests {
     #[test]
     fn entries_keep_the_fingerprint_with_which_they_were_applied() {
         let scratch = Scratch::new();
-        let old = Rules { build: "old".to_owned(), foreign_keys: false };
-        let new = Rules { build: "new".to_owned(), ..old.clone() };
+        let old = Fingerprint { build: "old".to_owned(), foreign_keys: false };
+        let new = Fingerprint { build: "new".to_owned(), ..old.clone() };
         let history = History::open(scratch.dir(), &old, Index(10)).expect("the file is written");
         assert_eq!(history.at(Index(10)), None, "who knows");
         assert_eq!(history.at(Index(11)), Some((&old, Index(u64::MAX))));

@@ -2,7 +2,7 @@
 
 use super::calls::Calls;
 use super::catalog::Backups;
-use super::destination::Place;
+use super::destination::Destination;
 use super::forks::{self, Fork};
 use super::name::{BaseName, SegmentName};
 use crate::backup::history::{self, Mark};
@@ -25,7 +25,7 @@ pub struct Dispute {
 ///
 /// # Errors
 /// The destination cannot be asked.
-pub fn examine(destination: &Place, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
+pub fn examine(destination: &Destination, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
     let cluster = node.state().facts.cluster;
     let backups = Backups::read(&*destination.storage, cluster)?;
     let forks = forks::find(destination, cluster, &backups)?;
@@ -56,7 +56,7 @@ impl Watch {
     pub fn round(
         &mut self,
         calls: &Calls,
-        destination: &Place,
+        destination: &Destination,
         node: &NodeHandle,
         prefixes: &BTreeSet<String>,
     ) -> Result<(), Error> {

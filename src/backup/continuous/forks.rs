@@ -5,7 +5,7 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{self, Backups, Base};
-use super::destination::{Place, Trouble};
+use super::destination::{Destination, RestoreError};
 use super::name::{BaseName, SegmentName, parse_rival};
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::backup::age::unix_us;
@@ -159,7 +159,7 @@ impl<'a> Line<'a> {
 /// # Errors
 /// The destination cannot be asked.
 pub fn find(
-    destination: &Place,
+    destination: &Destination,
     cluster: ClusterId,
     backups: &Backups,
 ) -> Result<Vec<Fork>, Error> {
@@ -181,7 +181,7 @@ pub fn find(
 }
 
 fn split<'a>(
-    destination: &Place,
+    destination: &Destination,
     backups: &'a Backups,
     rivals: &[(Index, u64)],
 ) -> Result<Vec<Line<'a>>, Error> {
@@ -215,7 +215,7 @@ fn split<'a>(
 }
 
 fn compare<'a>(
-    destination: &Place,
+    destination: &Destination,
     object: Object<'_>,
     with: &SegmentName,
 ) -> Result<Fit<'a>, Error> {
@@ -241,12 +241,12 @@ fn compare<'a>(
 }
 
 /// `None`: it is missing or may not be read. A restore that needs it says so.
-fn read(destination: &Place, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Error> {
+fn read(destination: &Destination, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Error> {
     destination.read_if_permitted(name, bytes_max).or_else(|_| {
         match destination.read(name, bytes_max) {
             Ok(object) => Ok(Some(object)),
-            Err(Trouble::Bad { .. }) => Ok(None),
-            Err(Trouble::Failed(text)) => Err(Error::new(ErrorKind::Temporary, text)),
+            Err(RestoreError::Bad { .. }) => Ok(None),
+            Err(RestoreError::Failed(text)) => Err(Error::new(ErrorKind::Temporary, text)),
         }
     })
 }
@@ -255,18 +255,21 @@ fn read(destination: &Place, name: &str, bytes_max: u64) -> Result<Option<Vec<u8
 ///
 /// # Errors
 /// The destination cannot be asked.
-pub fn description(destination: &Place, name: &BaseName) -> Result<Option<Description>, Error> {
+pub fn description(
+    destination: &Destination,
+    name: &BaseName,
+) -> Result<Option<Description>, Error> {
     let object = read(destination, &name.text(), DESCRIPTION_BYTES_MAX)?;
     Ok(object.and_then(|object| Description::decode(name, &object).ok()))
 }
 
-fn segment(destination: &Place, name: &SegmentName) -> Result<Option<Segment>, Error> {
+fn segment(destination: &Destination, name: &SegmentName) -> Result<Option<Segment>, Error> {
     let object = read(destination, &name.text(), OBJECT_BYTES_MAX)?;
     Ok(object.and_then(|object| Segment::open(name, object).ok()))
 }
 
 /// The entries of a segment and the one before them, each with the time of the log.
-fn entries(destination: &Place, name: &SegmentName) -> Result<Vec<(Mark, i64)>, Error> {
+fn entries(destination: &Destination, name: &SegmentName) -> Result<Vec<(Mark, i64)>, Error> {
     let Some(segment) = segment(destination, name)? else { return Ok(Vec::new()) };
     let mut time_us = name.from_us;
     let mut all = vec![(Mark { id: name.before, hash: segment.head.before_hash }, time_us)];
@@ -279,7 +282,7 @@ fn entries(destination: &Place, name: &SegmentName) -> Result<Vec<(Mark, i64)>, 
 
 /// `holders`: how many histories have each object.
 fn describe(
-    destination: &Place,
+    destination: &Destination,
     line: &Line<'_>,
     holders: &HashMap<String, usize>,
 ) -> Result<Fork, Error> {

@@ -1,7 +1,7 @@
 //! All backups at a location, of both kinds, and which of them a restore takes.
 
 use super::catalog::{Backups, Catalog, Moment};
-use super::destination::Place;
+use super::destination::Destination;
 use super::forks::{self, Fork};
 use super::name::{BASES, LOG, PAGES, parse_cluster};
 use super::single::{self, Singles};
@@ -49,7 +49,7 @@ pub enum Picked<'a> {
 
 pub struct Inventory {
     pub location: Location,
-    pub destination: Place,
+    pub destination: Destination,
     pub catalog: Catalog,
     /// `None`: there are none.
     pub singles: Option<Singles>,
@@ -63,7 +63,7 @@ impl Inventory {
     /// There are no backups, or the destination cannot be asked.
     pub fn find(location: &Location, cancel: &Cancel) -> Result<Inventory, String> {
         let text = |error: Error| error.to_string();
-        let destination = Place {
+        let destination = Destination {
             storage: location.open_directory(cancel).map_err(text)?,
             cancel: cancel.clone(),
         };

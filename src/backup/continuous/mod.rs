@@ -22,8 +22,8 @@ mod calls;
 pub mod catalog;
 mod checks;
 mod clock_regression;
-mod destination;
-mod fingerprint;
+pub(crate) mod destination;
+pub(crate) mod fingerprint;
 mod fork_detection;
 mod forks;
 mod inventory;
@@ -53,8 +53,7 @@ use crate::node::applier_thread::now_us;
 
 pub use archiver::{Archive, Archiving};
 pub(crate) use auto_restore::{auto_restore, last_index, restorable};
-pub use destination::{Place, Trouble};
-pub use fingerprint::{History, Rules};
+pub use fingerprint::History;
 pub(crate) use inventory::Wanted;
 pub(crate) use list::list;
 pub(crate) use move_history::set_aside;
@@ -63,6 +62,9 @@ pub(crate) use restore::{RestoreOptions, restore};
 pub use restored::refusal;
 pub(crate) use settings::Settings;
 pub(crate) use verify::verify;
+
+#[doc(hidden)]
+pub use crate::released::continuous::*;
 
 /// Clocks differ by less.
 const CLOCK_ERROR_MAX_US: i64 = 600 * 1_000_000;

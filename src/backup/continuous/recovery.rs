@@ -3,7 +3,7 @@
 use super::base::{DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{Backups, BadObjects, Catalog, Moment, NoPlan, Plan, Point, Reason};
 use super::clock_regression::{self, Found};
-use super::destination::{Place, Trouble};
+use super::destination::{Destination, RestoreError};
 use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
 use super::output::Meter;
@@ -47,7 +47,7 @@ pub fn of_choice(
             let name = &single.entry.name;
             tell(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
             let file = unpack(storage, name, dir).map_err(|error| format!("{name}: {error}"))?;
-            let database = of_file(file, dir).map_err(|trouble| trouble.to_string())?;
+            let database = of_file(file, dir).map_err(|error| error.to_string())?;
             Ok(Recovered { database, what: name.clone(), difference: None })
         }
         Choice::Continuous(cluster, history) => {
@@ -111,7 +111,7 @@ pub fn recover(
                 tell_what_may_miss(moment, backups, replay.time_us, tell);
                 return Ok(replay);
             }
-            Err(Trouble::Bad { name, text }) => {
+            Err(RestoreError::Bad { name, text }) => {
                 tell(&format!("{name}: {text}"));
                 bad.insert(if name.starts_with(PAGES) { plan.base.name.text() } else { name });
                 // A node that runs may just have replaced it by another one.
@@ -122,13 +122,13 @@ pub fn recover(
                 }
                 remove_files(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
             }
-            Err(Trouble::Failed(text)) => return Err(text),
+            Err(RestoreError::Failed(text)) => return Err(text),
         }
     }
 }
 
 /// The replay passes the base backups that are damaged. Their content hashes may still be good.
-fn passed_hashes(destination: &Place, bad: &BadObjects) -> BTreeMap<LogId, LogicalHash> {
+fn passed_hashes(destination: &Destination, bad: &BadObjects) -> BTreeMap<LogId, LogicalHash> {
     let hash = |text: &String| {
         let name = BaseName::parse(text)?;
         let object = destination.read(text, DESCRIPTION_BYTES_MAX).ok()?;
@@ -150,14 +150,14 @@ fn remove_files(dir: &Path) -> io::Result<()> {
 
 /// Makes an index of a time, if the times in the log go back somewhere.
 fn past_clock_steps(
-    destination: &Place,
+    destination: &Destination,
     backups: &Backups,
     moment: Moment,
     tell: Tell<'_>,
 ) -> Result<Moment, String> {
     let Moment::Time(time_us) = moment else { return Ok(moment) };
     match clock_regression::find(destination, backups, time_us)
-        .map_err(|trouble| trouble.to_string())?
+        .map_err(|error| error.to_string())?
     {
         Found::ByTime => Ok(moment),
         Found::At(index) => {

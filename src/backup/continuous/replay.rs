@@ -7,7 +7,7 @@
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{Moment, Plan};
 use super::checks::{Checks, foreign_engine};
-use super::destination::{Place, Trouble};
+use super::destination::{Destination, RestoreError};
 use super::name::EntryHash;
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::command::{Action, Command, codec};
@@ -41,12 +41,12 @@ pub struct Replay {
     batch_bytes: usize,
 }
 
-fn fatal(fatal: Fatal) -> Trouble {
-    Trouble::Failed(format!("{fatal}; {}", fatal.advice()))
+fn fatal(fatal: Fatal) -> RestoreError {
+    RestoreError::Failed(format!("{fatal}; {}", fatal.advice()))
 }
 
-fn on_disk(error: io::Error) -> Trouble {
-    Trouble::Failed(format!("the disk refuses: {error}"))
+fn on_disk(error: io::Error) -> RestoreError {
+    RestoreError::Failed(format!("the disk refuses: {error}"))
 }
 
 /// Restores a moment into the directory `dir`, as `db.sqlite`. It still belongs to the old cluster.
@@ -54,38 +54,38 @@ fn on_disk(error: io::Error) -> Trouble {
 /// # Errors
 /// An object is bad, or something else prevents it. What is in the directory then is useless.
 pub fn restore(
-    destination: &Place,
+    destination: &Destination,
     plan: &Plan,
     moment: Moment,
     dir: &Path,
     progress: Progress<'_>,
-) -> Result<Replay, Trouble> {
+) -> Result<Replay, RestoreError> {
     restore_and_compare(destination, plan, moment, BTreeMap::new(), dir, progress)
 }
 
 /// Like [`restore`]. `hashes`: the content after some entries, as it is known from elsewhere.
 pub(super) fn restore_and_compare(
-    destination: &Place,
+    destination: &Destination,
     plan: &Plan,
     moment: Moment,
     hashes: BTreeMap<LogId, LogicalHash>,
     dir: &Path,
     progress: Progress<'_>,
-) -> Result<Replay, Trouble> {
+) -> Result<Replay, RestoreError> {
     let mut replay = Replay::begin(destination, plan, dir, progress)?;
     let applying = Arc::new(Applying::of_replay([]));
     let _supervised = Supervised::by(&applying);
     for segment in &plan.segments {
         let name = segment.name.text();
-        let bad = |text: String| Trouble::Bad { name: name.clone(), text };
+        let bad = |text: String| RestoreError::Bad { name: name.clone(), text };
         let object = destination.read(&name, OBJECT_BYTES_MAX)?;
         progress(object.len() as u64);
         let segment = Segment::open(&segment.name, object).map_err(bad)?;
         applying.decided(segment.head.cancelled.iter().copied());
         replay.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;
-        if replay.apply(&segment, moment, &hashes).map_err(|trouble| match trouble {
+        if replay.apply(&segment, moment, &hashes).map_err(|error| match error {
             ApplyError::Bad(text) => bad(text),
-            ApplyError::Failed(trouble) => trouble,
+            ApplyError::Failed(error) => error,
         })? {
             break;
         }
@@ -97,27 +97,27 @@ pub(super) fn restore_and_compare(
 enum ApplyError {
     /// The object is wrong.
     Bad(String),
-    Failed(Trouble),
+    Failed(RestoreError),
 }
 
-impl From<Trouble> for ApplyError {
-    fn from(trouble: Trouble) -> ApplyError {
-        ApplyError::Failed(trouble)
+impl From<RestoreError> for ApplyError {
+    fn from(error: RestoreError) -> ApplyError {
+        ApplyError::Failed(error)
     }
 }
 
 impl Replay {
     /// Makes the database of the base.
     fn begin(
-        destination: &Place,
+        destination: &Destination,
         plan: &Plan,
         dir: &Path,
         progress: Progress<'_>,
-    ) -> Result<Replay, Trouble> {
+    ) -> Result<Replay, RestoreError> {
         let name = &plan.base.name;
         let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
         let description = Description::decode(name, &object)
-            .map_err(|text| Trouble::Bad { name: name.text(), text })?;
+            .map_err(|text| RestoreError::Bad { name: name.text(), text })?;
         let mut target =
             CopyTarget::create(dir, &description.meta).map_err(on_disk)?.without_pauses();
         let compressed = description.bytes();
@@ -133,7 +133,7 @@ impl Replay {
         })?;
         let incoming = target
             .finish(description.checksum)
-            .map_err(|text| Trouble::Bad { name: name.text(), text })?;
+            .map_err(|text| RestoreError::Bad { name: name.text(), text })?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;
         let options = WriterOptions {
@@ -159,7 +159,7 @@ impl Replay {
     }
 
     /// At feature level 1 a node decides this at its start. Later the database says it.
-    fn set_foreign_keys(&mut self, foreign_keys: bool) -> Result<(), Trouble> {
+    fn set_foreign_keys(&mut self, foreign_keys: bool) -> Result<(), RestoreError> {
         if self.database.options().foreign_keys == foreign_keys {
             return Ok(());
         }
@@ -222,14 +222,14 @@ impl Replay {
         Ok(false)
     }
 
-    fn add(&mut self, entry: &Entry, is_skipped: bool) -> Result<(), Trouble> {
+    fn add(&mut self, entry: &Entry, is_skipped: bool) -> Result<(), RestoreError> {
         if is_skipped {
             self.flush()?;
             let command = Command::decode(&entry.payload).ok();
             return self.database.skip(entry.id, command.as_ref()).map(drop).map_err(fatal);
         }
         let item = Item::decode(entry).map_err(|error| {
-            Trouble::Failed(format!("log entry {} cannot be read: {error}. Restore with the release that made the backup, or a later one", entry.id))
+            RestoreError::Failed(format!("log entry {} cannot be read: {error}. Restore with the release that made the backup, or a later one", entry.id))
         })?;
         if item.may_exchange() {
             self.flush()?;
@@ -252,7 +252,7 @@ impl Replay {
         Ok(())
     }
 
-    fn flush(&mut self) -> Result<(), Trouble> {
+    fn flush(&mut self) -> Result<(), RestoreError> {
         self.batch_bytes = 0;
         let batch = std::mem::take(&mut self.batch);
         if !batch.is_empty() {

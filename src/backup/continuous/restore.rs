@@ -36,13 +36,13 @@ pub fn restore(options: &RestoreOptions, path: &Path) -> Result<(), String> {
     let inventory = find(&options.source)?;
     let choice =
         inventory.choose(&options.wanted).map_err(|why| why + "\nNothing was restored.")?;
-    let target = Target::create(path).map_err(|trouble| trouble.to_string())?;
+    let target = Target::create(path).map_err(|error| error.to_string())?;
     keep_temporary_files_in(path);
     let dir = target.work_dir();
     load_extensions(options, &dir)?;
     let Recovered { database, what, difference } =
         recovery::of_choice(&inventory, &choice, options.wanted.moment, &dir, &|line| say(line))?;
-    target.finish(database, &inventory.origin()).map_err(|trouble| trouble.to_string())?;
+    target.finish(database, &inventory.origin()).map_err(|error| error.to_string())?;
     say(format_args!("Restored: {what}"));
     say(format_args!("Next: ferrolite serve {}", path.display()));
     difference.map_or(Ok(()), Err)

@@ -2,7 +2,7 @@
 //! the leader: only a restored backup is one.
 
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
-use super::destination::{Place, Trouble};
+use super::destination::{Destination, RestoreError};
 use super::name::BaseName;
 use crate::db::{CopyTarget, Fatal, HashSource, check_integrity};
 use crate::sys::machine::disk;
@@ -85,22 +85,22 @@ pub fn clear(dir: &Path) -> io::Result<()> {
 /// free space for the database. Returns the size of the objects that were read.
 ///
 /// # Errors
-/// [`Trouble::Bad`]: this base backup must not be used. Otherwise it could not be tested now.
+/// [`RestoreError::Bad`]: this base backup must not be used. Otherwise it could not be tested now.
 pub fn try_out(
-    destination: &Place,
+    destination: &Destination,
     name: &BaseName,
     dir: &Path,
     user: User,
-) -> Result<u64, Trouble> {
-    let on_disk = |error: io::Error| Trouble::Failed(format!("the disk refuses: {error}"));
-    let bad = |text: String| Trouble::Bad { name: name.text(), text };
+) -> Result<u64, RestoreError> {
+    let on_disk = |error: io::Error| RestoreError::Failed(format!("the disk refuses: {error}"));
+    let bad = |text: String| RestoreError::Bad { name: name.text(), text };
     let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
     let description = Description::decode(name, &object).map_err(bad)?;
     let needed = description.meta.bytes() + FREE_BYTES_MIN;
     if disk::free_bytes(dir).map_err(on_disk)? < needed {
         let (dir, needed) = (dir.display(), friendly(needed));
         let text = format!("{dir} has no room to restore {}: it needs {needed}", name.text());
-        return Err(Trouble::Failed(text));
+        return Err(RestoreError::Failed(text));
     }
     let work = WorkDir::create(dir).map_err(on_disk)?;
     let mut target = CopyTarget::create(&work.path, &description.meta).map_err(on_disk)?;

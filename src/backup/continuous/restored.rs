@@ -3,7 +3,7 @@
 //! Everything is put together in a directory inside. It stays until the files are in their places.
 //! So after a crash it tells that they must not be used.
 
-use super::destination::Trouble;
+use super::destination::RestoreError;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::Command;
 use crate::db::load::{Source, Staging, Upload};
@@ -34,12 +34,12 @@ pub fn refusal(dir: &Path) -> Option<String> {
     })
 }
 
-fn failed(what: &str) -> impl Fn(io::Error) -> Trouble + '_ {
-    move |error| Trouble::Failed(format!("{what}: {error}"))
+fn failed(what: &str) -> impl Fn(io::Error) -> RestoreError + '_ {
+    move |error| RestoreError::Failed(format!("{what}: {error}"))
 }
 
-fn of_database(fatal: Fatal) -> Trouble {
-    Trouble::Failed(format!("{fatal}; {}", fatal.advice()))
+fn of_database(fatal: Fatal) -> RestoreError {
+    RestoreError::Failed(format!("{fatal}; {}", fatal.advice()))
 }
 
 /// The new data directory. What is unfinished in it is removed when this is dropped.
@@ -51,7 +51,7 @@ pub struct Target {
 impl Target {
     /// # Errors
     /// The directory holds something, or cannot be created.
-    pub fn create(dir: &Path) -> Result<Target, Trouble> {
+    pub fn create(dir: &Path) -> Result<Target, RestoreError> {
         let text = format!("{} cannot be created", dir.display());
         let failed = failed(&text);
         let existed = dir.exists();
@@ -65,7 +65,7 @@ impl Target {
                     .any(|left| name == *left);
                 if !(is_ours && is_left) {
                     let text = format!("{} is not empty: name a new directory", dir.display());
-                    return Err(Trouble::Failed(text));
+                    return Err(RestoreError::Failed(text));
                 }
             }
         }
@@ -101,14 +101,14 @@ impl Target {
     ///
     /// # Errors
     /// The machine failed.
-    pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), Trouble> {
+    pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), RestoreError> {
         let on_disk = failed("the restored files cannot be kept");
         let cluster = ClusterId(random::u128().map_err(&on_disk)?);
         let applied = database.begin_cluster(cluster).map_err(of_database)?;
         database.checkpoint().map_err(of_database)?;
         drop(database);
         let work = self.work_dir();
-        create_log(&work.join(WAL_DIR), cluster, applied).map_err(Trouble::Failed)?;
+        create_log(&work.join(WAL_DIR), cluster, applied).map_err(RestoreError::Failed)?;
         let keep = || {
             File::open(work.join(DATABASE_FILE))?.sync_all()?;
             origin.write(&work, cluster)?;
@@ -154,11 +154,11 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Stri
 ///
 /// # Errors
 /// The file is no sound database, or the machine failed.
-pub fn of_file(file: File, dir: &Path) -> Result<Database, Trouble> {
+pub fn of_file(file: File, dir: &Path) -> Result<Database, RestoreError> {
     let bytes = file.metadata().map_err(failed("the file cannot be read"))?.len();
     let source = Source::File { file, bytes }.into_database(dir, &extensions::offered());
-    let mut upload = source.and_then(Upload::check).map_err(Trouble::Failed)?;
-    upload.check_room(dir).map_err(Trouble::Failed)?;
+    let mut upload = source.and_then(Upload::check).map_err(RestoreError::Failed)?;
+    upload.check_room(dir).map_err(RestoreError::Failed)?;
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(of_database)?;
     let mut database = Database::new(writer, options);
@@ -168,7 +168,7 @@ pub fn of_file(file: File, dir: &Path) -> Result<Database, Trouble> {
         let command = Command { unix_time_us: now_us(), seed: 0, action, request: None };
         database.apply(id, Item::Command(command)).map_err(of_database)
     };
-    while let Some(chunk) = upload.next_chunk().map_err(Trouble::Failed)? {
+    while let Some(chunk) = upload.next_chunk().map_err(RestoreError::Failed)? {
         apply(staging.chunk(chunk))?;
     }
     apply(staging.file())?;

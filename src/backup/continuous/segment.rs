@@ -9,8 +9,8 @@
 //! Integers are little-endian.
 
 use super::base::PART_BYTES;
-use super::destination::{Place, Trouble};
-use super::fingerprint::Rules;
+use super::destination::{Destination, RestoreError};
+use super::fingerprint::Fingerprint;
 use super::name::{EntryHash, SegmentName, kind_byte};
 use crate::backup::schedule::CLOCK_SET_US;
 use crate::command::{Decision, Ending, StatementId, codec};
@@ -32,7 +32,7 @@ pub struct Head {
     pub name: SegmentName,
     /// Of the entry before the first one, if it was known.
     pub before_hash: Option<EntryHash>,
-    pub fingerprint: Rules,
+    pub fingerprint: Fingerprint,
     /// Entries that were not applied but failed, as the cluster or its operator has decided.
     pub skipped: Vec<LogId>,
     /// The statements that were cancelled. The decisions themselves may be in later segments.
@@ -124,9 +124,9 @@ pub struct Segment {
 }
 
 impl Segment {
-    pub fn fetch(destination: &Place, name: &SegmentName) -> Result<Segment, Trouble> {
+    pub fn fetch(destination: &Destination, name: &SegmentName) -> Result<Segment, RestoreError> {
         let object = destination.read(&name.text(), OBJECT_BYTES_MAX)?;
-        Segment::open(name, object).map_err(|text| Trouble::Bad { name: name.text(), text })
+        Segment::open(name, object).map_err(|text| RestoreError::Bad { name: name.text(), text })
     }
 
     /// # Errors
@@ -183,7 +183,7 @@ fn parse_head(head: &Value) -> Option<Head> {
     Some(Head {
         name: SegmentName::parse(head.get("name")?.as_str()?)?,
         before_hash,
-        fingerprint: Rules::from_json(head.get("rules")?)?,
+        fingerprint: Fingerprint::from_json(head.get("rules")?)?,
         skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
         cancelled,
         writer: head["writer"].as_str().map(str::to_owned),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     fn object() -> (SegmentName, Vec<u8>) {
-        let fingerprint = Rules { build: "b".to_owned(), foreign_keys: true };
+        let fingerprint = Fingerprint { build: "b".to_owned(), foreign_keys: true };
         let mut builder = Builder::new(450).expect("memory");
         entries().iter().for_each(|entry| builder.add(entry).expect("memory"));
         let (last, hash) = builder.last().expect("there are entries");

@@ -3,7 +3,7 @@
 use super::table;
 use crate::backup::lineage::Timeline;
 use crate::backup::periodic::survey::{Single, Survey};
-use crate::backup::periodic::{objects, trial};
+use crate::backup::periodic::{objects, restore_test};
 use crate::backup::storage::{Error, Location, Storage};
 use crate::node::open::WAL_DIR;
 use crate::sys::cancel::Cancel;
@@ -86,7 +86,7 @@ impl Singles {
         let verify = |Single { entry, metadata, .. }: &Single| {
             let content = objects::content(metadata);
             let (dir, limit) = (std::env::temp_dir(), READ_TIME_MAX);
-            trial::try_out(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
+            restore_test::try_out(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
                 .map_err(|failure| failure.text)?;
             Ok(if content.is_some() { Verdict::Good } else { Verdict::Readable })
         };

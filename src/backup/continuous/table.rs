@@ -1,7 +1,7 @@
 //! What a destination holds, as a table for people.
 
 use super::catalog::{Backups, Point, Range};
-use super::fingerprint::{Rules, RulesDigest};
+use super::fingerprint::{Fingerprint, RulesDigest};
 use crate::text::size::friendly;
 use crate::text::time;
 use raft::{ClusterId, Index};
@@ -28,7 +28,8 @@ pub struct Part<'a> {
 /// Each part with the ranges of its log in which every moment can be restored. `damages`: all
 /// that was found when every object was read; `None`: only names were read.
 pub fn of_parts(parts: &[Part<'_>], damages: Option<&[Damage]>) -> String {
-    let own = [false, true].map(|fk| Rules::now(fk).map(|fingerprint| fingerprint.digest()).ok());
+    let own =
+        [false, true].map(|fk| Fingerprint::now(fk).map(|fingerprint| fingerprint.digest()).ok());
     let mut lines = Vec::new();
     for Part { cluster, history, backups } in parts {
         let history = history.map(|id| format!(", history {id}")).unwrap_or_default();

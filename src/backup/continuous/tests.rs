@@ -8,8 +8,8 @@ mod script;
 
 use super::base::{Copying, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
-use super::destination::{Place, Trouble};
-use super::fingerprint::Rules;
+use super::destination::{Destination, RestoreError};
+use super::fingerprint::Fingerprint;
 use super::forks;
 use super::name::{EntryHash, SegmentName};
 use super::replay::{self, Replay};
@@ -42,12 +42,12 @@ struct Replica {
     states: Vec<(hash::LogicalHash, i64)>,
 }
 
-fn fingerprint() -> Rules {
-    Rules::now(false).expect("SQLite tells its options")
+fn fingerprint() -> Fingerprint {
+    Fingerprint::now(false).expect("SQLite tells its options")
 }
 
 fn digests() -> [super::fingerprint::RulesDigest; 2] {
-    [fingerprint().digest(), Rules::now(true).expect("options").digest()]
+    [fingerprint().digest(), Fingerprint::now(true).expect("options").digest()]
 }
 
 impl Replica {
@@ -147,10 +147,10 @@ impl Replica {
     }
 }
 
-fn destination(dir: &Path) -> Place {
+fn destination(dir: &Path) -> Destination {
     let cancel = Cancel::default();
     let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-    Place { storage: location.open_directory(&cancel).expect("a directory"), cancel }
+    Destination { storage: location.open_directory(&cancel).expect("a directory"), cancel }
 }
 
 fn put(storage: &Arc<dyn Storage>, name: &str, mut bytes: &[u8]) {
@@ -159,7 +159,7 @@ fn put(storage: &Arc<dyn Storage>, name: &str, mut bytes: &[u8]) {
 
 /// Sends the entries after `before` up to `last`, as a leader does.
 fn send(
-    destination: &Place,
+    destination: &Destination,
     replica: &Replica,
     before: u64,
     last: u64,
@@ -194,7 +194,7 @@ fn send(
     name
 }
 
-fn send_base(destination: &Place, replica: &Replica) -> super::name::BaseName {
+fn send_base(destination: &Destination, replica: &Replica) -> super::name::BaseName {
     let copy = OwnCopy::of_file(&replica.path());
     let copying =
         Copying::begin(copy, &fingerprint()).expect("random numbers").expect("no half entry");
@@ -208,7 +208,7 @@ fn send_base(destination: &Place, replica: &Replica) -> super::name::BaseName {
 }
 
 /// A replica whose log is at a destination, in random pieces that overlap here and there.
-fn archived(rounds: u64, dice: &mut Rng) -> (Replica, Scratch, Place) {
+fn archived(rounds: u64, dice: &mut Rng) -> (Replica, Scratch, Destination) {
     let (mut replica, scratch) = (Replica::new(), Scratch::new());
     let destination = destination(scratch.dir());
     for sql in script::SCHEMA {
@@ -237,21 +237,21 @@ fn archived(rounds: u64, dice: &mut Rng) -> (Replica, Scratch, Place) {
 }
 
 fn restore(
-    destination: &Place,
+    destination: &Destination,
     moment: Moment,
     bad: &BadObjects,
     dir: &Path,
-) -> Result<Replay, Trouble> {
+) -> Result<Replay, RestoreError> {
     let catalog = Catalog::read(&*destination.storage).expect("the disk works");
     let plan = catalog.clusters[&CLUSTER].plan(moment, &digests(), bad);
     let plan = plan.unwrap_or_else(|why| panic!("{moment:?}: {why:?}"));
     replay::restore(destination, &plan, moment, dir, &mut |_| {})
 }
 
-fn check(replica: &Replica, destination: &Place, moment: Moment, expected: usize) {
+fn check(replica: &Replica, destination: &Destination, moment: Moment, expected: usize) {
     let scratch = Scratch::new();
     let replay = restore(destination, moment, &BadObjects::new(), scratch.dir());
-    let replay = replay.unwrap_or_else(|trouble| panic!("{moment:?}: {trouble}"));
+    let replay = replay.unwrap_or_else(|error| panic!("{moment:?}: {error}"));
     assert_eq!(replay.applied(), replica.entries[expected].id, "{moment:?}");
     let hash = hash::of_connection(replay.database.connection()).expect("it can be read");
     assert_eq!(hash, replica.states[expected].0, "{moment:?}: another database");
@@ -328,7 +328,7 @@ fn branch(from: &Replica, shared: usize, last: u64, term: u64, start_us: i64) ->
 }
 
 /// The entry at which each history ends. Each must give the database of one of the `replicas`.
-fn histories(destination: &Place, replicas: [&Replica; 2]) -> Vec<u64> {
+fn histories(destination: &Destination, replicas: [&Replica; 2]) -> Vec<u64> {
     let catalog = Catalog::read(&*destination.storage).expect("the disk works");
     let forks =
         forks::find(destination, CLUSTER, &catalog.clusters[&CLUSTER]).expect("the disk works");
@@ -453,7 +453,7 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     let text = segment.text();
     let (path, good, dir) = damage(&text);
     match restore(&destination, at(15), &BadObjects::new(), dir.dir()) {
-        Err(Trouble::Bad { name, .. }) => assert_eq!(name, text),
+        Err(RestoreError::Bad { name, .. }) => assert_eq!(name, text),
         other => panic!("{:?}", other.map(|replay| replay.applied())),
     }
     let no_plan = plan(at(15), &BadObjects::from([text.clone()])).expect_err("nothing else has it");
@@ -468,7 +468,7 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     for name in [base.page(0), base.text()] {
         let (path, good, dir) = damage(&name);
         match restore(&destination, at(25), &BadObjects::new(), dir.dir()) {
-            Err(Trouble::Bad { name: bad, .. }) => assert_eq!(bad, name),
+            Err(RestoreError::Bad { name: bad, .. }) => assert_eq!(bad, name),
             other => panic!("{:?}", other.map(|replay| replay.applied())),
         }
         let dir = Scratch::new();
@@ -477,10 +477,10 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
         std::fs::remove_file(&path).expect("it is there");
         let dir = Scratch::new();
         match restore(&destination, at(25), &BadObjects::new(), dir.dir()) {
-            Err(Trouble::Bad { name: bad, .. }) => assert_eq!(bad, name, "a part is missing"),
+            Err(RestoreError::Bad { name: bad, .. }) => assert_eq!(bad, name, "a part is missing"),
             // Nothing else names a base backup.
             Ok(replay) => assert_eq!((replay.applied(), &name), (id(25, 1), &base.text())),
-            Err(trouble) => panic!("{trouble}"),
+            Err(error) => panic!("{error}"),
         }
         let other = plan(at(25), &BadObjects::from([base.text()])).expect("the older copy");
         assert_eq!(other.base.name, first_base, "{name}");
@@ -519,7 +519,7 @@ fn only_a_whole_base_passes_its_restore_test() {
                 None => std::fs::remove_file(&path).expect("it is there"),
             }
             match try_out() {
-                Err(Trouble::Bad { name: bad, .. }) => assert_eq!(bad, name),
+                Err(RestoreError::Bad { name: bad, .. }) => assert_eq!(bad, name),
                 other => panic!("{name}: {other:?}"),
             }
         }
@@ -550,7 +550,7 @@ fn a_base_that_was_changed_before_it_was_sent_is_found() {
     let description = Description { content: right.content, ..description };
     put(&destination.storage, &changed.text(), &description.encode());
     match try_out() {
-        Err(Trouble::Bad { name, text }) => {
+        Err(RestoreError::Bad { name, text }) => {
             assert!(name == changed.text() && text.contains("entry 2"), "{name}: {text}");
         }
         other => panic!("{other:?}"),
@@ -575,7 +575,7 @@ fn a_log_that_does_not_continue_is_noticed() {
     let name = send(&destination, &other, last.name.before.index.0, other.last().index.0, 99);
     let dir = Scratch::new();
     match restore(&destination, Moment::Newest, &BadObjects::new(), dir.dir()) {
-        Err(Trouble::Bad { name: bad, .. }) => assert_eq!(bad, name.text()),
+        Err(RestoreError::Bad { name: bad, .. }) => assert_eq!(bad, name.text()),
         other => panic!("{:?}", other.map(|replay| replay.applied())),
     }
 }

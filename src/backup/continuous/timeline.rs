@@ -2,7 +2,7 @@
 //!
 //! `timelines/CLUSTER.json` is written with each base backup. Release 0.1 ignores it.
 
-use super::destination::Place;
+use super::destination::Destination;
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
 use super::segment::Segment;
 use crate::backup::age::unix_us;
@@ -29,7 +29,7 @@ pub fn name(cluster: ClusterId) -> String {
 /// The record of a cluster that has run since `since_us` at least. `empty_at`: nobody had written
 /// up to this index. Also tells whether the record is pending: the cluster has no base backup yet.
 pub fn record(
-    destination: &Place,
+    destination: &Destination,
     cluster: ClusterId,
     origin: Option<&Origin>,
     since_us: i64,
@@ -57,7 +57,7 @@ struct Found {
 }
 
 /// The timelines of all clusters, joined with `periodic` ones of the same destination.
-pub fn read(destination: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error> {
+pub fn read(destination: &Destination, periodic: &[Timeline]) -> Result<Vec<Timeline>, Error> {
     let mut clusters = find(destination)?;
     for found in clusters.values_mut() {
         found.list_segments(&*destination.storage)?;
@@ -91,7 +91,7 @@ pub fn read(destination: &Place, periodic: &[Timeline]) -> Result<Vec<Timeline>,
     Ok(lineage::ordered(all))
 }
 
-fn find(destination: &Place) -> Result<BTreeMap<ClusterId, Found>, Error> {
+fn find(destination: &Destination) -> Result<BTreeMap<ClusterId, Found>, Error> {
     let list = |prefix: &str| destination.storage.list(prefix, LIST_TIME_MAX);
     let mut clusters = BTreeMap::<_, Found>::new();
     for entry in list(BASES)? {
@@ -164,7 +164,7 @@ impl Found {
     }
 
     /// Whether it is certain that the backups hold no write after this index.
-    fn is_idle_after(&self, index: u64, destination: &Place) -> bool {
+    fn is_idle_after(&self, index: u64, destination: &Destination) -> bool {
         let mut later: Vec<_> = self.segments.iter().map(|(name, _)| name).collect();
         later.retain(|name| name.last.index.0 > index);
         later.sort_by_key(|name| name.before.index);

@@ -1,7 +1,7 @@
 //! Reads every object of the backups, for `ferrolite verify`.
 
 use super::catalog::{Backups, Catalog, Moment, Segment};
-use super::destination::{Place, Trouble};
+use super::destination::{Destination, RestoreError};
 use super::inventory::{Inventory, Wanted};
 use super::name::SegmentName;
 use super::output::Meter;
@@ -50,9 +50,9 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, S
     let mut meter = Meter::new(catalog.clusters.values().map(Backups::bytes).sum());
     let (mut objects, mut found) = (0, Vec::new());
     // `listed`: the object that the catalog names. What is wrong may be a part of it.
-    let mut note = |checked: Result<(), Trouble>, listed: String, damage| {
+    let mut note = |checked: Result<(), RestoreError>, listed: String, damage| {
         objects += 1;
-        found.extend(checked.err().map(|trouble| (trouble, listed, damage)));
+        found.extend(checked.err().map(|error| (error, listed, damage)));
     };
     for (cluster, backups) in &catalog.clusters {
         let damage = |first, last| Damage { cluster: *cluster, first, last };
@@ -84,8 +84,8 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, S
     let damages: Vec<Damage> = found.iter().map(|(_, _, damage)| *damage).collect();
     let mut parts = inventory.parts();
     say(table::of_parts(&parts, Some(&damages)));
-    for (trouble, ..) in &found {
-        say(trouble);
+    for (error, ..) in &found {
+        say(error);
     }
     parts.retain(|it| it.history.is_none() || it.history == wanted.history.as_deref());
     let ranges = parts.iter().flat_map(|it| it.backups.ranges());
@@ -123,8 +123,8 @@ fn verify_singles(singles: &Singles) -> Result<String, String> {
     }
 }
 
-fn verify_segment(name: &SegmentName, destination: &Place) -> Result<(), Trouble> {
-    let bad = |text: String| Trouble::Bad { name: name.text(), text };
+fn verify_segment(name: &SegmentName, destination: &Destination) -> Result<(), RestoreError> {
+    let bad = |text: String| RestoreError::Bad { name: name.text(), text };
     let segment = segment::Segment::fetch(destination, name)?;
     let mut entries = segment.entries().map_err(bad)?;
     entries.try_for_each(|entry| entry.map(drop)).map_err(bad)

@@ -6,7 +6,7 @@
 //! - `objects`: the names and metadata of backups, and which are too old
 //! - `survey`: the backups at a destination, in their order
 //! - `forks`: the histories among them, if a clone has used the destination
-//! - `trial`: fetches a backup and tests it, because only a restored backup is one
+//! - `restore_test`: fetches a backup and tests it, because only a restored backup is one
 //! - `restore`: gives a new cluster its data, before anybody can use it
 //!
 //! Nobody waits for these threads: not Raft, not the applier, and no client.
@@ -15,12 +15,15 @@ pub(crate) mod forks;
 pub mod objects;
 mod pipe;
 mod restore;
+pub(crate) mod restore_test;
 mod service;
 pub mod settings;
 pub(crate) mod survey;
-pub mod trial;
 
 pub use restore::Restore;
 pub(crate) use restore::fetch_single;
 pub use service::{Backups, Plan};
 pub use settings::{BackupSettings, Keep, RestoreSettings};
+
+#[doc(hidden)]
+pub use crate::released::periodic::*;

@@ -5,9 +5,9 @@
 //! looks healthy. The node that leads loads the backup through the log, and the others wait for it.
 //! After a crash, the next start begins again, unless the load was applied.
 
+use super::restore_test::{self, Fetched};
 use super::settings::RestoreSettings;
 use super::survey::Survey;
-use super::trial::{self, Fetched};
 use crate::auth::Callers;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::backup::storage::{Location, Storage};
@@ -231,7 +231,7 @@ pub(crate) fn fetch_single(
 ) -> Result<Fetched, String> {
     let mut attempt = 1;
     loop {
-        match trial::fetch(storage, name, dir, DOWNLOAD_TIME_MAX) {
+        match restore_test::fetch(storage, name, dir, DOWNLOAD_TIME_MAX) {
             Err(error) if error.may_pass() && attempt < DOWNLOADS_MAX => attempt += 1,
             fetched => return fetched.map_err(|error| format!("{name}: {error}")),
         }

@@ -4,7 +4,7 @@
 use super::lookup_thread::LookupThread;
 use super::resolver::{RESOLV_CONF, Resolver, Service};
 use super::settings::Settings;
-use super::{Source, list};
+use super::{Discovery, list};
 use crate::config::DiscoMode;
 use crate::config::address::split_host_port;
 use crate::sys::cancel::Cancel;
@@ -82,7 +82,7 @@ impl Dns {
     }
 }
 
-impl Source for Dns {
+impl Discovery for Dns {
     fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String> {
         let listed = std::env::var(HOSTS_VARIABLE).ok().filter(|hosts| !hosts.is_empty());
         let question = match (&self.question, listed) {

@@ -6,7 +6,7 @@
 //! with other keys on the same network are not even called.
 
 use super::dns::last_contact;
-use super::{Source, list};
+use super::{Discovery, list};
 use crate::config::address::split_host_port;
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
@@ -96,7 +96,7 @@ impl Lan {
     }
 }
 
-impl Source for Lan {
+impl Discovery for Lan {
     fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String> {
         let events = self.daemon.browse(SERVICE).map_err(|error| error.to_string())?;
         let until = Instant::now() + LISTEN_TIME;

@@ -1,12 +1,13 @@
-//! Finds other nodes. [`Source`] says where they may be; `cluster` asks them whether they belong to
-//! a cluster, and joins it or forms one with them.
+//! Finds other nodes. `Discovery` says where they may be; `cluster` asks them whether they belong
+//! to a cluster, and joins it or forms one with them.
 //!
-//! Reading order: this file (the interface, and the choice of a source), `settings`
+//! Reading order: `discovery` (the interface), this file (the choice of a source), `settings`
 //! (`-disco-config`), `dns` (name servers) with `resolver` (SRV records), `registry` (a key that
 //! names the leader) with `consul` and `etcd`, `lan` (the local network), `lookup_thread` (nobody
 //! waits long for a server outside of the cluster).
 
 mod consul;
+pub(crate) mod discovery;
 mod dns;
 mod etcd;
 pub mod lan;
@@ -16,43 +17,24 @@ mod resolver;
 mod settings;
 pub(crate) mod warnings;
 
+pub(crate) use discovery::Discovery;
+
+#[doc(hidden)]
+pub use crate::released::disco::*;
+
 use crate::config::{Config, DiscoMode, NodeProtection};
 use crate::sys::cancel::Cancel;
 use crate::sys::reload::Reloader;
 use crate::tls::{ClusterKey, ClusterKeys};
 use registry::Registry;
-use serde_json::Value;
 use settings::Settings;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where other nodes may be.
-pub trait Source: Send + Sync + 'static {
-    /// Returns Raft addresses (host:port). This node's own may be among them. Every call looks
-    /// anew. It may take some seconds, and ends at once if it is cancelled.
-    ///
-    /// # Errors
-    /// Why nothing is known now. It may be different a moment later.
-    fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String>;
-
-    /// The key that names the leader, if the source is a key-value service.
-    fn registry(&self) -> Option<&Registry> {
-        None
-    }
-
-    /// The node stops. It may have told others where it is.
-    fn stop(&self) {}
-
-    /// What `/status` shows under `disco`. `None`: nothing.
-    fn status(&self) -> Option<Value> {
-        None
-    }
-}
-
 /// The addresses of `-join`.
 pub struct Fixed(pub Vec<String>);
 
-impl Source for Fixed {
+impl Discovery for Fixed {
     fn targets(&self, _: &Cancel) -> Result<Vec<String>, String> {
         Ok(self.0.clone())
     }
@@ -62,7 +44,7 @@ impl Source for Fixed {
 ///
 /// # Errors
 /// Its configuration is wrong. The text is the last line in the log.
-pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Source>, String> {
+pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Discovery>, String> {
     let Some(disco) = &config.cluster.disco else {
         return Ok(Arc::new(Fixed(config.cluster.join.clone())));
     };

@@ -4,10 +4,11 @@
 //! Every write depends on what was read before. So a node that has slept, or whose request was
 //! delayed, never replaces what somebody else has written meanwhile.
 
+use super::discovery::Registration;
 use super::dns::last_contact;
 use super::lookup_thread::LookupThread;
 use super::settings::Settings;
-use super::{Source, consul, etcd};
+use super::{Discovery, consul, etcd};
 use crate::config::{Config, DiscoConfig, DiscoMode};
 use crate::node::Node;
 use crate::sys::cancel::Cancel;
@@ -15,6 +16,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
+
+#[doc(hidden)]
+pub use crate::released::registry::*;
 
 /// How long one question to the service may take.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
@@ -122,17 +126,6 @@ impl Record {
     }
 }
 
-/// What a node without a cluster has to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// The key names this node: it founds the cluster.
-    Founder,
-    /// The node joins the one at this Raft address.
-    Member(String),
-    /// There is no leader yet.
-    Nowhere,
-}
-
 /// Reads and writes the key that names the cluster's leader.
 pub struct Registry {
     mode: DiscoMode,
@@ -194,18 +187,25 @@ impl Registry {
         }
     }
 
-    /// Finds the place of a node that has no cluster. A voter writes the key if there is none.
+    /// Finds the role of a node that has no cluster. A voter writes the key if there is none.
     /// `founder` marks the node's directory. May be called again after an error.
     ///
     /// # Errors
     /// The text for the log.
-    pub fn register(&self, founder: u64, is_voter: bool, cancel: &Cancel) -> Result<Place, String> {
+    pub fn register(
+        &self,
+        founder: u64,
+        is_voter: bool,
+        cancel: &Cancel,
+    ) -> Result<Registration, String> {
         // Twice, because another node may write the key in between.
         for _ in 0..2 {
             let read =
                 self.read(cancel).map_err(|error| format!("failed to get leader: {error}"))?;
             match read {
-                Some((record, _)) if record.founder == Some(founder) => return Ok(Place::Founder),
+                Some((record, _)) if record.founder == Some(founder) => {
+                    return Ok(Registration::Founder);
+                }
                 Some((record, _))
                     if record.address == self.me.address || record.id == self.me.id =>
                 {
@@ -215,8 +215,8 @@ impl Registry {
                         record.address
                     ));
                 }
-                Some((record, _)) => return Ok(Place::Member(record.address)),
-                None if !is_voter => return Ok(Place::Nowhere),
+                Some((record, _)) => return Ok(Registration::Member(record.address)),
+                None if !is_voter => return Ok(Registration::Nowhere),
                 None => {}
             }
             let record = Record { founder: Some(founder), ..self.me.clone() };
@@ -224,10 +224,10 @@ impl Registry {
                 .ask(cancel, move |key| key.write(None, &record.to_text()))
                 .map_err(|error| format!("failed to initialize as Leader: {error}"))?
             {
-                return Ok(Place::Founder);
+                return Ok(Registration::Founder);
             }
         }
-        Ok(Place::Nowhere)
+        Ok(Registration::Nowhere)
     }
 
     /// Lets the key name this node. `leads` must find out whether this node leads now; it is asked
@@ -250,7 +250,7 @@ impl Registry {
     }
 }
 
-impl Source for Registry {
+impl Discovery for Registry {
     fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String> {
         Ok(self.read(cancel)?.into_iter().map(|(record, _)| record.address).collect())
     }
@@ -322,21 +322,21 @@ mod tests {
     use super::testing::{Memory, registry};
     use super::*;
 
-    fn address(host_port: &str) -> Place {
-        Place::Member(host_port.to_owned())
+    fn address(host_port: &str) -> Registration {
+        Registration::Member(host_port.to_owned())
     }
 
     #[test]
     fn exactly_one_node_founds_the_cluster_even_if_its_answer_is_lost() {
         let (key, cancel) = (Arc::new(Memory::default()), Cancel::default());
         let (a, b) = (registry(&key, "a", "a:2"), registry(&key, "b", "b:2"));
-        assert_eq!(b.register(2, false, &cancel), Ok(Place::Nowhere), "a read replica");
+        assert_eq!(b.register(2, false, &cancel), Ok(Registration::Nowhere), "a read replica");
         *key.loses_answer.lock() = true;
         let error = a.register(1, true, &cancel).expect_err("the answer is lost");
         assert_eq!(error, "failed to initialize as Leader: timeout");
         assert_eq!(b.register(2, true, &cancel), Ok(address("a:2")));
-        assert_eq!(a.register(1, true, &cancel), Ok(Place::Founder));
-        assert_eq!(a.register(1, true, &cancel), Ok(Place::Founder), "after a crash");
+        assert_eq!(a.register(1, true, &cancel), Ok(Registration::Founder));
+        assert_eq!(a.register(1, true, &cancel), Ok(Registration::Founder), "after a crash");
         // The same node on another directory has lost its data.
         assert!(a.register(3, true, &cancel).is_err_and(|error| error.contains("delete the key")));
     }
@@ -345,7 +345,7 @@ mod tests {
     fn only_a_leader_names_itself_and_never_over_a_later_one() {
         let (key, cancel) = (Arc::new(Memory::default()), Cancel::default());
         let (a, b) = (registry(&key, "a", "a:2"), registry(&key, "b", "b:2"));
-        assert_eq!(a.register(1, true, &cancel), Ok(Place::Founder));
+        assert_eq!(a.register(1, true, &cancel), Ok(Registration::Founder));
         assert_eq!(a.report(&cancel, || true), Ok(true));
         let entry = key.read().expect("it answers").expect("it is there");
         let text = r#"{"id":"a","api_addr":"http://a:4001","addr":"a:2"}"#;

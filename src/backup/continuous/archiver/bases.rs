@@ -6,7 +6,7 @@ use super::segments::Small;
 use super::{Archiver, Failure, Known, Position, RETRY_MIN, failure};
 use crate::backup::age;
 use crate::backup::continuous::base::{Copying, Sending};
-use crate::backup::continuous::destination::Trouble;
+use crate::backup::continuous::destination::RestoreError;
 use crate::backup::continuous::name::{BaseName, SegmentName};
 use crate::backup::continuous::report::RestoreTest;
 use crate::backup::continuous::restore_test::{self, User};
@@ -37,7 +37,7 @@ pub(super) enum BaseWork {
     Copying(Receiver<Result<Sending, String>>),
     Sending(Box<Sending>),
     /// The thread `archive-trial` tests the newest base.
-    Trying(Receiver<Result<(), Trouble>>),
+    Trying(Receiver<Result<(), RestoreError>>),
 }
 
 impl Archiver {
@@ -80,7 +80,8 @@ impl Archiver {
                 match tried_rx.try_recv() {
                     Err(TryRecvError::Empty) => known.work = BaseWork::Trying(tried_rx),
                     tried => {
-                        let died = || Err(Trouble::Failed("the trial was interrupted".to_owned()));
+                        let died =
+                            || Err(RestoreError::Failed("the trial was interrupted".to_owned()));
                         self.end_restore_test(known, tried.unwrap_or_else(|_| died()));
                     }
                 }
@@ -218,7 +219,10 @@ impl Archiver {
         self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
     }
 
-    fn begin_restore_test(&self, name: BaseName) -> Result<Receiver<Result<(), Trouble>>, Failure> {
+    fn begin_restore_test(
+        &self,
+        name: BaseName,
+    ) -> Result<Receiver<Result<(), RestoreError>>, Failure> {
         let (tried_tx, tried_rx) = bounded(1);
         let (destination, dir) = (self.archive.destination(), self.dir.clone());
         let try_out = move || {
@@ -230,10 +234,10 @@ impl Archiver {
         Ok(tried_rx)
     }
 
-    fn end_restore_test(&mut self, known: &mut Known, tried: Result<(), Trouble>) {
+    fn end_restore_test(&mut self, known: &mut Known, tried: Result<(), RestoreError>) {
         let Some(name) = known.untried.take() else { return };
         let index = name.applied.index;
-        let problem = tried.as_ref().err().map(Trouble::to_string);
+        let problem = tried.as_ref().err().map(RestoreError::to_string);
         match &problem {
             None => {
                 counters::NUM_VERIFIES_OK.add(1);
@@ -248,7 +252,7 @@ impl Archiver {
                 counters::NUM_VERIFIES_FAIL.add(1);
                 log::error!(target: "archive", "the copy up to entry {index} did not pass its trial: {problem}");
                 let next = Instant::now() + known.base_retry();
-                if matches!(tried, Err(Trouble::Bad { .. })) {
+                if matches!(tried, Err(RestoreError::Bad { .. })) {
                     // A destination that spoils everything must not be flooded with base backups.
                     known.next_base = next;
                     known.bases.retain(|base| *base != name);

@@ -5,7 +5,7 @@ use super::bases::BaseWork;
 use super::segments::Small;
 use super::{Archiver, Failure, Known, failure, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
-use crate::backup::continuous::destination::Trouble;
+use crate::backup::continuous::destination::RestoreError;
 use crate::backup::continuous::fork_detection::{self, Dispute, Watch};
 use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::Old;
@@ -70,7 +70,7 @@ pub(super) struct Maintenance {
     /// Gives what is left to do, and the base backups that stay.
     deleting: Chore<(Old, Vec<BaseName>, Result<(), Error>)>,
     failed_deletes: u32,
-    auditing: Chore<(Audit, BaseName, Result<(), Trouble>)>,
+    auditing: Chore<(Audit, BaseName, Result<(), RestoreError>)>,
     audit: Audit,
     rivalry: Option<String>,
     /// The alarm for another history of this cluster.
@@ -194,14 +194,14 @@ impl Archiver {
         }
     }
 
-    fn end_audit(&mut self, known: &mut Known, base: &BaseName, result: Result<(), Trouble>) {
+    fn end_audit(&mut self, known: &mut Known, base: &BaseName, result: Result<(), RestoreError>) {
         let (maintenance, pause) = (&mut known.maintenance, self.archive.settings.lag * AUDIT_LAGS);
         maintenance.auditing.next =
             Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, AUDIT_PAUSE_MAX));
         let was_failing = maintenance.auditing.problem.take().is_some();
         match result {
             Ok(()) => maintenance.loss = None,
-            Err(Trouble::Failed(why)) => {
+            Err(RestoreError::Failed(why)) => {
                 counters::NUM_FAILURES.add(1);
                 let problem = maintenance
                     .auditing
@@ -212,7 +212,7 @@ impl Archiver {
                 }
             }
             // Meanwhile a newer base backup or a joined segment may have made it needless.
-            Err(Trouble::Bad { name, text }) => {
+            Err(RestoreError::Bad { name, text }) => {
                 let is_needed = !name.starts_with(LOG) || maintenance.segments.contains_key(&name);
                 if is_needed && known.bases.last() == Some(base) {
                     self.repair(known, &name, &text);

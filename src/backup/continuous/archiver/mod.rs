@@ -23,8 +23,8 @@ use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::age;
 use crate::backup::continuous::batch_size::BatchSize;
 use crate::backup::continuous::calls::Calls;
-use crate::backup::continuous::destination::Place;
-use crate::backup::continuous::fingerprint::{History, Rules};
+use crate::backup::continuous::destination::Destination;
+use crate::backup::continuous::fingerprint::{Fingerprint, History};
 use crate::backup::continuous::name::{BASES, BaseName, EntryHash};
 use crate::backup::continuous::report::{Report, RestoreTest, State};
 use crate::backup::continuous::restore_test;
@@ -100,8 +100,8 @@ impl Archive {
         Ok(Some(Archive { settings, storage, cancel, report }))
     }
 
-    fn destination(&self) -> Place {
-        Place { storage: Arc::clone(&self.storage), cancel: self.cancel.clone() }
+    fn destination(&self) -> Destination {
+        Destination { storage: Arc::clone(&self.storage), cancel: self.cancel.clone() }
     }
 
     /// Checks that the destination can be written to. A destination that cannot be reached now must
@@ -137,7 +137,7 @@ impl Archive {
         dir: &Path,
         foreign_keys: bool,
     ) -> Result<Archiving, String> {
-        let fingerprint = Rules::now(foreign_keys)?;
+        let fingerprint = Fingerprint::now(foreign_keys)?;
         let applied = node.state().facts.applied_at_start;
         let history =
             restore_test::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));

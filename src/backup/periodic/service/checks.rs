@@ -5,7 +5,7 @@ use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::lineage;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
-use crate::backup::periodic::trial;
+use crate::backup::periodic::restore_test;
 use crate::backup::storage::{Error, ErrorKind};
 use crate::telemetry::vars;
 use std::sync::Once;
@@ -118,8 +118,13 @@ impl Uploader {
         let Some(current) = &mut self.known.current else { return };
         let Some(hash) = current.untested else { return };
         let (name, index) = (&current.name, current.index);
-        let tried =
-            trial::try_out(&*self.plan.storage, name, &self.dir, Some(&hash), TRANSFER_TIME_MAX);
+        let tried = restore_test::try_out(
+            &*self.plan.storage,
+            name,
+            &self.dir,
+            Some(&hash),
+            TRANSFER_TIME_MAX,
+        );
         if self.plan.cancel.is_cancelled() {
             return;
         }

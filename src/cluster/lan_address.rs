@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Between two polls of the networks of this machine.
-pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an address must be gone before the node takes another one. A cable may be unplugged for
 /// a moment, and a name server of the network may give the same address again.
 const GONE_TIME: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ pub fn find(config: &Config, cancel: &Cancel) -> Result<Option<Config>, String> 
             log::warn!(target: "disco-lan", "this machine has no network yet: waiting for one");
         }
         while own.is_none() {
-            if cancel.sleep(LOOK_INTERVAL) {
+            if cancel.sleep(POLL_INTERVAL) {
                 return Ok(None);
             }
             own = lan::own_address();
@@ -107,7 +107,7 @@ impl Watch {
         self.own.is_some()
     }
 
-    /// Whether the node must take another address. To be called every `LOOK_INTERVAL`.
+    /// Whether the node must take another address. To be called every `POLL_INTERVAL`.
     pub fn has_moved(&mut self) -> bool {
         let Some(own) = self.own else { return false };
         let all = lan::addresses();

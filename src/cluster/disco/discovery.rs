@@ -1,0 +1,39 @@
+//! The interface of every discovery mode, and the result of registering with a key-value service.
+
+use super::registry::Registry;
+use crate::sys::cancel::Cancel;
+use serde_json::Value;
+
+/// Where other nodes may be.
+pub trait Discovery: Send + Sync + 'static {
+    /// Returns Raft addresses (host:port). This node's own may be among them. Every call looks
+    /// anew. It may take some seconds, and ends at once if it is cancelled.
+    ///
+    /// # Errors
+    /// Why nothing is known now. It may be different a moment later.
+    fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String>;
+
+    /// The key that names the leader, if the source is a key-value service.
+    fn registry(&self) -> Option<&Registry> {
+        None
+    }
+
+    /// The node stops. It may have told others where it is.
+    fn stop(&self) {}
+
+    /// What `/status` shows under `disco`. `None`: nothing.
+    fn status(&self) -> Option<Value> {
+        None
+    }
+}
+
+/// What a node without a cluster has to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Registration {
+    /// The key names this node: it founds the cluster.
+    Founder,
+    /// The node joins the one at this Raft address.
+    Member(String),
+    /// There is no leader yet.
+    Nowhere,
+}
