@@ -86,6 +86,8 @@ pub struct Table {
     pub is_copied: bool,
     /// Neither a definition nor the rows name the columns.
     pub is_positional: bool,
+    /// Some of its rows come without the names of their columns.
+    pub has_unnamed_values: bool,
     pub on_conflict: OnConflict,
 }
 
@@ -134,6 +136,7 @@ impl Schema {
             rows: 0,
             is_copied: false,
             is_positional: false,
+            has_unnamed_values: false,
             on_conflict: OnConflict::Fail,
         });
         self.tables.len() - 1
@@ -171,9 +174,15 @@ impl Schema {
             }
             None => own.columns.iter().map(|column| column.name.clone()).collect(),
         };
+        own.has_unnamed_values |= head.columns.is_none();
         let root = self.root(table);
         for name in names {
-            if self.tables[root].position(&name).is_none() {
+            let whole = &self.tables[root];
+            if whole.position(&name).is_none() {
+                // The second pass would find other columns for those values.
+                if whole.has_unnamed_values && head.columns.is_some() {
+                    return Err(Message::at(line, format!("{} has no column {name}", head.table)));
+                }
                 self.add_column(root, Column { name, ..Column::default() })?;
             }
         }

@@ -2,7 +2,7 @@
 
 use super::definitions::Definitions;
 use super::engine::Engine;
-use super::reader::{Head, Item, OnConflict, Reader};
+use super::reader::{Head, Item, Literal, OnConflict, Reader};
 use super::schema::Route;
 use crate::coordinator::ADVICE_JOINED;
 use crate::tabular::message::Message;
@@ -42,6 +42,9 @@ pub fn survey(
         }
         while let Some(row) = reader.row()? {
             step()?;
+            if row.fields().all(|field| field.literal == Literal::Default) {
+                return Err(Message::at(row.line, format!("a row of {} has no value", head.table)));
+            }
             let width = row.fields().len();
             let route = match &mut route {
                 Some(route) if route.columns.len() == width => route,

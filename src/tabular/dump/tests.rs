@@ -65,6 +65,19 @@ fn a_dump_that_ends_within_its_rows_is_refused() {
 }
 
 #[test]
+fn the_first_pass_refuses_rows_that_the_second_could_not_write() {
+    for (dump, expected) in [
+        ("INSERT INTO t VALUES (1);\nINSERT INTO t (id) VALUES (2);", "public.t has no column id"),
+        (
+            "INSERT INTO t VALUES (1);\nINSERT INTO t VALUES (DEFAULT);",
+            "a row of public.t has no value",
+        ),
+    ] {
+        assert_eq!(rows(Engine::Postgres, dump.as_bytes()), Err(expected.to_owned()));
+    }
+}
+
+#[test]
 fn tokens_may_straddle_the_pieces_in_which_a_dump_is_read() {
     for sample in SAMPLES {
         let Ok(Some(Recognised::Dump(engine))) = recognise(sample) else { panic!("it is a dump") };
