@@ -41,7 +41,7 @@ pub mod limits;
 pub mod load;
 mod own_table;
 mod policy;
-mod quote;
+pub(crate) mod quote;
 mod read;
 pub(crate) mod session;
 pub mod slow;

@@ -6,8 +6,9 @@
 use super::literal::is_blob;
 use super::message::{Message, counted};
 use super::survey::{NAMED_LINES_MAX, Progress};
-use super::target::{Sql, Target, quoted};
+use super::target::{Sql, Target};
 use crate::command::Value;
+use crate::db::quote::identifier;
 use crossbeam_channel::{Sender, bounded};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ pub struct Insert {
 
 impl Insert {
     pub fn new(table: &str, columns: &[&str], keeps_going: bool) -> Insert {
-        let names: Vec<String> = columns.iter().map(|name| quoted(name)).collect();
-        let head = format!("INSERT INTO {}({}) VALUES", quoted(table), names.join(","));
+        let names: Vec<String> = columns.iter().map(|name| identifier(name)).collect();
+        let head = format!("INSERT INTO {}({}) VALUES", identifier(table), names.join(","));
         let width = columns.len().max(1);
         Insert { table: 0, head, tail: "", ignores_foreign_keys: false, width, keeps_going }
     }

@@ -1,6 +1,7 @@
 //! Chooses the type and the conversion of each column. Where a column leaves the decimal mark or
 //! the order of a date open, the other columns decide. Each guess gets a note.
 
+use super::affinity::Affinity;
 use super::column::{Column, Conversion};
 use super::date::{Date, Order};
 use super::evidence::Evidence;
@@ -62,15 +63,13 @@ fn about(name: &str, value: &Sighting, text: &str) -> Message {
     Message::at(value.line, format!("column {}: {} {text}", shown(name), shown(&value.sample)))
 }
 
-/// SQLite's rules of affinity. `None`: it converts nothing.
+/// The type to which a column converts its values. `None`: it converts nothing.
 fn affinity(type_name: &str) -> Option<Type> {
-    let has = |words: &[&str]| words.iter().any(|word| type_name.contains(word));
-    match type_name {
-        _ if has(&["INT"]) => Some(Type::Integer),
-        _ if has(&["CHAR", "CLOB", "TEXT"]) => Some(Type::Text),
-        "" | "ANY" => None,
-        _ if has(&["BLOB"]) => None,
-        _ => Some(Type::Real),
+    match Affinity::of(type_name) {
+        Affinity::Integer => Some(Type::Integer),
+        Affinity::Text => Some(Type::Text),
+        Affinity::Real | Affinity::Numeric => Some(Type::Real),
+        Affinity::Blob | Affinity::None => None,
     }
 }
 

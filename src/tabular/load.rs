@@ -5,7 +5,8 @@ use super::message::Message;
 use super::plan::Plan;
 use super::read::TableReader;
 use super::survey::Progress;
-use super::target::{Target, quoted, run_all};
+use super::target::{Target, run_all};
+use crate::db::quote::identifier;
 use std::sync::Arc;
 
 /// A longer definition of a table has a line for each column.
@@ -41,9 +42,9 @@ fn definition(plan: &Plan) -> String {
     let columns: Vec<String> = plan
         .columns
         .iter()
-        .map(|column| format!("{} {}", quoted(&column.name), column.type_name))
+        .map(|column| format!("{} {}", identifier(&column.name), column.type_name))
         .collect();
-    let table = quoted(&plan.table);
+    let table = identifier(&plan.table);
     let text = format!("CREATE TABLE {table}({})", columns.join(", "));
     match text.len() > DEFINITION_BYTES_MAX {
         true => format!("CREATE TABLE {table}(\n  {}\n)", columns.join(",\n  ")),

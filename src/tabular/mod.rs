@@ -10,10 +10,11 @@
 //! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal` | the spellings of values |
 //! | `survey`, `evidence` | the first pass: which records are rows, and what each column holds |
-//! | `infer`, `column`, `plan` | the decisions |
+//! | `affinity`, `infer`, `column`, `plan` | the decisions |
 //! | `load`, `batches`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
 
+mod affinity;
 mod batches;
 mod column;
 mod date;

@@ -54,13 +54,3 @@ pub fn run_all<T: Target>(target: &mut T, statements: Vec<String>) -> Result<(),
     let results = results.map_err(|error| Message::new(error.text))?;
     results.into_iter().try_for_each(|result| result.map(drop).map_err(Message::new))
 }
-
-/// An identifier of SQL.
-pub fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-/// A string of SQL.
-pub fn string(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}

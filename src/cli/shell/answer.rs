@@ -70,6 +70,15 @@ pub enum Failure {
     Request(String),
 }
 
+impl Failure {
+    pub fn into_text(self) -> String {
+        match self {
+            Failure::Request(text) | Failure::Answer(text) => text,
+            Failure::Receiver(error) => error.to_string(),
+        }
+    }
+}
+
 /// Reads one answer. With `is_exact`, its values are SQL literals.
 ///
 /// # Errors

@@ -467,8 +467,7 @@ impl Session {
         let mut results = Collected::default();
         match answer::read(answer, self.nodes.is_ferrolite(), &mut results) {
             Ok(()) => results.error.map_or(Ok(results.rows), Err),
-            Err(Failure::Answer(text) | Failure::Request(text)) => Err(text),
-            Err(Failure::Receiver(error)) => Err(error.to_string()),
+            Err(failure) => Err(failure.into_text()),
         }
     }
 }

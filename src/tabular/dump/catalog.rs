@@ -1,8 +1,9 @@
 //! What the database has before a dump is imported.
 
+use crate::db::quote::{identifier, literal};
 use crate::tabular::layout::TableColumn;
 use crate::tabular::message::Message;
-use crate::tabular::target::{Database, quoted, string};
+use crate::tabular::target::Database;
 use std::collections::HashMap;
 
 pub struct Existing {
@@ -43,9 +44,9 @@ impl Catalog {
         let sql = format!(
             "SELECT name, upper(type), CAST(\"notnull\" AS TEXT), CAST(pk AS TEXT), \
              CAST(hidden AS TEXT) FROM pragma_table_xinfo({}) WHERE hidden <> 1",
-            string(&entry[0])
+            literal(&entry[0])
         );
-        let any_row = format!("SELECT '' FROM {} LIMIT 1", quoted(&entry[0]));
+        let any_row = format!("SELECT '' FROM {} LIMIT 1", identifier(&entry[0]));
         let mut table = Existing {
             has_rows: !database.query(&any_row)?.is_empty(),
             name: entry[0].clone(),

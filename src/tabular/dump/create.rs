@@ -6,9 +6,9 @@ use super::engine::Engine;
 use super::schema::{ForeignKey, Index, Table};
 use super::value::Type;
 use super::words::Name;
+use crate::db::quote::{identifier, literal};
 use crate::tabular::layout;
 use crate::tabular::message::Message;
-use crate::tabular::target::{quoted, string};
 use std::collections::HashSet;
 
 pub struct Creator<'a> {
@@ -34,7 +34,7 @@ fn targets<'a, 'b>(
 }
 
 fn listed(targets: &[&Target]) -> String {
-    targets.iter().map(|target| quoted(&target.name)).collect::<Vec<_>>().join(", ")
+    targets.iter().map(|target| identifier(&target.name)).collect::<Vec<_>>().join(", ")
 }
 
 impl Creator<'_> {
@@ -54,7 +54,7 @@ impl Creator<'_> {
         let last = self.found.sequences.get(&sequence).and_then(|(_, last)| *last);
         self.continued.insert(sequence);
         if let Some(last) = last.or(table.last_id).filter(|last| *last > 0) {
-            let name = string(&destination.name);
+            let name = literal(&destination.name);
             self.statements.push(match destination.is_new() {
                 true => format!("INSERT INTO sqlite_sequence(name, seq) VALUES({name}, {last})"),
                 false => format!(
@@ -81,7 +81,7 @@ impl Creator<'_> {
             let Some(target) = target else { continue };
             let is_key = key.iter().any(|part| part.name == target.name);
             let is_rowid = is_key && key.len() == 1 && target.conversion == Type::Integer;
-            let mut item = format!("{} {}", quoted(&target.name), target.type_name);
+            let mut item = format!("{} {}", identifier(&target.name), target.type_name);
             item.truncate(item.trim_end().len());
             // A column that was computed gets no value in new rows.
             if column.is_required && !column.is_generated || is_key {
@@ -115,7 +115,7 @@ impl Creator<'_> {
                 }
             }
         }
-        let name = quoted(&destination.name);
+        let name = identifier(&destination.name);
         self.statements.push(format!("CREATE TABLE {name}(\n  {}\n)", items.join(",\n  ")));
         table.indexes.iter().for_each(|index| self.index(table, destination, index));
         id
@@ -138,13 +138,13 @@ impl Creator<'_> {
             false => own,
         };
         let terms = columns.iter().zip(&index.columns).map(|(target, (_, descends))| {
-            quoted(&target.name) + if *descends { " DESC" } else { "" }
+            identifier(&target.name) + if *descends { " DESC" } else { "" }
         });
         self.statements.push(format!(
             "CREATE {}INDEX {} ON {}({})",
             if index.is_unique { "UNIQUE " } else { "" },
-            quoted(&free_name(&mut self.taken, &wanted)),
-            quoted(&destination.name),
+            identifier(&free_name(&mut self.taken, &wanted)),
+            identifier(&destination.name),
             terms.collect::<Vec<_>>().join(", ")
         ));
     }
@@ -171,7 +171,7 @@ impl Creator<'_> {
                 let find = |name: &String| layout::find(&existing.columns, name);
                 names
                     .iter()
-                    .map(|name| Some(quoted(&existing.columns[find(name)?].name)))
+                    .map(|name| Some(identifier(&existing.columns[find(name)?].name)))
                     .collect::<Option<Vec<_>>>()
                     .map(|names| names.join(", "))
             }
@@ -189,7 +189,7 @@ impl Creator<'_> {
         if !is_same(parent.primary_key.iter().collect()) && !keys.any(is_same) {
             return Err("its columns there are not unique");
         }
-        let (own, name) = (listed(&own), quoted(&other.name));
+        let (own, name) = (listed(&own), identifier(&other.name));
         Ok(format!("FOREIGN KEY ({own}) REFERENCES {name}({theirs}){}", foreign.clauses))
     }
 }

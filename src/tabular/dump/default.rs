@@ -6,7 +6,7 @@ use super::reader::{Field, Literal};
 use super::value::Type;
 use super::words::{Token, Words};
 use crate::command::Value;
-use crate::tabular::target::string;
+use crate::db::quote;
 
 /// A random UUID of version 4, in SQL that stock SQLite runs too.
 const UUID: &str = "(lower(printf('%s-%s-4%.3s-%X%.3s-%s', hex(randomblob(4)), hex(randomblob(2)), \
@@ -107,7 +107,7 @@ impl DefaultValue {
             Value::Text(text) if text.contains(&0) => {
                 format!("(CAST(x'{}' AS TEXT))", hex::encode(text))
             }
-            Value::Text(text) => string(&String::from_utf8_lossy(&text)),
+            Value::Text(text) => quote::literal(&String::from_utf8_lossy(&text)),
             Value::Blob(bytes) => format!("x'{}'", hex::encode(bytes)),
         })
     }

@@ -2,9 +2,10 @@
 
 use super::catalog::Existing;
 use super::engine::Engine;
-use super::evidence::{Affinity, Values};
+use super::evidence::Values;
 use super::schema::{Column, Table};
 use super::value::Type;
+use crate::tabular::affinity::Affinity;
 use crate::tabular::layout;
 use crate::tabular::message::{Message, Sighting, counted, shown};
 use crate::tabular::options::{self, Options};

@@ -1,5 +1,6 @@
 //! Recognises the dumps of PostgreSQL and MySQL by their first lines.
 
+use crate::coordinator::is_packed;
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
 use crate::text::script::after_comments;
@@ -155,7 +156,7 @@ fn by_first_escape(mut content: impl BufRead) -> io::Result<Option<Recognised>> 
 /// Why SQLite must not run this file, which may be gzipped: it is the dump of another database.
 pub fn refusal(content: impl Read) -> Option<String> {
     let mut content = BufReader::new(content);
-    let recognised = match content.fill_buf().ok()?.starts_with(b"\x1f\x8b") {
+    let recognised = match is_packed(content.fill_buf().ok()?) {
         true => recognise(MultiGzDecoder::new(content).take(UNPACKED_BYTES_MAX)),
         false => recognise(content),
     };

@@ -5,6 +5,7 @@ use super::engine::Engine;
 use super::reader::{Field, Literal};
 use super::value::{Type, is_readable_time, is_uuid, number, zoned};
 use crate::command::Value;
+use crate::tabular::affinity::Affinity;
 use crate::tabular::message::Sighting;
 
 /// The values of one column that a report can name.
@@ -12,37 +13,6 @@ const NAMED_VALUES_MAX: usize = 100;
 const NAMED_CHARS_MAX: usize = 80;
 /// A REAL keeps any decimal number of so many digits.
 const SAFE_DIGITS: usize = 15;
-
-/// How a column of SQLite converts the values that it gets.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Affinity {
-    Integer,
-    Text,
-    Blob,
-    Real,
-    Numeric,
-    /// No type is declared.
-    None,
-}
-
-impl Affinity {
-    /// SQLite's rules, for a type in capital letters.
-    pub fn of(type_name: &str) -> Affinity {
-        let has = |parts: &[&str]| parts.iter().any(|part| type_name.contains(part));
-        match type_name {
-            "" | "ANY" => Affinity::None,
-            _ if has(&["INT"]) => Affinity::Integer,
-            _ if has(&["CHAR", "CLOB", "TEXT"]) => Affinity::Text,
-            _ if has(&["BLOB"]) => Affinity::Blob,
-            _ if has(&["REAL", "FLOA", "DOUB"]) => Affinity::Real,
-            _ => Affinity::Numeric,
-        }
-    }
-
-    pub fn is_numeric(self) -> bool {
-        matches!(self, Affinity::Integer | Affinity::Real | Affinity::Numeric)
-    }
-}
 
 /// Values of one kind: how many there are, and the first ones with their lines.
 #[derive(Default)]

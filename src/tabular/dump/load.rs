@@ -5,9 +5,10 @@ use super::engine::Engine;
 use super::plan::DumpPlan;
 use super::reader::{Head, Item, Literal, OnConflict, Reader, Row};
 use super::value::Type;
+use crate::db::quote::literal;
 use crate::tabular::batches::{Batcher, Insert};
 use crate::tabular::message::{Message, counted};
-use crate::tabular::target::{Database, Target, string};
+use crate::tabular::target::{Database, Target};
 use std::sync::Arc;
 
 /// How rows of one shape are written.
@@ -91,15 +92,15 @@ pub fn read_rows<T: Target>(
 pub fn check_foreign_keys(plan: &DumpPlan, database: &mut impl Database) -> Vec<Message> {
     let mut notes = Vec::new();
     for (_, table) in plan.tables().filter(|(_, table)| table.rows > 0) {
-        let (name, literal) = (&table.name, string(&table.name));
+        let (name, quoted) = (&table.name, literal(&table.name));
         let sql = format!(
-            "SELECT parent, CAST(count(*) AS TEXT) FROM pragma_foreign_key_check({literal}) GROUP BY 1"
+            "SELECT parent, CAST(count(*) AS TEXT) FROM pragma_foreign_key_check({quoted}) GROUP BY 1"
         );
         match database.query(&sql) {
             Ok(rows) => notes.extend(rows.iter().filter_map(|row| {
                 let (parent, rows) = (row.first()?, counted(row.get(1)?.parse().ok()?, "row"));
                 Some(Message::new(format!(
-                    "{name} has {rows} without a parent in {parent}: PRAGMA foreign_key_check({literal}) lists them"
+                    "{name} has {rows} without a parent in {parent}: PRAGMA foreign_key_check({quoted}) lists them"
                 )))
             })),
             Err(error) => {

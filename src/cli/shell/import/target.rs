@@ -1,6 +1,6 @@
 //! Sends the batches of an import to `/db/execute`.
 
-use crate::cli::shell::answer::{self, Collected, Done, Failure, Results, Value as Cell};
+use crate::cli::shell::answer::{self, Collected, Done, Results, Value as Cell};
 use crate::cli::shell::format::hexadecimal;
 use crate::cli::shell::nodes::{Call, Nodes, UNAUTHORIZED};
 use crate::command::Value;
@@ -42,7 +42,8 @@ impl Target for Nodes {
         let answer = (self.send(&Call::statements(path, body)))
             .map_err(|text| WriteError { may_have_run: text != UNAUTHORIZED, text })?;
         let mut counts = Counts(Vec::new());
-        answer::read(answer, false, &mut counts).map_err(|it| WriteError::of_text(cause(it)))?;
+        answer::read(answer, false, &mut counts)
+            .map_err(|it| WriteError::of_text(it.into_text()))?;
         Ok(counts.0)
     }
 }
@@ -52,17 +53,10 @@ impl Database for Nodes {
         let body = Self::encode(vec![Sql { text: sql.to_owned(), values: &[] }]);
         let answer = self.send(&Call::statements("db/query", body)).map_err(Message::new)?;
         let mut results = Collected::default();
-        answer::read(answer, false, &mut results).map_err(|it| Message::new(cause(it)))?;
+        answer::read(answer, false, &mut results).map_err(|it| Message::new(it.into_text()))?;
         let text = |cell| if let Cell::Text(text) = cell { Some(text) } else { None };
         let rows = results.rows.into_iter().map(|row| row.into_iter().filter_map(text).collect());
         results.error.map_or_else(|| Ok(rows.collect()), |text| Err(Message::new(text)))
-    }
-}
-
-fn cause(failure: Failure) -> String {
-    match failure {
-        Failure::Request(text) | Failure::Answer(text) => text,
-        Failure::Receiver(error) => error.to_string(),
     }
 }
 
