@@ -12,7 +12,7 @@ use super::password::Password;
 use super::{ACTIVITY, CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, NAMES, Permissions};
 use crate::config::TransactionMode;
 use crate::text::file::read_text;
-use crate::text::slips::{is_comment, is_padded, is_variable, repeated_keys};
+use crate::text::lint::{is_comment, is_padded, is_variable, repeated_keys};
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 use std::fmt;
@@ -124,7 +124,7 @@ impl CredentialFile {
     }
 }
 
-fn slip_in_name(name: &str) -> Option<&'static str> {
+fn lint_name(name: &str) -> Option<&'static str> {
     Some(match name {
         _ if is_padded(name) => "the name begins or ends with white space",
         _ if name.contains(':') => "nobody can log in with a name that has a colon",
@@ -134,7 +134,7 @@ fn slip_in_name(name: &str) -> Option<&'static str> {
     })
 }
 
-fn slip_in_password(name: &str, password: Option<&str>) -> Option<&'static str> {
+fn lint_password(name: &str, password: Option<&str>) -> Option<&'static str> {
     Some(match (name, password) {
         (EVERYBODY, None | Some("")) => return None,
         (EVERYBODY, Some(_)) => "the password is ignored: everybody has these permissions",
@@ -169,13 +169,13 @@ impl EntryReader {
         let password = self.text(&mut members, "password")?;
         let names = self.names(&mut members, "perms")?;
         let transaction_mode = self.transaction_mode(&mut members)?;
-        let mut warn = |slip: &str| warnings.push(format!("{}: {slip}", self.location()));
+        let mut warn = |mistake: &str| warnings.push(format!("{}: {mistake}", self.location()));
         for key in members.keys().filter(|key| !is_comment(key)) {
             let known = "username, password, perms and transaction_mode";
             warn(&format!("{key:?} is ignored; the keys are {known}"));
         }
-        let slips = [slip_in_name(&username), slip_in_password(&username, password.as_deref())];
-        slips.into_iter().flatten().for_each(&mut warn);
+        let mistakes = [lint_name(&username), lint_password(&username, password.as_deref())];
+        mistakes.into_iter().flatten().for_each(&mut warn);
         if names.is_empty() && password.is_some() {
             warn(r#"no "perms", so that this user may do no more than everybody"#);
         }
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn likely_slips_are_warnings_that_show_no_password() {
+    fn likely_mistakes_are_warnings_that_show_no_password() {
         let entry = |name, password| format!(r#""username":"{name}","password":"{password}""#);
         for (members, expected) in [
             (entry("a", "s3cret") + r#","permissions":["all"]"#, r#""permissions" is ignored"#),

@@ -4,7 +4,7 @@ use super::address::{is_port, split_host_port};
 use super::command_line::split_flag;
 use super::flags::{self, FLAGS, FlagKind};
 use super::parse::RawFlags;
-use crate::text::slips::is_padded;
+use crate::text::lint::is_padded;
 
 const LOG_LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "OFF"];
 

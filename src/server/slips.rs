@@ -13,7 +13,7 @@ use crate::tls::slips as certificates;
 pub(super) fn warn(config: &Config) {
     let mut slips = Vec::from_iter(directory::warning(config));
     slips.extend(config.cluster.disco.iter().flat_map(disco::warnings::find));
-    slips.extend(config.services.cdc.as_deref().into_iter().flat_map(cdc::slips::find));
+    slips.extend(config.services.cdc.as_deref().into_iter().flat_map(cdc::warnings::find));
     if let Some(https) = &config.http.https {
         slips.extend(certificates::too_early(&https.files.certificate));
         slips.extend(https.authorities.as_deref().and_then(certificates::of_authorities));

@@ -5,10 +5,10 @@
 pub mod duration;
 pub mod expand;
 pub mod file;
+pub(crate) mod lint;
 pub mod percent;
 pub(crate) mod script;
 pub mod size;
-pub(crate) mod slips;
 pub mod time;
 
 use std::borrow::Cow;

@@ -10,7 +10,7 @@
 mod message;
 mod service;
 mod settings;
-pub(crate) mod slips;
+pub(crate) mod warnings;
 mod webhook;
 
 pub use service::{Cdc, KEPT_BYTES, Sending};

@@ -4,7 +4,7 @@ use super::settings;
 use crate::config::{DiscoConfig, DiscoMode};
 use crate::text::expand::expand;
 use crate::text::file::read_text;
-use crate::text::slips::{is_comment, is_padded, repeated_keys};
+use crate::text::lint::{is_comment, is_padded, repeated_keys};
 use serde_json::{Map, Value};
 use std::cell::RefCell;
 

@@ -2,7 +2,7 @@
 
 use super::settings::CdcSettings;
 use crate::text::file::read_text;
-use crate::text::slips::{is_padded, repeated_keys};
+use crate::text::lint::{is_padded, repeated_keys};
 use serde_json::{Map, Value};
 
 const TIMES: [&str; 5] = [
@@ -13,29 +13,30 @@ const TIMES: [&str; 5] = [
     "transmit_max_backoff",
 ];
 
-/// One warning for each slip. None if the file cannot be used, which is an error.
+/// One warning for each likely mistake. None if the file cannot be used, which is an error.
 pub(crate) fn find(value: &str) -> Vec<String> {
-    let slips = read_text(value).ok().and_then(|text| in_text(&text)).unwrap_or_default();
-    slips.into_iter().map(|slip| format!("-cdc-config: {value}: {slip}")).collect()
+    let warnings = read_text(value).ok().and_then(|text| in_text(&text)).unwrap_or_default();
+    warnings.into_iter().map(|warning| format!("-cdc-config: {value}: {warning}")).collect()
 }
 
 fn in_text(text: &str) -> Option<Vec<String>> {
     let keys: Map<String, Value> = serde_json::from_str(text).ok()?;
     let backoff = CdcSettings::from_keys(&keys).ok()?.backoff;
-    let mut slips = repeated_keys(text.as_bytes());
+    let mut warnings = repeated_keys(text.as_bytes());
     let text_of = |key| keys.get(key).and_then(Value::as_str).unwrap_or_default();
     let is_given = |key| keys.get(key).is_some_and(|value| !value.is_null());
     for key in TIMES {
         if let Some(ns @ ..1_000_000) = keys.get(key).and_then(Value::as_u64) {
-            slips.push(format!("{key:?} is {ns} nanoseconds: write a unit, as in \"{ns}s\""));
+            warnings.push(format!("{key:?} is {ns} nanoseconds: write a unit, as in \"{ns}s\""));
         }
     }
     for key in ["endpoint", "service_id", "table_filter"] {
         if is_padded(text_of(key)) {
-            slips.push(format!("{key:?} begins or ends with white space"));
+            warnings.push(format!("{key:?} begins or ends with white space"));
         }
     }
-    let mut warn_if = |is_slip, text: &str| slips.extend(bool::then(is_slip, || text.to_owned()));
+    let mut warn_if =
+        |applies, text: &str| warnings.extend(bool::then(applies, || text.to_owned()));
     let (endpoint, filter) = (text_of("endpoint"), text_of("table_filter"));
     warn_if(
         endpoint.contains('$') || text_of("service_id").contains('$'),
@@ -57,7 +58,7 @@ fn in_text(text: &str) -> Option<Vec<String>> {
         backoff.doubles && backoff.min > backoff.max,
         r#""transmit_min_backoff" is longer than "transmit_max_backoff""#,
     );
-    Some(slips)
+    Some(warnings)
 }
 
 #[cfg(test)]
@@ -65,8 +66,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_slip_gets_one_warning() {
-        let slips = |more| in_text(&format!(r#"{{"endpoint":"http://h/",{more}}}"#)).expect(more);
+    fn each_mistake_gets_one_warning() {
+        let warnings =
+            |more| in_text(&format!(r#"{{"endpoint":"http://h/",{more}}}"#)).expect(more);
         for (more, warning) in [
             (r#""transmit_timeout":5"#, r#""transmit_timeout" is 5 nanoseconds"#),
             (r#""endpoint":"stdout""#, r#""endpoint" twice"#),
@@ -77,9 +79,9 @@ mod tests {
             (r#""transmit_max_backoff":"1m""#, "exponential"),
             (r#""transmit_retry_policy":1,"transmit_min_backoff":"1m""#, "is longer than"),
         ] {
-            let found = slips(more);
+            let found = warnings(more);
             assert!(matches!(&found[..], [one] if one.contains(warning)), "{more}: {found:?}");
         }
-        assert_eq!(slips(r#""transmit_timeout":5000000000,"table_filter":"^a{1,2}$""#), [""; 0]);
+        assert_eq!(warnings(r#""transmit_timeout":5000000000,"table_filter":"^a{1,2}$""#), [""; 0]);
     }
 }

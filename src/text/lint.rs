@@ -1,5 +1,5 @@
-//! Likely slips that any hand-written configuration can have. No result shows a value, which may be
-//! secret.
+//! Likely mistakes that any hand-written configuration can have. No result shows a value, which
+//! may be secret.
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::collections::HashSet;
