@@ -39,9 +39,9 @@ impl Context<'_> {
     /// up. The same holds for a node without a log if the membership does not know the incarnation
     /// of that member (an operator wrote it by hand): the member that was meant had a log.
     ///
-    /// A member that comes back with its log gets its place back, if another node with its id has
-    /// taken it meanwhile.
-    pub(super) fn admit(&self, request: JoinRequest, deadline: Instant) -> Step<CallAnswer> {
+    /// A member that comes back with its log gets its id back, if another node has taken it
+    /// meanwhile.
+    pub(crate) fn admit(&self, request: JoinRequest, deadline: Instant) -> Step<CallAnswer> {
         if request.id.is_empty() {
             return Step::Done(refused("node required"));
         }
@@ -91,14 +91,15 @@ impl Context<'_> {
     }
 
     /// Checks that the node answers at its address, if that address is new, that its id is not that
-    /// of a member that runs, and that its data directory is not an older copy.
+    /// of a member that runs, and that its data directory is not an older clone.
     ///
-    /// If a member moves, an older copy of its directory could take its place. It could then vote
+    /// If a member moves, an older clone of its directory could replace it. It could then vote
     /// for a log that lacks entries which the original has acknowledged. So the leader first notes
     /// what the member has acknowledged, and **then** asks the node for the last entry of its log.
     /// The right directory has all acknowledged entries, unless it has followed a later leader; so
-    /// it passes, however many writes happen meanwhile. A copy from before the last acknowledgement
-    /// fails. Entries that were acknowledged only to earlier leaders are not known here.
+    /// it passes, however many writes happen meanwhile. A clone from before the last
+    /// acknowledgement fails. Entries that were acknowledged only to earlier leaders are not known
+    /// here.
     fn check_address(&self, request: JoinRequest, deadline: Instant) -> Step<Changed> {
         let known = check!(existing_member(self.node(), &request));
         let contact = self.node().contacts().into_iter().find(|contact| contact.id == request.id);
@@ -107,7 +108,7 @@ impl Context<'_> {
             known.as_ref().is_some_and(|known| is_same_incarnation(known, &request));
         let moves = known.as_ref().is_none_or(|known| *known.address != *request.address);
         if is_same_incarnation && !request.has_log {
-            // A copy that was made before the directory had a log has the same incarnation as the
+            // A clone that was made before the directory had a log has the same incarnation as the
             // original.
             check!(check_log_end(&request, acknowledged, LogId::default()));
         }
@@ -119,9 +120,9 @@ impl Context<'_> {
         self.ask_who_answers(&request, deadline).and_then(self, move |cx, found| {
             let is_of_cluster = found.cluster == Some(cx.node().cluster());
             if !is_same_incarnation {
-                // At the address of the member, a node without a cluster has taken its place.
+                // At the address of the member, a node without a cluster has replaced it.
                 let is_replaced = !moves && !is_of_cluster;
-                // Another node has taken the place of this one while it was away.
+                // Another node has replaced this one while it was away.
                 let was_member = request.has_log
                     && is_of_cluster
                     && !cx.displaced.lock().contains(&request.incarnation);
@@ -142,7 +143,7 @@ impl Context<'_> {
         })
     }
 
-    /// A node that has lost its data takes the place of the member with its id. A new node that was
+    /// A node that has lost its data replaces the member with its id. A new node that was
     /// given a used id by mistake must not, so the member must have been silent for a while. The
     /// node asks again, so that this only delays the one that has lost its data.
     fn check_silent(
@@ -261,7 +262,7 @@ impl Context<'_> {
         if request.has_log {
             log::warn!(
                 target: STORE,
-                "two nodes have the id {id}: the one at {address} takes the place of the one at {}. Give one of them an id of its \
+                "two nodes have the id {id}: the one at {address} replaces the one at {}. Give one of them an id of its \
                  own (-node-id)",
                 known.address
             );
@@ -278,31 +279,33 @@ impl Context<'_> {
         })
     }
 
-    /// See [`Cluster::remove`](super::Cluster::remove).
-    pub(super) fn remove(&self, id: NodeId, deadline: Instant) -> Step<CallAnswer> {
+    /// Removes a node for an operator, or because it stops; it may be this one. The process that
+    /// runs now does not add it again (`readmit`). It is no error if the node is not a member.
+    pub(crate) fn remove(&self, id: NodeId, deadline: Instant) -> Step<CallAnswer> {
         if self.control().is_none() {
             return Step::Done(self.not_leader());
         }
-        self.as_leader(deadline, move |cx| cx.tell_and_remove(id, deadline))
+        self.as_leader(deadline, move |cx| cx.notify_and_remove(id, deadline))
             .map(self, |cx, removed| removed.map_or_else(|it| cx.failed(it), |()| CallAnswer::Done))
     }
 
-    fn tell_and_remove(&self, id: NodeId, deadline: Instant) -> Step<Changed> {
+    fn notify_and_remove(&self, id: NodeId, deadline: Instant) -> Step<Changed> {
         log::info!(target: STORE, "received request to remove node {id}");
         let member = self.node().configuration().members.into_iter().find(|it| it.id == id);
-        let untold = member.map_or(Step::Done(None), |member| self.tell_removed(member));
-        untold.then(self, move |cx, untold| {
+        let unnotified = member.map_or(Step::Done(None), |member| self.notify_removed(member));
+        unnotified.then(self, move |cx, unnotified| {
             cx.remove_member(id.clone(), deadline).map(cx, move |cx, removed| {
-                if let Some(member) = untold {
-                    cx.removals.note_untold(&member, cx.now);
+                if let Some(member) = unnotified {
+                    cx.removals.note_unnotified(&member, cx.now);
                 }
                 removed.map(|()| log::info!(target: STORE, "node {id} removed successfully"))
             })
         })
     }
 
-    /// See [`Cluster::step_down`](super::Cluster::step_down).
-    pub(super) fn step_down(&self, target: Option<NodeId>, wait: bool) -> Step<CallAnswer> {
+    /// Transfers the leadership to a node, or to any voter. Without `wait`, the transfer is only
+    /// started and a failure is not reported. But a target that cannot lead is refused at once.
+    pub(crate) fn step_down(&self, target: Option<NodeId>, wait: bool) -> Step<CallAnswer> {
         if !self.is_leader() {
             return Step::Done(self.not_leader());
         }
@@ -407,7 +410,7 @@ fn is_same_incarnation(known: &Member, request: &JoinRequest) -> bool {
 }
 
 /// Checks whether a log whose last entry is `end` can contain `acknowledged`. The terms are
-/// compared too: the log of an older copy may be longer, if the original has removed that part.
+/// compared too: the log of an older clone may be longer, if the original has removed that part.
 fn check_log_end(request: &JoinRequest, acknowledged: LogId, end: LogId) -> Result<(), AdminError> {
     if end.index >= acknowledged.index && end.term >= acknowledged.term {
         return Ok(());
@@ -415,7 +418,7 @@ fn check_log_end(request: &JoinRequest, acknowledged: LogId, end: LogId) -> Resu
     let id = &request.id;
     let why = format!(
         "node {id} has acknowledged the log up to {acknowledged}, and the directory that it was started with now holds it only up to \
-         {end}: it is an older copy. Stop it, empty its directory, and start it again with -join"
+         {end}: it is an older clone. Stop it, empty its directory, and start it again with -join"
     );
     log::error!(target: STORE, "{why}");
     Err(AdminError::Invalid(why))

@@ -142,7 +142,7 @@ fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_answers() {
         );
         let elsewhere = scene.admit(&request(id, "127.0.0.1:9", 9));
         assert_eq!(refusal(&elsewhere), text);
-        // It was started with a copy of the whole command, so that the member answers there.
+        // It was started with a clone of the whole command, so that the member answers there.
         let member = NodeInfo {
             id: id.to_owned(),
             cluster: Some(scene.node.cluster()),
@@ -160,7 +160,7 @@ fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_answers() {
 }
 
 #[test]
-fn a_member_gets_its_place_back_from_a_new_node_that_took_its_id() {
+fn a_member_gets_its_id_back_from_a_new_node_that_took_its_id() {
     let dir = TempDir::new("admit-back");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let (member, other) = (request("b", "127.0.0.1:2", 2), request("b", "127.0.0.1:9", 9));
@@ -168,7 +168,7 @@ fn a_member_gets_its_place_back_from_a_new_node_that_took_its_id() {
     scene.node.set_matched("b", 100);
     scene.node.set_silent(silent);
     assert!(matches!(scene.admit(&other), CallAnswer::Joined { .. }));
-    // The other one has a log now. It gets the place only while the member is away.
+    // The other one has a log now. It gets the id only while the member is away.
     for _ in 0..2 {
         scene.node.set_matched("b", 100);
         let answer = scene.admit_with_log(member.clone(), 1, 90);
@@ -197,8 +197,8 @@ fn a_leader_that_has_heard_nobody_yet_takes_no_member_for_silent() {
 }
 
 #[test]
-fn an_older_copy_of_a_directory_is_refused() {
-    let dir = TempDir::new("admit-copies");
+fn an_older_clone_of_a_directory_is_refused() {
+    let dir = TempDir::new("admit-clones");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     scene.node.set_matched("b", 100);
     let moved = request("b", "127.0.0.1:9", 2);
@@ -211,7 +211,7 @@ fn an_older_copy_of_a_directory_is_refused() {
     ] {
         assert!(
             refusal(&answer).contains("acknowledged the log up to 100")
-                && refusal(&answer).contains("older copy")
+                && refusal(&answer).contains("older clone")
         );
     }
     assert!(scene.node.changes().is_empty());
@@ -220,7 +220,7 @@ fn an_older_copy_of_a_directory_is_refused() {
 }
 
 #[test]
-fn a_node_that_moves_during_writes_is_not_taken_for_an_older_copy() {
+fn a_node_that_moves_during_writes_is_not_taken_for_an_older_clone() {
     let dir = TempDir::new("admit-busy");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     scene.node.set_matched("b", 100);

@@ -99,7 +99,7 @@ impl Context<'_> {
             Origin::Formed { cluster, membership } => {
                 let mut others = membership.members().to_vec();
                 others.retain(|member| member.id != self.settings.node);
-                Some(("announce", self.tell_formed(cluster, membership, others, 1)))
+                Some(("announce", self.announce_formed(cluster, membership, others, 1)))
             }
             // A node that removes itself at every stop joins again at every start.
             Origin::Existing if self.settings.seeks_peers() || self.settings.leaves_at_stop => {
@@ -121,7 +121,7 @@ impl Context<'_> {
     }
 
     /// Tells the members in `left` that the cluster is formed.
-    fn tell_formed(
+    fn announce_formed(
         &self,
         cluster: ClusterId,
         membership: Membership,
@@ -144,7 +144,7 @@ impl Context<'_> {
             if left.is_empty() || round == FORMED_ROUNDS {
                 return Step::Done(());
             }
-            cx.after(FORMED_PAUSE, move |cx| cx.tell_formed(cluster, membership, left, round + 1))
+            cx.after(FORMED_PAUSE, move |cx| cx.announce_formed(cluster, membership, left, round + 1))
         })
     }
 
@@ -230,16 +230,16 @@ impl Context<'_> {
         look_up().map(self, |cx, found| {
             // The leader watches a registry, because only it writes there.
             if !cx.has_registry {
-                *cx.source_error.lock() = found.as_ref().err().cloned();
+                *cx.discovery_error.lock() = found.as_ref().err().cloned();
             }
             found
         })
     }
 
-    /// Tries the source once, and again for as long as it fails, so that the alarm is up to date.
+    /// Tries discovery once, and again for as long as it fails, so that the alarm is up to date.
     fn retry_lookups(&self, is_first: bool) -> Step<()> {
         self.after(KEEP_ASKING_INTERVAL, move |cx| {
-            let is_due = is_first || cx.source_error.lock().is_some();
+            let is_due = is_first || cx.discovery_error.lock().is_some();
             match is_due {
                 true => cx.look_up().then(cx, |cx, _| cx.retry_lookups(false)),
                 false => cx.retry_lookups(false),

@@ -1,5 +1,5 @@
 //! How this module calls other nodes. Tests replace it, so they need no sockets. It is also the
-//! only place that knows the user for this node's own calls (`-join-as`).
+//! only code that knows the user for this node's own calls (`-join-as`).
 
 use crate::auth::OwnUser;
 use crate::net::call::{Call, CallAnswer, CallFailure, CallWithCredentials};

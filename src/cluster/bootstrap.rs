@@ -1,7 +1,7 @@
 //! A node that waits for a cluster to be formed (`-bootstrap-expect`, or discovery). In each pass
 //! it notifies the other nodes and asks for their clusters. Then it joins one, or tries to form
-//! one. `bootstrap_state` has the rules. A read replica waits here too, until there is a cluster to
-//! join.
+//! one. `bootstrap_state` has the protocol. A read replica waits here too, until there is a cluster
+//! to join.
 
 use super::ask::refusal_text;
 use super::bootstrap_state::{Attempt, BootstrapState, Notification, Promise};

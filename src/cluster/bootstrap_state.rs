@@ -482,7 +482,7 @@ impl BootstrapState {
         }
     }
 
-    /// Starts to form a cluster, if it is this node's turn.
+    /// Starts to form a cluster, if this node is to be the founder.
     pub fn start_forming(&mut self, cluster: ClusterId, now_ms: u64) -> Option<Attempt> {
         let members = self.planned_members(now_ms)?;
         self.stage = Stage::Asking(cluster);

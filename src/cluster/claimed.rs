@@ -91,7 +91,7 @@ impl ClusterState {
 }
 
 impl Context<'_> {
-    /// A node of another cluster has looked for this node as its own member.
+    /// A node of another cluster has called this node as its own member.
     pub(crate) fn on_claim(&self, claim: Claimant) -> Step<()> {
         self.suspect(claim.address.clone());
         if !self.control().is_some_and(|control| self.may_give_up_cluster(control))

@@ -8,16 +8,15 @@ use super::disco::Discovery;
 use super::probe::first_that_serves_http;
 use super::state::ClusterState;
 use super::step::{Context, Effect, Outcome, Step};
-use super::{ClusterSettings, FormError, Formation, SurvivorStanding};
+use super::{ClusterSettings, FormError, Formation};
 use crate::coordinator::Membership;
-use crate::net::call::{Call, CallAnswer, JoinRequest};
+use crate::net::call::{Call, CallAnswer};
 use crate::net::{Claimant, Hosts};
 use crate::node::handle::AdminError;
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use parking_lot::{Mutex, MutexGuard};
-use raft::{ClusterId, LogId, Member, NodeId};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -26,8 +25,8 @@ use std::time::Instant;
 pub struct Cluster {
     pub(super) state: ClusterState,
     ask: Arc<dyn Ask>,
-    /// Where to look for other nodes.
-    pub(super) source: Arc<dyn Discovery>,
+    /// Finds other nodes.
+    pub(super) discovery: Arc<dyn Discovery>,
     hosts: Hosts,
     /// A call was answered, so the bootstrap state may have changed.
     answered: (Sender<()>, Receiver<()>),
@@ -44,12 +43,12 @@ impl Cluster {
     pub fn new(
         settings: ClusterSettings,
         ask: Arc<dyn Ask>,
-        source: Arc<dyn Discovery>,
+        discovery: Arc<dyn Discovery>,
     ) -> Arc<Cluster> {
         Arc::new_cyclic(|me| Cluster {
-            state: ClusterState::new(settings, source.registry().is_some(), Instant::now()),
+            state: ClusterState::new(settings, discovery.registry().is_some(), Instant::now()),
             ask,
-            source,
+            discovery,
             hosts: Hosts::default(),
             answered: bounded(1),
             changes: Mutex::new(()),
@@ -92,9 +91,10 @@ impl Cluster {
                 Outcome::Answers(vec![self.ask.ask(&address, call, timeout)])
             }
             Effect::Ask { calls, timeout } => Outcome::Answers(ask_all(&*self.ask, calls, timeout)),
-            Effect::LookUp => Outcome::Targets(self.source.targets(&self.cancel)),
+            Effect::LookUp => Outcome::Targets(self.discovery.targets(&self.cancel)),
             Effect::Register { founder, is_voter } => {
-                let registry = self.source.registry().expect("only a registry is registered with");
+                let registry =
+                    self.discovery.registry().expect("only a registry is registered with");
                 Outcome::Registered(registry.register(founder, is_voter, &self.cancel))
             }
             Effect::Resolve { address, deadline } => {
@@ -145,52 +145,18 @@ impl Cluster {
         }
     }
 
-    /// Ends everything that waits, `form` included. For the thread that handles signals.
+    /// Ends everything that waits, also for a cluster. For the thread that handles signals.
     pub fn canceller(&self) -> Cancel {
         self.cancel.clone()
     }
 
-    /// Finds the cluster of a node without a log, or forms one together with other nodes. `exists`:
-    /// the node already has a log and needs none of this.
+    /// Refuses the start if the only node of a cluster is configured to join another cluster: it
+    /// cannot take its data there. A `-join` address without another cluster is allowed, because
+    /// this node may be the last one of the cluster that it once joined. Call it before
+    /// [`Cluster::attach`]. It waits for the other nodes for at most one second.
     ///
     /// # Errors
-    /// See [`FormError`]. Nothing was created except the identity of the node.
-    pub fn form(&self, exists: bool) -> Result<Formation, FormError> {
-        self.run(|cx| cx.form(exists))
-    }
-
-    /// Joins the cluster that has a member at `address`, however long that takes. For a node
-    /// without a log.
-    ///
-    /// # Errors
-    /// See [`FormError`].
-    pub fn join_at(&self, address: &str) -> Result<Formation, FormError> {
-        self.run(|cx| cx.join_at(address.to_owned()))
-    }
-
-    /// Compares the log of this node, whose last entry is `own`, with those of the others in the
-    /// file. Blocks until a majority of them is present. Meanwhile this node must give the others
-    /// the same information (`Coordinator::recovers`).
-    ///
-    /// # Errors
-    /// `FormError::BootCancelled`: the process is stopping.
-    pub fn compare_logs(
-        &self,
-        members: &[Member],
-        cluster: ClusterId,
-        own: LogId,
-    ) -> Result<SurvivorStanding, FormError> {
-        let epochs = super::survivors::Epochs { old: cluster, new: cluster };
-        self.run(|cx| cx.survey(members, epochs, own, false)).map(|survey| survey.standing)
-    }
-
-    /// Refuses the start if the only node of a cluster is told to join another cluster: it cannot
-    /// take its data there. A `-join` address without another cluster is allowed, because this node
-    /// may be the last one of the cluster that it once joined. Call it before [`Cluster::attach`].
-    /// It waits for the other nodes for at most one second.
-    ///
-    /// # Errors
-    /// `FormError::OnlyNode`: the node is told to join another cluster.
+    /// `FormError::OnlyNode`: the node is configured to join another cluster.
     pub fn refuse_to_join_elsewhere(
         &self,
         control: &dyn NodeControl,
@@ -209,25 +175,6 @@ impl Cluster {
         if self.state.has_registry {
             self.spawn("report", Cluster::report_leader);
         }
-    }
-
-    /// Adds a node that asks to join: as a learner that becomes a voter when it has caught up, or
-    /// as a read replica. A member that asks again stays what it is, at its present address. One
-    /// that has lost its data is removed and added again.
-    pub fn admit(&self, request: &JoinRequest, deadline: Instant) -> CallAnswer {
-        self.run(|cx| cx.admit(request.clone(), deadline))
-    }
-
-    /// Removes a node for an operator, or because it stops; it may be this one. The process that
-    /// runs now does not add it again (`readmit`). It is no error if the node is not a member.
-    pub fn remove(&self, id: &NodeId, deadline: Instant) -> CallAnswer {
-        self.run(|cx| cx.remove(id.clone(), deadline))
-    }
-
-    /// Transfers the leadership to a node, or to any voter. Without `wait`, the transfer is only
-    /// started and a failure is not reported. But a target that cannot lead is refused at once.
-    pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {
-        self.run(|cx| cx.step_down(target, wait))
     }
 
     /// Removes this node from its cluster (`-raft-cluster-remove-shutdown`). The last voter stays
@@ -259,13 +206,13 @@ impl Cluster {
 
     /// Why the discovery service cannot be used. Members do without it, but new nodes cannot.
     pub(crate) fn discovery_error(&self) -> Option<String> {
-        self.state.source_error.lock().clone()
+        self.state.discovery_error.lock().clone()
     }
 
     /// Ends the threads of this module. Calls from other nodes are still answered.
     pub fn stop(&self) {
         self.cancel.cancel();
-        self.source.stop();
+        self.discovery.stop();
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             let _ = thread.join();

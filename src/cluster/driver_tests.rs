@@ -4,8 +4,10 @@ use super::super::identity;
 use super::super::testing::{Doors, FakeNode, Nowhere, TempDir, settings};
 use super::*;
 use crate::cluster::disco::Fixed;
+use crate::net::call::JoinRequest;
 use crate::net::call::NodeInfo;
 use crate::node::Origin;
+use raft::NodeId;
 use raft::{Incarnation, Suffrage};
 use std::path::Path;
 use std::time::Duration;
@@ -55,7 +57,7 @@ fn failures_have_the_expected_texts() {
     let dir = TempDir::new("form-texts");
     let text = |flags: &[&str]| {
         let cluster = node(dir.path(), "n1", flags);
-        cluster.form(false).expect_err("no place").to_string()
+        cluster.form(false).expect_err("no cluster").to_string()
     };
     assert_eq!(
         text(&["-raft-non-voter"]),

@@ -61,8 +61,9 @@ impl From<IdentityError> for FormError {
 pub(super) type Formed = Result<Formation, FormError>;
 
 impl Context<'_> {
-    /// See [`Cluster::form`](super::Cluster::form).
-    pub(super) fn form(&self, exists: bool) -> Step<Formed> {
+    /// Finds the cluster of a node without a log, or forms one together with other nodes. `exists`:
+    /// the node already has a log and needs none of this. After an error, only the identity exists.
+    pub(crate) fn form(&self, exists: bool) -> Step<Formed> {
         let settings = &self.settings;
         if exists {
             // Check only the id: the directory of another node must not be opened.
@@ -84,8 +85,8 @@ impl Context<'_> {
             return self.register();
         }
         let identity = check!(identity::prepare(&settings.data_dir, &settings.node));
-        // A node that was creating a cluster of its own, has no log yet, and is now told to join
-        // others, joins them.
+        // A node that was creating a cluster of its own, has no log yet, and is now configured to
+        // join others, joins them.
         let holds = |plan: &ClusterPlan| {
             settings.flags.bootstrap_expect > 0 || plan.membership.members().len() > 1
         };
@@ -145,8 +146,8 @@ impl Context<'_> {
         })
     }
 
-    /// See [`Cluster::join_at`](super::Cluster::join_at).
-    pub(super) fn join_at(&self, address: String) -> Step<Formed> {
+    /// Joins the cluster that has a member at `address`, however long that takes.
+    pub(crate) fn join_at(&self, address: String) -> Step<Formed> {
         self.join_as(address, false)
     }
 

@@ -74,7 +74,7 @@ impl Own {
             return None;
         }
         // A node that was removed before its recovery may still be among the `-join` addresses.
-        // And a copy that was recovered for a test has the id of a member that still answers.
+        // And a clone that was recovered for a test has the id of a member that still answers.
         let answers = |member: &Member| {
             let is_it =
                 |it: &Neighbour| it.stands_for(member) && it.info.cluster == Some(self.cluster);

@@ -23,8 +23,7 @@ pub const IDENTITY_FILE: &str = "node-identity";
 const HEADER: &str = "ferrolite node identity 2";
 /// The first line in older versions. Their promises did not name a cluster.
 const HEADER_1: &str = "ferrolite node identity 1";
-/// Larger than any valid file: it has room for several of the largest memberships as hexadecimal
-/// digits.
+/// Larger than any valid file: several of the largest memberships fit, as hexadecimal digits.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// The contents of the file.
@@ -128,7 +127,7 @@ fn read_any(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
     parse(&text).map(Some).map_err(unreadable)
 }
 
-/// Returns the identity for a node without a log that looks for its cluster. It is durable on
+/// Returns the identity for a node without a log that seeks its cluster. It is durable on
 /// return.
 ///
 /// # Errors

@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_node_without_address_and_name_finds_both_and_keeps_its_name() {
-        let dir = TempDir::new("place");
+        let dir = TempDir::new("lan-address");
         let path = dir.path().to_str().expect("the path is text");
         let lan = ["-disco-mode", "lan", "-cluster-key", "k", "-bootstrap-expect", "3"];
         let asked = config(path, &lan).expect("valid");

@@ -72,11 +72,11 @@ impl Context<'_> {
                 cx.remove(cx.settings.node.clone(), step_end(cx)).map(cx, |_, it| is_done(Ok(it)))
             }
             Some(leader) => cx.ask_to_remove(leader.address),
-            // A node that was already removed may not be told who leads. The other members know.
+            // A node that was already removed may not hear who leads. The other members know.
             None => cx.ask_any_to_remove(cx.members().into_iter()),
         });
         // The leader says that the removal is committed. Wait a moment until this node sees it too,
-        // which is good for its log. But a removed node is not told everything any more, so this
+        // which is good for its log. But a removed node no longer gets every entry, so this
         // may not happen.
         removed.and_then(self, move |cx, ()| {
             let is_gone = |cx: &Context| {

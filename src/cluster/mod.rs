@@ -68,11 +68,12 @@ pub use driver::Cluster;
 pub use form::{FormError, Formation};
 pub use join::JoinError;
 pub use leave::LEAVE_TIME_MAX;
+pub(crate) use survivors::Epochs;
 pub use survivors::SurvivorStanding;
 pub(crate) use watch::Watched;
 
 #[doc(hidden)]
-pub use crate::released::cluster::*;
+pub use crate::released::cluster::place;
 
 use crate::config::{ClusterConfig, Config};
 use raft::NodeId;
@@ -91,7 +92,7 @@ pub struct ClusterSettings {
     pub address: String,
     pub flags: ClusterConfig,
     /// A member that the leader has not heard for this time may be gone, and a node with its id may
-    /// take its place.
+    /// replace it.
     pub silent_after: Duration,
     /// After this time without contact a voter is removed; `None`: never.
     pub reap_after: Option<Duration>,

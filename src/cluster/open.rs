@@ -41,8 +41,8 @@ pub(crate) trait Files: Send {
     /// Opens them, or creates them.
     fn open(&self, origin: Origin) -> Result<Store, OpenError>;
 
-    /// See [`crate::node::set_aside`].
-    fn set_aside(&self, name: &str) -> io::Result<PathBuf>;
+    /// Moves them to a new subdirectory whose name begins with `name`, and returns it.
+    fn retire(&self, name: &str) -> io::Result<PathBuf>;
 }
 
 /// Opens the store of one start.
@@ -90,7 +90,7 @@ impl Opener {
     }
 
     fn drop_unused(&self) -> Result<(), String> {
-        let moved_to = self.files.set_aside("mistaken").map_err(failed)?;
+        let moved_to = self.files.retire("mistaken").map_err(failed)?;
         log::warn!(
             target: "store",
             "nobody has used the cluster that this node made by itself: its files are moved to {}, and the node joins the others",
@@ -141,7 +141,7 @@ impl Opener {
         let log_end = store.log_end().index;
         // Of two that lead, neither can tell which is the original.
         if let Some(ahead) = own.ahead_of(settings, log_end, found).filter(|_| clone.is_none()) {
-            return self.bar(cx, why_old_copy(cx, log_end, ahead));
+            return self.bar(cx, why_rolled_back(cx, log_end, ahead));
         }
         let conflicts = found.iter().filter(|other| own.conflict(settings, other).is_some());
         conflicts.for_each(|other| cx.suspect(other.address.clone()));
@@ -199,10 +199,10 @@ impl Opener {
         })
     }
 
-    /// Sets the files aside for the history of `other`. If that lacks writes, an alarm names them.
+    /// Retires the files for the history of `other`. If that lacks writes, an alarm names them.
     pub(super) fn give_way(&self, other: &str, has_more: bool) -> Result<(), String> {
         let name = if has_more { "diverged" } else { "overtaken" };
-        let moved_to = self.files.set_aside(name).map_err(failed)?;
+        let moved_to = self.files.retire(name).map_err(failed)?;
         let why = format!("{other} has gone on with another history");
         if has_more {
             diverged::write_reasons(&moved_to, &why).map_err(failed)?;
@@ -224,7 +224,7 @@ impl Opener {
             let formation = check!(formed.map_err(no_cluster));
             match self.files.open(formation.origin.clone()) {
                 Err(error) if error.is_damage() && cx.settings.flags.rejoin => {
-                    let moved_to = check!(self.files.set_aside("damaged").map_err(failed));
+                    let moved_to = check!(self.files.retire("damaged").map_err(failed));
                     log::error!(
                         target: "store",
                         "{error}. As -rejoin says, log and database are moved to {} and this node joins its cluster anew",
@@ -259,7 +259,7 @@ impl Opener {
                 return self.bar(cx, claimed::why_barred(&cx.settings.node.0, dir, &claim));
             }
             drop(store);
-            let moved_to = check!(self.files.set_aside("mistaken").map_err(failed));
+            let moved_to = check!(self.files.retire("mistaken").map_err(failed));
             log::warn!(
                 target: "store",
                 "nobody has written to the cluster that this node made by itself: its files are moved to {}, and the node joins the \
@@ -299,7 +299,7 @@ fn why_same_id(cx: &Context, other: &Neighbour) -> String {
     )
 }
 
-fn why_old_copy(cx: &Context, log_end: Index, ahead: &Neighbour) -> String {
+fn why_rolled_back(cx: &Context, log_end: Index, ahead: &Neighbour) -> String {
     format!(
         "{} has committed the log up to index {}, and that of this node, the only voter, ends at {log_end}: {} is an old copy or a \
          clone, and would begin another history. It serves nobody. To keep the newer data, run ferrolite recover on that node, and \

@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 /// longer by this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many removals a leader remembers whose node could not be notified.
-const UNTOLD_MAX: usize = 1000;
+const UNNOTIFIED_MAX: usize = 1000;
 
 /// What a process remembers of removals by operators.
 #[derive(Default)]
@@ -37,10 +37,10 @@ pub(super) struct Removals {
     /// was removed.
     own: Mutex<Option<(ClusterId, Incarnation)>>,
     /// The nodes that this leader has removed and could not tell.
-    untold: Mutex<VecDeque<Untold>>,
+    unnotified: Mutex<VecDeque<Unnotified>>,
 }
 
-struct Untold {
+struct Unnotified {
     id: NodeId,
     incarnation: Incarnation,
     at: Instant,
@@ -58,18 +58,18 @@ impl Removals {
     }
 
     /// Notes that a node was removed now, and could not be notified.
-    pub(super) fn note_untold(&self, member: &Member, now: Instant) {
-        let mut untold = self.untold.lock();
-        if untold.len() >= UNTOLD_MAX {
-            untold.pop_front();
+    pub(super) fn note_unnotified(&self, member: &Member, now: Instant) {
+        let mut unnotified = self.unnotified.lock();
+        if unnotified.len() >= UNNOTIFIED_MAX {
+            unnotified.pop_front();
         }
         let (id, incarnation) = (member.id.clone(), member.incarnation);
-        untold.push_back(Untold { id, incarnation, at: now });
+        unnotified.push_back(Unnotified { id, incarnation, at: now });
     }
 
     /// Whether a process that has been running for at least `running` was removed meanwhile.
     fn was_removed(&self, question: &Readmission, running: Duration, now: Instant) -> bool {
-        self.untold.lock().iter().any(|removal| {
+        self.unnotified.lock().iter().any(|removal| {
             removal.id == question.id
                 && removal.incarnation.matches(question.incarnation)
                 && running > now.duration_since(removal.at)
@@ -100,7 +100,7 @@ impl Context<'_> {
 
     /// Tells the process of a member that an operator removes it. Returns the member if it could
     /// not be notified.
-    pub(super) fn tell_removed(&self, member: Member) -> Step<Option<Member>> {
+    pub(super) fn notify_removed(&self, member: Member) -> Step<Option<Member>> {
         let (id, incarnation) = (member.id.clone(), member.incarnation);
         let news = Readmission { id, cluster: self.node().cluster(), incarnation, removed: true };
         let answer = match member.id == self.settings.node {

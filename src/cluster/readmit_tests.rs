@@ -92,7 +92,7 @@ fn a_process_that_was_running_at_the_removal_never_brings_its_node_back() {
 
 #[test]
 fn a_node_that_was_down_or_cut_off_at_the_removal_comes_back_only_with_a_new_process() {
-    let scene = Scene::new("readmit-untold");
+    let scene = Scene::new("readmit-unnotified");
     let process = scene.start();
     scene.remove();
     scene.answers(&process);

@@ -198,7 +198,7 @@ mod tests {
                 .collect()
         };
         assert!(overdue(None, 0, limits).is_empty());
-        assert!(overdue(Some(1), 100, limits).is_empty(), "its first look");
+        assert!(overdue(Some(1), 100, limits).is_empty(), "its first check");
         assert!(overdue(Some(1), 105, limits).is_empty());
         assert_eq!(overdue(Some(1), 106, limits), ["r"]);
         assert_eq!(overdue(Some(1), 111, limits), ["v", "r"]);

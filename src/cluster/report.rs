@@ -16,13 +16,14 @@ const CONFIRM_TIME_MAX: Duration = Duration::from_secs(5);
 impl Cluster {
     /// Keeps the key up to date until the process stops.
     pub(super) fn report_leader(&self) {
-        let (Some(registry), Some(control)) = (self.source.registry(), self.state.control()) else {
+        let (Some(registry), Some(control)) = (self.discovery.registry(), self.state.control())
+        else {
             return;
         };
         let mut reported: Option<Instant> = None;
         while !self.cancel.sleep(POLL_INTERVAL) {
             if !control.is_leader() {
-                (reported, *self.state.source_error.lock()) = (None, None);
+                (reported, *self.state.discovery_error.lock()) = (None, None);
                 continue;
             }
             if reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
@@ -34,13 +35,13 @@ impl Cluster {
                         let url = registry.api_url();
                         log::info!(target: TARGET, "updated Leader API address to {url} due to leadership change");
                     }
-                    (reported, *self.state.source_error.lock()) = (Some(Instant::now()), None);
+                    (reported, *self.state.discovery_error.lock()) = (Some(Instant::now()), None);
                 }
                 // Another node leads, or has just written. The next poll shows which.
                 Ok(false) => {}
                 Err(_) if self.cancel.is_cancelled() => {}
                 Err(error) => {
-                    if self.state.source_error.lock().replace(error.clone()).as_ref()
+                    if self.state.discovery_error.lock().replace(error.clone()).as_ref()
                         != Some(&error)
                     {
                         log::warn!(target: TARGET, "failed to update discovery service with Leader details: {error}");

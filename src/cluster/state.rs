@@ -19,8 +19,8 @@ pub(crate) struct ClusterState {
     pub(super) settings: ClusterSettings,
     /// Other nodes are found through a key-value service (`register`).
     pub(super) has_registry: bool,
-    /// Why the last request to the discovery source failed.
-    pub(super) source_error: Mutex<Option<String>>,
+    /// Why the last request to the discovery service failed.
+    pub(super) discovery_error: Mutex<Option<String>>,
     /// Exists until the database is opened, on a node without a cluster.
     pub(super) bootstrap_state: Mutex<Option<BootstrapState>>,
     pub(super) control: OnceLock<Arc<dyn NodeControl>>,
@@ -44,7 +44,7 @@ impl ClusterState {
         ClusterState {
             settings,
             has_registry,
-            source_error: Mutex::default(),
+            discovery_error: Mutex::default(),
             bootstrap_state: Mutex::new(None),
             control: OnceLock::new(),
             removals: Removals::default(),
@@ -86,7 +86,7 @@ impl ClusterState {
             .bootstrap_state
             .lock()
             .as_mut()
-            .expect("the lobby is open while the node has no cluster"))
+            .expect("a node without a cluster is bootstrapping"))
     }
 
     /// Whether a cluster was formed with this node, or enough other nodes are known to form one.

@@ -42,7 +42,7 @@ impl Superseded {
             by: other.name(),
             address: other.address.clone(),
             epoch: other.epoch.clone(),
-            // A clone of the recovered node has its id, and must not try to take its place.
+            // A clone of the recovered node has its id, and must not try to replace it.
             follows: is_replica || is_listed && other.info.id != **name,
             is_replica,
         }

@@ -4,7 +4,7 @@
 //!
 //! Before it runs, each node compares the last entry of its log with those of all others in the
 //! file. The node with the longest log treats all of its entries as committed. The others keep
-//! their logs and may vote, but start no election until they have a copy of the database from the
+//! their logs and may vote, but start no election until they have a snapshot from the
 //! leader. What they have applied was committed in the old cluster. The longest log has all of
 //! that, because every leader of the old cluster had it.
 //!
@@ -45,13 +45,13 @@ pub(super) const NO_DATA: ClusterId = ClusterId(u128::MAX);
 
 /// The cluster that is recovered, and the one that begins.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Epochs {
+pub(crate) struct Epochs {
     pub old: ClusterId,
     pub new: ClusterId,
 }
 
 /// What a survivor has learned from the others.
-pub(super) struct Survey {
+pub(crate) struct Survey {
     pub standing: SurvivorStanding,
     /// The voters of the file that have data.
     pub survivors: BTreeSet<NodeId>,
@@ -59,8 +59,8 @@ pub(super) struct Survey {
     pub senior: Option<NodeId>,
     /// Voters without data that must be left out, because no leader could be elected otherwise.
     pub left_out: BTreeSet<NodeId>,
-    /// This node sets its files aside for the history of that one. Only `standing` is valid then.
-    pub yields_to: Option<Neighbour>,
+    /// This node retires its files for the history of that one. Only `standing` is valid then.
+    pub(super) yields_to: Option<Neighbour>,
 }
 
 impl Survey {
@@ -191,9 +191,11 @@ impl Context<'_> {
         })
     }
 
-    /// [`Cluster::compare_logs`](super::Cluster::compare_logs), with everything that it finds.
+    /// Compares the log of this node, whose last entry is `own`, with those of the others in the
+    /// file, once a majority of them is present. Meanwhile this node must give the others the same
+    /// information (`Coordinator::recovers`).
     /// `is_blank`: this node holds no write.
-    pub(super) fn survey(
+    pub(crate) fn survey(
         &self,
         members: &[Member],
         epochs: Epochs,

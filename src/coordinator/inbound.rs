@@ -13,7 +13,7 @@ use crate::command::{Action, Level, codec};
 use crate::db::extensions;
 use crate::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
-    ReadLevel, TurnStep, UNAUTHORIZED, WriteCall,
+    ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep,
 };
 use crate::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
 use crate::node::{NodeError, NodeHandle, snapshot_in, suspect};
@@ -286,13 +286,13 @@ impl Coordinator {
         }
     }
 
-    fn write_lock_for_peer(&self, id: u64, step: TurnStep, reply: AnswerSender) {
+    fn write_lock_for_peer(&self, id: u64, step: WriteLockStep, reply: AnswerSender) {
         let node = match self.leading() {
             Ok(node) => node,
             Err(answer) => return reply.send(*answer),
         };
-        if step != TurnStep::Take {
-            node.keep_write_lock(id, step == TurnStep::Renew);
+        if step != WriteLockStep::Take {
+            node.keep_write_lock(id, step == WriteLockStep::Renew);
             let left = node.writes_can_wait().filter(|_| node.level() >= Level::FOURTH);
             return reply
                 .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));

@@ -114,7 +114,7 @@ impl Https {
 
     fn remind(&self) {
         let file = &self.config.files.certificate;
-        self.reminder.look("http", "clients", file, self.server.days_left());
+        self.reminder.check("http", "clients", file, self.server.days_left());
     }
 }
 

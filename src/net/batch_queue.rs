@@ -67,7 +67,7 @@ impl<T> BatchQueue<T> {
         Ok(())
     }
 
-    /// As `push`, but drops the oldest items to make room.
+    /// As `push`, but drops the oldest items if the queue is full.
     pub fn push_over_oldest(&self, item: T, bytes: usize) {
         let mut state = self.state.lock();
         if state.is_closed {
@@ -201,12 +201,14 @@ mod tests {
         let echo = std::thread::spawn(move || {
             let mut items = VecDeque::new();
             while to.take(&mut items, SOON) == Taken::Some {
-                items.drain(..).for_each(|item: u32| from.push(item, 1).expect("there is room"));
+                items
+                    .drain(..)
+                    .for_each(|item: u32| from.push(item, 1).expect("the queue is not full"));
             }
         });
         let mut items = VecDeque::new();
         for n in 0..5000 {
-            there.push(n, 1).expect("there is room");
+            there.push(n, 1).expect("the queue is not full");
             assert_eq!(back.take(&mut items, SOON), Taken::Some);
             assert_eq!(items.pop_front(), Some(n));
         }

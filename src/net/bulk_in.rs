@@ -71,7 +71,7 @@ impl Partials {
         }
     }
 
-    /// Forgets what nobody has continued. Returns when to look again.
+    /// Forgets what nobody has continued. Returns when to check again.
     pub(super) fn expire(&self, now: Instant) -> Option<Instant> {
         let mut partials = self.0.lock();
         partials.retain(|partial| partial.expires > now);

@@ -9,6 +9,10 @@ use crate::command::Extensions;
 use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};
 use std::time::Duration;
 
+pub(crate) use super::session_call::{ANY_LOCK_HOLDER, ReadCall, WriteLockStep};
+#[doc(hidden)]
+pub use crate::released::net::call::*;
+
 /// A call, with the credentials of the users for whom it is made. The receiving node checks their
 /// permissions.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,7 +79,7 @@ pub enum Call {
     Stream(Vec<u8>),
     /// About the write lock of an interactive transaction. For the leader, from feature level 3 on.
     /// With the id 0, `End` ends the write lock of any transaction if writes wait for it.
-    Turn { id: u64, step: TurnStep },
+    Turn { id: u64, step: WriteLockStep },
     /// Renews the write lock of a migration, which gives way to no write until its next renewal.
     /// From feature level 4 on.
     HoldWriteLock { id: u64 },
@@ -87,32 +91,6 @@ pub enum Call {
     /// Runs a read for a follower. For the leader, from feature level 4 on. The answer is a
     /// `Stream` with an encoded `db::Outcome`.
     Read(ReadCall),
-}
-
-/// See [`Call::Read`].
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ReadCall {
-    /// The read must see this entry.
-    pub(crate) index: Index,
-    /// It is a step of a session.
-    pub(crate) is_step: bool,
-    pub(crate) timeout: Duration,
-    /// With it, the caller can cancel the read.
-    pub(crate) key: Vec<u8>,
-    /// An encoded `command::Command`.
-    pub(crate) request: Vec<u8>,
-}
-
-/// See [`Call::Turn`].
-pub(crate) const ANY_LOCK_HOLDER: u64 = 0;
-
-/// What a transaction does with the write lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TurnStep {
-    /// The answer is `Readable`, when the lock is granted.
-    Take = 1,
-    Renew = 2,
-    End = 3,
 }
 
 /// A request to become a member.

@@ -53,7 +53,7 @@
 
 use super::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, Candidate, FailureKind, Fate, JoinRequest,
-    LeaderHint, NodeInfo, ReadCall, ReadLevel, ReadPurpose, Readmission, TurnStep, WriteCall,
+    LeaderHint, NodeInfo, ReadCall, ReadLevel, ReadPurpose, Readmission, WriteCall, WriteLockStep,
 };
 use crate::auth::{Callers, Credentials};
 use crate::command::Extensions;
@@ -479,10 +479,10 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
         17 => Call::Turn {
             id: rest.u64()?,
             step: match rest.u8()? {
-                1 => TurnStep::Take,
-                2 => TurnStep::Renew,
-                3 => TurnStep::End,
-                _ => return Err(CodecError("unknown step of a turn")),
+                1 => WriteLockStep::Take,
+                2 => WriteLockStep::Renew,
+                3 => WriteLockStep::End,
+                _ => return Err(CodecError("unknown step of the write lock")),
             },
         },
         29 => Call::HoldWriteLock { id: rest.u64()? },

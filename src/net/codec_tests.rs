@@ -83,7 +83,7 @@ fn plain_calls() -> Vec<Call> {
         Call::Verify { timeout: Duration::from_millis(1500) },
         Call::Fate { entry: Index(13) },
         Call::ShortOfSpace,
-        Call::Turn { id: u64::MAX, step: crate::net::call::TurnStep::Renew },
+        Call::Turn { id: u64::MAX, step: crate::net::call::WriteLockStep::Renew },
         Call::Stream(b"a request".to_vec()),
         Call::Extensions,
         Call::HoldWriteLock { id: u64::MAX },

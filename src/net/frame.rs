@@ -285,17 +285,17 @@ impl FrameReader {
 
     /// Reads the next frame. Waits until `deadline` for its first byte; after that, the frame must
     /// arrive without a long pause. `max` returns the largest allowed payload for a header. A read
-    /// of `source` may time out (`WouldBlock`), so that deadlines can be checked.
+    /// of `input` may time out (`WouldBlock`), so that deadlines can be checked.
     ///
     /// # Errors
     /// After any error except `Idle`, the connection cannot be used any more.
     pub fn next(
         &mut self,
-        source: impl Read,
+        input: impl Read,
         deadline: Instant,
         max: impl Fn(&Header) -> usize,
     ) -> Result<Frame<'_>, FrameError> {
-        self.next_patiently(source, deadline, max, |_| false)
+        self.next_patiently(input, deadline, max, |_| false)
     }
 
     /// Whether the next frame has begun to arrive.
@@ -306,7 +306,7 @@ impl FrameReader {
     /// As `next`, but a frame for which `is_member` holds may come over a very narrow link.
     pub(super) fn next_patiently(
         &mut self,
-        mut source: impl Read,
+        mut input: impl Read,
         deadline: Instant,
         max: impl Fn(&Header) -> usize,
         is_member: impl Fn(&Header) -> bool,
@@ -314,14 +314,14 @@ impl FrameReader {
         self.forget_large();
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
-            let got = read_until(&mut source, &mut self.buffer, deadline, FrameError::Idle)?;
+            let got = read_until(&mut input, &mut self.buffer, deadline, FrameError::Idle)?;
             if got == 0 {
                 return Err(FrameError::Closed);
             }
             self.end = got;
         }
         let stalled = Instant::now() + self.stall;
-        self.fill(&mut source, HEADER_BYTES, stalled)?;
+        self.fill(&mut input, HEADER_BYTES, stalled)?;
         let bytes = &self.buffer[self.start..self.start + HEADER_BYTES];
         let header = parse_header(bytes.try_into().expect("a header's bytes were filled in"))?;
         let max = max(&header);
@@ -332,12 +332,12 @@ impl FrameReader {
         let whole_by = stalled + Duration::from_secs(header.length as u64 / rate);
         let whole = HEADER_BYTES + header.length;
         let payload = if whole <= self.buffer.len() {
-            self.fill(&mut source, whole, whole_by)?;
+            self.fill(&mut input, whole, whole_by)?;
             let payload = self.start + HEADER_BYTES..self.start + whole;
             self.start += whole;
             &self.buffer[payload]
         } else {
-            self.fill_large(&mut source, header.length, whole_by)?;
+            self.fill_large(&mut input, header.length, whole_by)?;
             &self.large[..]
         };
         if crc32c::crc32c(payload) != header.payload_crc {
@@ -349,7 +349,7 @@ impl FrameReader {
     /// Reads until there are at least `wanted` bytes in the buffer.
     fn fill(
         &mut self,
-        source: &mut impl Read,
+        input: &mut impl Read,
         wanted: usize,
         deadline: Instant,
     ) -> Result<(), FrameError> {
@@ -360,7 +360,7 @@ impl FrameReader {
         while self.end - self.start < wanted {
             let stalled = deadline.min(Instant::now() + self.stall);
             let got =
-                read_until(source, &mut self.buffer[self.end..], stalled, FrameError::Stalled)?;
+                read_until(input, &mut self.buffer[self.end..], stalled, FrameError::Stalled)?;
             if got == 0 {
                 return Err(FrameError::Cut);
             }
@@ -377,7 +377,7 @@ impl FrameReader {
     /// plus one step.
     fn fill_large(
         &mut self,
-        source: &mut impl Read,
+        input: &mut impl Read,
         length: usize,
         whole_by: Instant,
     ) -> Result<(), FrameError> {
@@ -393,7 +393,7 @@ impl FrameReader {
                 self.grow_large(length.min(2 * filled))?;
             }
             let deadline = whole_by.min(Instant::now() + self.stall);
-            let got = read_until(source, &mut self.large[filled..], deadline, FrameError::Stalled)?;
+            let got = read_until(input, &mut self.large[filled..], deadline, FrameError::Stalled)?;
             if got == 0 {
                 return Err(FrameError::Cut);
             }
@@ -428,13 +428,13 @@ impl FrameReader {
 
 /// Reads once, until some bytes arrive or the connection ends (0).
 fn read_until(
-    source: &mut impl Read,
+    input: &mut impl Read,
     buffer: &mut [u8],
     deadline: Instant,
     late: FrameError,
 ) -> Result<usize, FrameError> {
     loop {
-        match source.read(buffer) {
+        match input.read(buffer) {
             Ok(got) => return Ok(got),
             Err(error) => match error.kind() {
                 io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut

@@ -8,19 +8,19 @@ use std::collections::VecDeque;
 struct Pieces {
     bytes: VecDeque<u8>,
     sizes: Vec<usize>,
-    turn: usize,
+    reads: usize,
 }
 
 impl Pieces {
     fn new(bytes: &[u8], sizes: &[usize]) -> Pieces {
-        Pieces { bytes: bytes.iter().copied().collect(), sizes: sizes.to_vec(), turn: 0 }
+        Pieces { bytes: bytes.iter().copied().collect(), sizes: sizes.to_vec(), reads: 0 }
     }
 }
 
 impl Read for Pieces {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let size = self.sizes[self.turn % self.sizes.len()];
-        self.turn += 1;
+        let size = self.sizes[self.reads % self.sizes.len()];
+        self.reads += 1;
         if size == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }

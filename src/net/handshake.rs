@@ -16,6 +16,9 @@ use raft::bytes::{Malformed, Reader};
 use raft::config::{ADDRESS_BYTES_MAX, NODE_ID_BYTES_MAX};
 use raft::{ClusterId, Incarnation, NodeId};
 
+#[doc(hidden)]
+pub use crate::released::net::handshake::*;
+
 /// Raise this number when nodes of the previous version can no longer take part.
 pub const PROTOCOL: u16 = 3;
 /// The longest fingerprint of a build, in bytes.
@@ -61,7 +64,7 @@ impl Lane {
             Lane::Bulk => "bulk",
             Lane::Calls => "calls",
             Lane::Snapshot => "snapshot",
-            Lane::Probe => "look",
+            Lane::Probe => "probe",
             Lane::Fetch => "fetch",
         }
     }
@@ -78,7 +81,7 @@ pub struct Hello {
     /// Bits for additions within a protocol version. Unknown bits are ignored.
     pub features: u32,
     pub incarnation: Incarnation,
-    /// A number that each process draws at its start. It distinguishes a process on a copy of a
+    /// A number that each process draws at its start. It distinguishes a process on a clone of a
     /// directory from the one on the original.
     pub run: u64,
     pub node_id: NodeId,
@@ -113,13 +116,13 @@ pub struct Own {
     pub fingerprint: String,
 }
 
-/// The message for an operator who runs two processes on copies of one directory. `here` and
+/// The message for an operator who runs two processes on clones of one directory. `here` and
 /// `there` are their addresses.
-pub fn two_copies_text(node: &NodeId, here: &str, there: &str) -> String {
+pub(crate) fn clone_text(node: &NodeId, here: &str, there: &str) -> String {
     let (node, here, there) = (printable(&node.0), printable(here), printable(there));
     format!(
-        "two processes run as node {node} on copies of one directory, at {there} and at {here}, and only the one that was there first, \
-         {there}, is listened to. Stop one of them. A copy of a directory is not a second node: empty the directory of the copy, and \
+        "two processes run as node {node} on clones of one directory, at {there} and at {here}, and only the one that was there first, \
+         {there}, is listened to. Stop one of them. A clone of a directory is not a second node: empty the directory of the clone, and \
          start it again with -join and a -node-id of its own"
     )
 }
@@ -179,7 +182,7 @@ impl Hello {
             && *expected != own.node_id
         {
             return Err(format!(
-                "node {} was looked for at this address, but this is node {}: check -raft-adv-addr and -node-id of both",
+                "node {} was expected at this address, but this is node {}: check -raft-adv-addr and -node-id of both",
                 printable(&expected.0),
                 own.node_id
             ));

@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn names_that_nobody_resolves_do_not_fill_the_memory() {
-        let hosts = Hosts::with(|_| unreachable!("there is no room for its answer"));
+        let hosts = Hosts::with(|_| unreachable!("the cache is full"));
         let asked = |n: usize| (n.to_string(), Host { is_asked: true, ..Host::default() });
         hosts.state.hosts.lock().extend((0..HOSTS_MAX).map(asked));
         let late = Instant::now() + Duration::from_secs(60);

@@ -10,11 +10,11 @@ use super::codec::decode_call;
 use super::features::{self, PACED, TIMED};
 use super::fetch_in;
 use super::frame::{self, FrameError, FrameKind, FrameReader, Header};
-use super::handshake::{Hello, HelloError, Lane, Welcome, two_copies_text};
+use super::handshake::{Hello, HelloError, Lane, Welcome, clone_text};
 use super::limits::{
     BATCH_BYTES_MAX, BULK_FRAME_BYTES_MAX, CALL_CONNECTIONS_MAX, CALL_FRAME_BYTES_MAX,
     CONNECTIONS_MAX, CONNECTIONS_PER_LANE_MAX, CONNECTIONS_SPARE, CONTROL_FRAME_BYTES_MAX,
-    GREETING_PATIENCE, HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_LOOK_INTERVAL,
+    GREETING_PATIENCE, HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_POLL_INTERVAL,
     STRANGER_CALL_BYTES_MAX, WRITE_STALL_MAX,
 };
 use super::names::{Claim, Name, Names, Rival, TakeOver};
@@ -60,7 +60,7 @@ struct Table {
 struct Entry {
     stream: Arc<Stream>,
     since: Instant,
-    /// The connection was ended to make room. It still counts until its thread has ended.
+    /// The connection was ended to free its slot. It still counts until its thread has ended.
     is_leaving: bool,
     /// The node and purpose, known after the handshake.
     from: Option<(NodeId, Lane)>,
@@ -103,7 +103,7 @@ impl Table {
         }
     }
 
-    /// Whether another connection can be accepted. Starts to make room before the limit is reached,
+    /// Whether another connection can be accepted. Frees slots before the limit is reached,
     /// because ending a connection takes time.
     fn has_capacity(&mut self) -> bool {
         let staying = self.connections.values().filter(|entry| !entry.is_leaving).count();
@@ -362,7 +362,7 @@ impl Connection {
         }
     }
 
-    /// Reports a node of another cluster that looks for this node as a member of its own cluster.
+    /// Reports a node of another cluster that expects this node as a member of its own cluster.
     /// It may know something that this node does not.
     fn report_claim(&self, hello: &Hello, theirs: Option<ClusterId>, ours: Option<ClusterId>) {
         let is_meant = hello.lane.is_for_members()
@@ -382,7 +382,7 @@ impl Connection {
         if hello.lane == Lane::Probe || hello.incarnation == Incarnation(0) || !same_cluster {
             return Ok(());
         }
-        if self.shared.is_copy_of_this_node(
+        if self.shared.is_clone_of_this_node(
             same_cluster,
             &hello.node_id,
             hello.incarnation,
@@ -415,14 +415,14 @@ impl Connection {
                 if Instant::now() >= until || self.shared.is_stopping() {
                     return self.refuse_clone(hello, &rival.address);
                 }
-                std::thread::sleep(RIVAL_LOOK_INTERVAL);
+                std::thread::sleep(RIVAL_POLL_INTERVAL);
             }
         }
     }
 
     /// The node comes from another address than the known one. Either it has moved, or this is a
-    /// copy, and the original still answers at the known address but has not connected to this node
-    /// yet. Returns the known address in the second case.
+    /// clone, and the original still answers at the known address but has not connected to this
+    /// node yet. Returns the known address in the second case.
     fn answers_elsewhere(&self, hello: &Hello) -> Option<String> {
         let known =
             self.shared.peers.read().get(&hello.node_id).map(|peer| peer.address.clone())?;
@@ -434,7 +434,7 @@ impl Connection {
     }
 
     fn refuse_clone(&self, hello: &Hello, there: &str) -> Result<(), String> {
-        let text = two_copies_text(&hello.node_id, &hello.address, there);
+        let text = clone_text(&hello.node_id, &hello.address, there);
         self.shared.problems.error(&hello.node_id.0, &text);
         Err(text)
     }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::released::net::limits::*;
+
 /// The largest payload of one log entry, the same as in `raft::Limits` (a test compares them).
 pub const ENTRY_BYTES_MAX: usize = 300 << 20;
-/// Room for everything besides the largest entry in a message: other entries of its batch, headers,
-/// names.
+/// Space for everything besides the largest entry in a message: other entries of its batch,
+/// headers, names.
 const AROUND_ENTRY_BYTES: usize = 16 << 20;
 
 /// The largest frame of the control lane.
@@ -108,7 +111,7 @@ pub const IO_TICK: Duration = Duration::from_secs(2);
 /// How long a connecting member waits while this node is still opening its log.
 pub const IDENTITY_WAIT_MAX: Duration = Duration::from_millis(800);
 /// How often that is checked.
-pub const IDENTITY_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const IDENTITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// If there are too many connections, one that has sent no handshake within this time is ended.
 pub const GREETING_PATIENCE: Duration = Duration::from_secs(1);
 /// The longest time for a handshake.
@@ -176,12 +179,12 @@ pub const LINGER_MAX: Duration = Duration::from_secs(3);
 /// timeout).
 pub const RIVAL_SILENCE: Duration = Duration::from_secs(1);
 /// How long the first process may take to answer there.
-pub const RIVAL_LOOK_MAX: Duration = Duration::from_millis(300);
+pub(crate) const RIVAL_PROBE_MAX: Duration = Duration::from_millis(300);
 /// How long the second process waits for the first to become silent. Then it is refused and tries
 /// again.
 pub const RIVAL_WAIT_MAX: Duration = Duration::from_millis(1200);
 /// How often that is checked.
-pub const RIVAL_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const RIVAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many processes are remembered. Beyond it, those without connections are forgotten.
 pub const NAMES_MAX: usize = CONNECTIONS_MAX;
 /// The same problem of one peer is logged at most this often.
@@ -197,7 +200,7 @@ const _: () = assert!(
     "a silent one is found out in one go"
 );
 const _: () = assert!(
-    RIVAL_LOOK_MAX.as_millis() + RIVAL_WAIT_MAX.as_millis() < RAFT_CONNECT_MAX.as_millis(),
+    RIVAL_PROBE_MAX.as_millis() + RIVAL_WAIT_MAX.as_millis() < RAFT_CONNECT_MAX.as_millis(),
     "the claimant waits for its answer"
 );
 const _: () =

@@ -1,8 +1,8 @@
 //! Calls to other nodes. Each address has two links, one for small and one for large calls. Any
 //! thread may call.
 //!
-//! Every call ends exactly once: one place at a time owns its continuation, and the code that
-//! removes it from there runs it.
+//! Every call ends exactly once: its continuation has one owner at a time, and the code that takes
+//! it from that owner runs it.
 
 use super::call::{Call, CallAnswer, CallWithCredentials};
 use super::codec::{call_bytes, encode_call};
@@ -52,7 +52,7 @@ pub struct Outgoing {
     pub is_retried: bool,
     /// So many bytes at its end may be compressed.
     pub command_bytes: usize,
-    /// Its timeout is a constant of this program and not the wish of a client.
+    /// Its timeout is a constant of this program and not chosen by a client.
     pub is_internal: bool,
     /// Only a node with the feature `STREAMS` understands it.
     pub is_stream: bool,

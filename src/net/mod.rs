@@ -1,12 +1,12 @@
 //! The traffic between nodes: one port (`-raft-addr`) for Raft messages, calls and snapshots.
 //!
-//! Reading order: [`call`] (the calls between nodes), `service` (the interface to the rest of the
-//! node), `handle` (start, peers, stop). Then the bytes: `codec` (calls), `frame`, `handshake`,
-//! `stream` (creates all connections), `secure` (encrypts them). Then the threads: `peer` (outgoing
-//! Raft messages), `links` and `link` (outgoing calls), `incoming` (everything incoming), `names`
-//! (which process speaks for a node), `answers`, `snapshot_out`, `snapshot_in`, `fetch_out`,
-//! `fetch_in`. These use `transfer`, `batch_queue`, `clock`, `outgoing`, `hosts`, `shared` and
-//! `limits`.
+//! Reading order: [`call`] and `session_call` (the calls between nodes), `service` (the interface
+//! to the rest of the node), `handle` (start, peers, stop). Then the bytes: `codec` (calls),
+//! `frame`, `handshake`, `stream` (creates all connections), `secure` (encrypts them). Then the
+//! threads: `peer` (outgoing Raft messages), `links` and `link` (outgoing calls), `incoming`
+//! (everything incoming), `names` (which process speaks for a node), `answers`, `snapshot_out`,
+//! `snapshot_in`, `fetch_out`, `fetch_in`. These use `transfer`, `batch_queue`, `clock`,
+//! `outgoing`, `hosts`, `shared` and `limits`.
 //!
 //! For narrow links: `features` (what two nodes agree on), `window` and `pacer` (how fast bulk data
 //! goes), `chunks`, `bulk_out`, `bulk_in` and `packed_call` (its frames), `traffic` (the figures).
@@ -17,7 +17,7 @@
 //! | bulk | Appends in one direction, receipts in the other | the sender |
 //! | calls | calls in one direction, answers in the other; large calls have a separate connection | the caller |
 //! | snapshot | one snapshot | the sender |
-//! | look | nothing; only shows which node answers | a node that must check this |
+//! | probe | nothing; only shows which node answers | a node that must check this |
 //! | fetch | a large stream, while it is produced | the requester |
 //!
 //! | thread | of | waits for |
@@ -63,6 +63,7 @@ mod packed_call;
 mod peer;
 mod secure;
 mod service;
+pub(crate) mod session_call;
 mod shared;
 mod snapshot_in;
 mod snapshot_out;

@@ -1,7 +1,7 @@
 //! Decides which process speaks for a node. Only one may at a time. The table of connections holds
 //! this state under its lock.
 //!
-//! A copy of a data directory (a cloned machine, `cp -r`) has the same node id and incarnation as
+//! A clone of a data directory (a cloned machine, `cp -r`) has the same node id and incarnation as
 //! the original, and its files do not show the difference. If processes on both took part, they
 //! would vote twice in one term, and acknowledge entries that only one of them has. So every
 //! process draws a random number at its start (its *run*) and sends it in every handshake. This
@@ -14,19 +14,19 @@
 //!   once: either it answers there itself or no process does, and all old connections are closed.
 //!   If connections are still open, as after a power failure, they must have been silent for
 //!   `RIVAL_SILENCE`.
-//! - Otherwise the new process is refused, and the operator is told. A process that takes over ends
+//! - Otherwise the new process is refused, and the log says why. A process that takes over ends
 //!   all connections of the old one.
 //!
 //! So each node listens to only one of two such processes. All nodes listen to the same one as long
 //! as messages for the node reach only one of them: they are sent to one address, and a process
 //! votes and acknowledges only when asked.
 
-use super::limits::{NAMES_MAX, RIVAL_LOOK_MAX, RIVAL_SILENCE, RIVAL_WAIT_MAX};
+use super::limits::{NAMES_MAX, RIVAL_PROBE_MAX, RIVAL_SILENCE, RIVAL_WAIT_MAX};
 use raft::{Incarnation, NodeId};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A node id with its incarnation. A directory and its copies have the same one.
+/// A node id with its incarnation. A directory and its clones have the same one.
 pub type Name = (NodeId, Incarnation);
 
 /// A process that wants to speak for a node.
@@ -55,7 +55,7 @@ pub(super) struct RivalTimes {
 
 impl Default for RivalTimes {
     fn default() -> RivalTimes {
-        RivalTimes { probe: RIVAL_LOOK_MAX, silence: RIVAL_SILENCE, wait: RIVAL_WAIT_MAX }
+        RivalTimes { probe: RIVAL_PROBE_MAX, silence: RIVAL_SILENCE, wait: RIVAL_WAIT_MAX }
     }
 }
 

@@ -160,28 +160,28 @@ fn until(mut is_so: impl FnMut() -> bool) {
 }
 
 #[test]
-fn with_two_copies_of_one_directory_only_the_first_process_is_accepted() {
+fn with_two_clones_of_one_directory_only_the_first_process_is_accepted() {
     // Only its answer to the probe protects the original.
     let b = Process::start("b", RivalTimes { silence: Duration::ZERO, ..PATIENT });
-    let (original, copy) = (Process::start("a", PATIENT), Process::start("a", PATIENT));
+    let (original, clone) = (Process::start("a", PATIENT), Process::start("a", PATIENT));
     original.is_heard_by(&b, 1);
-    copy.is_refused_by(&b, 3);
-    let outcome = copy.handle.call_wait(&b.peer.1, Call::Meta, SOON);
+    clone.is_refused_by(&b, 3);
+    let outcome = clone.handle.call_wait(&b.peer.1, Call::Meta, SOON);
     assert!(matches!(outcome, Err(CallError::NotSent(_))), "{outcome:?}");
     original.is_heard_by(&b, 2);
     // When the original has ended, another process may use the name.
     assert_eq!(original.net.stop(), 0);
-    copy.is_heard_by(&b, 4);
+    clone.is_heard_by(&b, 4);
 }
 
 #[test]
-fn a_copy_that_connects_first_is_refused_while_the_original_answers_at_its_address() {
-    let [b, original, copy] = ["b", "a", "a"].map(|id| Process::start(id, PATIENT));
+fn a_clone_that_connects_first_is_refused_while_the_original_answers_at_its_address() {
+    let [b, original, clone] = ["b", "a", "a"].map(|id| Process::start(id, PATIENT));
     b.handle.set_peers(std::slice::from_ref(&original.peer));
-    copy.is_refused_by(&b, 1);
+    clone.is_refused_by(&b, 1);
     // Nothing listens at the old address any more: the node has moved.
     assert_eq!(original.net.stop(), 0);
-    copy.is_heard_by(&b, 2);
+    clone.is_heard_by(&b, 2);
 }
 
 #[test]
@@ -223,11 +223,11 @@ fn an_active_process_is_not_replaced_although_nobody_can_connect_to_it() {
 }
 
 #[test]
-fn only_another_process_of_the_same_incarnation_is_a_copy() {
+fn only_another_process_of_the_same_incarnation_is_a_clone() {
     let b = Process::start("b", PATIENT);
     let _first = b.greet("x", 1, 1).expect("it is the first");
     b.greet("x", 1, 1).expect("one process may have many connections");
     b.greet("x", 2, 9).expect("this is another incarnation");
-    let refusal = b.greet("b", 1, 9).expect_err("it is a copy of the very node that it calls");
+    let refusal = b.greet("b", 1, 9).expect_err("it is a clone of the very node that it calls");
     assert!(refusal.contains("two processes run as node b"), "{refusal}");
 }

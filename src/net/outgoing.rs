@@ -4,8 +4,8 @@
 use super::builds::LEVEL_BITS;
 use super::features;
 use super::frame::{self, FrameError, FrameKind, FrameReader};
-use super::handshake::{Hello, Lane, Welcome, refusal, two_copies_text};
-use super::limits::{HANDSHAKE_MAX, HELLO_BYTES_MAX, RIVAL_LOOK_MAX, WRITE_STALL_MAX};
+use super::handshake::{Hello, Lane, Welcome, clone_text, refusal};
+use super::limits::{HANDSHAKE_MAX, HELLO_BYTES_MAX, RIVAL_PROBE_MAX, WRITE_STALL_MAX};
 use super::shared::NetState;
 use super::stream::{Stream, dial};
 use raft::{Incarnation, NodeId};
@@ -62,7 +62,7 @@ pub fn connect(
     };
     if lane == Lane::Probe {
         stream
-            .shorten_read_timeout(RIVAL_LOOK_MAX)
+            .shorten_read_timeout(RIVAL_PROBE_MAX)
             .map_err(|error| unreachable(error.to_string()))?;
     }
     let cluster = shared.cluster();
@@ -115,14 +115,14 @@ pub fn connect(
     }
     let run = welcome.run;
     if lane != Lane::Probe
-        && shared.is_copy_of_this_node(
+        && shared.is_clone_of_this_node(
             cluster == frame.cluster,
             &welcome.node_id,
             welcome.incarnation,
             run,
         )
     {
-        let text = two_copies_text(&welcome.node_id, &shared.own.address, address);
+        let text = clone_text(&welcome.node_id, &shared.own.address, address);
         shared.problems.error(&welcome.node_id.0, &text);
         return refused(text);
     }

@@ -95,18 +95,18 @@ pub(super) fn receive<'a>(
     max: impl Fn(&Header) -> usize,
     is_member: impl Fn(&Header) -> bool,
 ) -> Result<Frame<'a>, FrameError> {
-    let source = Confirming { stream, is_paced: Cell::new(false), confirmed: Cell::new(0) };
+    let input = Confirming { stream, is_paced: Cell::new(false), confirmed: Cell::new(0) };
     let seen = |header: &Header| {
         let is_large = match header.kind {
             FrameKind::SnapshotChunk | FrameKind::SnapshotChunkZstd => true,
             FrameKind::Call => header.length >= PACED_CALL_BYTES,
             _ => false,
         };
-        source.is_paced.set(is_large && stream.has(PACED));
+        input.is_paced.set(is_large && stream.has(PACED));
         max(header)
     };
-    let frame = reader.next_patiently(&source, deadline, seen, is_member)?;
-    source.confirm();
+    let frame = reader.next_patiently(&input, deadline, seen, is_member)?;
+    input.confirm();
     Ok(frame)
 }
 

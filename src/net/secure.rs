@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Most bytes that are encrypted or decrypted while the lock is held, so that the other direction
-/// goes on. It must have room for a whole record, because an unfinished one is written again.
+/// goes on. It must hold a whole record, because an unfinished one is written again.
 const LOCKED_BYTES_MAX: usize = 256 << 10;
 /// Several parts of a message are put together up to this size, so that small ones need no record
 /// of their own.

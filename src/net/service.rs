@@ -36,8 +36,8 @@ pub struct NetIdentity {
     pub incarnation: Incarnation,
 }
 
-/// A node of another cluster has looked for this node, by its id and at its address, as for a
-/// member of its own cluster.
+/// A node of another cluster has called this node, by its id and at its address, as a member of
+/// its own cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimant {
     pub cluster: ClusterId,
@@ -130,7 +130,7 @@ pub trait SnapshotSource {
     /// snapshot is not being read. More frequent calls are cheap.
     fn keep_alive(&mut self);
 
-    /// Whether the sender expects to be told which pages are needed.
+    /// Whether the sender waits to hear which pages are needed.
     fn takes_replies(&self) -> bool {
         false
     }
@@ -145,7 +145,7 @@ pub trait SnapshotSource {
     }
 }
 
-/// The destination for the answer to a call. If it is dropped without an answer, the caller is told
+/// The destination for the answer to a call. If it is dropped without an answer, the caller hears
 /// that the outcome is unknown.
 pub struct AnswerSender {
     to: Option<ReplyTo>,

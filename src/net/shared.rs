@@ -7,7 +7,7 @@ use super::clock::Clock;
 use super::frame::IncomingBytes;
 use super::handshake::Own;
 use super::limits::{
-    CONNECT_TIMEOUT_MAX, IDENTITY_LOOK_INTERVAL, IDENTITY_WAIT_MAX, LOG_INTERVAL, STACK_BYTES,
+    CONNECT_TIMEOUT_MAX, IDENTITY_POLL_INTERVAL, IDENTITY_WAIT_MAX, LOG_INTERVAL, STACK_BYTES,
 };
 use super::links::Links;
 use super::names::RivalTimes;
@@ -31,7 +31,7 @@ pub struct NetState {
     pub own: Own,
     pub(super) builds: Builds,
     /// The random number of this process. It distinguishes it from all other processes on this
-    /// directory or its copies.
+    /// directory or its clones.
     pub run: u64,
     pub(super) rival_times: RivalTimes,
     pub identity: RwLock<Option<NetIdentity>>,
@@ -89,7 +89,7 @@ impl NetState {
     pub fn cluster_soon(&self) -> Option<ClusterId> {
         let until = Instant::now() + IDENTITY_WAIT_MAX;
         while self.cluster().is_none() && Instant::now() < until && !self.is_stopping() {
-            std::thread::sleep(IDENTITY_LOOK_INTERVAL);
+            std::thread::sleep(IDENTITY_POLL_INTERVAL);
         }
         self.cluster()
     }
@@ -99,8 +99,8 @@ impl NetState {
         self.identity.read().map_or(Incarnation(0), |identity| identity.incarnation)
     }
 
-    /// Whether this is another process on a copy of this node's own directory.
-    pub fn is_copy_of_this_node(
+    /// Whether this is another process on a clone of this node's own directory.
+    pub fn is_clone_of_this_node(
         &self,
         same_cluster: bool,
         id: &NodeId,
@@ -149,7 +149,7 @@ impl Threads {
         let name = name.replace('\0', "?");
         std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || {
             let counted = counted;
-            // The panic hook has already printed the message and the place.
+            // The panic hook has already printed the message and the location.
             if catch_unwind(AssertUnwindSafe(body)).is_err() {
                 std::process::abort();
             }

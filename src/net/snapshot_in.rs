@@ -50,7 +50,7 @@ pub fn serve(
     let header = transfer::opening("snapshot", cluster, stream, reader, SNAPSHOT_SILENCE_MAX)?;
     let kept_alive = Instant::now();
     let (taken_bytes, acknowledged_bytes) = (0, 0);
-    let mut source = IncomingChunks {
+    let mut chunks = IncomingChunks {
         shared,
         cluster,
         stream,
@@ -60,17 +60,17 @@ pub fn serve(
         acknowledged_bytes,
         kept_alive,
     };
-    let verdict = match service.snapshot(from, header, &mut source) {
+    let verdict = match service.snapshot(from, header, &mut chunks) {
         Ok(answer) if answer.len() > SNAPSHOT_HEADER_BYTES_MAX => {
             Err("the receiver's answer is too long".to_owned())
         }
         verdict => verdict,
     };
-    let is_whole = source.stage == Stage::Ended;
+    let is_whole = chunks.stage == Stage::Ended;
     match &verdict {
-        Ok(answer) => drop(source.write(FrameKind::SnapshotDone, 0, answer)),
+        Ok(answer) => drop(chunks.write(FrameKind::SnapshotDone, 0, answer)),
         Err(text) => {
-            drop(source.write(FrameKind::SnapshotFailed, 0, transfer::failure(text)));
+            drop(chunks.write(FrameKind::SnapshotFailed, 0, transfer::failure(text)));
         }
     }
     if !is_whole {

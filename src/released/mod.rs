@@ -1,7 +1,10 @@
 //! What releases offered and now lives elsewhere. New code does not use it. `.ci/full api` checks
 //! that none is lost.
 
+pub(crate) mod cluster;
+pub(crate) mod net;
 pub(crate) mod node;
+pub(crate) mod tls;
 
 pub(crate) mod root {
     pub use crate::backup::storage;
@@ -52,35 +55,15 @@ pub(crate) mod backup {
     pub use crate::backup::periodic::{RestoreSettings, objects, settings, trial};
 }
 
-pub(crate) mod cluster {
-    pub mod place {
-        pub use crate::cluster::lan_address::{POLL_INTERVAL as LOOK_INTERVAL, Watch, find};
-    }
-}
-
 pub(crate) mod continuous {
     pub use crate::backup::continuous::destination::Destination as Place;
     pub use crate::backup::continuous::destination::RestoreError as Trouble;
     pub use crate::backup::continuous::fingerprint::Fingerprint as Rules;
 }
 
-pub(crate) mod disco {
-    pub use crate::cluster::disco::discovery::Discovery as Source;
-}
-
 pub(crate) mod periodic {
     pub mod trial {
         pub use crate::backup::periodic::restore_test::{Failure, Fetched, fetch, try_out};
-    }
-}
-
-pub(crate) mod registry {
-    pub use crate::cluster::disco::discovery::Registration as Place;
-}
-
-pub(crate) mod digest {
-    pub fn hex(bytes: &[u8]) -> String {
-        hex::encode(bytes)
     }
 }
 

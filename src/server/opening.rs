@@ -48,7 +48,7 @@ impl Files for DataDir {
         Store::open(self.lock.clone(), self.options.clone(), origin)
     }
 
-    fn set_aside(&self, name: &str) -> io::Result<PathBuf> {
+    fn retire(&self, name: &str) -> io::Result<PathBuf> {
         set_aside(&self.options.data_dir, name)
     }
 }

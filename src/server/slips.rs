@@ -7,7 +7,7 @@ use crate::config::address::split_host_port;
 use crate::config::slips::of_join_address;
 use crate::config::{Config, NodeProtection};
 use crate::node::Node;
-use crate::tls::slips as certificates;
+use crate::tls::warnings as certificates;
 
 /// Logs what is accepted, but probably wrong. Flags, users and backups have their own warnings.
 pub(super) fn warn(config: &Config) {

@@ -71,7 +71,7 @@ impl Files for HostFiles {
     }
 
     /// Nobody will look at them, so they are deleted.
-    fn set_aside(&self, name: &str) -> io::Result<PathBuf> {
+    fn retire(&self, name: &str) -> io::Result<PathBuf> {
         for name in FILES_OF_HISTORY {
             let _ = std::fs::remove_file(self.options.data_dir.join(name));
         }

@@ -6,7 +6,7 @@ use openssl::pkey::{PKey, PKeyRef, Private};
 use openssl::sign::Signer;
 
 #[doc(hidden)]
-pub use crate::released::digest::*;
+pub use crate::released::tls::digest::*;
 
 /// MD5, which finds damage but no attack. `None`: this machine permits no MD5.
 pub fn md5(bytes: &[u8]) -> Option<Vec<u8>> {

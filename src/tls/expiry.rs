@@ -44,7 +44,7 @@ pub struct Reminder(Rarely);
 impl Reminder {
     /// To be called often. `target` is the component for the log, `others` are those who refuse the
     /// certificate when it has ended.
-    pub fn look(&self, target: &str, others: &str, file: &Path, days_left: i64) {
+    pub(crate) fn check(&self, target: &str, others: &str, file: &Path, days_left: i64) {
         if days_left >= DAYS_LEFT_MIN || !self.0.may(DAY_SECONDS.unsigned_abs()) {
             return;
         }

@@ -170,7 +170,7 @@ pub(super) fn set_common(context: &mut SslContextBuilder) {
 
 /// Where a context keeps the common name that it demands, for the text of an error.
 static DEMANDED_NAME: LazyLock<Index<SslContext, String>> = LazyLock::new(|| {
-    SslContext::new_ex_index().expect("OpenSSL has room for one more value in a context")
+    SslContext::new_ex_index().expect("OpenSSL can keep one more value in a context")
 });
 
 /// Demands a valid certificate of every client.

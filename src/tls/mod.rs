@@ -4,7 +4,7 @@
 //! - `session`: one encrypted connection, without waiting
 //! - `material`: reads certificates and keys from files
 //! - `expiry`: the end of a certificate
-//! - `slips`: warnings about certificates that others will refuse
+//! - `warnings`: warnings about certificates that others will refuse
 //! - `https`: the HTTP API as a server
 //! - `nodes`: connections between nodes, with certificates or with a cluster key
 //! - `key`: the cluster key
@@ -24,11 +24,11 @@ mod material;
 mod nodes;
 mod outgoing;
 mod session;
-pub(crate) mod slips;
 #[cfg(test)]
 pub mod testing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod warnings;
 
 pub use expiry::Reminder;
 pub use https::HttpsServer;

@@ -45,7 +45,7 @@ pub struct NodeCertificates {
 
 /// Encrypts the connections between nodes. Any thread may use it.
 pub struct NodeTls {
-    source: Credentials,
+    credentials: Credentials,
     current: RwLock<Contexts>,
     reminder: Reminder,
 }
@@ -80,9 +80,9 @@ impl NodeTls {
         NodeTls::new(Credentials::KeyFile(path))
     }
 
-    fn new(source: Credentials) -> Result<NodeTls, String> {
-        let current = RwLock::new(source.read()?);
-        let tls = NodeTls { source, current, reminder: Reminder::default() };
+    fn new(credentials: Credentials) -> Result<NodeTls, String> {
+        let current = RwLock::new(credentials.read()?);
+        let tls = NodeTls { credentials, current, reminder: Reminder::default() };
         tls.remind();
         Ok(tls)
     }
@@ -102,9 +102,10 @@ impl NodeTls {
 
     /// Warns in time before the certificate ends.
     fn remind(&self) {
-        if let (Credentials::Certificates(settings), Some(days)) = (&self.source, self.days_left())
+        if let (Credentials::Certificates(settings), Some(days)) =
+            (&self.credentials, self.days_left())
         {
-            self.reminder.look("mux", "other nodes", &settings.own.certificate, days);
+            self.reminder.check("mux", "other nodes", &settings.own.certificate, days);
         }
     }
 
@@ -132,7 +133,7 @@ impl NodeTls {
         let ssl = match &self.current.read().outgoing {
             Outgoing::Keys(contexts) => Ssl::new(&contexts[attempt.min(contexts.len() - 1)])?,
             Outgoing::Certificates(connector) => {
-                let name = match &self.source {
+                let name = match &self.credentials {
                     Credentials::Certificates(settings) => settings.server_name.as_deref(),
                     Credentials::KeyFile(_) => None,
                 };
@@ -153,9 +154,9 @@ impl NodeTls {
     /// # Errors
     /// What is wrong. What was in use stays in use.
     pub fn reload(&self) -> Result<(), String> {
-        let new = self.source.read()?;
+        let new = self.credentials.read()?;
         *self.current.write() = new;
-        if let Credentials::Certificates(NodeCertificates { own, .. }) = &self.source {
+        if let Credentials::Certificates(NodeCertificates { own, .. }) = &self.credentials {
             let CertificateFiles { certificate, key } = own;
             let (certificate, key) = (certificate.display(), key.display());
             log::info!(target: "cert-reloader", "reloading certificate at {certificate} and key at {key}");
@@ -167,7 +168,7 @@ impl NodeTls {
 
     /// Whether a node that calls this one must prove that it belongs to the cluster.
     pub fn checks_callers(&self) -> bool {
-        match &self.source {
+        match &self.credentials {
             Credentials::KeyFile(_) => true,
             Credentials::Certificates(settings) => settings.callers.is_some(),
         }
@@ -175,7 +176,7 @@ impl NodeTls {
 
     /// The files that [`NodeTls::reload`] reads.
     pub fn files(&self) -> Vec<PathBuf> {
-        match &self.source {
+        match &self.credentials {
             Credentials::KeyFile(path) => vec![path.clone()],
             Credentials::Certificates(settings) => {
                 let callers = settings.callers.as_ref().and_then(|check| check.authorities.clone());
@@ -195,7 +196,7 @@ impl NodeTls {
 
     /// The file with the secret, if other users of this machine can read it.
     pub fn exposed_file(&self) -> Option<&Path> {
-        let file = match &self.source {
+        let file = match &self.credentials {
             Credentials::KeyFile(path) => path,
             Credentials::Certificates(settings) => &settings.own.key,
         };
@@ -205,14 +206,14 @@ impl NodeTls {
 
     /// Whether the nodes know each other by a cluster key.
     pub fn uses_key(&self) -> bool {
-        matches!(self.source, Credentials::KeyFile(_))
+        matches!(self.credentials, Credentials::KeyFile(_))
     }
 }
 
 /// Names the files, for the log.
 impl fmt::Display for NodeTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let settings = match &self.source {
+        let settings = match &self.credentials {
             Credentials::KeyFile(path) => return write!(f, "cluster key: {}", path.display()),
             Credentials::Certificates(settings) => settings,
         };

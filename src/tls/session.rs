@@ -168,7 +168,7 @@ impl Session {
                     return Err(error);
                 }
             }
-            // If there is room left, OpenSSL has given all of the record.
+            // If the buffer is not full, OpenSSL has given all of the record.
             let wire = self.stream.get_ref();
             if wire.is_drained && wire.input.rest().is_empty() {
                 break;
@@ -256,7 +256,7 @@ struct Wire {
     unsent: Vec<u8>,
     sent: usize,
     input: Input,
-    /// The last system call got fewer bytes than there was room for, so that nothing more had
+    /// The last system call got fewer bytes than the buffer holds, so that nothing more had
     /// arrived.
     was_short: bool,
     /// Do not ask the kernel again: the current call has got data, and nothing more has arrived.
@@ -291,7 +291,7 @@ impl Input {
     }
 
     /// Gives the buffer back to the thread at the end of a call. Bytes that are left, because the
-    /// caller had no room for them, stay here.
+    /// caller's buffer was full, stay here.
     fn leave_thread(&mut self) {
         if self.bytes.len() == INPUT_BYTES {
             let rest = self.rest().to_vec();

@@ -77,7 +77,7 @@ fn only_nodes_with_the_same_key_understand_each_other() {
 }
 
 #[test]
-fn nodes_check_certificates_as_they_are_told() {
+fn nodes_check_certificates_as_configured() {
     let pki = Pki::create();
     let other = Pki::create();
     let good = NodeCertificates {
@@ -116,7 +116,7 @@ fn nodes_check_certificates_as_they_are_told() {
         };
         assert!(heard.contains(why), "{heard}");
     }
-    // The caller checks too, unless it is told not to.
+    // The caller checks too, unless it is configured not to.
     let open = NodeCertificates { callers: None, ..good.clone() };
     let at_misnamed = node(&NodeCertificates { callers: None, ..misnamed.clone() });
     assert!(call(&node(&open), &at_misnamed, 0).is_err());
@@ -223,7 +223,7 @@ fn sessions_of_one_thread_do_not_mix_their_input() {
             assert_eq!(one.write(piece).expect("open"), piece.len());
         }
     }
-    // Little room, so that each call leaves encrypted bytes for the next one.
+    // A small buffer, so that each call leaves encrypted bytes for the next one.
     let mut arrived = [Vec::new(), Vec::new()];
     while arrived.iter().any(|bytes| bytes.len() < 50_000) {
         for ((_, two), bytes) in calls.iter_mut().zip(&mut arrived) {

@@ -63,7 +63,7 @@ fn a_killed_leader_can_restart_with_another_spelling_of_its_address() {
         group.spawn(leader);
         poll("the node to join", LIMIT, || {
             let told = group.node(leader).log();
-            assert!(!told.contains("older copy"), "{told}");
+            assert!(!told.contains("older clone"), "{told}");
             told.contains("successfully joined").then_some(())
         });
     });

@@ -69,7 +69,7 @@ fn a_copy_of_a_running_node_is_refused_and_an_older_copy_cannot_replace_it() {
     // The original is stopped. The copy lacks writes that the original had acknowledged.
     group.kill(victim);
     let mut copy = launch.spawn();
-    copy.wait_for_log("it is an older copy");
+    copy.wait_for_log("it is an older clone");
     assert_eq!(address(&group), before);
     copy.kill9();
     // The original can return as usual.

@@ -6,14 +6,14 @@ use serde_json::Value;
 
 /// Where other nodes may be.
 pub trait Discovery: Send + Sync + 'static {
-    /// Returns Raft addresses (host:port). This node's own may be among them. Every call looks
+    /// Returns Raft addresses (host:port). This node's own may be among them. Every call asks
     /// anew. It may take some seconds, and ends at once if it is cancelled.
     ///
     /// # Errors
     /// Why nothing is known now. It may be different a moment later.
     fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String>;
 
-    /// The key that names the leader, if the source is a key-value service.
+    /// The key that names the leader, if this is a key-value service.
     fn registry(&self) -> Option<&Registry> {
         None
     }

@@ -203,14 +203,11 @@ mod tests {
 
     #[test]
     fn names_are_resolved_and_shown() {
-        let source = dns(DiscoMode::Dns, r#"{"name":"127.0.0.7"}"#).expect("valid");
-        let status = source.status().expect("it has a status");
+        let dns = dns(DiscoMode::Dns, r#"{"name":"127.0.0.7"}"#).expect("valid");
+        let status = dns.status().expect("it has a status");
         assert_eq!(status["last_contact"], "0001-01-01T00:00:00Z");
-        assert_eq!(
-            source.targets(&Cancel::default()).expect("it is an address"),
-            ["127.0.0.7:4012"]
-        );
-        let status = source.status().expect("it has a status");
+        assert_eq!(dns.targets(&Cancel::default()).expect("it is an address"), ["127.0.0.7:4012"]);
+        let status = dns.status().expect("it has a status");
         assert_eq!((&status["mode"], &status["port"]), (&json!("dns"), &json!(4012)));
         assert_eq!(status["last_addresses"], json!(["127.0.0.7:4012"]));
         assert!(status["last_contact"].as_str().is_some_and(|time| time.starts_with("20")));
@@ -218,8 +215,8 @@ mod tests {
 
         let cancel = Cancel::default();
         cancel.cancel();
-        assert!(source.targets(&cancel).is_err());
-        assert!(source.status().expect("it has a status")["last_error"].is_string());
+        assert!(dns.targets(&cancel).is_err());
+        assert!(dns.status().expect("it has a status")["last_error"].is_string());
     }
 
     #[test]

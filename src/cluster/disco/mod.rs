@@ -1,7 +1,7 @@
 //! Finds other nodes. `Discovery` says where they may be; `cluster` asks them whether they belong
 //! to a cluster, and joins it or forms one with them.
 //!
-//! Reading order: `discovery` (the interface), this file (the choice of a source), `settings`
+//! Reading order: `discovery` (the interface), this file (the choice of a mode), `settings`
 //! (`-disco-config`), `dns` (name servers) with `resolver` (SRV records), `registry` (a key that
 //! names the leader) with `consul` and `etcd`, `lan` (the local network), `lookup_thread` (nobody
 //! waits long for a server outside of the cluster).
@@ -20,7 +20,7 @@ pub(crate) mod warnings;
 pub(crate) use discovery::Discovery;
 
 #[doc(hidden)]
-pub use crate::released::disco::*;
+pub use crate::released::cluster::disco::*;
 
 use crate::config::{Config, DiscoMode, NodeProtection};
 use crate::sys::cancel::Cancel;
@@ -40,7 +40,7 @@ impl Discovery for Fixed {
     }
 }
 
-/// Returns the source that the flags name. It follows its files.
+/// Returns the discovery that the flags name. It follows its files.
 ///
 /// # Errors
 /// Its configuration is wrong. The text is the last line in the log.

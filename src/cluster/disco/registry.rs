@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 #[doc(hidden)]
-pub use crate::released::registry::*;
+pub use crate::released::cluster::registry::*;
 
 /// How long one question to the service may take.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);

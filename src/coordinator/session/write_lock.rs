@@ -9,7 +9,7 @@ use crate::coordinator::leader::Route;
 use crate::coordinator::machine::lease::Lease;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
-use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, TurnStep};
+use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, WriteLockStep};
 use crate::sys::mutant::mutant;
 use crate::sys::{admission, clock};
 use parking_lot::Mutex;
@@ -78,7 +78,7 @@ impl WriteLock {
                     (Err(_), _) => granted(Err(Error::NotLeader)),
                     (answer, _) => granted(Err(error_of(answer, Operation::Execute))),
                 });
-                let call = Call::Turn { id: self.0.id, step: TurnStep::Take };
+                let call = Call::Turn { id: self.0.id, step: WriteLockStep::Take };
                 let call = call.in_name_of(self.0.callers.clone());
                 leader.call_while_it_leads(call, timeout, answered);
             }
@@ -165,7 +165,7 @@ impl Claim {
             return self.hold();
         }
         let claim = Arc::clone(self);
-        self.coordinator.tell_leader(self.id, TurnStep::Renew, &self.callers, move |left| {
+        self.coordinator.tell_leader(self.id, WriteLockStep::Renew, &self.callers, move |left| {
             if left < needed {
                 claim.end();
             }
@@ -184,14 +184,14 @@ impl Claim {
     }
 
     fn end(&self) {
-        self.coordinator.tell_leader(self.id, TurnStep::End, &self.callers, |_| {});
+        self.coordinator.tell_leader(self.id, WriteLockStep::End, &self.callers, |_| {});
     }
 }
 
 impl Coordinator {
     /// Has the holder of the write lock give way to the writes that wait for it. Never blocks.
     pub(in crate::coordinator) fn release_writes(&self, callers: &Callers) {
-        self.tell_leader(ANY_LOCK_HOLDER, TurnStep::End, callers, |_| {});
+        self.tell_leader(ANY_LOCK_HOLDER, WriteLockStep::End, callers, |_| {});
     }
 
     /// Renews the write lock or ends it. If the message is lost, the lease runs out. If writes wait
@@ -199,13 +199,13 @@ impl Coordinator {
     fn tell_leader(
         &self,
         id: u64,
-        step: TurnStep,
+        step: WriteLockStep,
         callers: &Callers,
         writes_wait: impl FnOnce(Duration) + Send + 'static,
     ) {
         match self.route() {
             Ok(Route::Here(node)) => {
-                node.keep_write_lock(id, step == TurnStep::Renew);
+                node.keep_write_lock(id, step == WriteLockStep::Renew);
                 if let Some(left) = node.writes_can_wait() {
                     writes_wait(left);
                 }

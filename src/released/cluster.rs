@@ -1,0 +1,51 @@
+//! Old names in `cluster`, and the blocking form of some of its state machines.
+
+use crate::cluster::{Cluster, Epochs, FormError, Formation, SurvivorStanding};
+use crate::net::call::{CallAnswer, JoinRequest};
+use raft::{ClusterId, LogId, Member, NodeId};
+use std::time::Instant;
+
+pub mod place {
+    pub use crate::cluster::lan_address::{POLL_INTERVAL as LOOK_INTERVAL, Watch, find};
+}
+
+pub(crate) mod disco {
+    pub use crate::cluster::disco::discovery::Discovery as Source;
+}
+
+pub(crate) mod registry {
+    pub use crate::cluster::disco::discovery::Registration as Place;
+}
+
+#[doc(hidden)]
+impl Cluster {
+    pub fn form(&self, exists: bool) -> Result<Formation, FormError> {
+        self.run(|cx| cx.form(exists))
+    }
+
+    pub fn join_at(&self, address: &str) -> Result<Formation, FormError> {
+        self.run(|cx| cx.join_at(address.to_owned()))
+    }
+
+    pub fn compare_logs(
+        &self,
+        members: &[Member],
+        cluster: ClusterId,
+        own: LogId,
+    ) -> Result<SurvivorStanding, FormError> {
+        let epochs = Epochs { old: cluster, new: cluster };
+        self.run(|cx| cx.survey(members, epochs, own, false)).map(|survey| survey.standing)
+    }
+
+    pub fn admit(&self, request: &JoinRequest, deadline: Instant) -> CallAnswer {
+        self.run(|cx| cx.admit(request.clone(), deadline))
+    }
+
+    pub fn remove(&self, id: &NodeId, deadline: Instant) -> CallAnswer {
+        self.run(|cx| cx.remove(id.clone(), deadline))
+    }
+
+    pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {
+        self.run(|cx| cx.step_down(target, wait))
+    }
+}
