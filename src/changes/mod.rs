@@ -14,7 +14,7 @@ pub mod cdc;
 mod recent;
 
 use crate::command::Request;
-use crate::db::changes::{self, ChangesFound, Place, PlacedChange};
+use crate::db::changes::{self, ChangesFound, Cursor, ListedChange};
 use crate::db::tables::TableSet;
 use crate::node::{NodeHandle, epoch};
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -39,7 +39,7 @@ const RETRY_TIME: Duration = Duration::from_millis(100);
 const REPLICA_LAG_MAX: u64 = 1 << 24;
 
 /// Whether `cursor` belongs to another cluster than the one whose leader has committed `commit`.
-pub(crate) fn is_foreign(cursor: Place, commit: Index) -> bool {
+pub(crate) fn is_foreign(cursor: Cursor, commit: Index) -> bool {
     epoch::is_of_later_epoch(cursor.index, commit)
 }
 
@@ -49,7 +49,7 @@ pub type Wake = Box<dyn FnOnce() + Send>;
 /// What a follower gets.
 pub enum Next {
     /// At least one change behind the position. They are in order.
-    Changes(Vec<Arc<PlacedChange>>),
+    Changes(Vec<Arc<ListedChange>>),
     /// There is nothing new. The wake is called when there may be.
     Nothing,
     /// Some changes behind the position are no longer kept. The first ones that are there come
@@ -80,7 +80,7 @@ pub struct Follower {
     hub: Arc<Hub>,
     number: u64,
     /// Everything up to here was seen.
-    cursor: Place,
+    cursor: Cursor,
 }
 
 /// The meeting point of the applier and the followers of the change stream. Any thread.
@@ -131,12 +131,12 @@ impl Following {
 
 impl Follower {
     /// Everything up to here was seen.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> Cursor {
         self.cursor
     }
 
     /// Goes back to a position, to see what follows it again.
-    pub fn go_back_to(&mut self, cursor: Place) {
+    pub fn go_back_to(&mut self, cursor: Cursor) {
         self.cursor = cursor;
     }
 
@@ -202,15 +202,15 @@ impl Hub {
 
     /// Follows the changes behind `cursor`; `None`: those from now on. Gives nothing if this node
     /// has no database yet.
-    pub fn follow(self: &Arc<Self>, cursor: Option<Place>) -> Option<Follower> {
-        let cursor = cursor.unwrap_or(Place::behind(self.node.get()?.applied()));
+    pub fn follow(self: &Arc<Self>, cursor: Option<Cursor>) -> Option<Follower> {
+        let cursor = cursor.unwrap_or(Cursor::behind(self.node.get()?.applied()));
         let number = self.followers.fetch_add(1, Ordering::Relaxed);
         self.live.fetch_add(1, Ordering::Relaxed);
         Some(Follower { hub: Arc::clone(self), number, cursor })
     }
 
     /// Whether `cursor` is so far ahead of the applied index that it may belong to another cluster.
-    pub(crate) fn ends_long_before(&self, cursor: Place) -> bool {
+    pub(crate) fn ends_long_before(&self, cursor: Cursor) -> bool {
         let Some(node) = self.node.get() else { return false };
         let applied = node.applied();
         let is_current = node.is_leader() && applied >= node.leads_from();
@@ -249,7 +249,7 @@ impl Hub {
         (!copy.quarantine.is_on()).then_some(recent)
     }
 
-    fn next(&self, number: u64, cursor: &mut Place, wake: Wake) -> Next {
+    fn next(&self, number: u64, cursor: &mut Cursor, wake: Wake) -> Next {
         let Some(node) = self.node.get() else { return Next::NotReady };
         loop {
             let Some(mut recent) = self.recent(node) else { return Next::NotReady };
@@ -276,8 +276,8 @@ impl Hub {
                     let applied = applied.expect("without changes, the list was read to its end");
                     // The follower may know a later position, from a node that is ahead of this
                     // one.
-                    *cursor = Place::behind(applied).max(*cursor);
-                    self.recent.lock().begin_at(Place::behind(applied));
+                    *cursor = Cursor::behind(applied).max(*cursor);
+                    self.recent.lock().begin_at(Cursor::behind(applied));
                 }
             }
         }
@@ -332,7 +332,7 @@ impl Hub {
                 Err(_) => return false,
                 Ok(ChangesFound::Next(found, applied)) => {
                     let is_all = applied.is_some();
-                    let end = applied.map(Place::behind);
+                    let end = applied.map(Cursor::behind);
                     let Some(mut recent) = self.recent(node) else { return false };
                     if recent.generation() != generation {
                         continue;

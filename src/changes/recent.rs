@@ -2,7 +2,7 @@
 
 use super::{Basis, Wake};
 use crate::command::change::Change;
-use crate::db::changes::{Place, PlacedChange};
+use crate::db::changes::{Cursor, ListedChange};
 use raft::Index;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ const PORTION_MAX: usize = 64;
 /// All changes between two positions. At first there is no such range.
 #[derive(Default)]
 pub struct Recent {
-    range: Option<(Place, Place)>,
-    changes: VecDeque<(Arc<PlacedChange>, usize)>,
+    range: Option<(Cursor, Cursor)>,
+    changes: VecDeque<(Arc<ListedChange>, usize)>,
     bytes: usize,
     /// The number of the copy of the database that the changes were read from.
     generation: u64,
@@ -44,23 +44,23 @@ impl Recent {
     }
 
     /// Whether all changes behind this position are here, or will be.
-    pub fn reaches_back_to(&self, cursor: Place) -> bool {
+    pub fn reaches_back_to(&self, cursor: Cursor) -> bool {
         self.range.is_some_and(|(start, _)| start <= cursor)
     }
 
     /// All changes up to this position were looked at.
-    pub fn end(&self) -> Place {
-        self.range.map_or(Place::behind(Index(0)), |(_, end)| end)
+    pub fn end(&self) -> Cursor {
+        self.range.map_or(Cursor::behind(Index(0)), |(_, end)| end)
     }
 
-    pub fn after(&self, cursor: Place) -> Vec<Arc<PlacedChange>> {
+    pub fn after(&self, cursor: Cursor) -> Vec<Arc<ListedChange>> {
         let at = self.changes.partition_point(|(change, _)| change.place <= cursor);
         self.changes.range(at..).take(PORTION_MAX).map(|(change, _)| Arc::clone(change)).collect()
     }
 
     /// A follower has seen everything up to this position. If nobody else waits, the range begins
     /// there: nothing before it need be read.
-    pub fn begin_at(&mut self, cursor: Place) {
+    pub fn begin_at(&mut self, cursor: Cursor) {
         if self.range.is_none() || self.followers.is_empty() && self.end() < cursor {
             self.changes.clear();
             (self.range, self.bytes) = (Some((cursor, cursor)), 0);
@@ -68,7 +68,7 @@ impl Recent {
     }
 
     /// Adds changes behind the end. Gives those who waited for them, if there are any changes.
-    pub fn add(&mut self, found: Vec<PlacedChange>, end: Option<Place>) -> Vec<Wake> {
+    pub fn add(&mut self, found: Vec<ListedChange>, end: Option<Cursor>) -> Vec<Wake> {
         let Some((start, before)) = self.range else { return Vec::new() };
         let mut range = (start, before);
         let is_new = !found.is_empty();
@@ -110,7 +110,7 @@ impl Recent {
 }
 
 /// About how much memory a change needs.
-fn bytes_of(placed: &PlacedChange) -> usize {
+fn bytes_of(placed: &ListedChange) -> usize {
     const FIXED_BYTES: usize = 128;
     FIXED_BYTES
         + match &placed.change {
@@ -129,15 +129,15 @@ fn bytes_of(placed: &PlacedChange) -> usize {
 mod tests {
     use super::*;
 
-    fn change(index: u64) -> PlacedChange {
-        let place = Place { index: Index(index), number: 0 };
-        PlacedChange { place, time_us: 0, change: Change::Unlisted("t".repeat(100)) }
+    fn change(index: u64) -> ListedChange {
+        let place = Cursor { index: Index(index), number: 0 };
+        ListedChange { place, time_us: 0, change: Change::Unlisted("t".repeat(100)) }
     }
 
     #[test]
     fn followers_get_what_is_behind_their_cursor_and_the_oldest_changes_go() {
         let mut recent = Recent::default();
-        let behind = |index| Place::behind(Index(index));
+        let behind = |index| Cursor::behind(Index(index));
         assert!(!recent.reaches_back_to(behind(9)));
         recent.begin_at(behind(10));
         assert!(recent.reaches_back_to(behind(10)) && !recent.reaches_back_to(behind(9)));

@@ -186,13 +186,13 @@ pub struct Batch {
     /// As in [`super::Request`].
     pub vm_steps_max: u64,
     /// Set if the steps are an interactive transaction of feature level 3, from BEGIN to COMMIT.
-    pub told: Option<Told>,
+    pub told: Option<Observed>,
 }
 
 impl Batch {
     /// Commits nothing. Its answer is that of the COMMIT with the same idempotency key.
     pub(crate) fn question() -> Batch {
-        Batch { told: Some(Told::default()), ..Batch::default() }
+        Batch { told: Some(Observed::default()), ..Batch::default() }
     }
 
     pub(crate) fn is_question(&self) -> bool {
@@ -203,16 +203,16 @@ impl Batch {
 /// What the client of an interactive transaction was told. The transaction commits only if its
 /// steps give the same results again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct Observed {
     /// The time that its SQL sees, in microseconds since the Unix epoch.
     pub time_us: i64,
     /// The seed of its random numbers. It also names the transaction's write lock.
     pub seed: u64,
-    /// One for each step, or [`Told::ANY`].
+    /// One for each step, or [`Observed::ANY`].
     pub digests: Vec<u128>,
 }
 
-impl Told {
+impl Observed {
     /// In the place of a digest: every result is accepted.
     pub const ANY: u128 = 0;
 }

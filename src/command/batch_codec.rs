@@ -12,7 +12,8 @@ use super::bytes::{Input, encode_bytes, encode_length};
 use super::codec::{decode_statement, encode_statement};
 use super::outcome::{decode_table, encode_table};
 use super::{
-    Batch, BatchResult, Code, Condition, DecodeError, SessionState, SqlError, Step, StepRows, Told,
+    Batch, BatchResult, Code, Condition, DecodeError, Observed, SessionState, SqlError, Step,
+    StepRows,
 };
 
 const STEP_BYTES_MIN: usize = 9;
@@ -46,7 +47,8 @@ impl Batch {
     }
 
     pub(super) fn decode(input: &mut Input<'_>) -> Result<Batch, DecodeError> {
-        let mut told = Batch::decode_seed(input)?.map(|seed| Told { seed, ..Told::default() });
+        let mut told =
+            Batch::decode_seed(input)?.map(|seed| Observed { seed, ..Observed::default() });
         if let Some(told) = &mut told {
             told.time_us = input.i64()?;
         }
@@ -169,7 +171,7 @@ fn encode_step_result(out: &mut Vec<u8>, result: &super::StepResult, bytes_max: 
     }
 }
 
-impl Told {
+impl Observed {
     /// The first 128 bits of the BLAKE3 of the encoded result.
     pub(crate) fn digest(result: &super::StepResult) -> u128 {
         let mut bytes = Vec::new();

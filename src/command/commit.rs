@@ -52,7 +52,7 @@ pub(crate) struct CommitStep {
     pub statement: Statement,
     /// With the seed, the key of its random numbers. It stays when reads are left out.
     pub number: u32,
-    /// Of its result, or [`super::Told::ANY`].
+    /// Of its result, or [`super::Observed::ANY`].
     pub digest: u128,
     /// No later step depends on whether it runs.
     pub is_read: bool,

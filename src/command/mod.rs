@@ -6,7 +6,7 @@
 //! [`StatementResult`], [`Outcome`] and [`ResultSink`] (the results), [`Step`] and [`Batch`] (the
 //! same for sessions), `Commit` (an interactive transaction).
 
-mod batch;
+pub(crate) mod batch;
 mod batch_codec;
 mod bytes;
 pub mod change;
@@ -26,8 +26,11 @@ mod tag;
 pub(crate) mod time;
 pub mod value;
 
+#[doc(hidden)]
+pub use crate::released::command::*;
+pub(crate) use batch::Observed;
 pub use batch::{
-    Batch, BatchResult, Condition, Description, SessionState, Step, StepResult, StepRows, Told,
+    Batch, BatchResult, Condition, Description, SessionState, Step, StepResult, StepRows,
 };
 pub use codec::DecodeError;
 pub(crate) use commit::{Commit, CommitStep, Rejection};

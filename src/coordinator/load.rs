@@ -7,7 +7,7 @@ use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, ReadOptions, Written};
 use crate::auth::Callers;
 use crate::command::{Action, Extensions, Level};
-use crate::db::load::{ADVICE_JOINED, Sections, Source, Staging, Upload, is_joined_text};
+use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
 use crate::db::{self, extensions};
 use crate::node::NodeHandle;
 use crate::sys::admission::{LOADS, Turn};
@@ -29,7 +29,7 @@ const BOOT_STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A database file that a client sends.
 pub struct LoadRequest {
-    pub source: Source,
+    pub source: LoadSource,
     /// Answer with the leader's URL instead of asking the leader.
     pub redirect: bool,
     /// The leader must permit the load to them.
@@ -57,7 +57,7 @@ pub trait ServeLoads {
 
     /// `/boot`: works only on a node that is alone and leads. The file goes through the log like a
     /// load; afterwards the log before it is dropped.
-    fn boot(&self, source: Source, callers: Callers) -> BootStart;
+    fn boot(&self, source: LoadSource, callers: Callers) -> BootStart;
 
     /// Whether [`ServeLoads::load_script`] works. Otherwise SQL must fit into one log entry.
     fn stages_scripts(&self) -> bool {
@@ -65,7 +65,7 @@ pub trait ServeLoads {
     }
 
     /// `/db/load` with SQL of any size, which is not compressed.
-    fn load_script(&self, _source: Source, _options: ReadOptions, done: LoadDone) {
+    fn load_script(&self, _source: LoadSource, _options: ReadOptions, done: LoadDone) {
         done(Err(Error::Request("SQL cannot be loaded in parts".to_owned())));
     }
 }
@@ -86,7 +86,7 @@ impl ServeLoads for Coordinator {
         })));
     }
 
-    fn boot(&self, source: Source, callers: Callers) -> BootStart {
+    fn boot(&self, source: LoadSource, callers: Callers) -> BootStart {
         let coordinator = self.shared_self();
         Box::new(move || {
             let node = coordinator.node()?;
@@ -110,7 +110,7 @@ impl ServeLoads for Coordinator {
         self.node().is_ok_and(|node| node.level() >= Level::FOURTH)
     }
 
-    fn load_script(&self, source: Source, options: ReadOptions, done: LoadDone) {
+    fn load_script(&self, source: LoadSource, options: ReadOptions, done: LoadDone) {
         let redirect = options.redirect.then_some(options.timeout);
         let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();
@@ -131,7 +131,7 @@ impl Coordinator {
         Some(done)
     }
 
-    fn stage_script(&self, source: &Source, options: &ReadOptions) -> Result<Written, Error> {
+    fn stage_script(&self, source: &LoadSource, options: &ReadOptions) -> Result<Written, Error> {
         check_script(source)?;
         let ReadOptions { callers, timeout, idempotency_key, .. } = options;
         let (_permit, mut staging) = begin_load(TURN_WAIT_MAX.max(*timeout))?;
@@ -154,7 +154,7 @@ impl Coordinator {
 
     fn load(
         &self,
-        source: Source,
+        source: LoadSource,
         extensions: Arc<Extensions>,
         callers: &Callers,
         timeout: Duration,
@@ -218,7 +218,7 @@ fn begin_load(wait_max: Duration) -> Result<(Turn, Staging), Error> {
 }
 
 /// Reads all of the SQL, so that nothing of it reaches the log if it is refused as a whole.
-fn check_script(source: &Source) -> Result<(), Error> {
+fn check_script(source: &LoadSource) -> Result<(), Error> {
     let mut sections = Sections::new(source);
     while let Some(section) = sections.next_section().map_err(no_sql)? {
         if db::is_disallowed_pragma(&section.sql) {

@@ -44,9 +44,10 @@ pub(crate) mod upgrade;
 pub mod verify;
 pub mod write;
 
+pub use crate::db::load::upload::LoadSource;
 pub use crate::db::load::{
-    ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, Source as LoadSource, UNPACKED_BYTES_MAX,
-    has_magic, is_database, is_joined_database, is_joined_text, unpacked_start,
+    ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, has_magic, is_database,
+    is_joined_database, is_joined_text, unpacked_start,
 };
 pub(crate) use crate::db::load::{file_bytes_max, is_dump, is_packed};
 pub use crate::db::split::statements as split_statements;

@@ -2,7 +2,7 @@
 //! history of it. Any thread.
 
 use crate::command::KeepChanges;
-use crate::command::change::{Change, Changes, ChunkHead};
+use crate::command::change::{Changes, ChunkHead};
 use crate::db::own_table::changes::{
     Chunks, ROW_CHUNK_BEHIND, Setting, index_of, row_of, unreadable,
 };
@@ -12,28 +12,9 @@ use crate::db::sqlite::{Connection, SqliteError};
 use crate::db::{Fatal, Readers, Writer};
 use raft::{Index, LogId};
 
-/// A position in the list: behind this change. Changes are numbered from 0 within their entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    pub index: Index,
-    pub number: u32,
-}
-
-impl Place {
-    /// Behind all changes of an entry.
-    pub fn behind(index: Index) -> Place {
-        Place { index, number: u32::MAX }
-    }
-}
-
-/// A change with its position.
-#[derive(Clone, Debug, PartialEq)]
-pub struct PlacedChange {
-    pub place: Place,
-    /// The time of the entry, microseconds since the Unix epoch.
-    pub time_us: i64,
-    pub change: Change,
-}
+pub(crate) use super::change_cursor::{Cursor, ListedChange};
+#[doc(hidden)]
+pub use crate::released::db::changes::*;
 
 /// What was found behind a position.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +25,7 @@ pub enum ChangesFound {
     /// after this entry.
     Gone(Index),
     /// The next changes in order, and the applied entry if these are all up to that one.
-    Next(Vec<PlacedChange>, Option<Index>),
+    Next(Vec<ListedChange>, Option<Index>),
 }
 
 /// What the nodes keep of the changes.
@@ -140,7 +121,7 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
 ///
 /// # Errors
 /// The database cannot be read now.
-pub fn read(readers: &Readers, place: Place, bytes_max: usize) -> Result<ChangesFound, ReadError> {
+pub fn read(readers: &Readers, place: Cursor, bytes_max: usize) -> Result<ChangesFound, ReadError> {
     readers.ask(|connection| {
         connection.execute("BEGIN")?;
         let found = find(connection, place, bytes_max);
@@ -152,11 +133,11 @@ pub fn read(readers: &Readers, place: Place, bytes_max: usize) -> Result<Changes
 /// As [`read`], in an open transaction.
 pub(super) fn find(
     connection: &Connection,
-    place: Place,
+    place: Cursor,
     bytes_max: usize,
 ) -> Result<ChangesFound, SqliteError> {
     let Some(setting) = Setting::read(connection)? else { return Ok(ChangesFound::Off) };
-    if place < Place::behind(setting.after) {
+    if place < Cursor::behind(setting.after) {
         return Ok(ChangesFound::Gone(setting.after));
     }
     let mut changes = Vec::new();
@@ -170,9 +151,9 @@ pub(super) fn find(
         let (index, before) = (index_of(row), changes.len());
         for (change, number) in Changes::new(records).zip(head.first..) {
             let change = change.map_err(|_| unreadable())?;
-            let its_cursor = Place { index, number };
+            let its_cursor = Cursor { index, number };
             if its_cursor > place {
-                changes.push(PlacedChange { place: its_cursor, time_us: head.time_us, change });
+                changes.push(ListedChange { place: its_cursor, time_us: head.time_us, change });
             }
         }
         bytes += if changes.len() > before { chunk.len() } else { 0 };

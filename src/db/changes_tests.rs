@@ -1,6 +1,6 @@
 //! The list of changes tells exactly what has happened to the rows, however entries are applied.
 
-use super::changes::{ChangesFound, Place, PlacedChange, find};
+use super::changes::{ChangesFound, Cursor, ListedChange, find};
 use super::quote::identifier;
 use super::sqlite::{Access, Connection};
 use super::tests::{Node, execute, request_of, show, transaction};
@@ -18,13 +18,13 @@ fn keeping() -> Node {
     node
 }
 
-fn changes_after(node: &Node, place: Place) -> ChangesFound {
+fn changes_after(node: &Node, place: Cursor) -> ChangesFound {
     let connection = node.writer.connection();
     find(connection, place, usize::MAX).expect("the list can be read")
 }
 
-fn changes(node: &Node) -> Vec<PlacedChange> {
-    match changes_after(node, Place::behind(Index(1))) {
+fn changes(node: &Node) -> Vec<ListedChange> {
+    match changes_after(node, Cursor::behind(Index(1))) {
         ChangesFound::Next(changes, applied) => {
             assert_eq!(applied, Some(node.writer.applied().id.index));
             changes
@@ -220,7 +220,7 @@ fn workload() -> Vec<Action> {
 fn the_list_of_changes_rebuilds_the_tables() {
     let mut node = keeping();
     let copy = Replica::new();
-    let mut place = Place::behind(Index(1));
+    let mut place = Cursor::behind(Index(1));
     for action in workload() {
         let outcome = show(&node.one(action.clone()));
         let ChangesFound::Next(changes, Some(_)) = changes_after(&node, place) else {
@@ -292,25 +292,25 @@ fn crashes_at(mut node: Node, statement: u64, action: &Action) -> Node {
 #[test]
 fn old_changes_are_removed_and_readers_are_told() {
     let mut node = Node::new();
-    assert_eq!(changes_after(&node, Place::behind(Index(0))), ChangesFound::Off);
+    assert_eq!(changes_after(&node, Cursor::behind(Index(0))), ChangesFound::Off);
     node.execute(&["CREATE TABLE t(x)"]);
     node.one(Action::KeepChanges(KeepChanges { bytes_max: 100_000, age_max: 0 }));
     for _ in 0..40 {
         node.execute(&["INSERT INTO t VALUES(zeroblob(10000))"]);
     }
-    let ChangesFound::Gone(after) = changes_after(&node, Place::behind(Index(2))) else {
+    let ChangesFound::Gone(after) = changes_after(&node, Cursor::behind(Index(2))) else {
         panic!("the first changes are too old")
     };
-    let ChangesFound::Next(kept, _) = changes_after(&node, Place::behind(after)) else {
+    let ChangesFound::Next(kept, _) = changes_after(&node, Cursor::behind(after)) else {
         panic!("the others are there")
     };
     assert!((8..=10).contains(&kept.len()), "{}", kept.len());
-    assert_eq!(kept[0].place, Place { index: Index(after.0 + 1), number: 0 });
+    assert_eq!(kept[0].place, Cursor { index: Index(after.0 + 1), number: 0 });
     let chunks = "SELECT count(*) FROM sqlite_ferrolite WHERE id >= 1 << 61";
     assert_eq!(node.integer(chunks), kept.len() as i64);
     node.one(Action::KeepChanges(KeepChanges::default()));
     assert_eq!(node.integer(chunks), 0);
-    assert_eq!(changes_after(&node, Place::behind(after)), ChangesFound::Off);
+    assert_eq!(changes_after(&node, Cursor::behind(after)), ChangesFound::Off);
     node.execute(&["INSERT INTO t VALUES(1)"]);
     assert_eq!(node.integer(chunks), 0);
 }

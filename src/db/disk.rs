@@ -13,7 +13,7 @@ const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// # Errors
 /// There is no room `what` (such as "to load the database"), or the free space cannot be
 /// determined.
-pub(super) fn check_room(dir: &Path, bytes: u64, what: &str) -> Result<(), String> {
+pub(super) fn check_free_space(dir: &Path, bytes: u64, what: &str) -> Result<(), String> {
     let free_bytes =
         disk::free_bytes(dir).map_err(|error| format!("asking the disk for its room: {error}"))?;
     let needed_bytes = bytes.saturating_add(FREE_BYTES_MIN);

@@ -4,8 +4,8 @@ use super::*;
 use crate::command::{Action, Command, RequestId};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, Scratch, execute, open_with, request, transaction};
-use crate::db::transfer::source::CopySource;
-use crate::db::transfer::target::CopyTarget;
+use crate::db::transfer::reader::SnapshotReader;
+use crate::db::transfer::writer::SnapshotWriter;
 use raft::{ClusterId, Index, LogId, Term};
 use std::sync::atomic::AtomicBool;
 
@@ -101,9 +101,9 @@ fn the_same_log_gives_the_same_hash_over_batches_restarts_and_copies() {
     let mut other = other.restart();
     apply(&mut other, &log[..110], &[usize::MAX / 2]);
     // A new node gets a copy, applies the rest, and starts once more.
-    let mut source = CopySource::open(&other.scratch.file()).unwrap();
+    let mut source = SnapshotReader::open(&other.scratch.file()).unwrap();
     let mut copy = Node::new();
-    let mut target = CopyTarget::create(copy.scratch.dir(), source.meta()).unwrap();
+    let mut target = SnapshotWriter::create(copy.scratch.dir(), source.meta()).unwrap();
     let mut chunk = Vec::new();
     while source.read(target.pages(), &mut chunk).unwrap() > 0 {
         target.write(&chunk).unwrap();

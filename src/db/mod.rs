@@ -28,6 +28,7 @@ pub mod backup;
 mod bind;
 pub mod build;
 mod builtins;
+pub(crate) mod change_cursor;
 pub mod changes;
 #[cfg(test)]
 mod changes_tests;
@@ -49,7 +50,7 @@ mod snapshot;
 pub(crate) mod spill;
 pub mod split;
 pub mod sqlite;
-mod status;
+pub(crate) mod status;
 pub mod syntax;
 mod table_info;
 pub mod tables;
@@ -59,6 +60,8 @@ pub mod version;
 mod writer;
 
 pub use crate::command::Outcome;
+#[doc(hidden)]
+pub use crate::released::db::*;
 pub(crate) use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
 pub(crate) use apply::statement::{TEXT_MEMORY, TEXT_TOO_LARGE};
@@ -72,10 +75,12 @@ pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};
 pub(crate) use read::reader::{TEXT_READ_CANCELLED, TEXT_READ_MEMORY};
 pub use snapshot::check_integrity;
 pub use sqlite::pace;
-pub use status::{DbStatus, FileRoom};
+pub use status::DbStatus;
+pub(crate) use status::FileSpace;
 pub(crate) use transfer::delta;
-pub use transfer::source::{CopyMeta, CopySource};
-pub use transfer::target::{CopyTarget, Incoming};
+pub(crate) use transfer::reader::{SnapshotHeader, SnapshotReader};
+pub use transfer::writer::Incoming;
+pub(crate) use transfer::writer::SnapshotWriter;
 pub use writer::{AppliedState, Writer, WriterOptions};
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub struct DbStatus {
 
 /// What a database means for the free space of its disk, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FileRoom {
+pub struct FileSpace {
     /// Pages that the database does not use. New rows take them before the file grows.
     pub reusable: u64,
     /// The file will grow by this when the pages of the `-wal` file are moved into it.
@@ -72,7 +72,7 @@ impl Readers {
     ///
     /// # Errors
     /// No connection could be had, or the database cannot be read.
-    pub fn file_room(&self) -> Result<FileRoom, ReadError> {
+    pub(crate) fn file_space(&self) -> Result<FileSpace, ReadError> {
         let (reusable, needed) = self.ask(|connection| {
             let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
             let page_bytes = count("PRAGMA page_size")?;
@@ -80,7 +80,7 @@ impl Readers {
             Ok((free * page_bytes, all * page_bytes))
         })?;
         let file_bytes = std::fs::metadata(self.path()).map_or(needed, |file| file.len());
-        Ok(FileRoom { reusable, owed: needed.saturating_sub(file_bytes) })
+        Ok(FileSpace { reusable, owed: needed.saturating_sub(file_bytes) })
     }
 
     /// Everything that `/status` says of the database. `pragmas_rw` are those of the writer's

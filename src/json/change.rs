@@ -4,7 +4,7 @@ use super::value::ObjectWriter;
 use super::{blob, number, text, write_literal};
 use crate::command::ValueRef;
 use crate::command::change::{Change, ChangedTable, RowChange, RowState};
-use crate::db::changes::PlacedChange;
+use crate::db::changes::ListedChange;
 
 /// How the values of a changed row are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Values {
 
 /// Appends one change as an object: its entry, when that was written (milliseconds since the Unix
 /// epoch), and what has changed.
-pub fn write_change(out: &mut Vec<u8>, placed: &PlacedChange, values: Values) {
+pub fn write_change(out: &mut Vec<u8>, placed: &ListedChange, values: Values) {
     let mut object = ObjectWriter::new(out);
     object.u64("index", placed.place.index.0);
     object.i64("commit_timestamp", placed.time_us / 1000);
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::command::Value;
     use crate::command::change::ChangedColumn;
-    use crate::db::changes::Place;
+    use crate::db::changes::Cursor;
     use raft::Index;
     use std::sync::Arc;
 
@@ -165,9 +165,9 @@ mod tests {
             (Change::Unlisted("ft".into()), Values::Json, r#""op":"UNLISTED","table":"ft""#),
             (Change::Replaced, Values::Json, r#""op":"REPLACED""#),
         ] {
-            let place = Place { index: Index(7), number: 1 };
+            let place = Cursor { index: Index(7), number: 1 };
             let mut out = Vec::new();
-            write_change(&mut out, &PlacedChange { place, time_us: 2_999, change }, values);
+            write_change(&mut out, &ListedChange { place, time_us: 2_999, change }, values);
             let expected = format!(r#"{{"index":7,"commit_timestamp":2,{expected}}}"#);
             assert_eq!(String::from_utf8(out).expect("UTF-8"), expected);
         }

@@ -4,7 +4,7 @@
 use super::NodeHandle;
 use super::pins::Pin;
 use crate::db::backup::{Backup, BackupOptions, MayGoOn};
-use crate::db::{CopySource, LogicalHash, LongRead};
+use crate::db::{LogicalHash, LongRead, SnapshotReader};
 use crate::sys::machine::threads::hurry;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub struct OwnBackup {
 /// A snapshot of this node's replica with all that belongs to it, as another node would get it. The
 /// order of the fields matters here too.
 pub struct OwnCopy {
-    pub source: CopySource,
+    pub source: SnapshotReader,
     /// `None`: no node uses the database.
     permit: Option<Permit>,
 }
@@ -56,7 +56,8 @@ impl NodeHandle {
     /// Why there is none.
     pub fn copy(&self) -> Result<OwnCopy, String> {
         let permit = Some(self.permit_snapshot()?);
-        let source = CopySource::open(self.readers.path()).map_err(|error| error.to_string())?;
+        let source =
+            SnapshotReader::open(self.readers.path()).map_err(|error| error.to_string())?;
         Ok(OwnCopy { source, permit })
     }
 
@@ -95,7 +96,7 @@ impl OwnCopy {
     /// Of a database that no node uses.
     #[cfg(test)]
     pub fn of_file(path: &std::path::Path) -> OwnCopy {
-        OwnCopy { source: CopySource::open(path).expect("a database"), permit: None }
+        OwnCopy { source: SnapshotReader::open(path).expect("a database"), permit: None }
     }
 }
 

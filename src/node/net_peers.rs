@@ -7,7 +7,7 @@ use super::raft_peers::PeerNetwork;
 use super::raft_thread::RaftInput;
 use super::state::NodeState;
 use crate::db::delta::{self, HASH_BYTES, Needed};
-use crate::db::{CopyMeta, CopySource, Fatal};
+use crate::db::{Fatal, SnapshotHeader, SnapshotReader};
 use crate::net::{LinkFigures, NetError, NetHandle, SnapshotSender};
 use raft::{Contact, Envelope, LogId, NodeId};
 use std::io;
@@ -106,7 +106,7 @@ impl Transfer {
     fn send(&self) -> Result<LogId, String> {
         let pins = &self.state.copy.pins;
         let pin = pins.take().ok_or(TEXT_REPLACED)?;
-        let source = CopySource::open(&self.database).map_err(|error| error.to_string())?;
+        let source = SnapshotReader::open(&self.database).map_err(|error| error.to_string())?;
         let meta = source.meta().clone();
         let last = meta.applied;
         let source = pins.lend(source, pin).ok_or(TEXT_REPLACED)?;
@@ -126,7 +126,7 @@ impl Transfer {
         }
     }
 
-    fn attempt(&self, source: &Lent, meta: &CopyMeta) -> Result<(), Broken> {
+    fn attempt(&self, source: &Lent, meta: &SnapshotHeader) -> Result<(), Broken> {
         with(source, |_| Ok(()))?;
         let mut stream = self.net.open_snapshot(&self.peer, &self.address, &meta.encode())?;
         let mut page = stream.resume_from() / u64::from(meta.page_bytes);
@@ -160,7 +160,7 @@ impl Transfer {
 /// Sends the hashes of a segment, and then the pages that the peer asks for.
 fn send_differences(
     source: &Lent,
-    meta: &CopyMeta,
+    meta: &SnapshotHeader,
     segment: Range<u64>,
     stream: &mut SnapshotSender,
 ) -> Result<(), Broken> {
@@ -186,7 +186,7 @@ fn send_differences(
 
 fn with<T>(
     source: &Lent,
-    work: impl FnOnce(&mut CopySource) -> Result<T, Fatal>,
+    work: impl FnOnce(&mut SnapshotReader) -> Result<T, Fatal>,
 ) -> Result<T, Broken> {
     source.with(work).ok_or(TEXT_REPLACED)?.map_err(|error| Broken::ForGood(error.to_string()))
 }

@@ -1,7 +1,7 @@
 //! Counts the snapshots of the database that are held for long, for copies, backups and hashes. All
 //! of them must end before the database is replaced.
 
-use crate::db::CopySource;
+use crate::db::SnapshotReader;
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -24,7 +24,7 @@ pub struct Pin {
 /// so the snapshot is taken back as soon as the database is to be replaced.
 pub struct Lent {
     /// The snapshot must be dropped before the pin.
-    held: Mutex<Option<(CopySource, Pin)>>,
+    held: Mutex<Option<(SnapshotReader, Pin)>>,
 }
 
 impl Pins {
@@ -54,7 +54,7 @@ impl Pins {
     }
 
     /// `None`: the database is about to be replaced.
-    pub fn lend(&self, source: CopySource, pin: Pin) -> Option<Arc<Lent>> {
+    pub fn lend(&self, source: SnapshotReader, pin: Pin) -> Option<Arc<Lent>> {
         let mut lent = self.lent.lock();
         // `clear` sets the flag before it looks at the list.
         if self.cancelled().load(Ordering::Acquire) {
@@ -88,7 +88,7 @@ impl Pins {
 
 impl Lent {
     /// Uses the snapshot, for a moment only. `None`: it must not be used any more.
-    pub fn with<T>(&self, work: impl FnOnce(&mut CopySource) -> T) -> Option<T> {
+    pub fn with<T>(&self, work: impl FnOnce(&mut SnapshotReader) -> T) -> Option<T> {
         let mut held = self.held.lock();
         let (source, pin) = held.as_mut()?;
         let is_cancelled = pin.pins.cancelled().load(Ordering::Acquire);

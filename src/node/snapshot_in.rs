@@ -9,7 +9,7 @@ use super::open::DATABASE_FILE;
 use super::pins::Lent;
 use super::raft_peers::ArrivedCopy;
 use crate::db::delta::{self, HASH_BYTES, Needed};
-use crate::db::{CopyMeta, CopySource, CopyTarget};
+use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use crate::net::SnapshotSource;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use parking_lot::Mutex;
@@ -44,7 +44,7 @@ pub fn receive(
     let Some(_one) = RECEIVING.try_lock_for(KEEP_ALIVE_INTERVAL) else {
         return Err("another copy is being received".to_owned());
     };
-    let meta = CopyMeta::decode(header).ok_or("the header of the copy cannot be read")?;
+    let meta = SnapshotHeader::decode(header).ok_or("the header of the copy cannot be read")?;
     if meta.cluster != node.state().facts.cluster {
         return Err(format!(
             "the copy belongs to cluster {}, this node to {}",
@@ -56,7 +56,7 @@ pub fn receive(
     let snapshot =
         SnapshotMeta { last: meta.applied, membership_index: meta.membership_index, membership };
     let io = |error: io::Error| error.to_string();
-    let mut target = CopyTarget::over_leftovers(data_dir, &meta).map_err(io)?;
+    let mut target = SnapshotWriter::over_leftovers(data_dir, &meta).map_err(io)?;
     let here_bytes = target.pages() * u64::from(meta.page_bytes);
     log::info!(
         target: "store",
@@ -85,10 +85,14 @@ pub fn receive(
 }
 
 /// A snapshot of this node's database, and its number of pages. `None`: it is of no use.
-fn own_pages(node: &NodeHandle, data_dir: &Path, meta: &CopyMeta) -> Option<(Arc<Lent>, u64)> {
+fn own_pages(
+    node: &NodeHandle,
+    data_dir: &Path,
+    meta: &SnapshotHeader,
+) -> Option<(Arc<Lent>, u64)> {
     let pins = &node.state().copy.pins;
     let pin = pins.take()?;
-    let own = CopySource::open(&data_dir.join(DATABASE_FILE)).ok()?;
+    let own = SnapshotReader::open(&data_dir.join(DATABASE_FILE)).ok()?;
     let pages = (own.meta().page_bytes == meta.page_bytes).then_some(own.meta().pages)?;
     Some((pins.lend(own, pin)?, pages))
 }
@@ -96,7 +100,7 @@ fn own_pages(node: &NodeHandle, data_dir: &Path, meta: &CopyMeta) -> Option<(Arc
 /// Receives the snapshot as far as this node has pages to compare with.
 fn receive_differences(
     arriving: &mut Arriving<'_>,
-    target: &mut CopyTarget,
+    target: &mut SnapshotWriter,
     own: Option<(Arc<Lent>, u64)>,
 ) -> io::Result<()> {
     if !arriving.source.takes_replies() {
@@ -145,7 +149,7 @@ fn receive_differences(
 /// Receives all remaining pages. Returns the checksum that follows them.
 fn receive_rest(
     arriving: &mut Arriving<'_>,
-    target: &mut CopyTarget,
+    target: &mut SnapshotWriter,
 ) -> io::Result<[u8; CHECKSUM_BYTES]> {
     while let missing @ 1.. = target.meta().bytes() - target.received() {
         let bytes = arriving.more()?;

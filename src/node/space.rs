@@ -19,7 +19,7 @@
 //! starts the program again. A node whose process ended would be started by its supervisor, and
 //! end, again and again. The same happens if SQLite's temporary files have filled a disk.
 
-use crate::db::{FileRoom, Readers};
+use crate::db::{FileSpace, Readers};
 use crate::sys::machine::disk;
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -194,8 +194,8 @@ impl Space {
     pub fn look(&self, readers: &Readers) -> Level {
         let Some(free) = self.disk.free_bytes() else { return self.level() };
         let space = match free < self.disk.tight_bytes().saturating_mul(2) {
-            true => readers.file_room().unwrap_or_default(),
-            false => FileRoom::default(),
+            true => readers.file_space().unwrap_or_default(),
+            false => FileSpace::default(),
         };
         let free = free.saturating_sub(space.owed);
         let level = self.disk.level(self.level(), free, space.reusable);

@@ -2,6 +2,7 @@
 //! that none is lost.
 
 pub(crate) mod cluster;
+pub(crate) mod db;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod tls;
@@ -53,6 +54,10 @@ pub(crate) mod auth {
 pub(crate) mod backup {
     pub use crate::backup::periodic::{BackupSettings, Backups, Keep, Plan, Restore};
     pub use crate::backup::periodic::{RestoreSettings, objects, settings, trial};
+}
+
+pub(crate) mod command {
+    pub use crate::command::batch::Observed as Told;
 }
 
 pub(crate) mod continuous {

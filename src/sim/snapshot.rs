@@ -4,7 +4,7 @@
 use super::network::Lane;
 use super::secs;
 use super::world::World;
-use crate::db::{CopyMeta, CopySource, CopyTarget};
+use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use crate::node::open::DATABASE_FILE;
 use crate::node::raft_peers::ArrivedCopy;
 use crate::node::raft_thread::RaftInput;
@@ -16,7 +16,7 @@ type Taken = Result<(), String>;
 
 impl World {
     pub fn send_snapshot(&mut self, from: usize, peer: NodeId, address: &str) {
-        let mut source = CopySource::open(&self.hosts[from].dir.join(DATABASE_FILE)).unwrap();
+        let mut source = SnapshotReader::open(&self.hosts[from].dir.join(DATABASE_FILE)).unwrap();
         let (meta, mut bytes, mut chunk) = (source.meta().clone(), Vec::new(), Vec::new());
         while (bytes.len() as u64) < meta.bytes() {
             source.read(bytes.len() as u64 / u64::from(meta.page_bytes), &mut chunk).unwrap();
@@ -47,7 +47,7 @@ impl World {
     fn receive_snapshot(
         &mut self,
         (from, at): (usize, usize),
-        meta: &CopyMeta,
+        meta: &SnapshotHeader,
         bytes: &[u8],
         checksum: [u8; 32],
         end: impl FnOnce(Taken) + Send + 'static,
@@ -55,7 +55,8 @@ impl World {
         if std::mem::replace(&mut self.process(at).is_receiving_snapshot, true) {
             return;
         }
-        let mut target = CopyTarget::create(&self.hosts[at].dir, meta).unwrap().without_pauses();
+        let mut target =
+            SnapshotWriter::create(&self.hosts[at].dir, meta).unwrap().without_pauses();
         target.write(bytes).unwrap();
         let incoming = target.finish(checksum).unwrap();
         // That sync was not of the node's database.

@@ -9,7 +9,7 @@
 use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
-use crate::db::{CopyMeta, LogicalHash, hash};
+use crate::db::{LogicalHash, SnapshotHeader, hash};
 use crate::node::backup::OwnCopy;
 use crate::sys::machine::threads::give_way;
 use crate::sys::machine::unnamed::UnnamedFile;
@@ -38,8 +38,8 @@ pub const DAMAGED: &str = "it is damaged or cut off: its checksum does not match
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     pub fingerprint: Fingerprint,
-    pub meta: CopyMeta,
-    /// Of all pages, see [`crate::db::CopySource::checksum`].
+    pub meta: SnapshotHeader,
+    /// Of all pages, see [`crate::db::SnapshotReader::checksum`].
     pub checksum: [u8; 32],
     /// Of the database at that entry, and not of the base backup. Nodes compare their databases by
     /// it.
@@ -107,7 +107,7 @@ fn parse(content: &Value) -> Option<Description> {
     };
     Some(Description {
         fingerprint: Fingerprint::from_json(content.get("rules")?)?,
-        meta: CopyMeta::decode(&bytes_of("copy")?)?,
+        meta: SnapshotHeader::decode(&bytes_of("copy")?)?,
         checksum: bytes_of("checksum")?.try_into().ok()?,
         content: bytes_of("content")?.try_into().ok()?,
         parts: content.get("parts")?.as_array()?.iter().map(part).collect::<Option<_>>()?,

@@ -12,7 +12,7 @@ use super::name::EntryHash;
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::command::{Action, Command, codec};
 use crate::db::applying::Applying;
-use crate::db::{CopyTarget, Fatal, Item, LogicalHash, Supervised, Writer, WriterOptions};
+use crate::db::{Fatal, Item, LogicalHash, SnapshotWriter, Supervised, Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::open::DATABASE_FILE;
 use raft::{Entry, EntryKind, LogId};
@@ -119,7 +119,7 @@ impl Replay {
         let description = Description::decode(name, &object)
             .map_err(|text| RestoreError::Bad { name: name.text(), text })?;
         let mut target =
-            CopyTarget::create(dir, &description.meta).map_err(on_disk)?.without_pauses();
+            SnapshotWriter::create(dir, &description.meta).map_err(on_disk)?.without_pauses();
         let compressed = description.bytes();
         let all = description.meta.bytes().max(1);
         let mut reported = 0;

@@ -4,7 +4,7 @@
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
 use super::destination::{Destination, RestoreError};
 use super::name::BaseName;
-use crate::db::{CopyTarget, Fatal, HashSource, check_integrity};
+use crate::db::{Fatal, HashSource, SnapshotWriter, check_integrity};
 use crate::sys::machine::disk;
 use crate::sys::machine::unnamed::FREE_BYTES_MIN;
 use crate::sys::machine::writeback::free;
@@ -103,7 +103,7 @@ pub fn try_out(
         return Err(RestoreError::Failed(text));
     }
     let work = WorkDir::create(dir).map_err(on_disk)?;
-    let mut target = CopyTarget::create(&work.path, &description.meta).map_err(on_disk)?;
+    let mut target = SnapshotWriter::create(&work.path, &description.meta).map_err(on_disk)?;
     if user == User::Command {
         target = target.without_pauses();
     }

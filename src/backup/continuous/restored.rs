@@ -6,7 +6,7 @@
 use super::destination::RestoreError;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::Command;
-use crate::db::load::{Source, Staging, Upload};
+use crate::db::load::{LoadSource, Staging, Upload};
 use crate::db::{Fatal, Item, Writer, WriterOptions, extensions};
 use crate::node::applier_thread::now_us;
 use crate::node::database::Database;
@@ -156,9 +156,9 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Stri
 /// The file is no sound database, or the machine failed.
 pub fn of_file(file: File, dir: &Path) -> Result<Database, RestoreError> {
     let bytes = file.metadata().map_err(failed("the file cannot be read"))?.len();
-    let source = Source::File { file, bytes }.into_database(dir, &extensions::offered());
+    let source = LoadSource::File { file, bytes }.into_database(dir, &extensions::offered());
     let mut upload = source.and_then(Upload::check).map_err(RestoreError::Failed)?;
-    upload.check_room(dir).map_err(RestoreError::Failed)?;
+    upload.check_free_space(dir).map_err(RestoreError::Failed)?;
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(of_database)?;
     let mut database = Database::new(writer, options);

@@ -2,7 +2,7 @@
 
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::LogicalHash;
-use crate::db::load::{Source, Upload, unpacked_stream};
+use crate::db::load::{LoadSource, Upload, unpacked_stream};
 use crate::sys::machine::unnamed::UnnamedFile;
 use crate::sys::machine::writeback::free;
 use std::fs::File;
@@ -83,7 +83,7 @@ pub fn try_out(
     let Fetched { file, bytes } = fetch(storage, name, dir, timeout)
         .map_err(|error| Failure { is_final: !error.may_pass(), text: error.to_string() })?;
     let space = file.try_clone();
-    let tried = Upload::check(Source::File { file, bytes }).and_then(|upload| match expected {
+    let tried = Upload::check(LoadSource::File { file, bytes }).and_then(|upload| match expected {
         Some(expected) if upload.hash()? != *expected => {
             Err("its content is not that of the database".to_owned())
         }
@@ -132,7 +132,7 @@ mod tests {
         let sql = "CREATE TABLE t(x); INSERT INTO t VALUES('some text')";
         let good = database(&dir, sql);
         let hash = |bytes: &[u8]| {
-            let upload = Upload::check(Source::Memory(bytes.to_vec())).expect("it is sound");
+            let upload = Upload::check(LoadSource::Memory(bytes.to_vec())).expect("it is sound");
             upload.hash().expect("a hash")
         };
         let expected = hash(&good);

@@ -6,7 +6,7 @@ use super::first_start::{DATABASE_FILE, WORK_DIR};
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::say;
 use crate::db::extensions;
-use crate::db::load::{Source as LoadSource, Upload};
+use crate::db::load::{LoadSource, Upload};
 use crate::db::sqlite::overlay::JOURNAL_BYTES;
 use crate::db::sqlite::{Access, Connection};
 use crate::node::open::create_durably;
@@ -239,7 +239,7 @@ impl Target {
             let is_unknown = unknown.iter().any(|unknown| text.contains(unknown));
             if is_unknown { format!("{text}. {advice}") } else { text }
         });
-        checked?.check_room(&self.dir)
+        checked?.check_free_space(&self.dir)
     }
 
     /// Makes the database durable under its name. Gives what it holds.

@@ -3,7 +3,7 @@
 //! element of `payload`.
 
 use super::settings::CdcSettings;
-use crate::db::changes::PlacedChange;
+use crate::db::changes::ListedChange;
 use crate::json::{ObjectWriter, Values, write_array, write_event};
 use raft::Index;
 use std::time::Instant;
@@ -21,7 +21,7 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn new(first: &PlacedChange) -> Group {
+    pub fn new(first: &ListedChange) -> Group {
         let (index, time_us) = (first.place.index, first.time_us);
         Group { index, time_us, events: Vec::new(), count: 0, began: Instant::now() }
     }
@@ -37,7 +37,7 @@ impl Group {
     }
 
     /// Adds a change of this entry, unless the receiver does not want it.
-    pub fn add(&mut self, placed: &PlacedChange, settings: &CdcSettings) {
+    pub fn add(&mut self, placed: &ListedChange, settings: &CdcSettings) {
         let wants = |table: &str| {
             settings.table_filter.as_ref().is_none_or(|filter| filter.is_match(table))
         };

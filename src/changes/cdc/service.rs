@@ -7,7 +7,7 @@ use crate::changes::{Follower, Hub, Next};
 use crate::client::{Client, ClientSettings};
 use crate::command::Action;
 use crate::coordinator::{Coordinator, Service};
-use crate::db::changes::{self, Delivery, Place};
+use crate::db::changes::{self, Cursor, Delivery};
 use crate::node::applier_thread::now_us;
 use crate::node::{NodeHandle, change_list};
 use crate::sys::cancel::Cancel;
@@ -210,7 +210,7 @@ struct Way {
 impl Way {
     /// The last entry of which all changes were read.
     fn complete(&self) -> Index {
-        let Place { index, number } = self.follower.place();
+        let Cursor { index, number } = self.follower.place();
         if number == u32::MAX { index } else { Index(index.0.saturating_sub(1)) }
     }
 }
@@ -259,7 +259,7 @@ impl Transmitter {
             "this node is now leader, starting CDC transmission after entry {sent}"
         );
         self.state.state.lock().sent = sent.0;
-        let follower = self.hub.follow(Some(Place::behind(sent)))?;
+        let follower = self.hub.follow(Some(Cursor::behind(sent)))?;
         let (groups, noted_at) = (VecDeque::new(), Instant::now());
         Some(Way { term, follower, groups, done: sent, is_news: false, noted_at, dropped: None })
     }
@@ -348,7 +348,7 @@ impl Transmitter {
                     self.node.state().added().alarms.raise(Alarm::ChangesLost, "", lost);
                     way.groups.push_back(Group::gap(after, now_us()));
                     way.is_news = true;
-                    way.follower.go_back_to(Place::behind(after));
+                    way.follower.go_back_to(Cursor::behind(after));
                 }
                 Next::Nothing | Next::NotReady | Next::Off => {
                     let complete = way.complete();

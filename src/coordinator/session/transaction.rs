@@ -10,8 +10,8 @@ use super::write_lock::WriteLock;
 use crate::activity::Activity;
 use crate::auth::Callers;
 use crate::command::{
-    Action, Batch, Code, Commit, CommitStep, Level, SessionState, SqlError, Statement, Step,
-    StepResult, StepRows, Told,
+    Action, Batch, Code, Commit, CommitStep, Level, Observed, SessionState, SqlError, Statement,
+    Step, StepResult, StepRows,
 };
 use crate::coordinator::Coordinator;
 use crate::db::session::kind::{Kind, Mode};
@@ -100,7 +100,7 @@ impl Transaction {
             steps: KeptSteps::new(CommitStep {
                 statement: opener,
                 number: 0,
-                digest: Told::digest(&Ok(StepRows::default())),
+                digest: Observed::digest(&Ok(StepRows::default())),
                 is_read: false,
                 has_failed: false,
                 ignores_rows: false,
@@ -235,7 +235,7 @@ impl Transaction {
             supply => step.rowids = supply.map(|supply| self.rowids.settle(supply)),
         }
         if !*VALIDATES {
-            step.digest = Told::ANY;
+            step.digest = Observed::ANY;
         }
         self.number = layer.number;
         self.work += clock::since(began);
@@ -319,7 +319,7 @@ impl Transaction {
         if level < Level::FOURTH || mutant!("replica_decides_a_commit") {
             let digests = steps.iter().map(|step| step.digest).collect();
             let steps = steps.into_iter().map(|step| Step::new(step.statement)).collect();
-            let told = Some(Told { time_us, seed, digests });
+            let told = Some(Observed { time_us, seed, digests });
             return Ok(Action::Batch(Batch { steps, state, vm_steps_max, told }));
         }
         Ok(Action::Commit(Commit {

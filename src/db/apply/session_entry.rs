@@ -2,8 +2,8 @@
 //! level 3, which commits only if its steps give the results that its client was told.
 
 use crate::command::{
-    Batch, BatchResult, Code, Level, Outcome, SqlError, Statement, StatementResult, StepResult,
-    StepRows, Told,
+    Batch, BatchResult, Code, Level, Observed, Outcome, SqlError, Statement, StatementResult,
+    StepResult, StepRows,
 };
 use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
@@ -70,7 +70,7 @@ impl Applier {
         &mut self,
         session: &mut SessionRun,
         batch: &Batch,
-        told: &Told,
+        told: &Observed,
     ) -> Result<Option<StepResult>, Fatal> {
         if batch.is_question() {
             return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));

@@ -24,7 +24,7 @@ mod vacuum;
 
 use super::fatal::Fatal;
 use super::hash::LogicalHash;
-use super::load::{Source, Upload};
+use super::load::{LoadSource, Upload};
 use super::snapshot;
 use super::sqlite::overlay::JOURNAL_DELETE;
 use flate2::Compression;
@@ -99,7 +99,7 @@ impl Backup {
                 let copy = || Ok((file.try_clone()?, file.metadata()?.len()));
                 let (file, bytes) =
                     copy().map_err(|error: io::Error| Fatal::new(error.to_string()))?;
-                let upload = Upload::check(Source::File { file, bytes });
+                let upload = Upload::check(LoadSource::File { file, bytes });
                 upload.and_then(|upload| upload.hash()).map_err(Fatal::new)
             }
             Content::Text { .. } => Err(Fatal::new("a backup as text has no hash")),

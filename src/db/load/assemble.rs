@@ -9,7 +9,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::record::{self, EntryProgress, Record};
 use crate::db::sqlite::{self, Access, Connection};
 use crate::db::transfer::swap::{dir_of, remove_database, settle, step};
-use crate::db::transfer::target::Incoming;
+use crate::db::transfer::writer::Incoming;
 use crate::db::{Item, Writer, own_table};
 use raft::LogId;
 use std::fs::OpenOptions;

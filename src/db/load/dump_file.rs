@@ -1,7 +1,7 @@
 //! Makes a database file of a backup in SQL, for the ways in that replace the whole database. The
 //! SQL runs on a private database, through the same entries as `/db/load` writes.
 
-use super::{Sections, Source, Staging};
+use super::{LoadSource, Sections, Staging};
 use crate::command::{Action, Command, Extensions, Level, Settings, StatementResult};
 use crate::db::transfer::swap::remove_database;
 use crate::db::{Item, Writer, WriterOptions};
@@ -21,13 +21,13 @@ pub(crate) fn is_dump(start: &[u8]) -> bool {
     start.starts_with(b"PRAGMA foreign_k") || start.starts_with(b"BEGIN TRANSACTIO")
 }
 
-impl Source {
+impl LoadSource {
     /// The database that a backup in SQL describes, as a file in `dir`. Everything else stays as
     /// it is. Only one may be made in a directory at a time.
     ///
     /// # Errors
     /// The SQL fails, or the disk has no room.
-    pub(crate) fn into_database(self, dir: &Path, used: &Extensions) -> Result<Source, String> {
+    pub(crate) fn into_database(self, dir: &Path, used: &Extensions) -> Result<LoadSource, String> {
         let mut start = [0; super::START_BYTES];
         if self.read_at(0, &mut start).is_err() || !is_dump(&start) {
             return Ok(self);
@@ -39,11 +39,11 @@ impl Source {
         let made = run(&self, &path, used).and_then(|()| File::open(&path).map_err(on_disk));
         remove_database(&path).map_err(on_disk)?;
         let file = made?;
-        Ok(Source::File { bytes: file.metadata().map_err(on_disk)?.len(), file })
+        Ok(LoadSource::File { bytes: file.metadata().map_err(on_disk)?.len(), file })
     }
 }
 
-fn run(source: &Source, path: &Path, extensions: &Extensions) -> Result<(), String> {
+fn run(source: &LoadSource, path: &Path, extensions: &Extensions) -> Result<(), String> {
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let mut writer = Writer::open(path, &options).map_err(|fatal| fatal.to_string())?;
     apply(&mut writer, Action::Configure(Settings::new(Level::NEWEST, false)))?;

@@ -30,8 +30,10 @@ mod staging;
 #[cfg(test)]
 pub(in crate::db) mod tests;
 mod unpack;
-mod upload;
+pub(crate) mod upload;
 
+#[doc(hidden)]
+pub use crate::released::db::load::*;
 pub use assemble::discard;
 pub(crate) use dump_file::is_dump;
 pub use joined::{ADVICE as ADVICE_JOINED, is_joined_database, is_joined_text};
@@ -39,4 +41,5 @@ pub(crate) use sections::Sections;
 pub(crate) use staging::Staging;
 pub use unpack::{PACKED_START_BYTES, UNPACKED_BYTES_MAX, unpacked_start, unpacked_stream};
 pub(crate) use unpack::{file_bytes_max, is_packed};
-pub use upload::{START_BYTES, Source, Upload, has_magic, is_database};
+pub(crate) use upload::LoadSource;
+pub use upload::{START_BYTES, Upload, has_magic, is_database};

@@ -1,6 +1,6 @@
 //! SQL loads at feature level 4, as one entry and in parts: their errors, and crashes within them.
 
-use super::{Sections, Source, Staging};
+use super::{LoadSource, Sections, Staging};
 use crate::command::{
     Action, Command, Extensions, KeepChanges, LOAD_CHUNK_BYTES, Level, RequestId, Settings,
 };
@@ -19,7 +19,7 @@ fn node() -> Node {
 /// Stores the parts, and returns the entry that runs them. `None`: it is one entry.
 fn stage(node: &mut Node, sql: &str, section_bytes: Option<usize>) -> Action {
     let Some(section_bytes) = section_bytes else { return Action::Script(request_of(&[sql])) };
-    let source = Source::Memory(sql.into());
+    let source = LoadSource::Memory(sql.into());
     let (mut sections, mut staging) =
         (Sections::new(&source).of_bytes(section_bytes), Staging::new(7));
     while let Some(section) = sections.next_section().unwrap() {
@@ -177,8 +177,9 @@ fn sql_whose_parts_another_load_has_replaced_does_not_run() {
 #[test]
 fn only_a_whole_dump_becomes_a_database_file() {
     let scratch = Scratch::new();
-    let made =
-        |sql: &str| Source::Memory(sql.into()).into_database(scratch.dir(), &Extensions::default());
+    let made = |sql: &str| {
+        LoadSource::Memory(sql.into()).into_database(scratch.dir(), &Extensions::default())
+    };
     let error = made(CASES[2].0).err().unwrap();
     assert!(error.ends_with("ends with ROLLBACK (line 5; nothing was kept)"), "{error}");
     let source = made(&CASES[2].0.replace("ROLLBACK", "COMMIT")).unwrap();

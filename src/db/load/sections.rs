@@ -1,7 +1,7 @@
 //! Reads SQL of any size and cuts it into the parts of a staged load (`command::script`). Memory
 //! grows only with the longest statement. Runs on a thread that may block.
 
-use super::Source;
+use super::LoadSource;
 use crate::command::ScriptPart;
 use crate::db::limits::SQL_BYTES_MAX;
 use crate::db::split;
@@ -37,7 +37,7 @@ impl Section {
 /// The sections of a file in UTF-8 or UTF-16, with any line ends. Each but the first begins with a
 /// statement that has an effect of its own, which the applier relies on.
 pub(crate) struct Sections<'a> {
-    source: &'a Source,
+    source: &'a LoadSource,
     offset: u64,
     decoder: Decoder,
     /// `None` until the first line has ended.
@@ -49,7 +49,7 @@ pub(crate) struct Sections<'a> {
 }
 
 impl<'a> Sections<'a> {
-    pub fn new(source: &'a Source) -> Sections<'a> {
+    pub fn new(source: &'a LoadSource) -> Sections<'a> {
         let mut start = [0; 4];
         let encoding = source.read_at(0, &mut start).ok().and_then(|()| utf16(&start));
         Sections {
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     fn sections(bytes: &[u8], section_bytes: usize) -> io::Result<Vec<(u64, String)>> {
-        let source = Source::Memory(bytes.to_vec());
+        let source = LoadSource::Memory(bytes.to_vec());
         let mut sections = Sections::new(&source).of_bytes(section_bytes);
         let all = std::iter::from_fn(|| sections.next_section().transpose());
         all.map(|section| section.map(|it| (it.lines_before, it.sql))).collect()

@@ -8,10 +8,10 @@ use crate::command::{
     Request, RequestId, Settings, Statement, StatementResult,
 };
 use crate::db::apply::load_parts::{LOAD_KEPT_US, ROW_PART_FIRST, TEXT_DAMAGED, TEXT_GIVEN_UP};
-use crate::db::changes::{self, ChangesFound, Place};
+use crate::db::changes::{self, ChangesFound, Cursor};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Scratch, execute, open_with, show};
-use crate::db::{CopySource, CopyTarget, Item, Writer, WriterOptions, dump, hash};
+use crate::db::{Item, SnapshotReader, SnapshotWriter, Writer, WriterOptions, dump, hash};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 
@@ -101,7 +101,7 @@ fn entries_of(load: u128, file: &[u8]) -> Vec<Action> {
 
 /// The same, or the reason why the file is refused.
 pub fn entries_if_fit(load: u128, file: &[u8]) -> Result<Vec<Action>, String> {
-    let mut upload = Upload::check(Source::Memory(file.to_vec()))?;
+    let mut upload = Upload::check(LoadSource::Memory(file.to_vec()))?;
     let (mut hasher, mut actions, mut chunks) = (blake3::Hasher::new(), Vec::new(), 0);
     while let Some(bytes) = upload.next_chunk().unwrap() {
         hasher.update(&bytes);
@@ -118,7 +118,7 @@ const LARGE: &str = "CREATE TABLE large(id INTEGER PRIMARY KEY, x); INSERT INTO 
     WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g LIMIT 3000) SELECT printf('%01000d', n) FROM g";
 
 fn refusal(bytes: Vec<u8>) -> String {
-    match Upload::check(Source::Memory(bytes)) {
+    match Upload::check(LoadSource::Memory(bytes)) {
         Ok(_) => panic!("it was taken"),
         Err(text) => text,
     }
@@ -185,7 +185,7 @@ fn an_exchange_is_one_change_and_the_list_of_changes_goes_on() {
         node.apply(action);
     }
     node.apply(execute(&["INSERT INTO other VALUES(2)"]));
-    let first = Place::behind(Index(1));
+    let first = Cursor::behind(Index(1));
     let found = changes::find(node.writer().connection(), first, usize::MAX).unwrap();
     let ChangesFound::Next(found, _) = found else { panic!("{found:?}") };
     let found: Vec<Change> = found.into_iter().map(|placed| placed.change).collect();
@@ -267,8 +267,8 @@ fn nodes_that_apply_the_same_log_stay_equal_over_restarts_and_copies() {
     // A node that gets a copy in the middle of the load continues like the others.
     let (mut early, scratch) = (Node::new(), Scratch::new());
     log[..3].iter().for_each(|action| drop(early.apply(action.clone())));
-    let mut source = CopySource::open(&early.scratch.file()).unwrap();
-    let mut target = CopyTarget::create(scratch.dir(), source.meta()).unwrap();
+    let mut source = SnapshotReader::open(&early.scratch.file()).unwrap();
+    let mut target = SnapshotWriter::create(scratch.dir(), source.meta()).unwrap();
     let mut pages = Vec::new();
     while source.read(target.pages(), &mut pages).unwrap() > 0 {
         target.write(&pages).unwrap();
@@ -437,7 +437,7 @@ fn damaged_files_are_refused_and_nothing_panics() {
     for bit in header.chain((800..small.len() * 8).step_by(997)) {
         let mut flipped = small.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        if Upload::check(Source::Memory(flipped.clone())).is_ok() {
+        if Upload::check(LoadSource::Memory(flipped.clone())).is_ok() {
             use_database(&flipped);
         }
     }
@@ -522,7 +522,7 @@ fn schemas_that_clients_cannot_create_are_refused() {
                 CREATE VIEW w AS SELECT a FROM t; CREATE TRIGGER i INSTEAD OF INSERT ON w BEGIN SELECT 1; END;
                 CREATE VIRTUAL TABLE r USING rtree(id, x0, x1); CREATE VIRTUAL TABLE e USING fts5(a, content='t');
                 CREATE VIRTUAL TABLE o USING fts4(a)";
-    Upload::check(Source::Memory(hack(fine))).map(drop).unwrap();
+    Upload::check(LoadSource::Memory(hack(fine))).map(drop).unwrap();
 }
 
 /// Operators may load the database file of a node. What it says about that node must not be loaded.
@@ -546,7 +546,7 @@ fn the_file_of_a_node_is_loaded_without_our_table() {
 
 #[test]
 fn a_part_is_as_large_as_all_nodes_expect() {
-    let mut upload = Upload::check(Source::Memory(file(LARGE))).unwrap();
+    let mut upload = Upload::check(LoadSource::Memory(file(LARGE))).unwrap();
     let mut lengths = Vec::new();
     while let Some(chunk) = upload.next_chunk().unwrap() {
         lengths.push(chunk.len());
@@ -558,7 +558,7 @@ fn a_part_is_as_large_as_all_nodes_expect() {
             && last <= LOAD_CHUNK_BYTES
     );
     assert_eq!(upload.bytes(), (lengths.len() * LOAD_CHUNK_BYTES + last) as u64);
-    assert!(upload.check_room(Path::new("/")).is_ok());
+    assert!(upload.check_free_space(Path::new("/")).is_ok());
 }
 
 mod script {

@@ -2,7 +2,7 @@
 //! thread that may block.
 
 use super::upload::SPACE_FACTOR;
-use super::{START_BYTES, Source};
+use super::{LoadSource, START_BYTES};
 use crate::sys::machine::disk;
 use crate::sys::machine::unnamed::UnnamedFile;
 use flate2::read::MultiGzDecoder;
@@ -49,12 +49,12 @@ pub fn unpacked_start(start: Vec<u8>) -> Vec<u8> {
     unpacked
 }
 
-impl Source {
+impl LoadSource {
     /// Unpacks a gzip stream into a file in the directory `dir`. Everything else stays as it is.
     ///
     /// # Errors
     /// The stream is damaged, its content is too large, or the disk has no room.
-    pub fn unpacked(self, dir: &Path) -> Result<Source, String> {
+    pub fn unpacked(self, dir: &Path) -> Result<LoadSource, String> {
         let mut magic = [0; GZIP_MAGIC.len()];
         if self.read_at(0, &mut magic).is_err() || magic != GZIP_MAGIC {
             return Ok(self);
@@ -68,15 +68,15 @@ impl Source {
                 "no room to load the file: unpacked, it has more than {bytes_max} bytes, and the \
                  disk needs {SPACE_FACTOR} times its size free"
             )),
-            false => Ok(Source::File { file, bytes }),
+            false => Ok(LoadSource::File { file, bytes }),
         }
     }
 }
 
-fn unpack(packed: Source, dir: &Path, bytes_max: u64) -> io::Result<UnnamedFile<'_>> {
+fn unpack(packed: LoadSource, dir: &Path, bytes_max: u64) -> io::Result<UnnamedFile<'_>> {
     let packed: Box<dyn Read> = match packed {
-        Source::Memory(bytes) => Box::new(Cursor::new(bytes)),
-        Source::File { mut file, .. } => {
+        LoadSource::Memory(bytes) => Box::new(Cursor::new(bytes)),
+        LoadSource::File { mut file, .. } => {
             file.rewind()?;
             Box::new(file)
         }
@@ -104,7 +104,7 @@ mod tests {
         let packed = encoder.finish().expect("memory");
         let dir = std::env::temp_dir();
         let unpacked = |bytes: &[u8]| {
-            let source = Source::Memory(bytes.to_vec()).unpacked(&dir)?;
+            let source = LoadSource::Memory(bytes.to_vec()).unpacked(&dir)?;
             let mut content = vec![0; source.bytes() as usize];
             source.read_at(0, &mut content).expect("it can be read");
             Ok::<_, String>(content)

@@ -67,7 +67,7 @@ pub fn has_magic(start: &[u8]) -> bool {
 }
 
 /// The bytes that a client has sent.
-pub enum Source {
+pub enum LoadSource {
     Memory(Vec<u8>),
     /// A file with its size in bytes. It is read from the start.
     File {
@@ -76,24 +76,24 @@ pub enum Source {
     },
 }
 
-impl Source {
+impl LoadSource {
     /// The number of bytes.
     pub fn bytes(&self) -> u64 {
         match self {
-            Source::Memory(bytes) => bytes.len() as u64,
-            Source::File { bytes, .. } => *bytes,
+            LoadSource::Memory(bytes) => bytes.len() as u64,
+            LoadSource::File { bytes, .. } => *bytes,
         }
     }
 
     /// Checks that the disk of the directory `dir` has room for running it as SQL.
     pub(crate) fn check_space_for_sql(&self, dir: &Path) -> Result<(), String> {
-        disk::check_room(dir, self.bytes().saturating_mul(SPACE_FACTOR), "to load the SQL")
+        disk::check_free_space(dir, self.bytes().saturating_mul(SPACE_FACTOR), "to load the SQL")
     }
 
     pub(super) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         match self {
-            Source::File { file, .. } => file.read_exact_at(out, offset),
-            Source::Memory(bytes) => {
+            LoadSource::File { file, .. } => file.read_exact_at(out, offset),
+            LoadSource::Memory(bytes) => {
                 let from = usize::try_from(offset).unwrap_or(usize::MAX);
                 let found = bytes.get(from..).and_then(|rest| rest.get(..out.len()));
                 out.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -173,7 +173,7 @@ impl Upload {
     ///
     /// # Errors
     /// Why the file is not suitable, or why it could not be checked.
-    pub fn check(source: Source) -> Result<Upload, String> {
+    pub fn check(source: LoadSource) -> Result<Upload, String> {
         Upload::check_with(source, extensions::offered())
     }
 
@@ -181,7 +181,7 @@ impl Upload {
     ///
     /// # Errors
     /// Those of [`Upload::check`].
-    pub fn check_with(source: Source, extensions: Arc<Extensions>) -> Result<Upload, String> {
+    pub fn check_with(source: LoadSource, extensions: Arc<Extensions>) -> Result<Upload, String> {
         let bytes = source.bytes();
         let mut start = [0; START_BYTES];
         if source.read_at(0, &mut start).is_ok() && is_joined_database(&start) {
@@ -239,14 +239,14 @@ impl Upload {
     ///
     /// # Errors
     /// How much space is needed, or the free space cannot be determined.
-    pub fn check_room(&self, dir: &Path) -> Result<(), String> {
+    pub(crate) fn check_free_space(&self, dir: &Path) -> Result<(), String> {
         self.check_space_with(dir, 0)
     }
 
     /// The same, if so many bytes are carried over from the database that it replaces.
     pub(crate) fn check_space_with(&self, dir: &Path, carried_bytes: u64) -> Result<(), String> {
         let bytes = self.bytes().saturating_mul(SPACE_FACTOR).saturating_add(carried_bytes);
-        disk::check_room(dir, bytes, "to load the database")
+        disk::check_free_space(dir, bytes, "to load the database")
     }
 
     /// The next part of the file: [`LOAD_CHUNK_BYTES`], or what is left. `None` at the end.

@@ -1,7 +1,9 @@
 //! What is done with the statement of a step in the same way wherever it runs. Any thread.
 
 use super::kind::{self, Agreed, Control};
-use crate::command::{Code, Column, Description, Parameter, SqlError, StepResult, StepRows, Told};
+use crate::command::{
+    Code, Column, Description, Observed, Parameter, SqlError, StepResult, StepRows,
+};
 use crate::db::bind::{BindError, Binder};
 use crate::db::split;
 use crate::db::sqlite::{PreparedStatement, SqliteError};
@@ -140,23 +142,23 @@ pub fn describe(statement: &PreparedStatement) -> Description {
 /// The digest of a result at feature level 3. It leaves out what describes the node.
 pub fn digest(sql: &str, result: &StepResult) -> u128 {
     match (kind::agreed(sql), result) {
-        (Agreed::Nothing, _) => Told::ANY,
+        (Agreed::Nothing, _) => Observed::ANY,
         (Agreed::Rows, Ok(StepRows { columns, rows, .. })) => {
             let of_row = |row: &Vec<_>| {
                 let (columns, rows) = (columns.clone(), vec![row.clone()]);
-                Told::digest(&Ok(StepRows { columns, rows, ..StepRows::default() }))
+                Observed::digest(&Ok(StepRows { columns, rows, ..StepRows::default() }))
             };
             rows.iter().map(of_row).fold(1, u128::wrapping_add)
         }
         // Which of several errors is found first depends on the order too.
-        (Agreed::Rows, Err(error)) => Told::digest(&Err(SqlError::new(error.code, ""))),
-        (Agreed::All, _) => Told::digest(result),
+        (Agreed::Rows, Err(error)) => Observed::digest(&Err(SqlError::new(error.code, ""))),
+        (Agreed::All, _) => Observed::digest(result),
     }
 }
 
 /// Whether a step has given the result that its client was told.
 pub fn matches_observed(sql: &str, result: &StepResult, observed: u128) -> bool {
-    observed == Told::ANY || observed == digest(sql, result)
+    observed == Observed::ANY || observed == digest(sql, result)
 }
 
 /// The digest of a result from feature level 4 on. It also leaves out the numbers with which SQLite
@@ -179,7 +181,7 @@ pub fn digest_of_data(sql: &str, result: &StepResult) -> u128 {
 
 /// As [`matches_observed`], for a digest of either level.
 pub fn has_digest(sql: &str, result: &StepResult, observed: u128) -> bool {
-    observed == Told::ANY
+    observed == Observed::ANY
         || observed == digest_of_data(sql, result)
         || observed == digest(sql, result)
 }

@@ -10,10 +10,10 @@ use super::layers::{OpenLayer, Start};
 use super::statement::{bind, digest};
 use crate::command::change::Change;
 use crate::command::{
-    Action, Batch, BatchResult, Code, Command, Condition, KeepChanges, Outcome, Parameter,
-    RequestId, SessionState, Statement, StatementResult, Step, StepResult, Told, Value,
+    Action, Batch, BatchResult, Code, Command, Condition, KeepChanges, Observed, Outcome,
+    Parameter, RequestId, SessionState, Statement, StatementResult, Step, StepResult, Value,
 };
-use crate::db::changes::{ChangesFound, Place, find};
+use crate::db::changes::{ChangesFound, Cursor, find};
 use crate::db::policy::random::Random;
 use crate::db::sqlite::{self, Access, Connection};
 use crate::db::tests::{Node, Scratch};
@@ -107,7 +107,7 @@ impl Db {
         let (seed, time_us) = (77, 1_800_000_000_000_000);
         let start = Start { state: state(), seed, vm_steps_max: STEPS_MAX, time_us, is_new: true };
         let layer = OpenLayer::begin(&self.readers, user, start).map_err(|error| error.code)?;
-        let told = Some(Told { time_us: layer.time_us, seed, digests: Vec::new() });
+        let told = Some(Observed { time_us: layer.time_us, seed, digests: Vec::new() });
         let mut open = Open { layer, entry: Batch { told, ..batch(&[]) } };
         open.run("BEGIN").unwrap();
         Ok(open)
@@ -442,7 +442,7 @@ fn a_full_text_index_does_not_depend_on_whether_a_node_has_seen_changes_called()
 fn temporary_tables_end_with_their_entry_and_stay_out_of_the_change_stream() {
     let mut db = Db::new(&SCHEMA);
     db.node.one(Action::KeepChanges(KeepChanges { bytes_max: 1 << 20, age_max: 0 }));
-    let since = Place::behind(db.node.writer.applied().id.index);
+    let since = Cursor::behind(db.node.writer.applied().id.index);
     let mut open = db.begin();
     for sql in [
         "CREATE TEMP TABLE child(id INTEGER PRIMARY KEY AUTOINCREMENT, x)",
@@ -695,7 +695,7 @@ fn a_column_that_cannot_be_altered_stays_as_it_was() {
 fn the_change_stream_names_an_altered_table_only_if_values_were_converted() {
     let mut db = Db::new(&ALTERED);
     db.node.one(Action::KeepChanges(KeepChanges { bytes_max: 1 << 20, age_max: 0 }));
-    let since = Place::behind(db.node.writer.applied().id.index);
+    let since = Cursor::behind(db.node.writer.applied().id.index);
     db.run(&["BEGIN", ALTERATIONS[2], "ROLLBACK", ALTERATIONS[0], ALTERATIONS[1]]);
     let found = find(db.node.writer.connection(), since, usize::MAX).unwrap();
     let ChangesFound::Next(changes, _) = found else { panic!("{found:?}") };

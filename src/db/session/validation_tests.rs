@@ -5,8 +5,8 @@ use super::kind::Kind;
 use super::layers::{OpenLayer, Start};
 use super::validation::Validation;
 use crate::command::{
-    Action, Batch, Code, Command, Commit, CommitStep, Level, Outcome, RequestId, Reservation,
-    SessionState, Settings, Statement, StatementResult, Step, StepResult, Told,
+    Action, Batch, Code, Command, Commit, CommitStep, Level, Observed, Outcome, RequestId,
+    Reservation, SessionState, Settings, Statement, StatementResult, Step, StepResult,
 };
 use crate::db::policy::random::Random;
 use crate::db::tests::Node;
@@ -321,7 +321,7 @@ fn a_commit_in_the_form_of_level_3_is_a_conflict_at_level_4() {
     let statement =
         |sql: &str| Step::new(Statement { sql: sql.to_owned(), parameters: Vec::new() });
     let steps = ["BEGIN", "DELETE FROM account", "COMMIT"].map(statement).to_vec();
-    let told = Some(Told { digests: vec![Told::ANY; 3], ..Told::default() });
+    let told = Some(Observed { digests: vec![Observed::ANY; 3], ..Observed::default() });
     let mut node = replica();
     let outcome = node.one(Action::Batch(Batch { steps, told, ..Batch::default() }));
     assert_eq!(verdict(&outcome), Err(Code::BUSY));

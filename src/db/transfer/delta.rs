@@ -7,7 +7,7 @@
 //! The hashes are short, but keyed with the random id of the snapshot. If two pages collide, the
 //! checksum of the whole snapshot fails, and the next snapshot has another key.
 
-use super::source::{CopyMeta, READ_BYTES_MAX};
+use super::reader::{READ_BYTES_MAX, SnapshotHeader};
 use std::ops::Range;
 
 pub(crate) const HASH_BYTES: usize = 8;
@@ -15,11 +15,11 @@ pub(crate) const HASH_BYTES: usize = 8;
 const SEGMENT_BYTES: u64 = 16 * READ_BYTES_MAX as u64;
 
 /// The pages of the segment that begins with page `first`, counted from 0.
-pub(crate) fn segment_at(meta: &CopyMeta, first: u64) -> Range<u64> {
+pub(crate) fn segment_at(meta: &SnapshotHeader, first: u64) -> Range<u64> {
     first..meta.pages.min(first + SEGMENT_BYTES / u64::from(meta.page_bytes))
 }
 
-pub(crate) fn page_hash(meta: &CopyMeta, page: &[u8]) -> [u8; HASH_BYTES] {
+pub(crate) fn page_hash(meta: &SnapshotHeader, page: &[u8]) -> [u8; HASH_BYTES] {
     let mut key = [0; 32];
     key[..16].copy_from_slice(&meta.copy_id.to_le_bytes());
     *blake3::keyed_hash(&key, page).as_bytes().first_chunk().expect("a hash is longer")

@@ -2,9 +2,9 @@
 
 pub(crate) mod delta;
 mod progress;
-pub mod source;
+pub mod reader;
 pub mod swap;
-pub mod target;
+pub mod writer;
 
 #[cfg(test)]
 pub mod tests;

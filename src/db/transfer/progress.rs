@@ -5,7 +5,7 @@
 //! file each time would free its blocks. If the disk is told of freed blocks (mount option
 //! `discard`), every next sync on that disk waits for it.
 
-use crate::db::transfer::source::{CopyHash, CopyMeta};
+use crate::db::transfer::reader::{SnapshotChecksum, SnapshotHeader};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -41,7 +41,10 @@ impl TransferProgress {
 
     /// What the last note about this snapshot says: the bytes on disk, and the running checksum
     /// there. `None`: there is no such note.
-    pub fn resume(dir: &Path, meta: &CopyMeta) -> Option<(TransferProgress, u64, CopyHash)> {
+    pub fn resume(
+        dir: &Path,
+        meta: &SnapshotHeader,
+    ) -> Option<(TransferProgress, u64, SnapshotChecksum)> {
         let file = OpenOptions::new().read(true).write(true).open(dir.join(PROGRESS_FILE)).ok()?;
         let mut notes = (0..SLOTS).filter_map(|slot| {
             let mut note = [0; NOTE_BYTES];
@@ -54,7 +57,7 @@ impl TransferProgress {
         Some((
             TransferProgress { file, slot: (slot + 1) % SLOTS },
             received,
-            CopyHash::resume(state),
+            SnapshotChecksum::resume(state),
         ))
     }
 
@@ -63,7 +66,12 @@ impl TransferProgress {
     ///
     /// # Errors
     /// The disk refuses.
-    pub fn note(&mut self, meta: &CopyMeta, received: u64, state: [u8; 32]) -> io::Result<()> {
+    pub fn note(
+        &mut self,
+        meta: &SnapshotHeader,
+        received: u64,
+        state: [u8; 32],
+    ) -> io::Result<()> {
         let mut note = Vec::with_capacity(NOTE_BYTES);
         note.extend_from_slice(&received.to_le_bytes());
         note.extend_from_slice(&state);
@@ -76,14 +84,14 @@ impl TransferProgress {
 }
 
 /// `None`: the note is damaged or belongs to another snapshot.
-fn decode(note: &[u8; NOTE_BYTES], meta: &CopyMeta) -> Option<(u64, [u8; 32])> {
+fn decode(note: &[u8; NOTE_BYTES], meta: &SnapshotHeader) -> Option<(u64, [u8; 32])> {
     let (content, found) = note.split_last_chunk::<32>()?;
     let (received, state) = content.split_first_chunk()?;
     let is_this = checksum(content, meta) == *found;
     is_this.then_some((u64::from_le_bytes(*received), state.try_into().ok()?))
 }
 
-fn checksum(content: &[u8], meta: &CopyMeta) -> [u8; 32] {
+fn checksum(content: &[u8], meta: &SnapshotHeader) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&MAGIC).update(content).update(&meta.encode());
     *hasher.finalize().as_bytes()
@@ -95,10 +103,10 @@ mod tests {
     use crate::db::tests::Scratch;
     use raft::{ClusterId, Index, LogId, Term};
 
-    fn meta(copy_id: u128) -> CopyMeta {
+    fn meta(copy_id: u128) -> SnapshotHeader {
         let applied = LogId { term: Term(2), index: Index(7) };
         let (membership, membership_index) = (Vec::new(), Index(0));
-        CopyMeta {
+        SnapshotHeader {
             copy_id,
             cluster: ClusterId(1),
             applied,

@@ -10,7 +10,7 @@
 
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
-use crate::db::transfer::target::Incoming;
+use crate::db::transfer::writer::Incoming;
 use crate::db::writer::{Writer, WriterOptions};
 use std::fs::File;
 use std::io;
@@ -22,7 +22,7 @@ impl Writer {
     /// Replaces the database with a snapshot and opens it.
     ///
     /// Nothing else in this process may have the database open meanwhile. The required order is:
-    /// 1. Drop every [`super::source::CopySource`] and [`crate::db::HashSource`].
+    /// 1. Drop every [`super::reader::SnapshotReader`] and [`crate::db::HashSource`].
     /// 2. Call [`crate::db::Readers::hold`]: running reads end, new ones wait.
     /// 3. Call this function.
     /// 4. Call [`crate::db::Readers::reopen`].

@@ -3,9 +3,9 @@
 
 use crate::command::{Action, Command, Request, ResultSink, StatementResult};
 use crate::db::tests::{Node, Scratch, execute, open_with, request_of};
-use crate::db::transfer::source::{CopyMeta, CopySource, PIECE_BYTES, READ_BYTES_MAX};
+use crate::db::transfer::reader::{PIECE_BYTES, READ_BYTES_MAX, SnapshotHeader, SnapshotReader};
 use crate::db::transfer::swap;
-use crate::db::transfer::target::{CopyTarget, INCOMING_FILE, Incoming, discard};
+use crate::db::transfer::writer::{INCOMING_FILE, Incoming, SnapshotWriter, discard};
 use crate::db::*;
 use raft::{ClusterId, Index, LogId, Term};
 use std::cell::RefCell;
@@ -63,7 +63,7 @@ fn filled(rows: usize) -> Node {
     node
 }
 
-fn copy_all(source: &mut CopySource, target: &mut CopyTarget) {
+fn copy_all(source: &mut SnapshotReader, target: &mut SnapshotWriter) {
     let mut chunk = Vec::new();
     loop {
         let pages = source.read(target.pages(), &mut chunk).unwrap();
@@ -77,8 +77,8 @@ fn copy_all(source: &mut CopySource, target: &mut CopyTarget) {
 }
 
 pub(crate) fn copied(node: &Node, dir: &Path) -> Incoming {
-    let mut source = CopySource::open(&node.scratch.file()).unwrap();
-    let mut target = CopyTarget::create(dir, source.meta()).unwrap();
+    let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
+    let mut target = SnapshotWriter::create(dir, source.meta()).unwrap();
     copy_all(&mut source, &mut target);
     target.finish(source.checksum().unwrap()).unwrap()
 }
@@ -99,16 +99,16 @@ fn a_copy_has_the_state_of_the_database_at_its_start() {
     let at = |index| LogId { term: Term(1), index: Index(index) };
     node.writer.apply_batch(&[(at(4), Item::Membership(membership))]).unwrap();
     let (dump, hash) = (node.dump(), hash::of_connection(node.writer.connection()).unwrap());
-    let mut source = CopySource::open(&node.scratch.file()).unwrap();
+    let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
     let meta = source.meta().clone();
     assert_eq!((meta.cluster, meta.applied), (ClusterId(1), at(4)));
     assert_eq!(
         (meta.membership.as_slice(), meta.membership_index),
         (b"a,b,c".as_slice(), Index(4))
     );
-    assert_eq!(CopyMeta::decode(&meta.encode()), Some(meta.clone()));
+    assert_eq!(SnapshotHeader::decode(&meta.encode()), Some(meta.clone()));
     let other = Scratch::new();
-    let mut target = CopyTarget::create(other.dir(), &meta).unwrap();
+    let mut target = SnapshotWriter::create(other.dir(), &meta).unwrap();
     let mut chunk = Vec::new();
     while source.read(target.pages(), &mut chunk).unwrap() > 0 {
         target.write(&chunk).unwrap();
@@ -143,12 +143,12 @@ fn a_copy_has_the_state_of_the_database_at_its_start() {
 #[test]
 fn an_interrupted_copy_continues_after_the_last_sync() {
     let node = filled(9500);
-    let mut source = CopySource::open(&node.scratch.file()).unwrap();
+    let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
     let meta = source.meta().clone();
     assert!(meta.bytes() > 9 * PIECE_BYTES as u64);
     let dir = Scratch::new();
-    assert!(CopyTarget::resume(dir.dir(), &meta).is_none());
-    let mut target = CopyTarget::create(dir.dir(), &meta).unwrap();
+    assert!(SnapshotWriter::resume(dir.dir(), &meta).is_none());
+    let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     let mut chunk = Vec::new();
     let per_page = u64::from(meta.page_bytes);
     while target.pages() * per_page < 6 * PIECE_BYTES as u64 {
@@ -157,9 +157,12 @@ fn an_interrupted_copy_continues_after_the_last_sync() {
         chunk.chunks(1000).for_each(|bytes| target.write(bytes).unwrap());
     }
     drop(target);
-    let other = CopyMeta { copy_id: 1, ..meta.clone() };
-    assert!(CopyTarget::resume(dir.dir(), &other).is_none(), "pages of two snapshots never mix");
-    let mut target = CopyTarget::resume(dir.dir(), &meta).unwrap();
+    let other = SnapshotHeader { copy_id: 1, ..meta.clone() };
+    assert!(
+        SnapshotWriter::resume(dir.dir(), &other).is_none(),
+        "pages of two snapshots never mix"
+    );
+    let mut target = SnapshotWriter::resume(dir.dir(), &meta).unwrap();
     assert_eq!(
         target.pages() * per_page,
         4 * PIECE_BYTES as u64,
@@ -169,15 +172,15 @@ fn an_interrupted_copy_continues_after_the_last_sync() {
     let checksum = source.checksum().unwrap();
     // The source has read some pages before it sent them again. Its checksum is still the same.
     let incoming = target.finish(checksum).unwrap();
-    assert!(CopyTarget::resume(dir.dir(), &meta).is_none());
+    assert!(SnapshotWriter::resume(dir.dir(), &meta).is_none());
     let writer = open_with(&dir.file(), false).replace_with(incoming, &options()).unwrap();
     assert_eq!(dump::logical_dump(writer.connection()).unwrap(), node.dump());
 
     // The snapshot is not resumed if the recorded state is damaged, or if the file is shorter than
     // recorded.
     let half = |dir: &Scratch| {
-        let mut source = CopySource::open(&node.scratch.file()).unwrap();
-        let mut target = CopyTarget::create(dir.dir(), source.meta()).unwrap();
+        let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
+        let mut target = SnapshotWriter::create(dir.dir(), source.meta()).unwrap();
         let mut chunk = Vec::new();
         while target.pages() * per_page < 5 * PIECE_BYTES as u64 {
             source.read(target.pages(), &mut chunk).unwrap();
@@ -190,17 +193,17 @@ fn an_interrupted_copy_continues_after_the_last_sync() {
     let mut bytes = std::fs::read(&state).unwrap();
     bytes[9] ^= 1;
     std::fs::write(&state, &bytes).unwrap();
-    assert!(CopyTarget::resume(dir.dir(), source.meta()).is_none());
+    assert!(SnapshotWriter::resume(dir.dir(), source.meta()).is_none());
     bytes[9] ^= 1;
     std::fs::write(&state, &bytes).unwrap();
-    assert!(CopyTarget::resume(dir.dir(), source.meta()).is_some());
+    assert!(SnapshotWriter::resume(dir.dir(), source.meta()).is_some());
     std::fs::OpenOptions::new()
         .write(true)
         .open(dir.dir().join(INCOMING_FILE))
         .unwrap()
         .set_len(1000)
         .unwrap();
-    assert!(CopyTarget::resume(dir.dir(), source.meta()).is_none());
+    assert!(SnapshotWriter::resume(dir.dir(), source.meta()).is_none());
     discard(dir.dir()).unwrap();
     assert_eq!(names(dir.dir()), ["db.sqlite", "db.sqlite-shm", "db.sqlite-wal"]);
 }
@@ -208,12 +211,12 @@ fn an_interrupted_copy_continues_after_the_last_sync() {
 #[test]
 fn a_source_that_starts_in_the_middle_has_the_checksum_of_the_whole_copy() {
     let node = filled(3000);
-    let mut source = CopySource::open(&node.scratch.file()).unwrap();
+    let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
     let mut chunk = Vec::new();
     let last = source.meta().pages - 1;
     assert_eq!(source.read(last, &mut chunk).unwrap(), 1);
     let checksum = source.checksum().unwrap();
-    let mut whole = transfer::source::CopyHash::new(source.meta());
+    let mut whole = transfer::reader::SnapshotChecksum::new(source.meta());
     let mut page = 0;
     loop {
         let pages = source.read(page, &mut chunk).unwrap();
@@ -232,17 +235,17 @@ fn a_source_that_starts_in_the_middle_has_the_checksum_of_the_whole_copy() {
 fn a_damaged_or_short_copy_is_refused() {
     let node = filled(100);
     let dir = Scratch::new();
-    let mut source = CopySource::open(&node.scratch.file()).unwrap();
+    let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
     let meta = source.meta().clone();
     let mut chunk = Vec::new();
     source.read(0, &mut chunk).unwrap();
     let checksum = source.checksum().unwrap();
 
-    let mut target = CopyTarget::create(dir.dir(), &meta).unwrap();
+    let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     target.write(&chunk[..chunk.len() - 1]).unwrap();
     assert!(target.finish(checksum).unwrap_err().contains("not whole"));
 
-    let mut target = CopyTarget::create(dir.dir(), &meta).unwrap();
+    let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     target.write(&chunk).unwrap();
     assert!(target.write(&[0]).is_err());
     assert!(target.finish([7; 32]).unwrap_err().contains("checksum"));
@@ -250,20 +253,20 @@ fn a_damaged_or_short_copy_is_refused() {
 
     let mut damaged = chunk.clone();
     damaged[5000] ^= 1;
-    let mut target = CopyTarget::create(dir.dir(), &meta).unwrap();
+    let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     target.write(&damaged).unwrap();
     assert!(target.finish(checksum).is_err());
 
     // The sender describes the snapshot wrongly.
     let applied = LogId { index: Index(99), ..meta.applied };
     for wrong in [
-        CopyMeta { applied, ..meta.clone() },
-        CopyMeta { cluster: ClusterId(3), ..meta.clone() },
-        CopyMeta { membership: vec![1], ..meta.clone() },
+        SnapshotHeader { applied, ..meta.clone() },
+        SnapshotHeader { cluster: ClusterId(3), ..meta.clone() },
+        SnapshotHeader { membership: vec![1], ..meta.clone() },
     ] {
-        let mut target = CopyTarget::create(dir.dir(), &wrong).unwrap();
+        let mut target = SnapshotWriter::create(dir.dir(), &wrong).unwrap();
         target.write(&chunk).unwrap();
-        let mut hash = transfer::source::CopyHash::new(&wrong);
+        let mut hash = transfer::reader::SnapshotChecksum::new(&wrong);
         hash.add(&chunk);
         assert!(target.finish(hash.checksum()).is_err(), "{wrong:?}");
         assert!(names(dir.dir()).is_empty());
@@ -274,7 +277,7 @@ fn a_damaged_or_short_copy_is_refused() {
             None => bytes.truncate(67),
             Some(value) => bytes[at..at + 4].fill(value),
         }
-        assert_eq!(CopyMeta::decode(&bytes), None, "{at}");
+        assert_eq!(SnapshotHeader::decode(&bytes), None, "{at}");
     }
 }
 

@@ -11,7 +11,7 @@ use crate::changes::{Basis, Follower, Next, is_foreign};
 use crate::command::{Request, Statement};
 use crate::coordinator::peers::NodeReport;
 use crate::coordinator::{Level, ReadOptions, ReadPurpose};
-use crate::db::changes::{INDEX_END, Place};
+use crate::db::changes::{Cursor, INDEX_END};
 use crate::http::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
 use crate::http::front::{Api, ApiCall};
 use crate::http::params::Flag;
@@ -89,15 +89,15 @@ fn stream(feed: Box<dyn Feed>, rights: Rights) -> Response {
 }
 
 /// Reads `INDEX-NUMBER`: behind that change, or `INDEX`: behind all changes of that entry.
-fn parse_cursor(text: &str) -> Option<Place> {
+fn parse_cursor(text: &str) -> Option<Cursor> {
     let (index, number) = match text.split_once('-') {
         Some((index, number)) => (index, number.parse().ok()?),
         None => (text, u32::MAX),
     };
-    Some(Place { index: Index(index.parse().ok().filter(|index| *index < INDEX_END)?), number })
+    Some(Cursor { index: Index(index.parse().ok().filter(|index| *index < INDEX_END)?), number })
 }
 
-fn write_cursor(out: &mut Vec<u8>, cursor: Place) {
+fn write_cursor(out: &mut Vec<u8>, cursor: Cursor) {
     let text = match cursor.number {
         u32::MAX => format!("id: {}\n", cursor.index),
         number => format!("id: {}-{number}\n", cursor.index),
@@ -111,7 +111,7 @@ fn gone(after: Index) -> String {
     )
 }
 
-fn foreign(cursor: Place, end: u64) -> String {
+fn foreign(cursor: Cursor, end: u64) -> String {
     format!(
         "entry {} is not part of this cluster's history: read the tables again, then follow with since={end} or later",
         cursor.index
@@ -267,7 +267,7 @@ impl Feed for Changes {
             }
             Next::NotReady => FeedStep::Wait(RETRY_TIME),
             Next::Gone(after) if self.is_new => {
-                self.follower.go_back_to(Place::behind(after));
+                self.follower.go_back_to(Cursor::behind(after));
                 FeedStep::Piece
             }
             Next::Off if self.is_new && self.is_list_coming => FeedStep::Wait(RETRY_TIME),
@@ -360,7 +360,7 @@ impl Feed for Answers {
         let hash = blake3::hash(&body);
         if self.hash != Some(hash) {
             (self.hash, self.heard) = (Some(hash), now);
-            write_cursor(out, Place::behind(changed));
+            write_cursor(out, Cursor::behind(changed));
             // With `pretty` there are several lines.
             for line in body.split(|byte| *byte == b'\n') {
                 out.extend_from_slice(b"data: ");
@@ -380,9 +380,9 @@ mod tests {
     #[test]
     fn the_id_of_an_event_leads_back_to_its_cursor() {
         for (text, cursor) in [
-            ("12-3", Place { index: Index(12), number: 3 }),
-            ("12", Place::behind(Index(12))),
-            ("0", Place::behind(Index(0))),
+            ("12-3", Cursor { index: Index(12), number: 3 }),
+            ("12", Cursor::behind(Index(12))),
+            ("0", Cursor::behind(Index(0))),
         ] {
             assert_eq!(parse_cursor(text), Some(cursor));
             let mut out = Vec::new();

@@ -9,7 +9,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::record;
 use crate::db::sqlite::{Access, Connection};
 use crate::db::transfer::progress::{PROGRESS_FILE, TransferProgress};
-use crate::db::transfer::source::{CopyHash, CopyMeta, PIECE_BYTES};
+use crate::db::transfer::reader::{PIECE_BYTES, SnapshotChecksum, SnapshotHeader};
 use crate::db::transfer::swap::{
     remove_companions, remove_database, remove_if_there, settle, step,
 };
@@ -28,12 +28,12 @@ pub const INCOMING_FILE: &str = "db.sqlite.incoming";
 const STATE_INTERVAL_BYTES: u64 = if cfg!(test) { 4 } else { 32 } * PIECE_BYTES as u64;
 
 /// The receiving side of a snapshot transfer.
-pub struct CopyTarget {
+pub struct SnapshotWriter {
     dir: PathBuf,
-    meta: CopyMeta,
+    meta: SnapshotHeader,
     file: File,
     progress: TransferProgress,
-    hash: CopyHash,
+    hash: SnapshotChecksum,
     received: u64,
     /// `None`: nobody else uses the disk.
     writeback: Option<Writeback>,
@@ -62,22 +62,22 @@ pub fn discard(dir: &Path) -> io::Result<()> {
     remove_database(&dir.join(INCOMING_FILE))
 }
 
-impl CopyTarget {
+impl SnapshotWriter {
     /// Begins a snapshot in `dir` and removes any other.
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub fn create(dir: &Path, meta: &CopyMeta) -> io::Result<CopyTarget> {
+    pub fn create(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
         discard(dir)?;
         let file = OpenOptions::new().write(true).create_new(true).open(dir.join(INCOMING_FILE))?;
         reserve(&file, meta)?;
         let progress = TransferProgress::create(dir)?;
-        Ok(CopyTarget::new(dir, meta, file, progress, CopyHash::new(meta), 0))
+        Ok(SnapshotWriter::new(dir, meta, file, progress, SnapshotChecksum::new(meta), 0))
     }
 
     /// Continues exactly this snapshot, if part of it is there. What is not safely on disk is
     /// requested again.
-    pub fn resume(dir: &Path, meta: &CopyMeta) -> Option<CopyTarget> {
+    pub fn resume(dir: &Path, meta: &SnapshotHeader) -> Option<SnapshotWriter> {
         let (progress, received, hash) = TransferProgress::resume(dir, meta)?;
         if received > meta.bytes() {
             return None;
@@ -88,26 +88,26 @@ impl CopyTarget {
         }
         file.set_len(received).ok()?;
         file.seek(SeekFrom::End(0)).ok()?;
-        Some(CopyTarget::new(dir, meta, file, progress, hash, received))
+        Some(SnapshotWriter::new(dir, meta, file, progress, hash, received))
     }
 
     /// Continues this snapshot or begins it, and keeps whatever an interrupted snapshot has left
-    /// behind that point. [`CopyTarget::leftover`] reads it until it is overwritten.
-    pub(crate) fn over_leftovers(dir: &Path, meta: &CopyMeta) -> io::Result<CopyTarget> {
+    /// behind that point. [`SnapshotWriter::leftover`] reads it until it is overwritten.
+    pub(crate) fn over_leftovers(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
         let path = dir.join(INCOMING_FILE);
         let Ok(mut file) = OpenOptions::new().read(true).write(true).open(&path) else {
-            return CopyTarget::create(dir, meta);
+            return SnapshotWriter::create(dir, meta);
         };
         remove_companions(&path)?;
         let bytes = file.metadata()?.len().min(meta.bytes());
         let (progress, received, hash) = match TransferProgress::resume(dir, meta) {
             Some(noted) if noted.1 <= bytes => noted,
-            _ => (TransferProgress::create(dir)?, 0, CopyHash::new(meta)),
+            _ => (TransferProgress::create(dir)?, 0, SnapshotChecksum::new(meta)),
         };
         file.set_len(bytes)?;
         reserve(&file, meta)?;
         file.seek(SeekFrom::Start(received))?;
-        Ok(CopyTarget::new(dir, meta, file, progress, hash, received))
+        Ok(SnapshotWriter::new(dir, meta, file, progress, hash, received))
     }
 
     /// The pages in the file, received or left over.
@@ -122,22 +122,22 @@ impl CopyTarget {
 
     fn new(
         dir: &Path,
-        meta: &CopyMeta,
+        meta: &SnapshotHeader,
         file: File,
         progress: TransferProgress,
-        hash: CopyHash,
+        hash: SnapshotChecksum,
         received: u64,
-    ) -> CopyTarget {
+    ) -> SnapshotWriter {
         let (dir, meta) = (dir.to_owned(), meta.clone());
         let writeback = Some(Writeback::default());
-        CopyTarget { dir, meta, file, progress, hash, received, writeback }
+        SnapshotWriter { dir, meta, file, progress, hash, received, writeback }
     }
 
-    pub fn meta(&self) -> &CopyMeta {
+    pub fn meta(&self) -> &SnapshotHeader {
         &self.meta
     }
 
-    /// The number of complete pages received. After [`CopyTarget::resume`], this is the next page
+    /// The number of complete pages received. After [`SnapshotWriter::resume`], this is the next page
     /// to request.
     pub fn pages(&self) -> u64 {
         self.received / u64::from(self.meta.page_bytes)
@@ -149,8 +149,8 @@ impl CopyTarget {
     }
 
     /// Makes it as fast as the disk allows. For a process that does nothing else.
-    pub fn without_pauses(self) -> CopyTarget {
-        CopyTarget { writeback: None, ..self }
+    pub fn without_pauses(self) -> SnapshotWriter {
+        SnapshotWriter { writeback: None, ..self }
     }
 
     /// Appends bytes of the snapshot, in pieces of any size. Blocks for the disk, and pauses after
@@ -194,7 +194,7 @@ impl CopyTarget {
     /// What is wrong with the snapshot. It is then useless and is removed, unless only the disk has
     /// failed.
     pub fn finish(self, checksum: [u8; 32]) -> Result<Incoming, String> {
-        let CopyTarget { dir, meta, file, hash, received, .. } = self;
+        let SnapshotWriter { dir, meta, file, hash, received, .. } = self;
         let path = dir.join(INCOMING_FILE);
         if received != meta.bytes() {
             return Err(format!("the copy is not whole: {received} of {} bytes", meta.bytes()));
@@ -228,7 +228,7 @@ impl CopyTarget {
 }
 
 /// If the disk is too small, this fails now, where the file system supports it.
-fn reserve(file: &File, meta: &CopyMeta) -> io::Result<()> {
+fn reserve(file: &File, meta: &SnapshotHeader) -> io::Result<()> {
     match fallocate(file, FallocateFlags::KEEP_SIZE, 0, meta.bytes().max(1)) {
         Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) => Err(error.into()),
         _ => Ok(()),
@@ -236,7 +236,7 @@ fn reserve(file: &File, meta: &CopyMeta) -> io::Result<()> {
 }
 
 /// Checks that the copy contains what its sender has described, and marks it as a copy.
-fn mark(path: &Path, meta: &CopyMeta) -> Result<(), Fatal> {
+fn mark(path: &Path, meta: &SnapshotHeader) -> Result<(), Fatal> {
     let failed = |error| Fatal::sqlite("opening the copy", &error);
     let connection = Connection::open(path, Access::ReadWrite, None).map_err(failed)?;
     // No other connection may open the file. Then the WAL also needs no index file. FULL syncs

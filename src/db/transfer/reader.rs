@@ -27,7 +27,7 @@ const MEMBERSHIP_BYTES_MAX: usize = 1024 * 1024;
 
 /// Describes a snapshot. Two snapshots are equal if all of this is equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopyMeta {
+pub struct SnapshotHeader {
     /// A random number that the sender chooses for each snapshot, so that pages of different
     /// snapshots never mix.
     pub copy_id: u128,
@@ -42,7 +42,7 @@ pub struct CopyMeta {
     pub pages: u64,
 }
 
-impl CopyMeta {
+impl SnapshotHeader {
     /// The size of the snapshot in bytes.
     pub fn bytes(&self) -> u64 {
         u64::from(self.page_bytes) * self.pages
@@ -64,7 +64,7 @@ impl CopyMeta {
     }
 
     /// `None`: these bytes do not describe a snapshot.
-    pub fn decode(bytes: &[u8]) -> Option<CopyMeta> {
+    pub fn decode(bytes: &[u8]) -> Option<SnapshotHeader> {
         let mut input = Reader::<()>::new(bytes);
         let copy_id = u128::from_le_bytes(input.array().ok()?);
         let cluster = ClusterId(u128::from_le_bytes(input.array().ok()?));
@@ -76,7 +76,7 @@ impl CopyMeta {
             && (1..=u64::from(u32::MAX)).contains(&pages)
             && input.len() <= MEMBERSHIP_BYTES_MAX;
         let membership = input.to_vec();
-        is_sane.then_some(CopyMeta {
+        is_sane.then_some(SnapshotHeader {
             copy_id,
             cluster,
             applied,
@@ -93,22 +93,22 @@ impl CopyMeta {
 /// = BLAKE3(state, piece)`, that begins with the description of the snapshot. Between two pieces,
 /// its whole state is 32 bytes.
 #[derive(Clone)]
-pub struct CopyHash {
+pub struct SnapshotChecksum {
     state: [u8; 32],
     piece: blake3::Hasher,
     piece_bytes: usize,
 }
 
-impl CopyHash {
-    pub fn new(meta: &CopyMeta) -> CopyHash {
-        CopyHash::resume(*blake3::hash(&meta.encode()).as_bytes())
+impl SnapshotChecksum {
+    pub fn new(meta: &SnapshotHeader) -> SnapshotChecksum {
+        SnapshotChecksum::resume(*blake3::hash(&meta.encode()).as_bytes())
     }
 
     /// Continues between two pieces.
-    pub fn resume(state: [u8; 32]) -> CopyHash {
+    pub fn resume(state: [u8; 32]) -> SnapshotChecksum {
         let mut piece = blake3::Hasher::new();
         piece.update(&state);
-        CopyHash { state, piece, piece_bytes: 0 }
+        SnapshotChecksum { state, piece, piece_bytes: 0 }
     }
 
     pub fn add(&mut self, mut bytes: &[u8]) {
@@ -118,7 +118,7 @@ impl CopyHash {
             self.piece_bytes += now.len();
             bytes = later;
             if self.piece_bytes == PIECE_BYTES {
-                *self = CopyHash::resume(*self.piece.finalize().as_bytes());
+                *self = SnapshotChecksum::resume(*self.piece.finalize().as_bytes());
             }
         }
     }
@@ -135,10 +135,10 @@ impl CopyHash {
 }
 
 /// The sending side of a snapshot transfer.
-pub struct CopySource {
+pub struct SnapshotReader {
     pages: PreparedStatement,
-    meta: CopyMeta,
-    hash: CopyHash,
+    meta: SnapshotHeader,
+    hash: SnapshotChecksum,
     /// Pages that the checksum covers.
     hashed: u64,
     is_half_applied: bool,
@@ -147,19 +147,19 @@ pub struct CopySource {
     connection: Connection,
 }
 
-impl CopySource {
+impl SnapshotReader {
     /// Takes a snapshot of the whole database as it is now.
     ///
     /// # Errors
     /// The database cannot be read.
-    pub fn open(path: &Path) -> Result<CopySource, Fatal> {
+    pub fn open(path: &Path) -> Result<SnapshotReader, Fatal> {
         let (connection, record) = snapshot::pin(path)?;
         let copy_id =
             random::u128().map_err(|error| Fatal::new(format!("no random numbers: {error}")))?;
         let number = |pragma: &str| own_table::number::<u64>(&connection, pragma);
         let page_bytes = u32::try_from(number("PRAGMA page_size")?)
             .map_err(|_| Fatal::new("the pages are too large"))?;
-        let meta = CopyMeta {
+        let meta = SnapshotHeader {
             copy_id,
             cluster: record.cluster,
             applied: record.applied,
@@ -170,12 +170,12 @@ impl CopySource {
         };
         let pages =
             own_table::prepare(&connection, "SELECT data FROM sqlite_dbpage WHERE pgno = ?1")?;
-        let hash = CopyHash::new(&meta);
+        let hash = SnapshotChecksum::new(&meta);
         let (is_half_applied, time_us) = (record.progress.statements > 0, record.time_us);
-        Ok(CopySource { pages, meta, hash, hashed: 0, is_half_applied, time_us, connection })
+        Ok(SnapshotReader { pages, meta, hash, hashed: 0, is_half_applied, time_us, connection })
     }
 
-    pub fn meta(&self) -> &CopyMeta {
+    pub fn meta(&self) -> &SnapshotHeader {
         &self.meta
     }
 
@@ -251,5 +251,5 @@ impl CopySource {
 /// It is opened on one thread and may be handed to another.
 const _: fn() = || {
     fn is_send<T: Send>() {}
-    is_send::<CopySource>();
+    is_send::<SnapshotReader>();
 };

@@ -1,0 +1,31 @@
+//! Released names of `db`, and released forms of its functions.
+
+use crate::db::load::Upload;
+use crate::db::{ReadError, Readers};
+use std::path::Path;
+
+pub use crate::db::status::FileSpace as FileRoom;
+pub use crate::db::transfer::reader::{SnapshotHeader as CopyMeta, SnapshotReader as CopySource};
+pub use crate::db::transfer::writer::SnapshotWriter as CopyTarget;
+
+pub(crate) mod changes {
+    pub use crate::db::change_cursor::{Cursor as Place, ListedChange as PlacedChange};
+}
+
+pub(crate) mod load {
+    pub use crate::db::load::upload::LoadSource as Source;
+}
+
+#[doc(hidden)]
+impl Readers {
+    pub fn file_room(&self) -> Result<FileRoom, ReadError> {
+        self.file_space()
+    }
+}
+
+#[doc(hidden)]
+impl Upload {
+    pub fn check_room(&self, dir: &Path) -> Result<(), String> {
+        self.check_free_space(dir)
+    }
+}
