@@ -202,3 +202,13 @@ fn many_rows_arrive_in_batches() {
     let sql = "SELECT count(*) AS n, sum(id) AS s FROM many";
     assert_eq!(place.print(&["-csv", sql], ""), "n,s\n25200,317507400\n");
 }
+
+#[test]
+fn a_batch_that_fails_a_deferred_foreign_key_is_known_not_to_be_stored() {
+    let place = Place::with_flags(&["-fk"]);
+    let child = "CREATE TABLE child(x REFERENCES parent DEFERRABLE INITIALLY DEFERRED)";
+    place.print(&["CREATE TABLE parent(id INTEGER PRIMARY KEY)", child], "");
+    place.write("orphans.csv", "1\n2\n");
+    let errors = place.shell(&[".import orphans.csv child"], "").errors;
+    assert!(errors.ends_with("FOREIGN KEY constraint failed. Nothing was imported\n"), "{errors}");
+}

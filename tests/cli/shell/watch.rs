@@ -118,3 +118,22 @@ fn another_node_goes_on_without_a_gap_or_a_double() {
     terminal.keys(CTRL_C);
     terminal.see("> ");
 }
+
+#[test]
+fn a_gap_is_reported_and_the_changes_behind_it_follow() {
+    let mut place = Place::with_flags(&[LIST]);
+    // The changes of the other node begin at a higher index than the first node reaches.
+    let mut other = Node::start(&place.dir.path().join("other"), &["-node-id", "other"]);
+    (0..30).for_each(|at| write(&other, &format!("CREATE TABLE IF NOT EXISTS t{at}(x)")));
+    other.kill9();
+    let other = Node::start(&place.dir.path().join("other"), &["-node-id", "other", LIST]);
+    let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
+    let alternative = format!("localhost:{}", other.port());
+    command.args(["shell", "-a", &alternative, &place.url(), ".changes"]);
+    let mut terminal = Terminal::start(&mut command, 200);
+    terminal.see("Ctrl-C ends it.");
+    place.node.kill9();
+    terminal.see("some changes are missing");
+    write(&other, "INSERT INTO t0 VALUES(4002)");
+    terminal.see("x=4002");
+}
