@@ -2,7 +2,7 @@
 
 use super::restore::parse;
 use crate::backup::continuous::{list, set_aside};
-use crate::config::command_line;
+use anyhow::anyhow;
 
 const USAGE: &str = "\
 Lists what can be restored.
@@ -17,12 +17,13 @@ file of -auto-backup. The backups are not tested: see ferrolite verify.
 ";
 
 pub fn run(arguments: &[String]) -> i32 {
-    let wish = parse(arguments, &["set-aside"], "backups needs a source");
-    command_line::run("backups", USAGE, wish, |(wish, [])| {
-        match &wish.wanted.history {
-            Some(id) => set_aside(&wish.source, id),
-            None => list(&wish.source),
+    let options = parse(arguments, &["set-aside"], "backups needs a source");
+    super::run_command("backups", USAGE, options, |(options, [])| {
+        match &options.wanted.history {
+            Some(id) => set_aside(&options.source, id),
+            None => list(&options.source),
         }
         .map(|()| 0)
+        .map_err(|error| anyhow!(error))
     })
 }

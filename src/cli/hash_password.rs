@@ -5,6 +5,7 @@ use crate::auth::password::{Password, hash};
 use crate::auth::{CREDENTIAL_BYTES_MAX, Credentials};
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::telemetry::logging::complain;
+use anyhow::{Context, Result, bail, ensure};
 use rustix::termios::{LocalModes, OptionalActions, Termios, isatty, tcgetattr, tcsetattr};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -32,40 +33,36 @@ pub fn run(arguments: &[String]) -> i32 {
             return MISUSED;
         }
     }
-    match read_password().and_then(|password| hash(&password).map_err(|error| error.to_string())) {
+    match read_password().and_then(|password| Ok(hash(&password)?)) {
         Ok(line) => print(&(line + "\n")),
-        Err(problem) => {
-            complain(problem);
+        Err(error) => {
+            complain(format_args!("{error:#}"));
             FAILED
         }
     }
 }
 
-fn read_password() -> Result<String, String> {
+fn read_password() -> Result<String> {
     let password = if isatty(io::stdin()) {
-        let _hidden = HiddenInput::start().map_err(|error| error.to_string())?;
+        let _hidden = HiddenInput::start()?;
         let first = ask("Password: ")?;
-        if ask("The same password again: ")? != first {
-            return Err("the two passwords differ".to_owned());
-        }
+        ensure!(ask("The same password again: ")? == first, "the two passwords differ");
         first
     } else {
         read_line()?
     };
-    if password.is_empty() {
-        return Err("the password is empty".to_owned());
-    }
+    ensure!(!password.is_empty(), "the password is empty");
     // The same limits as for those that clients send.
     if Credentials::new(String::new(), password.clone()).is_none() {
-        return Err(format!("the password is longer than {CREDENTIAL_BYTES_MAX} bytes"));
+        bail!("the password is longer than {CREDENTIAL_BYTES_MAX} bytes");
     }
     match Password::parse(password.clone()) {
         Ok(Password::Plain(_)) => Ok(password),
-        _ => Err("this is a hash already, and not a password".to_owned()),
+        _ => bail!("this is a hash already, and not a password"),
     }
 }
 
-fn ask(question: &str) -> Result<String, String> {
+fn ask(question: &str) -> Result<String> {
     let mut terminal = io::stderr();
     // A question that cannot be written must not prevent the answer.
     let _ = terminal.write_all(question.as_bytes());
@@ -75,17 +72,17 @@ fn ask(question: &str) -> Result<String, String> {
 }
 
 /// Reads a line from stdin, without its end.
-fn read_line() -> Result<String, String> {
+fn read_line() -> Result<String> {
     let mut line = Vec::new();
     let bytes_max = CREDENTIAL_BYTES_MAX as u64 + 3;
     io::stdin()
         .lock()
         .take(bytes_max)
         .read_until(b'\n', &mut line)
-        .map_err(|error| format!("the password cannot be read: {error}"))?;
+        .context("the password cannot be read")?;
     let line = line.strip_suffix(b"\n").unwrap_or(&line);
     let line = line.strip_suffix(b"\r").unwrap_or(line);
-    String::from_utf8(line.to_vec()).map_err(|_| "the password is not UTF-8 text".to_owned())
+    String::from_utf8(line.to_vec()).ok().context("the password is not UTF-8 text")
 }
 
 /// While it exists, the terminal does not show what is typed.

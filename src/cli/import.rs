@@ -2,7 +2,8 @@
 
 use crate::backup::rqlite::import::{Choice, ImportOptions, import};
 use crate::config::ExtensionsConfig;
-use crate::config::command_line::{self, Arguments};
+use crate::config::command_line::Arguments;
+use anyhow::{Result, anyhow, bail};
 
 /// What `ferrolite import -h` prints.
 pub const USAGE: &str = "\
@@ -28,15 +29,15 @@ The log of rqlite (raft.db) is not read. The command says what may be missing.
 
 /// Runs the command with what follows `import` on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
-    command_line::run("import", USAGE, parse(arguments), |options| {
-        import(&options).map_err(|text| text + "\nNothing was taken over.")?;
+    super::run_command("import", USAGE, parse(arguments), |options| {
+        import(&options).map_err(|error| anyhow!("{error:#}\nNothing was taken over."))?;
         super::restore::advise_on_owner(&options.target);
         Ok(0)
     })
 }
 
 /// `None`: the help is wanted.
-fn parse(arguments: &[String]) -> Result<Option<ImportOptions>, String> {
+fn parse(arguments: &[String]) -> Result<Option<ImportOptions>> {
     let (mut from, mut extensions) = (Choice::Newest, ExtensionsConfig::default());
     let mut arguments = Arguments::flags_first(arguments);
     while let Some(flag) = arguments.next_flag() {
@@ -45,13 +46,13 @@ fn parse(arguments: &[String]) -> Result<Option<ImportOptions>, String> {
             ("from", "newest") => from = Choice::Newest,
             ("from", "database") => from = Choice::Database,
             ("from", "snapshot") => from = Choice::Snapshot,
-            ("from", _) => return Err("-from needs newest, database or snapshot".to_owned()),
+            ("from", _) => bail!("-from needs newest, database or snapshot"),
             (name, value) if extensions.take_flag(name, value) => {}
-            _ => return Err(flag.not_defined()),
+            _ => bail!(flag.not_defined()),
         }
     }
     let [source, target] = &arguments.positionals[..] else {
-        return Err("import needs the directory of rqlite and a new directory".to_owned());
+        bail!("import needs the directory of rqlite and a new directory");
     };
     Ok(Some(ImportOptions { from, extensions, source: source.into(), target: target.into() }))
 }

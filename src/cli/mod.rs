@@ -13,10 +13,13 @@ mod serve;
 pub mod shell;
 pub(crate) mod verify;
 
-use crate::config::command_line::{MISUSED, print};
+use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::config::{build_info, help};
 use crate::db::version::sqlite_version;
+use crate::sys::machine::prepare_process;
 use crate::telemetry::logging::complain;
+use anyhow::{Result, anyhow};
+use std::ffi::OsString;
 use std::fmt;
 use std::path::Path;
 
@@ -49,7 +52,7 @@ rqlite's shell.
 pub fn run() -> i32 {
     let words = match words_of_command_line() {
         Ok(words) => words,
-        Err(text) => return misused(text),
+        Err(error) => return misused(error),
     };
     let name = program_name(words.first().map_or("ferrolite", String::as_str));
     match name {
@@ -95,6 +98,28 @@ pub fn run() -> i32 {
     }
 }
 
+/// Runs the command `name` and gives its exit status. `options` is what its command line asks for;
+/// `None`: the help, which is `usage`.
+pub(crate) fn run_command<T>(
+    name: &str,
+    usage: &str,
+    options: Result<Option<T>>,
+    work: impl FnOnce(T) -> Result<i32>,
+) -> i32 {
+    let options = match options {
+        Ok(Some(options)) => options,
+        Ok(None) => return print(usage),
+        Err(error) => {
+            return misused(format_args!("{error:#}\n'ferrolite {name} -h' explains the command"));
+        }
+    };
+    prepare_process();
+    work(options).unwrap_or_else(|error| {
+        complain(format_args!("{error:#}"));
+        FAILED
+    })
+}
+
 fn misused(text: impl fmt::Display) -> i32 {
     complain(text);
     MISUSED
@@ -102,13 +127,9 @@ fn misused(text: impl fmt::Display) -> i32 {
 
 /// The words of the command line. A word that is not UTF-8 is an error, because neither the log nor
 /// `/status` could show it.
-fn words_of_command_line() -> Result<Vec<String>, String> {
-    std::env::args_os()
-        .map(|word| {
-            word.into_string()
-                .map_err(|word| format!("argument is not valid UTF-8: {}", word.display()))
-        })
-        .collect()
+fn words_of_command_line() -> Result<Vec<String>> {
+    let invalid = |word: OsString| anyhow!("argument is not valid UTF-8: {}", word.display());
+    std::env::args_os().map(|word| word.into_string().map_err(invalid)).collect()
 }
 
 /// The file name of the program as it was called, without `.exe`.

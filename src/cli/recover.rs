@@ -2,11 +2,12 @@
 //! goes on alone. The next start does the recovery, because only that has the node's flags.
 
 use crate::cluster::{identity, peers_json};
-use crate::config::command_line::{self, Arguments, print};
+use crate::config::command_line::{Arguments, print};
 use crate::node::epoch::Cause;
 use crate::node::holdings::{self, Holdings};
 use crate::node::open::DATABASE_FILE;
 use crate::text::{size, time};
+use anyhow::{Context, Result, bail};
 use raft::{Member, NodeId, Suffrage};
 use std::path::{Path, PathBuf};
 
@@ -27,37 +28,36 @@ themselves. Voters stop serving when they meet it, until they are started with
 ";
 
 pub fn run(arguments: &[String]) -> i32 {
-    command_line::run("recover", USAGE, parse(arguments), |(dir, is_dry)| recover(&dir, is_dry))
+    super::run_command("recover", USAGE, parse(arguments), |(dir, is_dry)| {
+        recover(&dir, is_dry).with_context(|| format!("cannot recover {}", dir.display()))
+    })
 }
 
 /// The directory, and whether only to show it. `None`: the help is wanted.
-fn parse(arguments: &[String]) -> Result<Option<(PathBuf, bool)>, String> {
+fn parse(arguments: &[String]) -> Result<Option<(PathBuf, bool)>> {
     let (mut arguments, mut is_dry) = (Arguments::new(arguments), false);
     while let Some(flag) = arguments.next_flag() {
         match flag.name {
             _ if flag.is_help() => return Ok(None),
             "dry-run" if flag.inline.is_none() => is_dry = true,
-            _ => return Err(flag.not_defined()),
+            _ => bail!(flag.not_defined()),
         }
     }
     match &arguments.positionals[..] {
         [dir] => Ok(Some((dir.into(), is_dry))),
-        _ => Err("recover needs one data directory".to_owned()),
+        _ => bail!("recover needs one data directory"),
     }
 }
 
-fn recover(dir: &Path, is_dry: bool) -> Result<i32, String> {
-    let failed =
-        |error: &dyn std::fmt::Display| format!("cannot recover {}: {error}", dir.display());
-    let (held, _lock) = holdings::inspect(dir).map_err(|error| failed(&error))?;
-    let owner = identity::owner(dir).map_err(|error| failed(&error))?;
-    let owner = owner.ok_or_else(|| failed(&"no node has been started there: start one"))?;
+fn recover(dir: &Path, is_dry: bool) -> Result<i32> {
+    let (held, _lock) = holdings::inspect(dir)?;
+    let owner = identity::owner(dir)?.context("no node has been started there: start one")?;
     let mut text = describe(dir, &owner, &held);
     if !is_dry {
         // A node that was removed is not among its members. Its next start corrects the address.
         let own = held.members.iter().find(|member| member.id == owner);
         let address = own.map_or("localhost:4002", |own| &own.address);
-        let file = peers_json::write_alone(dir, &owner, address).map_err(|error| failed(&error))?;
+        let file = peers_json::write_alone(dir, &owner, address)?;
         text += &format!(
             "\nAt its next start, node {owner} begins a new cluster with this data, as its only voter.\n\
              To cancel that, delete {}\n",

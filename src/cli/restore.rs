@@ -3,9 +3,10 @@
 use crate::backup::continuous::catalog::Moment;
 use crate::backup::continuous::{RestoreOptions, Wanted, parse_cluster, restore};
 use crate::config::ExtensionsConfig;
-use crate::config::command_line::{self, Arguments, say};
+use crate::config::command_line::{Arguments, say};
 use crate::sys::access;
 use crate::text::time;
+use anyhow::{Context, Result, anyhow, bail};
 use raft::Index;
 use std::path::Path;
 
@@ -42,8 +43,8 @@ const FLAGS: &[&str] =
 
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, FLAGS, "restore needs a source and a new directory");
-    command_line::run("restore", USAGE, options, |(options, [target])| {
-        restore(&options, Path::new(&target))?;
+    super::run_command("restore", USAGE, options, |(options, [target])| {
+        restore(&options, Path::new(&target)).map_err(|error| anyhow!(error))?;
         advise_on_owner(Path::new(&target));
         Ok(0)
     })
@@ -65,8 +66,8 @@ pub(super) fn advise_on_owner(dir: &Path) {
 pub(super) fn parse<const N: usize>(
     arguments: &[String],
     known: &[&str],
-    needs: &str,
-) -> Result<Option<(RestoreOptions, [String; N])>, String> {
+    needs: &'static str,
+) -> Result<Option<(RestoreOptions, [String; N])>> {
     let (mut wanted, mut extensions) = (Wanted::NEWEST, ExtensionsConfig::default());
     let mut arguments = Arguments::new(arguments);
     while let Some(flag) = arguments.next_flag() {
@@ -74,31 +75,30 @@ pub(super) fn parse<const N: usize>(
         let wrong = |what: &str| format!("-{name} needs {what}, and not {value:?}");
         match name {
             _ if flag.is_help() => return Ok(None),
-            _ if !known.contains(&name) => return Err(flag.not_defined()),
+            _ if !known.contains(&name) => bail!(flag.not_defined()),
             _ if extensions.take_flag(name, value) => {}
             "backup" => wanted.backup = Some(value.to_owned()),
             "history" | "set-aside" => wanted.history = Some(value.to_owned()),
             "cluster" => {
-                wanted.cluster = Some(parse_cluster(value).ok_or_else(|| wrong("a cluster's id"))?);
+                wanted.cluster =
+                    Some(parse_cluster(value).with_context(|| wrong("a cluster's id"))?);
             }
-            _ if wanted.moment != Moment::Newest => {
-                return Err("name one moment: -to-time or -to-index".to_owned());
-            }
+            _ if wanted.moment != Moment::Newest => bail!("name one moment: -to-time or -to-index"),
             "to-time" => {
                 let moment = time::parse_us(value).map(Moment::Time);
                 wanted.moment =
-                    moment.ok_or_else(|| wrong("a time such as 2026-12-18T17:05:00Z"))?;
+                    moment.with_context(|| wrong("a time such as 2026-12-18T17:05:00Z"))?;
             }
             _ => {
-                let index = value.parse().map_err(|_| wrong("the index of an entry"))?;
+                let index = value.parse().ok().with_context(|| wrong("the index of an entry"))?;
                 wanted.moment = Moment::Index(Index(index));
             }
         }
     }
     if wanted.history.is_some() && wanted.backup.is_some() {
-        return Err("name one of -history and -backup".to_owned());
+        bail!("name one of -history and -backup");
     }
-    let (source, more) = arguments.positionals.split_first().ok_or(needs)?;
-    let more = more.to_vec().try_into().map_err(|_| needs)?;
+    let (source, more) = arguments.positionals.split_first().context(needs)?;
+    let more = more.to_vec().try_into().ok().context(needs)?;
     Ok(Some((RestoreOptions { source: source.clone(), wanted, extensions }, more)))
 }

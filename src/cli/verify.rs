@@ -2,7 +2,7 @@
 
 use super::restore::parse;
 use crate::backup::continuous::verify;
-use crate::config::command_line;
+use anyhow::anyhow;
 
 const USAGE: &str = "\
 Reads backups completely, and reports every object that is damaged or missing.
@@ -20,13 +20,15 @@ Usage: ferrolite verify [flags] <source>
   -extensions-trust NAMES
                   As for ferrolite serve. Only needed for a single backup.
 
-The temporary file needs room for the database. The variable TMPDIR names the
+The temporary file needs space for the database. The variable TMPDIR names the
 directory for it, instead of /tmp.
 ";
 
 const FLAGS: &[&str] = &["cluster", "backup", "history", "extensions-path", "extensions-trust"];
 
 pub fn run(arguments: &[String]) -> i32 {
-    let wish = parse(arguments, FLAGS, "verify needs a source");
-    command_line::run("verify", USAGE, wish, |(wish, [])| verify(&wish).map(|()| 0))
+    let options = parse(arguments, FLAGS, "verify needs a source");
+    super::run_command("verify", USAGE, options, |(options, [])| {
+        verify(&options).map(|()| 0).map_err(|error| anyhow!(error))
+    })
 }

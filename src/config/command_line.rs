@@ -1,9 +1,9 @@
 //! What the commands of the program share: how they read their flags, print, and end.
 
-use crate::sys::machine::prepare_process;
-use crate::telemetry::logging::complain;
 use std::fmt;
 use std::io::{self, Write};
+
+pub use crate::released::cli::run;
 
 /// Exit status of a failure.
 pub const FAILED: i32 = 1;
@@ -95,29 +95,6 @@ pub fn print(text: &str) -> i32 {
         Ok(()) => 0,
         Err(_) => FAILED,
     }
-}
-
-/// Runs the command `name` and gives its exit status. `wish` is what its command line asks for;
-/// `None`: the help, which is `usage`. Errors are texts for people.
-pub fn run<T>(
-    name: &str,
-    usage: &str,
-    wish: Result<Option<T>, String>,
-    work: impl FnOnce(T) -> Result<i32, String>,
-) -> i32 {
-    let wish = match wish {
-        Ok(Some(wish)) => wish,
-        Ok(None) => return print(usage),
-        Err(text) => {
-            complain(format_args!("{text}\n'ferrolite {name} -h' explains the command"));
-            return MISUSED;
-        }
-    };
-    prepare_process();
-    work(wish).unwrap_or_else(|text| {
-        complain(text);
-        FAILED
-    })
 }
 
 #[cfg(test)]

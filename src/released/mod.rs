@@ -1,6 +1,7 @@
 //! What releases offered and now lives elsewhere. New code does not use it. `.ci/full api` checks
 //! that none is lost.
 
+pub(crate) mod cli;
 pub(crate) mod cluster;
 pub(crate) mod db;
 pub(crate) mod net;

@@ -93,14 +93,14 @@ impl Outcome {
         }
     }
 
-    fn count(&mut self, batch: &Batch, results: &[Result<u64, String>]) {
+    fn count(&mut self, batch: &Batch, results: &[Result<u64, Message>]) {
         let mut accepted = batch.lines.len() as u64;
         for (line, result) in batch.lines.iter().zip(results) {
-            let Err(text) = result else { continue };
+            let Err(error) = result else { continue };
             accepted -= 1;
             self.refused += 1;
             if self.refusals.len() < NAMED_LINES_MAX {
-                self.refusals.push(Message::at(*line, text));
+                self.refusals.push(Message::at(*line, &error.text));
             }
         }
         let stored = accepted.min(results.iter().flatten().sum());
@@ -238,7 +238,7 @@ fn write<T: Target>(
             Message::new(format!("lines {first} to {last}: {}", error.text))
         })?;
         if batch.insert.ignores_foreign_keys && !results.is_empty() {
-            results.remove(0).map_err(Message::new)?;
+            results.remove(0)?;
         }
         Ok::<_, Message>(results)
     };
@@ -248,10 +248,10 @@ fn write<T: Target>(
         let stops = !batch.insert.keeps_going;
         results = send(T::encode(batch.statements(1)), stops)?;
         if stops
-            && let Some((at, Err(text))) =
+            && let Some((at, Err(error))) =
                 results.iter().enumerate().find(|(_, result)| result.is_err())
         {
-            let error = Message { line: batch.lines.get(at).copied(), ..Message::new(text) };
+            let error = Message { line: batch.lines.get(at).copied(), ..error.clone() };
             return Err(error.hint("keep_going", "yes", "leaves out bad rows"));
         }
     }

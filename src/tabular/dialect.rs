@@ -12,63 +12,63 @@ use std::cmp::Reverse;
 /// The last one wins a tie: commas are the most likely to be part of values.
 const SEPARATORS: [u8; 4] = *b",|;\t";
 
-/// Sets the dialect of `source`. `has_columns`: it is known to have several.
+/// Sets the dialect of `reader`. `has_columns`: it is known to have several.
 pub fn detect(
-    source: &mut TableReader,
+    reader: &mut TableReader,
     options: &Options,
     has_columns: bool,
 ) -> Result<(), Message> {
-    let separator = options.separator.or(source.dialect.separator.map(Some));
+    let separator = options.separator.or(reader.dialect.separator.map(Some));
     let seen = if options.escapes == Some(false) {
         Backslashes::default()
     } else {
-        source.backslashes()?
+        reader.backslashes()?
     };
-    let read = |source: &mut TableReader, escapes: bool| {
-        source.dialect.escapes = escapes;
-        source.dialect.keeps_cr = seen.has_line_feeds;
-        let found = separator.map_or_else(|| best_separator(source, options, has_columns), Ok)?;
-        Ok::<_, Message>((try_separator(source, options, found), source.dialect))
+    let read = |reader: &mut TableReader, escapes: bool| {
+        reader.dialect.escapes = escapes;
+        reader.dialect.keeps_cr = seen.has_line_feeds;
+        let found = separator.map_or_else(|| best_separator(reader, options, has_columns), Ok)?;
+        Ok::<_, Message>((try_separator(reader, options, found), reader.dialect))
     };
-    let mut chosen = read(source, options.escapes == Some(true))?;
+    let mut chosen = read(reader, options.escapes == Some(true))?;
     if options.escapes.is_none() && seen.any {
         if !seen.foreign && (seen.doubled || !seen.paths) {
-            let escaped = read(source, true).ok().filter(|it| shows_escapes(&seen, &chosen, it));
+            let escaped = read(reader, true).ok().filter(|it| shows_escapes(&seen, &chosen, it));
             chosen = escaped.unwrap_or(chosen);
         }
-        source.notes.extend(backslash_note(&seen, chosen.1, options));
+        reader.notes.extend(backslash_note(&seen, chosen.1, options));
     }
     let (sample, dialect) = chosen;
-    source.dialect = dialect;
+    reader.dialect = dialect;
     if options.quote.is_none() && dialect.quote == Quote::Single && !starts_quoted(&sample) {
         let note = Message::new("the single quotes around some fields are removed");
-        source.notes.push(note.hint("quote", "double", "keeps them"));
+        reader.notes.push(note.hint("quote", "double", "keeps them"));
     }
-    source.dialect.trims = options.trim.unwrap_or_else(|| match dialect.separator {
+    reader.dialect.trims = options.trim.unwrap_or_else(|| match dialect.separator {
         _ if dialect.escapes => false,
         Some(b' ') => is_aligned(&sample),
         _ => is_padded(&sample),
     });
     let cells = || sample.from(sample.top().unwrap_or(0)).flat_map(Record::cells);
-    source.dialect.quotes_all = options.has_default_nulls()
+    reader.dialect.quotes_all = options.has_default_nulls()
         && !dialect.escapes
         && cells().all(|cell| cell.kind == Kind::Quoted)
         && cells().any(|cell| is_number(cell.text));
     if separator.is_none() && sample.from(0).all(|record| record.filled().count() == 1) {
-        source.notes.extend(unused_separator(&sample));
+        reader.notes.extend(unused_separator(&sample));
     }
     Ok(())
 }
 
 /// `None`: the file has one column.
 fn best_separator(
-    source: &mut TableReader,
+    reader: &mut TableReader,
     options: &Options,
     has_columns: bool,
 ) -> Result<Option<u8>, Message> {
     let (mut scores, mut exceeded) = (Vec::new(), None);
     for separator in SEPARATORS {
-        let sample = try_separator(source, options, Some(separator));
+        let sample = try_separator(reader, options, Some(separator));
         match score(&sample, has_columns) {
             Some(score) => scores.push((separator, score, faults(&sample) == 0)),
             None => exceeded = exceeded.or(sample.error.filter(|error| error.is_limit)),
@@ -144,13 +144,13 @@ fn has_quoting(sample: &Sample, bare: &Sample) -> bool {
 }
 
 /// Sets the separator and the quotes that suit it, and gives the sample.
-fn try_separator(source: &mut TableReader, options: &Options, separator: Option<u8>) -> Sample {
-    source.dialect.separator = separator;
-    let has_escapes = source.dialect.escapes;
+fn try_separator(reader: &mut TableReader, options: &Options, separator: Option<u8>) -> Sample {
+    reader.dialect.separator = separator;
+    let has_escapes = reader.dialect.escapes;
     let is_copy = has_escapes && matches!(separator, None | Some(b'\t' | b'|'));
     let mut read = |quote| {
-        source.dialect.quote = quote;
-        (quote, Sample::of(source, options.skip.unwrap_or(0)))
+        reader.dialect.quote = quote;
+        (quote, Sample::of(reader, options.skip.unwrap_or(0)))
     };
     let usual = read(options.quote.unwrap_or_default());
     let is_clean = |sample: &Sample| {
@@ -201,7 +201,7 @@ fn try_separator(source: &mut TableReader, options: &Options, separator: Option<
         None
     };
     let (quote, sample) = other.unwrap_or(usual);
-    source.dialect.quote = quote;
+    reader.dialect.quote = quote;
     sample
 }
 

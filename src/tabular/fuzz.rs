@@ -1,6 +1,6 @@
 //! The entry of the fuzz targets `tabular` and `dump`.
 
-use super::{Database, Dump, Input, Message, Options, Plan, Sql, TableReader, Target, WriteError};
+use super::{Database, Dump, Input, Message, Options, Plan, Sql, TableReader, Target, WriteResult};
 
 /// An empty database that takes every statement.
 struct Sink;
@@ -12,7 +12,7 @@ impl Target for Sink {
         statements.len()
     }
 
-    fn write(&mut self, count: usize, _: bool) -> Result<Vec<Result<u64, String>>, WriteError> {
+    fn write(&mut self, count: usize, _: bool) -> WriteResult {
         Ok(vec![Ok(0); count])
     }
 }
@@ -37,10 +37,10 @@ pub fn fuzz_file(bytes: &[u8]) {
         }
         return;
     }
-    let Ok(mut source) = TableReader::open(input, "", &options) else { return };
-    let Ok(plan) = Plan::make(&mut source, options, "t", &[], &mut |_, _| Ok(())) else { return };
+    let Ok(mut reader) = TableReader::open(input, "", &options) else { return };
+    let Ok(plan) = Plan::make(&mut reader, options, "t", &[], &mut |_, _| Ok(())) else { return };
     let mut values = Vec::new();
-    let read = plan.read(&mut source, &mut |record| {
+    let read = plan.read(&mut reader, &mut |record| {
         values.clear();
         values.extend(plan.values(record));
         Ok(true)

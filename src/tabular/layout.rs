@@ -79,15 +79,15 @@ impl Likeness {
 impl Layout {
     /// `table` is empty if it is new.
     pub fn of(
-        source: &mut TableReader,
+        reader: &mut TableReader,
         options: &Options,
         table: &[TableColumn],
     ) -> Result<Layout, Message> {
-        if source.has_keys() {
+        if reader.has_keys() {
             return Ok(Layout::default());
         }
         let skip = options.skip.unwrap_or(0);
-        let mut sample = Sample::of(source, skip);
+        let mut sample = Sample::of(reader, skip);
         if let Some(error) = sample.error.take() {
             return Err(error);
         }
@@ -97,8 +97,8 @@ impl Layout {
             layout.width = Some(table.len()).filter(|width| *width > 0);
             return Ok(layout);
         };
-        let (record, format) = (&sample.records[top], source.format());
-        let notes = &mut source.notes;
+        let (record, format) = (&sample.records[top], reader.format());
+        let notes = &mut reader.notes;
         let likeness = Likeness::of(record, table);
         let is_by_position = !table.is_empty() && (options.like_sqlite3 || skip > 0);
         let has_header = match options.header {

@@ -14,7 +14,7 @@ const DEFINITION_BYTES_MAX: usize = 100;
 
 /// Makes the table if it is new, and writes the rows. `progress` counts rows.
 pub fn load<T: Target>(
-    source: &mut TableReader,
+    reader: &mut TableReader,
     plan: &Plan,
     target: &mut T,
     progress: &mut Progress,
@@ -29,7 +29,7 @@ pub fn load<T: Target>(
         let names: Vec<&str> = plan.columns.iter().map(|column| &*column.name).collect();
         let insert = Arc::new(Insert::new(&plan.table, &names, plan.options.keeps_going));
         write_rows(target, &mut outcome, plan.rows, progress, |batcher| {
-            plan.read(source, &mut |record| {
+            plan.read(reader, &mut |record| {
                 Ok(batcher.push(&insert, record.line, plan.values(record)))
             })
         })

@@ -5,10 +5,10 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | `options`, `message` | what the user decides, and what the user is told |
+//! | `options`, `message` | what the user decides, and what is reported |
 //! | `read` | turns the bytes of any format into `record`s |
 //! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
-//! | `number`, `date`, `literal` | the spellings of values |
+//! | `number`, `date`, `literal`, `escape` | the spellings of values |
 //! | `survey`, `evidence` | the first pass: which records are rows, and what each column holds |
 //! | `affinity`, `infer`, `column`, `plan` | the decisions |
 //! | `load`, `batches`, `target` | the second pass |
@@ -20,6 +20,7 @@ mod column;
 mod date;
 mod dialect;
 mod dump;
+mod escape;
 mod evidence;
 mod fuzz;
 #[cfg(test)]
@@ -53,4 +54,4 @@ pub(crate) use message::{Message, Spelling};
 pub(crate) use options::Options;
 pub(crate) use plan::Plan;
 pub(crate) use read::{Input, TableReader};
-pub(crate) use target::{Database, Sql, Target, WriteError};
+pub(crate) use target::{Database, Sql, Target, WriteError, WriteResult};

@@ -7,6 +7,11 @@ use encoding_rs::Encoding;
 /// Rows of a footer are held in memory until the file ends.
 pub const FOOTER_ROWS_MAX: usize = 100;
 
+/// What is wrong with an option's value, as the rest of a sentence that starts with its name.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidValue(String);
+
 /// A decision with a fixed list of values.
 pub trait Named: Copy + PartialEq + 'static {
     const NAMES: &[(&str, Self)];
@@ -15,11 +20,11 @@ pub trait Named: Copy + PartialEq + 'static {
         Self::NAMES.iter().find(|(_, value)| *value == self).map_or("", |(name, _)| name)
     }
 
-    fn named(text: &str) -> Result<Self, String> {
+    fn named(text: &str) -> Result<Self, InvalidValue> {
         let found = Self::NAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
         found.map(|(_, value)| *value).ok_or_else(|| {
             let names: Vec<&str> = Self::NAMES.iter().map(|(name, _)| *name).collect();
-            format!("is one of {}, not {text:?}", names.join(", "))
+            InvalidValue(format!("is one of {}, not {text:?}", names.join(", ")))
         })
     }
 }
@@ -140,11 +145,9 @@ pub struct Options {
 
 impl Options {
     /// Sets an option. `false`: there is none of this name.
-    ///
-    /// # Errors
-    /// What is wrong with the value, as the rest of a sentence that starts with the name.
-    pub fn set(&mut self, name: &str, value: &str) -> Result<bool, String> {
-        let count = || value.parse::<u32>().map(|n| n as usize).map_err(|_| "needs a number");
+    pub fn set(&mut self, name: &str, value: &str) -> Result<bool, InvalidValue> {
+        let invalid = |why: &str| InvalidValue(why.to_owned());
+        let count = || value.parse::<u32>().map(|n| n as usize).or(Err(invalid("needs a number")));
         match (name, value) {
             ("format", _) => self.format = Some(Named::named(value)?),
             ("member", _) => self.member = Some(value.to_owned()),
@@ -152,14 +155,15 @@ impl Options {
             ("key", _) => self.key = Some(value.to_owned()),
             ("encoding", _) => {
                 let found = Encoding::for_label_no_replacement(value.as_bytes());
-                self.encoding = Some(found.ok_or(format!("names an unknown encoding: {value}"))?);
+                let unknown = InvalidValue(format!("names an unknown encoding: {value}"));
+                self.encoding = Some(found.ok_or(unknown)?);
             }
             ("separator", "\\t") => self.separator = Some(Some(b'\t')),
             ("separator", _) if value.len() == 1 && !value.contains(['\r', '\n']) => {
                 self.separator = Some(value.bytes().next());
             }
             ("separator", _) => {
-                let wrong = |names| format!("is one ASCII character, or {names}");
+                let wrong = |names| InvalidValue(format!("is one ASCII character, or {names}"));
                 self.separator = Some(Named::named(value).map_err(wrong)?);
             }
             ("quote", _) => self.quote = Some(Named::named(value)?),
@@ -168,7 +172,7 @@ impl Options {
             ("skip", _) => self.skip = Some(count()?),
             ("header", _) => self.header = Some(count()?),
             ("footer", _) if count()? > FOOTER_ROWS_MAX => {
-                return Err(format!("is at most {FOOTER_ROWS_MAX}"));
+                return Err(InvalidValue(format!("is at most {FOOTER_ROWS_MAX}")));
             }
             ("footer", _) => self.footer = Some(count()?),
             ("empty_rows", _) => self.keeps_empty_rows = Named::named(value)?,
@@ -178,7 +182,8 @@ impl Options {
             ("dates", _) => self.dates = Some(Named::named(value)?),
             ("null", _) => self.nulls.push(value.to_owned()),
             ("type", _) => {
-                let (column, kind) = value.rsplit_once(':').ok_or("is written COLUMN:TYPE")?;
+                let (column, kind) =
+                    value.rsplit_once(':').ok_or(invalid("is written COLUMN:TYPE"))?;
                 self.types.push((column.to_owned(), Named::named(kind)?));
             }
             ("keep_going", _) => self.keeps_going = Named::named(value)?,

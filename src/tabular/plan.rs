@@ -34,19 +34,19 @@ pub struct Plan {
 impl Plan {
     /// Reads the whole file. `existing` has the columns of the table, or none if it is new.
     pub fn make(
-        source: &mut TableReader,
+        reader: &mut TableReader,
         options: Options,
         table: &str,
         existing: &[TableColumn],
         progress: &mut Progress,
     ) -> Result<Plan, Message> {
         let is_new = existing.is_empty();
-        if source.format() == Format::Csv {
-            dialect::detect(source, &options, options.like_sqlite3 && existing.len() > 1)?;
+        if reader.format() == Format::Csv {
+            dialect::detect(reader, &options, options.like_sqlite3 && existing.len() > 1)?;
         }
-        let layout = Layout::of(source, &options, existing)?;
-        let mut survey = Survey::of(source, &layout, &options, is_new, progress)?;
-        let is_named = layout.names.is_some() || source.has_keys();
+        let layout = Layout::of(reader, &options, existing)?;
+        let mut survey = Survey::of(reader, &layout, &options, is_new, progress)?;
+        let is_named = layout.names.is_some() || reader.has_keys();
         let mut given = match &layout.names {
             Some(names) => names.clone(),
             None if is_named => survey.keys.clone(),
@@ -58,7 +58,7 @@ impl Plan {
 
         let mut obstacle = too_wide(&survey, &layout, &options);
         let mut inference =
-            Inference::new(&options, source.dialect.separator, &names, &survey.columns);
+            Inference::new(&options, reader.dialect.separator, &names, &survey.columns);
         let mut columns: Vec<Column> = Vec::new();
         for (at, (name, seen)) in names.iter().zip(&survey.columns).enumerate() {
             let is_margin =
@@ -113,13 +113,13 @@ impl Plan {
             )));
         }
 
-        let mut notes = [std::mem::take(&mut source.notes), survey.notes, inference.notes].concat();
+        let mut notes = [std::mem::take(&mut reader.notes), survey.notes, inference.notes].concat();
         notes.extend(unfilled(existing, &columns).filter(|_| survey.rows > 0));
         Ok(Plan {
             table: table.to_owned(),
             is_new,
             rows: survey.rows,
-            decisions: decisions(source, &layout, survey.footer.len(), &columns),
+            decisions: decisions(reader, &layout, survey.footer.len(), &columns),
             columns,
             notes,
             obstacle: obstacle.or(inference.obstacle),
@@ -129,10 +129,10 @@ impl Plan {
     }
 
     /// Visits the records that are rows.
-    pub(super) fn read(&self, source: &mut TableReader, visit: &mut Visit) -> Result<(), Message> {
+    pub(super) fn read(&self, reader: &mut TableReader, visit: &mut Visit) -> Result<(), Message> {
         let (mut role_of, mut left) =
-            (roles(&self.layout, &self.options, source.format()), self.rows);
-        source.read(&mut |record| {
+            (roles(&self.layout, &self.options, reader.format()), self.rows);
+        reader.read(&mut |record| {
             if left > 0 && matches!(role_of(record), Role::Row | Role::StoredHeader) {
                 left = if visit(record)? { left - 1 } else { 0 };
             }
@@ -146,9 +146,9 @@ impl Plan {
     }
 
     /// The first rows.
-    pub fn preview(&self, source: &mut TableReader) -> Result<Vec<Vec<Value>>, Message> {
+    pub fn preview(&self, reader: &mut TableReader) -> Result<Vec<Vec<Value>>, Message> {
         let mut rows = Vec::new();
-        self.read(source, &mut |record| {
+        self.read(reader, &mut |record| {
             rows.push(self.values(record).collect());
             Ok(rows.len() < PREVIEW_ROWS && record.bytes() < 1 << 20)
         })?;
@@ -192,16 +192,16 @@ fn unfilled(existing: &[TableColumn], columns: &[Column]) -> Option<Message> {
 }
 
 fn decisions(
-    source: &TableReader,
+    reader: &TableReader,
     layout: &Layout,
     footer: usize,
     columns: &[Column],
 ) -> Vec<(&'static str, String)> {
-    let mut all = vec![("format", source.format().name().to_owned())];
-    all.extend(source.choices.iter().map(|choice| (choice.option, choice.name().to_owned())));
-    all.extend(source.encoding().map(|encoding| ("encoding", encoding.name().to_owned())));
-    if source.format() == Format::Csv {
-        let Dialect { separator, quote, escapes, trims, .. } = source.dialect;
+    let mut all = vec![("format", reader.format().name().to_owned())];
+    all.extend(reader.choices.iter().map(|choice| (choice.option, choice.name().to_owned())));
+    all.extend(reader.encoding().map(|encoding| ("encoding", encoding.name().to_owned())));
+    if reader.format() == Format::Csv {
+        let Dialect { separator, quote, escapes, trims, .. } = reader.dialect;
         let unnamed = separator.filter(|_| separator.name().is_empty());
         all.push((
             "separator",
@@ -210,7 +210,7 @@ fn decisions(
         let styles = [("quote", quote.name()), ("escapes", escapes.name()), ("trim", trims.name())];
         all.extend(styles.map(|(option, value)| (option, value.to_owned())));
     }
-    if !source.has_keys() {
+    if !reader.has_keys() {
         let header = if layout.stores_header { 0 } else { layout.header };
         let counts = [("skip", layout.skip), ("header", header), ("footer", footer)];
         all.extend(counts.map(|(option, count)| (option, count.to_string())));

@@ -38,9 +38,9 @@ pub fn is_comment(record: &Record) -> bool {
 }
 
 impl Sample {
-    pub fn of(source: &mut TableReader, mut skip: usize) -> Sample {
+    pub fn of(reader: &mut TableReader, mut skip: usize) -> Sample {
         let (mut sample, mut bytes) = (Sample::default(), 0);
-        let read = source.read(&mut |record| {
+        let read = reader.read(&mut |record| {
             if skip == 0 {
                 bytes += record.bytes();
                 sample.records.push(record.clone());

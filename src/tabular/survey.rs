@@ -35,7 +35,7 @@ const TOTALS: [&str; 12] = [
 const REMARKS: [&str; 7] =
     ["source:", "note:", "exported ", "generated ", "printed ", "created on", "created by"];
 
-/// Is told how much of how much is done. An error ends the work.
+/// Receives the work done and the total. An error ends the work.
 pub type Progress<'a> = dyn FnMut(u64, u64) -> Result<(), Message> + 'a;
 
 /// What a record is. Both passes must agree on it.
@@ -118,13 +118,13 @@ pub struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     pub fn of(
-        source: &mut TableReader,
+        reader: &mut TableReader,
         layout: &'a Layout,
         options: &'a Options,
         is_new: bool,
         progress: &mut Progress,
     ) -> Result<Survey<'a>, Message> {
-        let (format, input) = (source.format(), source.input.clone());
+        let (format, input) = (reader.format(), reader.input.clone());
         let mut survey = Survey {
             layout,
             options,
@@ -145,7 +145,7 @@ impl<'a> Survey<'a> {
         let mut role_of = roles(layout, options, format);
         let (mut count, mut empty, mut is_set_off) = (0_u64, Sighting::default(), false);
         let mut filler = Sighting::default();
-        survey.keys = source.read(&mut |record| {
+        survey.keys = reader.read(&mut |record| {
             count += 1;
             if count.is_multiple_of(PROGRESS_RECORDS) {
                 let (done, all) = input.progress();

@@ -17,11 +17,15 @@ pub struct WriteError {
 }
 
 impl WriteError {
-    /// Without more knowledge, only a deferred foreign key has certainly stored nothing.
+    /// Classifies the error of a whole request, for which log entries and the API have no code.
+    /// Only a deferred foreign key has certainly stored nothing.
     pub fn of_text(text: String) -> WriteError {
         WriteError { may_have_run: text != TEXT_FOREIGN_KEY, text }
     }
 }
+
+/// For each statement the number of changed rows, or its error.
+pub type WriteResult = Result<Vec<Result<u64, Message>>, WriteError>;
 
 /// The database that takes the rows.
 pub trait Target {
@@ -29,13 +33,8 @@ pub trait Target {
 
     fn encode(statements: Vec<Sql>) -> Self::Request;
 
-    /// Gives for each statement the number of changed rows, or its error. A transaction ends with
-    /// its first error.
-    fn write(
-        &mut self,
-        request: Self::Request,
-        is_transaction: bool,
-    ) -> Result<Vec<Result<u64, String>>, WriteError>;
+    /// A transaction ends with its first error.
+    fn write(&mut self, request: Self::Request, is_transaction: bool) -> WriteResult;
 }
 
 /// A target that can be read too.
@@ -52,5 +51,5 @@ pub fn run_all<T: Target>(target: &mut T, statements: Vec<String>) -> Result<(),
     let statements = statements.into_iter().map(|text| Sql { text, values: &[] });
     let results = target.write(T::encode(statements.collect()), true);
     let results = results.map_err(|error| Message::new(error.text))?;
-    results.into_iter().try_for_each(|result| result.map(drop).map_err(Message::new))
+    results.into_iter().try_for_each(|result| result.map(drop))
 }

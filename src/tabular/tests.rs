@@ -23,11 +23,7 @@ impl Target for Memory {
         statements.into_iter().map(encode).collect()
     }
 
-    fn write(
-        &mut self,
-        request: Self::Request,
-        _: bool,
-    ) -> Result<Vec<Result<u64, String>>, WriteError> {
+    fn write(&mut self, request: Self::Request, _: bool) -> WriteResult {
         let lost = WriteError { text: "timeout".to_owned(), may_have_run: true };
         self.requests_left = self.requests_left.checked_sub(1).ok_or(lost)?;
         let results = request.iter().map(|(rows, _)| Ok(*rows)).collect();
@@ -46,9 +42,9 @@ fn plan(bytes: &[u8], query: &str) -> Result<(TableReader, Plan), Message> {
             ));
         }
     }
-    let mut source = TableReader::open(Input::memory(bytes.to_vec()), "", &options)?;
-    let plan = Plan::make(&mut source, options, "t", &table, &mut |_, _| Ok(()))?;
-    Ok((source, plan))
+    let mut reader = TableReader::open(Input::memory(bytes.to_vec()), "", &options)?;
+    let plan = Plan::make(&mut reader, options, "t", &table, &mut |_, _| Ok(()))?;
+    Ok((reader, plan))
 }
 
 /// The table as `a,b(1,'x')(2,NULL)`, or nothing if it is refused; and all messages.
@@ -56,12 +52,12 @@ pub fn import(bytes: &[u8], query: &str) -> (String, String) {
     let reported = |message: &Message| {
         format!("{}: {}\n", message.line.unwrap_or(0), message.spelled(Spelling::Parameter))
     };
-    let (mut source, plan) = match plan(bytes, query) {
+    let (mut reader, plan) = match plan(bytes, query) {
         Ok(planned) => planned,
         Err(error) => return (String::new(), reported(&error)),
     };
     let mut memory = Memory { values: Vec::new(), requests_left: usize::MAX };
-    if let Some(error) = load(&mut source, &plan, &mut memory, &mut |_, _| Ok(())).error {
+    if let Some(error) = load(&mut reader, &plan, &mut memory, &mut |_, _| Ok(())).error {
         assert_eq!(memory.requests_left, usize::MAX, "a refused file writes nothing");
         return (String::new(), reported(&error));
     }
@@ -377,10 +373,10 @@ fn a_record_may_cross_the_end_of_a_piece_anywhere() {
 
 #[test]
 fn a_failed_import_says_what_is_stored() {
-    let (mut source, plan) =
+    let (mut reader, plan) =
         plan(format!("a\n{}", "1\n".repeat(12_000)).as_bytes(), "").expect("valid");
     let mut memory = Memory { values: Vec::new(), requests_left: 2 };
-    let outcome = load(&mut source, &plan, &mut memory, &mut |_, _| Ok(()));
+    let outcome = load(&mut reader, &plan, &mut memory, &mut |_, _| Ok(()));
     assert_eq!(memory.values.len(), 5000);
     assert_eq!(
         outcome.state(Some("t")),

@@ -2,6 +2,7 @@
 
 use crate::http::engine::{Chunked, Piece};
 use memchr::memmem;
+use std::io;
 
 /// Most bytes of an answer's head.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -73,7 +74,7 @@ impl AnswerReader {
     ///
     /// # Errors
     /// The piece is not HTTP, or has more than the answer.
-    pub fn read(&mut self, piece: &[u8]) -> Result<Option<Answer>, String> {
+    pub fn read(&mut self, piece: &[u8]) -> io::Result<Option<Answer>> {
         if !matches!(self.stage, Stage::Head) {
             return self.read_body(piece);
         }
@@ -90,18 +91,18 @@ impl AnswerReader {
         matches!(self.stage, Stage::UntilClose).then(|| self.finish())
     }
 
-    fn read_head(&mut self, bytes: &[u8]) -> Result<Option<Answer>, String> {
+    fn read_head(&mut self, bytes: &[u8]) -> io::Result<Option<Answer>> {
         let Some(end) = memmem::find(bytes, b"\r\n\r\n") else {
             if bytes.len() > HEAD_BYTES_MAX || !b"HTTP/1.".starts_with(&bytes[..bytes.len().min(7)])
             {
-                return Err("the answer is not HTTP".to_owned());
+                return Err(io::Error::other("the answer is not HTTP"));
             }
             self.head = bytes.to_vec();
             return Ok(None);
         };
         let (head, body) = (&bytes[..end], &bytes[end + 4..]);
         let (status, stage, closes) =
-            parse_head(head).ok_or_else(|| "the answer is not HTTP".to_owned())?;
+            parse_head(head).ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
         // An interim answer, such as 100 Continue.
         if status < 200 {
             return if body.is_empty() { Ok(None) } else { self.read_head(body) };
@@ -111,7 +112,7 @@ impl AnswerReader {
         self.read_body(body)
     }
 
-    fn read_body(&mut self, mut piece: &[u8]) -> Result<Option<Answer>, String> {
+    fn read_body(&mut self, mut piece: &[u8]) -> io::Result<Option<Answer>> {
         let is_complete = match std::mem::take(&mut self.stage) {
             Stage::Length(left) if (piece.len() as u64) <= left => {
                 let left = left - piece.len() as u64;
@@ -128,7 +129,9 @@ impl AnswerReader {
                         break false;
                     }
                     Ok(Piece::End) => break true,
-                    Err(_) => return Err("the chunks of the answer are not valid".to_owned()),
+                    Err(_) => {
+                        return Err(io::Error::other("the chunks of the answer are not valid"));
+                    }
                 }
             },
             Stage::UntilClose => {
@@ -139,12 +142,12 @@ impl AnswerReader {
             Stage::Length(_) | Stage::Head => true,
         };
         if is_complete && !piece.is_empty() {
-            return Err("more has arrived than one answer".to_owned());
+            return Err(io::Error::other("more has arrived than one answer"));
         }
         Ok(is_complete.then(|| self.finish()))
     }
 
-    /// Looks for an error in a part of the body.
+    /// Searches a part of the body for an error.
     fn inspect(&mut self, part: &[u8], is_last: bool) {
         let answer = &mut self.answer;
         let capacity = EXCERPT_BYTES_MAX.saturating_sub(answer.excerpt.len());
@@ -211,7 +214,7 @@ mod tests {
         let mut found = None;
         for piece in text.as_bytes().chunks(piece_bytes) {
             assert_eq!(found, None, "{text}");
-            found = reader.read(piece)?;
+            found = reader.read(piece).map_err(|error| error.to_string())?;
         }
         Ok(found.or_else(|| reader.close()))
     }

@@ -1,7 +1,7 @@
 //! Draws how times are distributed, as an SVG. Pure.
 //!
 //! To the right, each step is ten times as rare: 90 %, 99 %, 99.9 %. So the slow requests, which
-//! people remember, get as much room as the others. Upwards, times are on a logarithmic scale too.
+//! people remember, get as much space as the others. Upwards, times are on a logarithmic scale too.
 
 use super::histogram::Histogram;
 use super::report::grouped;
@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 const WIDTH: f64 = 800.0;
 const HEIGHT: f64 = 440.0;
-/// Room for what stands around the lines: left, right, above, below.
+/// Margins around the lines: left, right, above, below.
 const LEFT: f64 = 70.0;
 const RIGHT: f64 = 40.0;
 const ABOVE: f64 = 70.0;

@@ -4,8 +4,11 @@ use super::answer::{Answer, AnswerReader};
 use super::stream::Stream;
 use super::target::Server;
 use crate::http::engine::Poller;
+use std::fmt::Display;
 use std::io;
 use std::time::Instant;
+
+const TEXT_CLOSED: &str = "the server closed the connection without an answer";
 
 /// A request on its way.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +23,7 @@ pub struct Job<'a> {
 }
 
 /// The end of a request: an answer, or why there is none.
-pub type Outcome = Result<Answer, String>;
+pub type Outcome = io::Result<Answer>;
 
 pub struct Connection<'a> {
     server: &'a Server,
@@ -64,11 +67,11 @@ impl<'a> Connection<'a> {
     ///
     /// # Errors
     /// The server cannot be reached.
-    pub fn open(&mut self, poller: &Poller) -> Result<bool, String> {
+    pub fn open(&mut self, poller: &Poller) -> io::Result<bool> {
         match self.try_open(poller) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-            Err(error) => Err(self.fail(&error.to_string())),
+            Err(error) => Err(self.fail(error)),
         }
     }
 
@@ -120,7 +123,7 @@ impl<'a> Connection<'a> {
             match sent {
                 Ok(count) => self.sent += count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
-                Err(error) => return Some(Err(self.fail(&error.to_string()))),
+                Err(error) => return Some(Err(self.fail(error))),
             }
         }
         None
@@ -132,11 +135,11 @@ impl<'a> Connection<'a> {
             let answer = match read {
                 Ok(0) => match self.reader.close() {
                     Some(answer) => Ok(Some(answer)),
-                    None => Err("the server closed the connection without an answer".to_owned()),
+                    None => Err(io::Error::other(TEXT_CLOSED)),
                 },
                 Ok(count) => self.reader.read(&buffer[..count]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(error),
             };
             match answer {
                 Ok(None) => {}
@@ -147,16 +150,16 @@ impl<'a> Connection<'a> {
                     }
                     return Some(Ok(answer));
                 }
-                Err(text) => return Some(Err(self.fail(&text))),
+                Err(error) => return Some(Err(self.fail(error))),
             }
         }
     }
 
-    /// Gives the request up and closes the connection. Returns the text with the server's place.
-    pub fn fail(&mut self, text: &str) -> String {
+    /// Gives the request up and closes the connection. The error names the server.
+    pub fn fail(&mut self, cause: impl Display) -> io::Error {
         self.job = None;
         self.drop_stream();
-        format!("{}: {text}", self.server.endpoint)
+        io::Error::other(format!("{}: {cause}", self.server.endpoint))
     }
 
     fn drop_stream(&mut self) {

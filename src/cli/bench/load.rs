@@ -9,6 +9,7 @@ use super::histogram::Histogram;
 use super::sender::Sender;
 use super::target::Server;
 use super::workload::{READ, Requests, WRITE};
+use anyhow::{Context, Result};
 use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -114,7 +115,7 @@ impl Load<'_> {
     ///
     /// # Errors
     /// The connections cannot be made.
-    pub fn run(&self, watch: &mut dyn FnMut(&Tally)) -> Result<Tally, String> {
+    pub fn run(&self, watch: &mut dyn FnMut(&Tally)) -> Result<Tally> {
         let threads = self.settings.threads.min(self.settings.connections);
         let tallies: Vec<_> = (0..threads).map(|_| Mutex::new(Tally::default())).collect();
         let total = |elapsed| {
@@ -132,7 +133,7 @@ impl Load<'_> {
                 let run = move || {
                     let _running = running;
                     let sender = Sender::new(self, number, threads);
-                    let sender = sender.map_err(|text| ready.send(Err(text)));
+                    let sender = sender.map_err(|error| ready.send(Err(error)));
                     let Ok(mut sender) = sender else { return };
                     // If another thread has failed, nobody listens, and there is no start.
                     if ready.send(Ok(())).is_ok()
@@ -142,16 +143,16 @@ impl Load<'_> {
                     }
                 };
                 let thread = thread::Builder::new().name(format!("bench-{number}"));
-                thread.spawn_scoped(scope, run).map_err(|error| error.to_string())?;
+                thread.spawn_scoped(scope, run)?;
             }
             drop((ready, running, started));
             let failed = "a thread has failed";
             for _ in 0..threads {
-                all_ready.recv().map_err(|_| failed)??;
+                all_ready.recv().ok().context(failed)??;
             }
             let begin = Instant::now();
             for _ in 0..threads {
-                start.send(begin).map_err(|_| failed)?;
+                start.send(begin).ok().context(failed)?;
             }
             while ended.recv_timeout(WATCH_INTERVAL).is_err_and(|error| error.is_timeout()) {
                 watch(&total(begin.elapsed()));

@@ -30,6 +30,7 @@ mod workload;
 pub use options::USAGE;
 
 use crate::config::command_line;
+use anyhow::{Context, Result, bail};
 use chart::Line;
 use load::{Load, Tally};
 use options::Options;
@@ -48,7 +49,7 @@ const INTERRUPTED: i32 = 130;
 
 /// Runs the command with what follows its name on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
-    command_line::run("bench", USAGE, Options::parse(arguments), |options| {
+    super::run_command("bench", USAGE, Options::parse(arguments), |options| {
         let text = measure(&options, &*stop_on_signal()?)?;
         Ok(command_line::print(&text))
     })
@@ -56,9 +57,9 @@ pub fn run(arguments: &[String]) -> i32 {
 
 /// The first Ctrl-C ends the measurement, so that the table is removed. The second ends the
 /// process.
-fn stop_on_signal() -> Result<Arc<AtomicBool>, String> {
+fn stop_on_signal() -> Result<Arc<AtomicBool>> {
     let stop = Arc::new(AtomicBool::new(false));
-    let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(|error| error.to_string())?;
+    let mut signals = Signals::new([SIGINT, SIGTERM])?;
     let asked = Arc::clone(&stop);
     let wait = move || {
         for _ in signals.forever() {
@@ -67,12 +68,12 @@ fn stop_on_signal() -> Result<Arc<AtomicBool>, String> {
             }
         }
     };
-    let thread = std::thread::Builder::new().name("signals".into()).spawn(wait);
-    thread.map(|_| stop).map_err(|error| error.to_string())
+    std::thread::Builder::new().name("signals".into()).spawn(wait)?;
+    Ok(stop)
 }
 
-/// Measures the servers in turns. Returns what is to be printed.
-fn measure(options: &Options, stop: &AtomicBool) -> Result<String, String> {
+/// Measures the servers alternately. Returns what is to be printed.
+fn measure(options: &Options, stop: &AtomicBool) -> Result<String> {
     let find = |url: &String| Server::find(url, &options.access, options.load.timeout);
     let servers = options.urls.iter().map(find).collect::<Result<Vec<_>, _>>()?;
     let mut tables = Vec::new();
@@ -83,10 +84,10 @@ fn measure(options: &Options, stop: &AtomicBool) -> Result<String, String> {
     removed.into_iter().collect::<Result<(), _>>()?;
     if let Some(path) = &options.svg {
         let written = std::fs::write(path, picture(options, &measured));
-        written.map_err(|error| format!("{}: {error}", path.display()))?;
+        written.context(path.display().to_string())?;
     }
-    if let Some(error) = measured.iter().find_map(|measured| useless(&measured.tally)) {
-        return Err(error);
+    if let Some(error) = measured.iter().find_map(|measured| total_failure(&measured.tally)) {
+        bail!("no request was successful: {error}");
     }
     Ok(if options.is_json {
         in_json(options, &measured, ratio)
@@ -95,11 +96,9 @@ fn measure(options: &Options, stop: &AtomicBool) -> Result<String, String> {
     })
 }
 
-/// Why there is nothing to report.
-fn useless(tally: &Tally) -> Option<String> {
-    let all = tally.all();
-    let error = tally.first_error.clone().filter(|_| all.answers == 0)?;
-    Some(format!("no request was successful: {error}"))
+/// The first error, if no request was successful.
+fn total_failure(tally: &Tally) -> Option<&str> {
+    tally.first_error.as_deref().filter(|_| tally.all().answers == 0)
 }
 
 type Outcome<'a> = (Vec<Measured<'a>>, Option<Ratio>);
@@ -109,7 +108,7 @@ fn measure_in_rounds<'a>(
     servers: &'a [Server],
     stop: &AtomicBool,
     tables: &mut Vec<OwnTable<'a>>,
-) -> Result<Outcome<'a>, String> {
+) -> Result<Outcome<'a>> {
     let mut requests = Vec::new();
     for server in servers {
         let needs_table = matches!(&options.work, Work::Sql(work) if work.needs_table());

@@ -6,6 +6,8 @@ use super::workload::{SqlWork, Work};
 use crate::config::command_line::Arguments;
 use crate::text::duration;
 use crate::tls::CertificateFiles;
+use anyhow::{Context, Result, bail, ensure};
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -49,9 +51,9 @@ Who sends it:
   -insecure          Accept any certificate.
 
 What you get:
-  -compare URL       Measures a second server too, both in turns, and prints the
+  -compare URL       Measures a second server too, alternating, and prints the
                      ratio: of throughput, or with -rate, of latency.
-  -rounds N          Turns of each server (default 3).
+  -rounds N          Measurements of each server (default 3).
   -json              Prints JSON instead of a table.
   -svg FILE          Also draws the latency distribution.
 ";
@@ -77,7 +79,7 @@ impl Options {
     ///
     /// # Errors
     /// What is wrong, for people.
-    pub fn parse(arguments: &[String]) -> Result<Option<Options>, String> {
+    pub fn parse(arguments: &[String]) -> Result<Option<Options>> {
         let (mut access, mut sql, mut other) = (Access::default(), SqlWork::default(), None);
         let mut load = LoadSettings::default();
         let (mut certificate, mut key, mut get): (Option<PathBuf>, Option<PathBuf>, _) =
@@ -92,7 +94,7 @@ impl Options {
             let name = flag.name;
             let value = match (SWITCHES.contains(&name), flag.inline) {
                 (true, None) => "",
-                (true, Some(_)) => return Err(format!("-{name} takes no value")),
+                (true, Some(_)) => bail!("-{name} takes no value"),
                 (false, _) => arguments.value(&flag).unwrap_or_default(),
             };
             match name {
@@ -110,13 +112,12 @@ impl Options {
                 "timeout" => load.timeout = time(name, value)?,
                 "threads" => load.threads = number(name, value, 1, 1_000)?,
                 "user" => {
-                    let pair = value.split_once(':').ok_or("-user needs NAME:PASSWORD")?;
+                    let pair = value.split_once(':').context("-user needs NAME:PASSWORD")?;
                     access.credentials = Some((pair.0.to_owned(), pair.1.to_owned()));
                 }
                 "ca-cert" => {
                     let pem = std::fs::read(text(name, value)?);
-                    let pem = pem.map_err(|error| format!("-ca-cert {value}: {error}"))?;
-                    access.tls.authorities_pem = Some(pem);
+                    access.tls.authorities_pem = Some(pem.context(format!("-ca-cert {value}"))?);
                 }
                 "cert" => certificate = Some(text(name, value)?.into()),
                 "key" => key = Some(text(name, value)?.into()),
@@ -125,24 +126,22 @@ impl Options {
                 "rounds" => rounds = Some(number(name, value, 1, 1_000)?),
                 "json" => is_json = true,
                 "svg" => svg = Some(text(name, value)?.into()),
-                _ => return Err(flag.not_defined()),
+                _ => bail!(flag.not_defined()),
             }
             given.push(name);
         }
         access.tls.certificate = match (certificate, key) {
             (None, None) => None,
             (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
-            _ => return Err("-cert and -key belong together".to_owned()),
+            _ => bail!("-cert and -key belong together"),
         };
         let mut urls = arguments.positionals;
         match urls.len() {
             0 => urls.push("http://localhost:4001".to_owned()),
             1 => {}
-            _ => return Err(format!("one URL is enough: {}", urls.join(" "))),
+            _ => bail!("one URL is enough: {}", urls.join(" ")),
         }
-        if rounds.is_some() && other.is_none() {
-            return Err("-rounds has no effect without -compare".to_owned());
-        }
+        ensure!(rounds.is_none() || other.is_some(), "-rounds has no effect without -compare");
         let rounds = rounds.unwrap_or(if other.is_some() { 3 } else { 1 });
         urls.extend(other);
         refuse_without_effect(&given, &sql)?;
@@ -152,7 +151,7 @@ impl Options {
 }
 
 /// A flag that changes nothing would mislead: people would believe that they have measured it.
-fn refuse_without_effect(given: &[&str], sql: &SqlWork) -> Result<(), String> {
+fn refuse_without_effect(given: &[&str], sql: &SqlWork) -> Result<()> {
     let of_reads: &[&str] = &["read", "level"];
     let of_writes: &[&str] = &["write", "batch", "queue"];
     for (is_without, flags, why) in [
@@ -165,41 +164,33 @@ fn refuse_without_effect(given: &[&str], sql: &SqlWork) -> Result<(), String> {
         (sql.reads_percent == 100, of_writes, "without writes"),
     ] {
         if let Some(flag) = flags.iter().find(|flag| is_without && given.contains(flag)) {
-            return Err(format!("-{flag} has no effect {why}"));
+            bail!("-{flag} has no effect {why}");
         }
     }
     Ok(())
 }
 
-fn text(name: &str, value: &str) -> Result<String, String> {
-    if value.is_empty() { Err(format!("-{name} needs a value")) } else { Ok(value.to_owned()) }
+fn text(name: &str, value: &str) -> Result<String> {
+    ensure!(!value.is_empty(), "-{name} needs a value");
+    Ok(value.to_owned())
 }
 
-fn number<T: FromStr + PartialOrd + ToString>(
-    name: &str,
-    value: &str,
-    min: T,
-    max: T,
-) -> Result<T, String> {
+fn number<T: FromStr + PartialOrd + Display>(name: &str, value: &str, min: T, max: T) -> Result<T> {
     let number = value.parse().ok().filter(|number| (&min..=&max).contains(&number));
-    number.ok_or_else(|| {
-        let (min, max) = (min.to_string(), max.to_string());
-        format!("-{name} needs a number from {min} to {max}, and not {value:?}")
-    })
+    number.with_context(|| format!("-{name} needs a number from {min} to {max}, and not {value:?}"))
 }
 
-fn time(name: &str, value: &str) -> Result<Duration, String> {
+fn time(name: &str, value: &str) -> Result<Duration> {
     let nanoseconds = duration::parse_ns(value).ok().and_then(|time| u64::try_from(time).ok());
     let time = nanoseconds.filter(|time| *time > 0).map(Duration::from_nanos);
-    time.ok_or_else(|| format!("-{name} needs a time such as 30s or 5m, and not {value:?}"))
+    time.with_context(|| format!("-{name} needs a time such as 30s or 5m, and not {value:?}"))
 }
 
-fn level(value: &str) -> Result<String, String> {
+fn level(value: &str) -> Result<String> {
     const LEVELS: &[&str] = &["none", "weak", "linearizable", "strong", "auto"];
-    match LEVELS.contains(&value) {
-        true => Ok(value.to_owned()),
-        false => Err(format!("-level needs one of {}, and not {value:?}", LEVELS.join(", "))),
-    }
+    let names = LEVELS.join(", ");
+    ensure!(LEVELS.contains(&value), "-level needs one of {names}, and not {value:?}");
+    Ok(value.to_owned())
 }
 
 #[cfg(test)]
@@ -208,6 +199,7 @@ mod tests {
 
     fn parse(line: &str) -> Result<Option<Options>, String> {
         Options::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+            .map_err(|error| format!("{error:#}"))
     }
 
     fn parsed(line: &str) -> Options {

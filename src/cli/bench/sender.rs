@@ -5,6 +5,7 @@ use super::connection::{Connection, Job, Outcome};
 use super::load::{Load, Tally};
 use super::workload::{READ, WRITE};
 use crate::http::engine::Poller;
+use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use rustix::thread::set_current_timer_slack;
 use rustix::time::{ClockId, clock_gettime};
@@ -37,7 +38,7 @@ impl<'a> Sender<'a> {
     ///
     /// # Errors
     /// The server cannot be reached, or there are no more descriptors.
-    pub fn new(load: &'a Load<'a>, number: usize, threads: usize) -> Result<Sender<'a>, String> {
+    pub fn new(load: &'a Load<'a>, number: usize, threads: usize) -> Result<Sender<'a>> {
         let all = load.settings.connections;
         let own = all / threads + usize::from(number < all % threads);
         let is_kept = load.settings.keeps_connections;
@@ -45,7 +46,7 @@ impl<'a> Sender<'a> {
         let now = Instant::now();
         let mut sender = Sender {
             load,
-            poller: Poller::new().map_err(|error| error.to_string())?,
+            poller: Poller::new()?,
             connections: (0..own).map(connection).collect(),
             free: (0..own).collect(),
             resting: Vec::new(),
@@ -61,7 +62,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Makes all connections before the clock starts.
-    fn open_all(&mut self, until: Instant) -> Result<(), String> {
+    fn open_all(&mut self, until: Instant) -> Result<()> {
         let mut missing = 0;
         for connection in &mut self.connections {
             missing += usize::from(!connection.open(&self.poller)?);
@@ -70,7 +71,7 @@ impl<'a> Sender<'a> {
         while missing > 0 {
             if Instant::now() > until || self.load.stop.load(Ordering::Relaxed) {
                 let all = self.connections.len();
-                return Err(format!("only {} of {all} connections could be made", all - missing));
+                bail!("only {} of {all} connections could be made", all - missing);
             }
             self.poller.wait_for_all(SWEEP, &mut events);
             for event in events.drain(..) {
@@ -177,7 +178,8 @@ impl<'a> Sender<'a> {
         let now = Instant::now();
         let series = &mut tally.kinds[job.kind];
         let is_broken = outcome.is_err();
-        let failure = outcome.map_or_else(Some, |answer| answer.failure());
+        let failure =
+            outcome.map_or_else(|error| Some(error.to_string()), |answer| answer.failure());
         match failure {
             None => {
                 series.times.add(nanoseconds(now - job.due));
@@ -202,7 +204,7 @@ impl<'a> Sender<'a> {
         for at in 0..self.connections.len() {
             let job = self.connections[at].job().copied();
             if let Some(job) = job.filter(|job| now >= job.began + timeout) {
-                let error = self.connections[at].fail(&format!("no answer in {timeout:?}"));
+                let error = self.connections[at].fail(format_args!("no answer in {timeout:?}"));
                 tally.kinds[job.kind].times.add(nanoseconds(now - job.due));
                 self.finish(at, &job, Err(error), tally);
             }

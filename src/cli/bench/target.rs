@@ -3,6 +3,7 @@
 use super::stream::Stream;
 use crate::client::{Client, ClientSettings, Proxies, Target, TlsSettings, basic, host_and_port};
 use crate::tls::Connector;
+use anyhow::{Context, Result, anyhow, bail};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
 use serde_json::Value;
 use std::io;
@@ -37,11 +38,10 @@ impl Server {
     ///
     /// # Errors
     /// What is wrong with the URL or the certificates, or why nobody answers.
-    pub fn find(url: &str, access: &Access, timeout: Duration) -> Result<Server, String> {
+    pub fn find(url: &str, access: &Access, timeout: Duration) -> Result<Server> {
         // As curl does.
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-        let Target { uri, endpoint, credentials } =
-            Target::parse(&url).map_err(|error| error.to_string())?;
+        let Target { uri, endpoint, credentials } = Target::parse(&url)?;
         let (host, port) = host_and_port(&uri);
         let host = host.trim_matches(['[', ']']).to_owned();
         let is_https = uri.scheme_str() == Some("https");
@@ -55,9 +55,13 @@ impl Server {
         let credentials = credentials.or_else(|| access.credentials.clone());
         let address = first_that_accepts(&host, port, timeout);
         Ok(Server {
-            address: address.map_err(|error| format!("{endpoint}: {error}"))?,
-            tls: if is_https { Some(Connector::new(&access.tls)?) } else { None },
-            client: Client::new(settings).map_err(|error| error.to_string())?,
+            address: address.context(endpoint.clone())?,
+            tls: if is_https {
+                Some(Connector::new(&access.tls).map_err(|error| anyhow!(error))?)
+            } else {
+                None
+            },
+            client: Client::new(settings)?,
             authorization: credentials.map(|(name, password)| basic(&name, &password)),
             prefix: uri.path().trim_end_matches('/').to_owned(),
             endpoint,
@@ -111,27 +115,26 @@ impl Server {
     ///
     /// # Errors
     /// The server does not answer, refuses, or a statement fails. The text names the server.
-    pub fn execute(&self, statements: &[&str]) -> Result<(), String> {
+    pub fn execute(&self, statements: &[&str]) -> Result<()> {
         self.run("/db/execute?transaction", statements)
     }
 
-    /// Runs a query on the copy of this very node.
+    /// Runs a query on the replica of this very node.
     ///
     /// # Errors
     /// See [`Server::execute`].
-    pub fn query(&self, sql: &str) -> Result<(), String> {
+    pub fn query(&self, sql: &str) -> Result<()> {
         self.run("/db/query?level=none", &[sql])
     }
 
-    fn run(&self, path: &str, statements: &[&str]) -> Result<(), String> {
+    fn run(&self, path: &str, statements: &[&str]) -> Result<()> {
         let body = Value::from(statements).to_string();
         let url = format!("{}{}{path}", self.endpoint, self.prefix);
         let mut request = self.client.post(&url).body(body.as_bytes()).attempts(1);
         if let Some(value) = &self.authorization {
             request = request.header("authorization", value);
         }
-        let answer = request.header("content-type", "application/json").send();
-        let answer = answer.map_err(|error| error.to_string())?;
+        let answer = request.header("content-type", "application/json").send()?;
         let advice = match answer.status() {
             401 if self.authorization.is_none() => "; it wants a name and a password: see -user",
             401 => "; the name or the password is wrong, or this user may not do it",
@@ -139,27 +142,34 @@ impl Server {
             _ => "",
         };
         let text = answer.ok().and_then(|answer| answer.text());
-        let text = text.map_err(|error| format!("{error}{advice}"))?;
-        let wrong = |what: &str| format!("{}: {what}", self.endpoint);
-        let answer: Value = serde_json::from_str(&text).map_err(|_| {
-            wrong("the answer is not that of a database; is this the address of a node?")
-        })?;
-        let results = answer["results"].as_array().into_iter().flatten();
-        match results.chain([&answer]).find_map(|result| result["error"].as_str()) {
-            None => Ok(()),
-            Some(error) => Err(wrong(error)),
-        }
+        let text = text.map_err(|error| anyhow!("{error}{advice}"))?;
+        check_results(&text).with_context(|| self.endpoint.clone())
     }
 }
 
+/// The server has run the request, and a statement has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct StatementError(String);
+
+fn check_results(text: &str) -> Result<()> {
+    let Ok(answer) = serde_json::from_str::<Value>(text) else {
+        bail!("the answer is not that of a database; is this the address of a node?");
+    };
+    let mut results = answer["results"].as_array().into_iter().flatten();
+    if let Some(error) = results.find_map(|result| result["error"].as_str()) {
+        bail!(StatementError(error.to_owned()));
+    }
+    answer["error"].as_str().map_or(Ok(()), |error| bail!("{error}"))
+}
+
 /// A name such as `localhost` has several addresses, and a server may listen only on one.
-fn first_that_accepts(host: &str, port: u16, timeout: Duration) -> Result<SocketAddr, String> {
-    let addresses = (host, port).to_socket_addrs();
-    let mut last = "the name has no address".to_owned();
-    for address in addresses.map_err(|error| error.to_string())? {
+fn first_that_accepts(host: &str, port: u16, timeout: Duration) -> Result<SocketAddr> {
+    let mut last = anyhow!("the name has no address");
+    for address in (host, port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, timeout) {
             Ok(_) => return Ok(address),
-            Err(error) => last = error.to_string(),
+            Err(error) => last = error.into(),
         }
     }
     Err(last)

@@ -20,7 +20,8 @@ fn bench(line: &str) -> Result<Value, String> {
 fn bench_until(line: &str, stop: &AtomicBool) -> Result<Value, String> {
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let options = Options::parse(&words).expect(line).expect("no help");
-    let text = measure(&Options { is_json: true, ..options }, stop)?;
+    let text = measure(&Options { is_json: true, ..options }, stop)
+        .map_err(|error| format!("{error:#}"))?;
     Ok(serde_json::from_str(&text).expect("JSON"))
 }
 
@@ -199,11 +200,11 @@ fn an_encrypted_server_is_measured_with_its_authority_and_a_password() {
 }
 
 #[test]
-fn two_servers_are_measured_in_turns() {
+fn two_servers_are_measured_alternately() {
     static ROUNDS: AtomicUsize = AtomicUsize::new(0);
     let server = |number: usize, pause_ms| {
         Fake::start(move |_, _| {
-            // Two bits for each turn.
+            // Two bits for each round.
             let rounds = ROUNDS.load(Ordering::SeqCst);
             if rounds % 4 != number {
                 ROUNDS.store(rounds * 4 + number, Ordering::SeqCst);

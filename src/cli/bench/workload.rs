@@ -1,19 +1,20 @@
 //! What is sent: the requests, and the table that they use.
 
-use super::target::Server;
+use super::target::{Server, StatementError};
 use crate::sys::random;
+use anyhow::{Result, anyhow};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// Rows that the table has at first.
 const ROWS: u64 = 10_000;
-/// Requests with other numbers. They are made beforehand and taken in turn, because that costs no
+/// Requests with other numbers. They are made beforehand and used round-robin, which costs no
 /// time later.
 const VARIANTS: u64 = 1_000;
 /// How long a follower may need to get the table.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(10);
-/// The user's text may have this place for a number.
-const PLACE: &str = "{n}";
+/// Stands for a number in the user's text.
+const PLACEHOLDER: &str = "{n}";
 /// Steps through all rows without a pattern: it has no common divisor with [`ROWS`].
 const STEP: u64 = 7_919;
 
@@ -106,12 +107,12 @@ fn id(number: u64) -> u64 {
     number * STEP % ROWS + 1
 }
 
-/// One request, or many with different numbers if the text has a place for them.
+/// One request, or many with different numbers if the text has a placeholder.
 fn variants(text: &str, request: impl Fn(&str) -> Vec<u8>) -> Vec<Vec<u8>> {
-    if !text.contains(PLACE) {
+    if !text.contains(PLACEHOLDER) {
         return vec![request(text)];
     }
-    let with = |number| request(&text.replace(PLACE, &id(number).to_string()));
+    let with = |number| request(&text.replace(PLACEHOLDER, &id(number).to_string()));
     (0..VARIANTS).map(with).collect()
 }
 
@@ -127,8 +128,8 @@ impl OwnTable<'_> {
     ///
     /// # Errors
     /// See [`Server::execute`].
-    pub fn create(server: &Server) -> Result<OwnTable<'_>, String> {
-        let number = random::u64().map_err(|error| error.to_string())?;
+    pub fn create(server: &Server) -> Result<OwnTable<'_>> {
+        let number = random::u64()?;
         let name = format!("ferrolite_bench_{number:016x}");
         server.execute(&[
             &format!("CREATE TABLE {name}(id INTEGER PRIMARY KEY, name TEXT, value INT)"),
@@ -138,9 +139,10 @@ impl OwnTable<'_> {
                  SELECT i, 'name ' || i, i * 3 FROM n"
             ),
         ])?;
-        // Another node may lead, and reads at level `none` get what this one has.
+        // Another node may lead, and reads at level `none` get what this one has. The statement
+        // fails until the table has arrived.
         let (probe, began) = (format!("SELECT 1 FROM {name} LIMIT 1"), Instant::now());
-        while server.query(&probe).is_err_and(|error| error.contains("no such table"))
+        while server.query(&probe).is_err_and(|error| error.is::<StatementError>())
             && began.elapsed() < ARRIVAL_TIME_MAX
         {
             std::thread::sleep(Duration::from_millis(5));
@@ -150,10 +152,10 @@ impl OwnTable<'_> {
 
     /// # Errors
     /// The table is still there. The text says how to remove it.
-    pub fn remove(self) -> Result<(), String> {
+    pub fn remove(self) -> Result<()> {
         let sql = format!("DROP TABLE IF EXISTS {}", self.name);
         let advice =
-            |error| format!("{error}\nThe table of this measurement is still there: {sql}");
+            |error| anyhow!("{error:#}\nThe table of this measurement is still there: {sql}");
         self.server.execute(&[&sql]).map_err(advice)
     }
 }

@@ -19,6 +19,10 @@ pub enum Value {
 }
 
 impl Value {
+    pub fn into_text(self) -> Option<String> {
+        if let Value::Text(text) = self { Some(text) } else { None }
+    }
+
     /// The value that an SQL literal stands for. NULL comes as itself.
     fn of_literal(self) -> Value {
         let Value::Text(mut literal) = self else { return self };
@@ -60,22 +64,36 @@ pub trait Results {
 }
 
 /// Why an answer was not read to its end.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The receiver wants no more.
+    #[error(transparent)]
     Receiver(io::Error),
     /// The connection has broken, or this is no answer to SQL.
-    Answer(String),
+    #[error(transparent)]
+    Answer(serde_json::Error),
     /// The node has refused the request as a whole.
+    #[error("{0}")]
     Request(String),
 }
 
-impl Failure {
-    pub fn into_text(self) -> String {
-        match self {
-            Failure::Request(text) | Failure::Answer(text) => text,
-            Failure::Receiver(error) => error.to_string(),
+/// The errors of SQL for which the shell has advice.
+pub enum SqlError<'a> {
+    UnknownName(&'a str),
+    /// The word at which the parser stopped.
+    Syntax(&'a str),
+    TooLarge,
+}
+
+impl SqlError<'_> {
+    /// The API has no code for a statement's error, only SQLite's text.
+    pub fn classify(text: &str) -> Option<SqlError<'_>> {
+        if matches!(text, "string or blob too big" | "statement too long") {
+            return Some(SqlError::TooLarge);
         }
+        let name = text.strip_prefix("no such table: ").or(text.strip_prefix("no such column: "));
+        let word = || text.strip_prefix("near \"")?.strip_suffix("\": syntax error");
+        name.map(SqlError::UnknownName).or_else(|| word().map(SqlError::Syntax))
     }
 }
 
@@ -86,10 +104,10 @@ impl Failure {
 pub fn read(body: impl Read, is_exact: bool, results: &mut dyn Results) -> Result<(), Failure> {
     let mut receiver = Receiver { results, is_exact, failure: None };
     let mut json = serde_json::Deserializer::from_reader(BufReader::with_capacity(1 << 16, body));
-    let read = (Whole(&mut receiver)).deserialize(&mut json);
+    let read = json.deserialize_map(Whole(&mut receiver));
     match (receiver.failure, read) {
         (Some(failure), _) => Err(Failure::Receiver(failure)),
-        (None, Err(error)) => Err(Failure::Answer(error.to_string())),
+        (None, Err(error)) => Err(Failure::Answer(error)),
         (None, Ok(Some(error))) => Err(Failure::Request(error)),
         (None, Ok(None)) => Ok(()),
     }
@@ -123,11 +141,20 @@ struct Statement<'a, 'b>(&'a mut Receiver<'b>);
 /// The rows of a result.
 struct Rows<'a, 'b>(&'a mut Receiver<'b>);
 
-impl<'de> DeserializeSeed<'de> for Whole<'_, '_> {
-    type Value = Option<String>;
+/// Reads the next value with this visitor.
+enum Seed<V> {
+    Map(V),
+    Seq(V),
+}
 
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Option<String>, D::Error> {
-        json.deserialize_map(self)
+impl<'de, V: Visitor<'de>> DeserializeSeed<'de> for Seed<V> {
+    type Value = V::Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<V::Value, D::Error> {
+        match self {
+            Seed::Map(visitor) => json.deserialize_map(visitor),
+            Seed::Seq(visitor) => json.deserialize_seq(visitor),
+        }
     }
 }
 
@@ -142,20 +169,12 @@ impl<'de> Visitor<'de> for Whole<'_, '_> {
         let mut error = None;
         while let Some(key) = map.next_key::<String>()? {
             match key.as_str() {
-                "results" => map.next_value_seed(List(self.0))?,
+                "results" => map.next_value_seed(Seed::Seq(List(self.0)))?,
                 "error" => error = Some(map.next_value()?),
                 _ => drop(map.next_value::<IgnoredAny>()?),
             }
         }
         Ok(error)
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for List<'_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        json.deserialize_seq(self)
     }
 }
 
@@ -167,16 +186,8 @@ impl<'de> Visitor<'de> for List<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        while list.next_element_seed(Statement(self.0))?.is_some() {}
+        while list.next_element_seed(Seed::Map(Statement(self.0)))?.is_some() {}
         Ok(())
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Statement<'_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        json.deserialize_map(self)
     }
 }
 
@@ -197,7 +208,7 @@ impl<'de> Visitor<'de> for Statement<'_, '_> {
                     done.is_read = true;
                     self.0.give(|results| results.columns(names))?;
                 }
-                "values" => map.next_value_seed(Rows(self.0))?,
+                "values" => map.next_value_seed(Seed::Seq(Rows(self.0)))?,
                 "last_insert_id" => done.last_insert_id = map.next_value()?,
                 "rows_affected" => done.rows_affected = map.next_value()?,
                 "time" => done.time = Some(map.next_value()?),
@@ -206,14 +217,6 @@ impl<'de> Visitor<'de> for Statement<'_, '_> {
             }
         }
         self.0.give(|results| results.end(done))
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Rows<'_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        json.deserialize_seq(self)
     }
 }
 
@@ -289,11 +292,17 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 }
 
-/// Collects the rows of a single statement; for questions that the shell itself has.
+/// Reads the rows of a single statement; for queries that the shell itself makes.
+pub fn rows(body: impl Read, is_exact: bool) -> anyhow::Result<Vec<Vec<Value>>> {
+    let mut results = Collected::default();
+    read(body, is_exact, &mut results)?;
+    results.error.map_or(Ok(results.rows), |text| anyhow::bail!(text))
+}
+
 #[derive(Debug, Default)]
-pub struct Collected {
-    pub rows: Vec<Vec<Value>>,
-    pub error: Option<String>,
+struct Collected {
+    rows: Vec<Vec<Value>>,
+    error: Option<String>,
 }
 
 impl Results for Collected {
@@ -367,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_told_apart() {
+    fn errors_are_distinguished() {
         let of_statement = collected(r#"{"results":[{"error":"no such table: x"}]}"#);
         assert_eq!(of_statement.expect("an answer").error.as_deref(), Some("no such table: x"));
         let of_request = collected(r#"{"results":[],"error":"stale read"}"#);

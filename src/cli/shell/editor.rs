@@ -4,7 +4,8 @@ use super::answer::Value;
 use super::commands;
 use super::format::Mode;
 use super::script::Script;
-use super::session::{Manner, Session};
+use super::session::{Flavor, Session};
+use anyhow::{Error, Result};
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -127,7 +128,7 @@ pub enum Typed {
 impl Editor {
     /// # Errors
     /// The terminal cannot be used.
-    pub fn new(manner: Manner, with_colours: bool) -> Result<Editor, String> {
+    pub fn new(flavor: Flavor, with_colours: bool) -> Result<Editor> {
         let size = std::env::var("RQLITE_HISTFILESIZE").ok().and_then(|size| size.parse().ok());
         let size: i64 = size.unwrap_or(HISTORY_MAX as i64);
         let home = std::env::var_os("HOME").map(PathBuf::from);
@@ -141,17 +142,15 @@ impl Editor {
         });
         let size = usize::try_from(size).unwrap_or(0).min(HISTORY_MAX);
         let config = Config::builder()
-            .max_history_size(size)
-            .and_then(|builder| builder.history_ignore_dups(true))
-            .map_err(|error| error.to_string())?
+            .max_history_size(size)?
+            .history_ignore_dups(true)?
             .history_ignore_space(true)
             .auto_add_history(true)
             .completion_type(CompletionType::List)
             .build();
         let assistant =
-            Assistant { by_line: manner == Manner::Rqlite, with_colours, names: Vec::new() };
-        let mut editor =
-            rustyline::Editor::with_config(config).map_err(|error| error.to_string())?;
+            Assistant { by_line: flavor == Flavor::Rqlite, with_colours, names: Vec::new() };
+        let mut editor = rustyline::Editor::with_config(config).map_err(Error::msg)?;
         editor.set_helper(Some(assistant));
         if let Some(path) = &history {
             let _ = editor.load_history(path);
@@ -161,12 +160,13 @@ impl Editor {
 
     /// # Errors
     /// The terminal is gone.
-    pub fn read(&mut self, prompt: &str) -> Result<Typed, String> {
+    pub fn read(&mut self, prompt: &str) -> Result<Typed> {
         match self.editor.readline(prompt) {
             Ok(text) => Ok(Typed::Text(text)),
             Err(ReadlineError::Interrupted) => Ok(Typed::Nothing),
             Err(ReadlineError::Eof) => Ok(Typed::End),
-            Err(error) => Err(error.to_string()),
+            // Its text has the cause already.
+            Err(error) => Err(Error::msg(error)),
         }
     }
 
@@ -178,7 +178,7 @@ impl Editor {
     }
 
     /// Learns the names of tables and columns, if they may have changed.
-    pub fn learn(&mut self, session: &mut Session) {
+    pub fn refresh_names(&mut self, session: &mut Session) {
         if !std::mem::take(&mut session.schema_is_old) {
             return;
         }

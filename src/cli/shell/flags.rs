@@ -4,6 +4,7 @@ use super::editor::KEYWORDS;
 use super::format::Mode;
 use crate::config::command_line::Arguments;
 use crate::text::duration;
+use anyhow::{Context, Result, bail, ensure};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -42,7 +43,7 @@ one, such as http://localhost:4001. Proxies come from HTTP_PROXY, HTTPS_PROXY an
 ";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum Action {
     Run(Box<Flags>),
     Help,
     Version,
@@ -87,10 +88,7 @@ const WITH_VALUE: [(&str, &str); 10] = [
 ///
 /// # Errors
 /// What is wrong with the command line, for a person.
-pub fn parse(
-    arguments: &[String],
-    variable: impl Fn(&str) -> Option<String>,
-) -> Result<Wish, String> {
+pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) -> Result<Action> {
     let mut values: [Option<String>; WITH_VALUE.len()] = Default::default();
     let (mut accepts_any, mut stops_at_error, mut mode) = (false, false, None);
     let mut with_header = true;
@@ -106,56 +104,51 @@ pub fn parse(
             WITH_VALUE.iter().position(|(long, short)| [*long, *short].contains(&name))
         {
             let value = arguments.value(&flag);
-            values[at] = Some(value.ok_or_else(|| format!("{word} needs a value"))?.to_owned());
+            values[at] = Some(value.with_context(|| format!("{word} needs a value"))?.to_owned());
             continue;
         }
         let is_on = !matches!(flag.inline, Some("false" | "0"));
         match name {
-            "h" | "help" => return Ok(Wish::Help),
-            "v" | "version" => return Ok(Wish::Version),
+            "h" | "help" => return Ok(Action::Help),
+            "v" | "version" => return Ok(Action::Version),
             "i" | "insecure" => accepts_any = is_on,
             "bail" => stops_at_error = is_on,
-            // What sqlite3 must be told.
+            // Flags of sqlite3.
             "header" => with_header = is_on,
             "noheader" => with_header = !is_on,
-            _ => mode = Some(Mode::named(name).ok_or_else(|| format!("unknown flag: {word}"))?),
+            _ => mode = Some(Mode::named(name).with_context(|| format!("unknown flag: {word}"))?),
         }
     }
     let [alternatives, scheme, host, port, prefix, ca, certificate, key, user, timeout] = values;
     let mut rest = arguments.positionals;
 
     if let Some(word) = rest.first().filter(|word| is_file(word)) {
-        return Err(format!(
+        bail!(
             "{word} is a file, but this shell talks to a node that runs. To start one: ferrolite serve DIRECTORY"
-        ));
-    }
-    if ca.as_ref().is_some_and(|file| is_sql(file)) {
-        return Err(
-            "-c names a file with certificates. SQL needs no flag: ferrolite shell 'SELECT 1'"
-                .into(),
         );
     }
-    let scheme_flag = scheme.clone();
+    ensure!(
+        !ca.as_deref().is_some_and(is_sql),
+        "-c names a file with certificates. SQL needs no flag: ferrolite shell 'SELECT 1'"
+    );
+    let named_by_flags = host.is_some() || port.is_some() || scheme.is_some();
     let scheme = scheme.unwrap_or_else(|| "http".to_owned());
     if !["http", "https"].contains(&scheme.as_str()) {
-        return Err(format!("the scheme is http or https, and not {scheme:?}"));
+        bail!("the scheme is http or https, and not {scheme:?}");
     }
-    let named_by_flags = host.is_some() || port.is_some() || scheme_flag.is_some();
     let first = if rest.first().is_some_and(|word| is_address(word)) {
         address(&rest.remove(0), &scheme)?
     } else if let Some(node) =
         variable("RQLITE_HOST").filter(|text| !named_by_flags && !text.is_empty())
     {
         if !node.contains("//") {
-            return Err(format!(
-                "RQLITE_HOST is an address such as http://localhost:4001, and not {node:?}"
-            ));
+            bail!("RQLITE_HOST is an address such as http://localhost:4001, and not {node:?}");
         }
         address(&node, &scheme)?
     } else {
         let host = host.unwrap_or_else(|| "127.0.0.1".to_owned());
         let port = port.unwrap_or_else(|| "4001".to_owned());
-        port.parse::<u16>().map_err(|_| format!("the port is a number, and not {port:?}"))?;
+        ensure!(port.parse::<u16>().is_ok(), "the port is a number, and not {port:?}");
         match host.contains(':') && !host.starts_with('[') {
             true => format!("{scheme}://[{host}]:{port}"),
             false => format!("{scheme}://{host}:{port}"),
@@ -172,18 +165,16 @@ pub fn parse(
         None => None,
         Some(user) => {
             let (name, password) =
-                user.split_once(':').ok_or("the user is given as NAME:PASSWORD")?;
+                user.split_once(':').context("the user is given as NAME:PASSWORD")?;
             Some((name.to_owned(), password.to_owned()))
         }
     };
-    if certificate.is_some() != key.is_some() {
-        return Err("a client's certificate needs both -d and -k".to_owned());
-    }
+    ensure!(certificate.is_some() == key.is_some(), "a client's certificate needs both -d and -k");
     let timeout = timeout.unwrap_or_else(|| "30s".to_owned());
     let timeout = duration::parse_ns(&timeout).ok().and_then(|ns| u64::try_from(ns).ok());
     let prefix = prefix.unwrap_or_default();
     let prefix = prefix.trim_matches('/');
-    Ok(Wish::Run(Box::new(Flags {
+    Ok(Action::Run(Box::new(Flags {
         nodes,
         prefix: if prefix.is_empty() { "/".to_owned() } else { format!("/{prefix}/") },
         user,
@@ -191,7 +182,7 @@ pub fn parse(
         authorities: ca.map(PathBuf::from),
         certificate: certificate.map(PathBuf::from),
         key: key.map(PathBuf::from),
-        timeout: Duration::from_nanos(timeout.ok_or("the timeout is a time such as 30s")?),
+        timeout: Duration::from_nanos(timeout.context("the timeout is a time such as 30s")?),
         mode,
         with_header,
         stops_at_error,
@@ -227,7 +218,7 @@ fn is_address(word: &str) -> bool {
 }
 
 /// Completes an address: `//host` gets a scheme, and every address a port.
-fn address(text: &str, scheme: &str) -> Result<String, String> {
+fn address(text: &str, scheme: &str) -> Result<String> {
     let (scheme, host) = match text.split_once("//") {
         Some(("", host)) => (scheme, host),
         Some((scheme, host)) => (scheme.trim_end_matches(':'), host),
@@ -235,7 +226,7 @@ fn address(text: &str, scheme: &str) -> Result<String, String> {
     };
     let host = host.trim_end_matches('/');
     if !["http", "https"].contains(&scheme) || host.is_empty() || host.contains(['/', '@', ' ']) {
-        return Err(format!("this is no address such as http://localhost:4001: {text:?}"));
+        bail!("this is no address such as http://localhost:4001: {text:?}");
     }
     let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     Ok(match has_port {
@@ -248,14 +239,14 @@ fn address(text: &str, scheme: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn parsed(words: &[&str], variables: &[(&str, &str)]) -> Result<Flags, String> {
+    fn parsed(words: &[&str], variables: &[(&str, &str)]) -> Result<Flags> {
         let words: Vec<String> = words.iter().map(ToString::to_string).collect();
         let variable = |name: &str| {
             variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
         };
         match parse(&words, variable)? {
-            Wish::Run(flags) => Ok(*flags),
-            other => Err(format!("{other:?}")),
+            Action::Run(flags) => Ok(*flags),
+            other => bail!("{other:?}"),
         }
     }
 

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Clones share one state. What runs looks at the [`Cancel`] that it was given.
+/// Clones share one state. What runs polls the [`Cancel`] that it was given.
 #[derive(Clone, Default)]
 pub struct Interrupt {
     current: Arc<Mutex<Cancel>>,

@@ -33,13 +33,14 @@ mod watch;
 use crate::config::build_info;
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::telemetry::logging::complain;
+use anyhow::Result;
 use editor::{Editor, Typed};
-use flags::{Flags, Wish};
+use flags::{Action, Flags};
 use interrupt::Interrupt;
 use nodes::{Call, Nodes};
 use rustix::termios::isatty;
 use script::Script;
-use session::{Manner, Session};
+use session::{Flavor, Session};
 use std::io;
 
 pub use flags::USAGE;
@@ -47,33 +48,33 @@ pub use flags::USAGE;
 /// Runs the shell with what follows its name on the command line. `program`: the name under which
 /// the program was called. Gives the exit status.
 pub fn run(arguments: &[String], program: &str) -> i32 {
-    let manner = if program == "rqlite" { Manner::Rqlite } else { Manner::Ferrolite };
+    let flavor = if program == "rqlite" { Flavor::Rqlite } else { Flavor::Ferrolite };
     let flags = match flags::parse(arguments, |name| std::env::var(name).ok()) {
-        Ok(Wish::Run(flags)) => flags,
-        Ok(Wish::Help) => return print(USAGE),
-        Ok(Wish::Version) => {
+        Ok(Action::Run(flags)) => flags,
+        Ok(Action::Help) => return print(USAGE),
+        Ok(Action::Version) => {
             let (version, commit) = (build_info::VERSION, build_info::COMMIT);
             let time = build_info::BUILD_TIME;
             return print(&format!("Version {version}, commit {commit}, built on {time}\n"));
         }
-        Err(text) => {
-            complain(format_args!("{text}\n'ferrolite shell -h' explains every flag"));
-            return if manner == Manner::Rqlite { FAILED } else { MISUSED };
+        Err(error) => {
+            complain(format_args!("{error:#}\n'ferrolite shell -h' explains every flag"));
+            return if flavor == Flavor::Rqlite { FAILED } else { MISUSED };
         }
     };
     let is_interactive = flags.statements.is_empty() && isatty(io::stdin()) && isatty(io::stdout());
     let interrupt = Interrupt::default();
     let nodes = match Nodes::new(&flags, interrupt.clone()) {
         Ok(nodes) => nodes,
-        Err(text) => {
-            complain(text);
+        Err(error) => {
+            complain(format_args!("{error:#}"));
             return FAILED;
         }
     };
-    let mut session = Session::new(manner, &flags, nodes, is_interactive);
-    if let Err(text) = greet(&mut session) {
+    let mut session = Session::new(flavor, &flags, nodes, is_interactive);
+    if let Err(error) = greet(&mut session) {
         session.complain(&format!(
-            "ERR! {text}\nNo node answers. To start one: ferrolite serve DIRECTORY"
+            "ERR! {error:#}\nNo node answers. To start one: ferrolite serve DIRECTORY"
         ));
         return FAILED;
     }
@@ -89,11 +90,11 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
             Ok(())
         }
     };
-    if let Err(text) = done {
-        session.complain(&format!("ERR! {text}"));
+    if let Err(error) = done {
+        session.complain(&format!("ERR! {error:#}"));
         return FAILED;
     }
-    if manner == Manner::Rqlite {
+    if flavor == Flavor::Rqlite {
         session.say("bye~");
         return 0;
     }
@@ -102,9 +103,9 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     session.status.map_or(status, i32::from)
 }
 
-/// Looks for a node that answers, and greets people.
-fn greet(session: &mut Session) -> Result<(), String> {
-    let is_rqlite = session.manner == Manner::Rqlite;
+/// Finds a node that answers, and greets people.
+fn greet(session: &mut Session) -> Result<()> {
+    let is_rqlite = session.flavor == Flavor::Rqlite;
     if !session.is_interactive && !is_rqlite {
         // The first statement shows whether there is a node.
         return Ok(());
@@ -142,13 +143,13 @@ fn run_script(session: &mut Session, flags: &Flags) {
 }
 
 /// Talks with a person until they leave.
-fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<(), String> {
-    interrupt.listen(false).map_err(|error| error.to_string())?;
-    session.nodes.learn();
-    let mut editor = Editor::new(session.manner, session.out.with_colours)?;
+fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
+    interrupt.listen(false)?;
+    session.nodes.discover();
+    let mut editor = Editor::new(session.flavor, session.out.with_colours)?;
     while !session.has_ended {
         session.nodes.begin();
-        editor.learn(session);
+        editor.refresh_names(session);
         let typed = editor.read(&prompt(session))?;
         let text = match typed {
             Typed::Text(text) => text,
@@ -158,7 +159,7 @@ fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<(), String> 
         editor.save();
         // A Ctrl-C that came before the text does not hold for it.
         session.nodes.begin();
-        let mut script = Script::new(session.manner == Manner::Rqlite);
+        let mut script = Script::new(session.flavor == Flavor::Rqlite);
         session.run(script.lines(&text));
     }
     session.end_conversation();
@@ -167,9 +168,9 @@ fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<(), String> 
 
 /// `localhost:4001 leader> `. A star marks an open transaction.
 fn prompt(session: &mut Session) -> String {
-    let role = match session.manner {
-        Manner::Rqlite => None,
-        Manner::Ferrolite => session.nodes.role(),
+    let role = match session.flavor {
+        Flavor::Rqlite => None,
+        Flavor::Ferrolite => session.nodes.role(),
     };
     let role = role.map(|role| format!(" {role}")).unwrap_or_default();
     let star = if session.is_in_transaction() { "*" } else { "" };

@@ -6,6 +6,7 @@ use crate::client::{Answer, Client, ClientSettings, Error, ErrorKind, TlsSetting
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
 use crate::tls::CertificateFiles;
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Read;
@@ -16,15 +17,17 @@ use std::time::{Duration, Instant};
 const ELECTION_MAX: Duration = Duration::from_secs(10);
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);
 /// For small questions between two statements, such as who leads.
-const GLANCE_MAX: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const REDIRECTS_MAX: u32 = 21;
 /// Large backups and loads take their time. A silent connection ends earlier.
 const TRANSFER_MAX: Duration = Duration::from_secs(24 * 3600);
 const STREAM_SILENCE_MAX: Duration = Duration::from_secs(40);
 const ERROR_BYTES_MAX: u64 = 64 * 1024;
 
-/// The error for a missing permission, or a wrong password.
-pub const UNAUTHORIZED: &str = "unauthorized";
+/// Status 401: a permission is missing, or the password is wrong.
+#[derive(Debug, thiserror::Error)]
+#[error("unauthorized")]
+pub struct Unauthorized;
 
 /// A request to whichever node answers.
 pub struct Call<'a> {
@@ -78,15 +81,15 @@ impl<'a> Call<'a> {
 
     pub fn upload(path: impl Into<String>, file: &'a Path, content_type: &'static str) -> Call<'a> {
         let call = Call::new("POST", path, Body::File(file));
-        Call { content_type, ..call.patient() }
+        Call { content_type, ..call.bulk() }
     }
 
-    /// A copy of the whole database, which may take long to make and to send.
-    pub fn patient(self) -> Call<'a> {
+    /// A transfer of the whole database, which may take long to make and to send.
+    pub fn bulk(self) -> Call<'a> {
         Call { timeout: Some(TRANSFER_MAX), silence_max: Some(TRANSFER_MAX), ..self }
     }
 
-    /// An answer without end. The node gives a sign of life every 15 seconds.
+    /// An answer without end. The node sends a heartbeat every 15 seconds.
     pub fn stream(path: impl Into<String>) -> Call<'a> {
         let silence_max = Some(STREAM_SILENCE_MAX);
         Call { timeout: Some(TRANSFER_MAX), silence_max, ..Call::get(path) }
@@ -103,7 +106,7 @@ impl<'a> Call<'a> {
 
     /// Nobody wants to wait for it.
     pub fn brief(self) -> Call<'a> {
-        Call { timeout: Some(GLANCE_MAX), ..self }
+        Call { timeout: Some(PROBE_TIMEOUT), ..self }
     }
 
     /// SQL: it waits for a new leader, and may be sent twice.
@@ -134,14 +137,9 @@ pub struct Nodes {
 impl Nodes {
     /// # Errors
     /// What is wrong with the certificates.
-    pub fn new(flags: &Flags, interrupt: Interrupt) -> Result<Nodes, String> {
-        let authorities_pem = match &flags.authorities {
-            None => None,
-            Some(path) => {
-                let pem = std::fs::read(path);
-                Some(pem.map_err(|error| format!("{}: {error}", path.display()))?)
-            }
-        };
+    pub fn new(flags: &Flags, interrupt: Interrupt) -> Result<Nodes> {
+        let read = |path| std::fs::read(path).with_context(|| Path::display(path).to_string());
+        let authorities_pem = flags.authorities.as_deref().map(read).transpose()?;
         let certificate = flags.certificate.clone().zip(flags.key.clone());
         let tls = TlsSettings {
             authorities_pem,
@@ -156,7 +154,7 @@ impl Nodes {
             cancel: interrupt.current(),
             ..ClientSettings::default()
         };
-        let client = Client::new(settings.clone()).map_err(|error| error.to_string())?;
+        let client = Client::new(settings.clone())?;
         Ok(Nodes {
             urls: flags.nodes.clone(),
             at: 0,
@@ -175,22 +173,22 @@ impl Nodes {
     ///
     /// # Errors
     /// What is wrong with the certificates.
-    pub fn twin(&self) -> Result<Nodes, String> {
-        self.twin_until(Cancel::default())
+    pub fn try_clone(&self) -> Result<Nodes> {
+        self.clone_with(Cancel::default())
     }
 
     /// The same nodes for cleaning up after Ctrl-C. A second one ends that too.
-    pub fn after_interrupt(&self) -> Result<Nodes, String> {
-        self.twin_until(self.interrupt.current())
+    pub fn after_interrupt(&self) -> Result<Nodes> {
+        self.clone_with(self.interrupt.current())
     }
 
-    fn twin_until(&self, cancel: Cancel) -> Result<Nodes, String> {
+    fn clone_with(&self, cancel: Cancel) -> Result<Nodes> {
         let settings = ClientSettings { cancel, ..self.settings.clone() };
         Ok(Nodes {
             urls: self.urls.clone(),
             prefix: self.prefix.clone(),
             user: self.user.clone(),
-            client: Client::new(settings.clone()).map_err(|error| error.to_string())?,
+            client: Client::new(settings.clone())?,
             settings,
             interrupt: Interrupt::default(),
             version: self.version.clone(),
@@ -246,16 +244,16 @@ impl Nodes {
     ///
     /// # Errors
     /// No node answers, or the answer is a refusal. The text is for the user.
-    pub fn send(&mut self, call: &Call) -> Result<Answer, String> {
+    pub fn send(&mut self, call: &Call) -> Result<Answer> {
         let answer = self.ask(call)?;
         match answer.status() {
             200 => Ok(answer),
-            401 => Err(UNAUTHORIZED.to_owned()),
+            401 => bail!(Unauthorized),
             status => {
                 let mut text = String::new();
                 // The status says enough if the text cannot be read.
                 let _ = answer.take(ERROR_BYTES_MAX).read_to_string(&mut text);
-                Err(format!("server responded with {status}: {}", text.trim()))
+                bail!("server responded with {status}: {}", text.trim())
             }
         }
     }
@@ -264,7 +262,7 @@ impl Nodes {
     ///
     /// # Errors
     /// No node answers.
-    pub fn ask(&mut self, call: &Call) -> Result<Answer, String> {
+    pub fn ask(&mut self, call: &Call) -> Result<Answer> {
         let until = Instant::now() + ELECTION_MAX;
         loop {
             let answer = self.ask_each(call)?;
@@ -272,13 +270,11 @@ impl Nodes {
             if !waits {
                 return Ok(answer);
             }
-            if self.settings.cancel.sleep(ELECTION_PAUSE) {
-                return Err("interrupted".to_owned());
-            }
+            ensure!(!self.settings.cancel.sleep(ELECTION_PAUSE), "interrupted");
         }
     }
 
-    fn ask_each(&mut self, call: &Call) -> Result<Answer, String> {
+    fn ask_each(&mut self, call: &Call) -> Result<Answer> {
         let (mut failure, mut has_perhaps_run) = (None, false);
         for step in 0..self.urls.len() {
             let at = (self.at + step) % self.urls.len();
@@ -298,12 +294,12 @@ impl Nodes {
                 }
                 Err(error) => {
                     let kind = error.kind();
-                    failure.get_or_insert(error.to_string());
+                    failure.get_or_insert(error);
                     match kind {
-                        ErrorKind::Cancelled => return Err("interrupted".to_owned()),
+                        ErrorKind::Cancelled => bail!("interrupted"),
                         ErrorKind::Connect => {}
                         // The node is well, but the statement is slow. It would be so elsewhere.
-                        ErrorKind::Timeout if self.glance(at).is_ok() => break,
+                        ErrorKind::Timeout if self.probe(at).is_ok() => break,
                         ErrorKind::Broken | ErrorKind::Timeout => {
                             has_perhaps_run |= call.method != "GET";
                         }
@@ -316,7 +312,7 @@ impl Nodes {
             // The next command does not wait for the same node again.
             self.leave();
         }
-        Err(failure.unwrap_or_else(|| "there is no node to ask".to_owned()))
+        bail!(failure.context("there is no node to ask")?)
     }
 
     /// After Ctrl-C: has the statements of the last request cancelled. Their random key names them,
@@ -324,28 +320,27 @@ impl Nodes {
     ///
     /// # Errors
     /// Why they were not cancelled, for the user.
-    pub fn cancel_last(&mut self, is_brief: bool) -> Result<(), String> {
+    pub fn cancel_last(&mut self, is_brief: bool) -> Result<()> {
         let Some((at, key)) = self.last_sent.take() else { return Ok(()) };
         let call = Call { key: Some(key), ..Call::new("DELETE", "db/activity", Body::None) };
         let (call, nodes) = (if is_brief { call.brief() } else { call }, self.after_interrupt()?);
-        let answer = nodes.follow(&self.urls[at], &call).map_err(|error| error.to_string())?;
+        let answer = nodes.follow(&self.urls[at], &call)?;
         let (status, text) = (answer.status(), answer.text().unwrap_or_default());
         match (status, text.trim()) {
             (200, _) => Ok(()),
-            (_, "") => Err(format!("the node cancels nothing (status {status})")),
-            (_, text) => Err(text.to_owned()),
+            (_, "") => bail!("the node cancels nothing (status {status})"),
+            (_, text) => bail!("{text}"),
         }
     }
 
     /// Asks a node something that it can always answer at once.
-    fn glance(&self, at: usize) -> Result<Answer, Error> {
-        let call = Call { timeout: Some(GLANCE_MAX), ..Call::get("status?key=build") };
-        self.follow(&self.urls[at], &call)
+    fn probe(&self, at: usize) -> Result<Answer, Error> {
+        self.follow(&self.urls[at], &Call::get("status?key=build").brief())
     }
 
     /// Whether a statement that was sent with its key before does not run again on this node.
     fn knows_keys(&self, at: usize) -> bool {
-        self.glance(at).is_ok_and(|answer| is_ferrolite(&version_of(&answer)))
+        self.probe(at).is_ok_and(|answer| is_ferrolite(&version_of(&answer)))
     }
 
     /// Asks one node, and follows it to the leader if it says so.
@@ -365,12 +360,12 @@ impl Nodes {
     }
 
     fn attempt(&self, url: &str, call: &Call) -> Result<Answer, Error> {
-        let (mut file, patient);
+        let (mut file, own_client);
         let mut client = &self.client;
         if let Some(silence_max) = call.silence_max {
             let settings = ClientSettings { silence_max, ..self.settings.clone() };
-            patient = Client::new(settings)?;
-            client = &patient;
+            own_client = Client::new(settings)?;
+            client = &own_client;
         }
         let mut request = client.request(call.method, url).attempts(1);
         request = request.answer_bytes_max(u64::MAX).timeout(call.timeout.unwrap_or(self.timeout));
@@ -398,24 +393,24 @@ impl Nodes {
     ///
     /// # Errors
     /// See [`Nodes::send`].
-    pub fn json(&mut self, path: impl Into<String>) -> Result<Value, String> {
-        let text = self.send(&Call::get(path))?.text().map_err(|error| error.to_string())?;
-        serde_json::from_str(&text).map_err(|_| format!("this is no answer of a node: {text:.200}"))
+    pub fn json(&mut self, path: impl Into<String>) -> Result<Value> {
+        let text = self.send(&Call::get(path))?.text()?;
+        serde_json::from_str(&text)
+            .ok()
+            .with_context(|| format!("this is no answer of a node: {text:.200}"))
     }
 
     /// `leader`, `follower` and the like; `None` if the node does not say it at once.
     pub fn role(&mut self) -> Option<String> {
-        let call = Call { timeout: Some(GLANCE_MAX), ..Call::get("status?key=store.raft.state") };
+        let call = Call::get("status?key=store.raft.state").brief();
         let text = self.send(&call).ok()?.text().ok()?;
-        let state: Value = serde_json::from_str(&text).ok()?;
-        Some(state.as_str()?.to_lowercase())
+        Some(serde_json::from_str::<String>(&text).ok()?.to_lowercase())
     }
 
     /// Learns the other nodes of the cluster, to ask them when this one goes away.
-    pub fn learn(&mut self) {
+    pub fn discover(&mut self) {
         let call = Call::get("nodes?nonvoters&ver=2&timeout=1s");
-        let Ok(text) = self.send(&call).and_then(|answer| answer.text().map_err(|e| e.to_string()))
-        else {
+        let Ok(text) = self.send(&call).and_then(|answer| Ok(answer.text()?)) else {
             return;
         };
         let found: Value = serde_json::from_str(&text).unwrap_or_default();
@@ -431,15 +426,14 @@ impl Nodes {
 
     /// Reads a JSON document from one certain node.
     pub fn json_of(&self, node: &str, path: &str) -> Option<Value> {
-        let call = Call { timeout: Some(GLANCE_MAX), ..Call::get(path) };
-        let answer = self.follow(node, &call).ok()?.ok().ok()?;
+        let answer = self.follow(node, &Call::get(path).brief()).ok()?.ok().ok()?;
         serde_json::from_str(&answer.text().ok()?).ok()
     }
 
     /// The status and the text of a certain node's answer.
-    pub fn text_of(&self, node: &str, path: &str) -> Result<(u16, String), String> {
-        let answer = self.follow(node, &Call::get(path)).map_err(|error| error.to_string())?;
-        Ok((answer.status(), answer.text().map_err(|error| error.to_string())?))
+    pub fn text_of(&self, node: &str, path: &str) -> Result<(u16, String)> {
+        let answer = self.follow(node, &Call::get(path))?;
+        Ok((answer.status(), answer.text()?))
     }
 }
 

@@ -87,8 +87,8 @@ impl Script {
     }
 }
 
-/// Recognises a dot command, and what people type in other shells to leave, to get help, or to look
-/// at tables. No SQL begins with a backslash.
+/// Recognises a dot command, and what people type in other shells to leave, to get help, or to list
+/// tables. No SQL begins with a backslash.
 fn command(line: &str) -> Option<Input> {
     let line = line.trim_end_matches(';').trim_end();
     let (word, argument) = line.split_once(char::is_whitespace).unwrap_or((line, ""));

@@ -1,11 +1,11 @@
 //! A session: its settings, and how it runs statements and prints their results.
 
-use super::answer::{self, Collected, Done, Failure, Results, Value};
+use super::answer::{self, Done, Failure, Results, SqlError, Value};
 use super::commands;
 use super::editor::KEYWORDS;
 use super::flags::Flags;
 use super::format::{Format, Mode, Style};
-use super::nodes::{Call, Nodes, UNAUTHORIZED};
+use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
 use super::screen::harmless;
 use super::script::Input;
@@ -15,6 +15,7 @@ use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::tokens::Tokens;
 use crate::sys::cancel::Cancel;
+use anyhow::{Result, anyhow, bail};
 use std::fmt;
 use std::io::{self, Write};
 
@@ -23,7 +24,7 @@ const STATEMENTS_MAX: usize = 250_000;
 
 /// Which program the shell replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
+pub enum Flavor {
     Ferrolite,
     /// Scripts for rqlite's shell see what they know: its greeting, its modes, a statement on each
     /// line, and the status 0 after errors of SQL.
@@ -49,7 +50,7 @@ pub struct Settings {
 }
 
 pub struct Session {
-    pub manner: Manner,
+    pub flavor: Flavor,
     pub nodes: Nodes,
     pub settings: Settings,
     pub out: Output,
@@ -77,10 +78,10 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(manner: Manner, flags: &Flags, nodes: Nodes, is_interactive: bool) -> Session {
-        let mode = match manner {
-            Manner::Ferrolite => Mode::Table,
-            Manner::Rqlite => Mode::Column,
+    pub fn new(flavor: Flavor, flags: &Flags, nodes: Nodes, is_interactive: bool) -> Session {
+        let mode = match flavor {
+            Flavor::Ferrolite => Mode::Table,
+            Flavor::Rqlite => Mode::Column,
         };
         let settings = Settings {
             blob_array: false,
@@ -97,7 +98,7 @@ impl Session {
             stops_at_error: flags.stops_at_error,
         };
         Session {
-            manner,
+            flavor,
             nodes,
             settings,
             out: Output::new(),
@@ -122,12 +123,12 @@ impl Session {
             }
             let done = match &input {
                 Input::Command(line) => {
-                    commands::run(self, line).map_err(|text| format!("ERR! {text}"))
+                    commands::run(self, line).map_err(|error| anyhow!("ERR! {error:#}"))
                 }
                 Input::Sql(sql, line) => self.sql(sql, *line),
             };
-            if let Err(text) = done {
-                self.complain(&text);
+            if let Err(error) = done {
+                self.complain(&format!("{error:#}"));
             }
             if let Err(error) = self.out.end_command() {
                 self.stop_writing(&error);
@@ -151,9 +152,9 @@ impl Session {
         };
         // The results before it come first.
         let _ = self.out.flush();
-        let _ = match self.manner {
-            Manner::Rqlite => io::stdout().write_all(text.as_bytes()),
-            Manner::Ferrolite => io::stderr().write_all(text.as_bytes()),
+        let _ = match self.flavor {
+            Flavor::Rqlite => io::stdout().write_all(text.as_bytes()),
+            Flavor::Ferrolite => io::stderr().write_all(text.as_bytes()),
         };
     }
 
@@ -174,7 +175,7 @@ impl Session {
     /// A line for people, which is not part of the results.
     pub fn say(&mut self, text: impl fmt::Display) {
         let text = harmless(&text.to_string()).into_owned();
-        if self.is_interactive || self.manner == Manner::Rqlite {
+        if self.is_interactive || self.flavor == Flavor::Rqlite {
             let _ = writeln!(io::stdout(), "{text}");
         } else {
             let _ = writeln!(io::stderr(), "{text}");
@@ -185,12 +186,12 @@ impl Session {
         self.transaction.is_some() || self.open.is_some()
     }
 
-    fn sql(&mut self, sql: &str, line: u64) -> Result<(), String> {
+    fn sql(&mut self, sql: &str, line: u64) -> Result<()> {
         let statement = (sql.to_owned(), line);
         let word = first_word(sql);
         self.schema_is_old |=
             matches!(word.as_str(), "create" | "drop" | "alter" | "commit" | "end" | "rollback");
-        if self.manner == Manner::Rqlite {
+        if self.flavor == Flavor::Rqlite {
             return self.send(&[statement], false);
         }
         // `ROLLBACK TO` a savepoint does not end the transaction.
@@ -198,9 +199,9 @@ impl Session {
         let is_commit = matches!(word.as_str(), "commit" | "end");
         if let Some(open) = self.open.take_if(|_| is_commit || is_rollback) {
             if is_commit {
-                return open.commit(&mut self.nodes).map_err(|text| match self.is_interrupted() {
+                return open.commit(&mut self.nodes).map_err(|error| match self.is_interrupted() {
                     true => self.cancel(&[sql]),
-                    false => format!("Error: {text}"),
+                    false => error.context("Error"),
                 });
             }
             open.roll_back(&mut self.nodes);
@@ -219,7 +220,7 @@ impl Session {
                 match statements.len() {
                     0 => Ok(()),
                     1..=STATEMENTS_MAX => self.send(&statements, true),
-                    count => Err(self.explain(
+                    count => bail!(self.explain(
                         &format!(
                             "a transaction of {count} statements is too long for one request. \
                              Write it into a file, and load that: .restore FILE"
@@ -232,7 +233,7 @@ impl Session {
                 let mut statements = std::mem::take(statements);
                 self.transaction = None;
                 statements.push(statement);
-                self.try_out(&statements)
+                self.run_and_roll_back(&statements)
             }
             (_, Some(statements)) => {
                 statements.push(statement);
@@ -242,7 +243,7 @@ impl Session {
         }
     }
 
-    fn begin(&mut self, sql: &str) -> Result<(), String> {
+    fn begin(&mut self, sql: &str) -> Result<()> {
         if self.is_interactive && self.script.is_none() {
             match Transaction::begin(&mut self.nodes, sql) {
                 Ok(Some(open)) => {
@@ -251,7 +252,7 @@ impl Session {
                 }
                 Ok(None) => {}
                 // What is pasted behind a failed BEGIN must not run statement by statement.
-                Err(text) => self.say(format_args!("The node cannot hold a transaction: {text}.")),
+                Err(why) => self.say(format_args!("The node cannot hold a transaction: {why:#}.")),
             }
             self.say("The statements up to COMMIT run together, at COMMIT.");
         }
@@ -260,7 +261,7 @@ impl Session {
     }
 
     /// Runs a script's transaction that ends with ROLLBACK, if it has something to show.
-    fn try_out(&mut self, statements: &[(String, u64)]) -> Result<(), String> {
+    fn run_and_roll_back(&mut self, statements: &[(String, u64)]) -> Result<()> {
         let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
         if !texts.iter().any(|sql| is_read(sql) || has_word(sql, "returning")) {
             return Ok(());
@@ -289,7 +290,7 @@ impl Session {
     }
 
     /// Sends statements in one request, and prints the results.
-    fn send(&mut self, statements: &[(String, u64)], is_transaction: bool) -> Result<(), String> {
+    fn send(&mut self, statements: &[(String, u64)], is_transaction: bool) -> Result<()> {
         let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
         let endpoint = if self.settings.force_writes { "execute" } else { "request" };
         let options = self.options() + if is_transaction { "&transaction" } else { "" };
@@ -299,7 +300,7 @@ impl Session {
         };
         let answer = match send(endpoint) {
             // Who may only read must say that this is a read.
-            Err(text) if text == UNAUTHORIZED && texts.iter().all(|sql| is_read(sql)) => {
+            Err(error) if error.is::<Unauthorized>() && texts.iter().all(|sql| is_read(sql)) => {
                 send("query")
             }
             answer => answer,
@@ -311,7 +312,7 @@ impl Session {
     /// The query string for statements.
     fn options(&self) -> String {
         let flags = [
-            ("exact&blob_array", self.manner == Manner::Ferrolite),
+            ("exact&blob_array", self.flavor == Flavor::Ferrolite),
             ("blob_array", self.settings.blob_array),
             ("timings", self.settings.timer),
         ];
@@ -322,23 +323,23 @@ impl Session {
     /// Prints the results of statements. `end` follows the text of a statement's error.
     fn show(
         &mut self,
-        answer: Result<Answer, String>,
+        answer: Result<Answer>,
         statements: &[(String, u64)],
         end: &str,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
         let answer = match answer {
             Ok(answer) => answer,
             Err(_) if self.is_interrupted() => return Err(self.cancel(&texts)),
-            Err(text) => return Err(format!("ERR! {text}")),
+            Err(error) => bail!("ERR! {error:#}"),
         };
         // A node of rqlite does not know `exact`. It gives a BLOB as a list.
-        let is_exact = self.manner == Manner::Ferrolite && self.nodes.is_ferrolite();
+        let is_exact = self.flavor == Flavor::Ferrolite && self.nodes.is_ferrolite();
         let style = self.style();
         let mut printer = Printer {
             style: &style,
             settings: &self.settings,
-            manner: self.manner,
+            flavor: self.flavor,
             // A script may have a million of them.
             is_watched: self.out.is_screen() && self.script.is_none(),
             cancel: self.nodes.cancel(),
@@ -352,15 +353,13 @@ impl Session {
         let error = printer.error;
         match read {
             Ok(()) => error.map_or(Ok(()), |(at, text)| {
-                Err(self.explain(&text, statements.get(at).or(statements.last())) + end)
+                bail!(self.explain(&text, statements.get(at).or(statements.last())) + end)
             }),
-            Err(Failure::Request(text)) => Err(self.explain(&text, statements.first())),
+            Err(Failure::Request(text)) => bail!(self.explain(&text, statements.first())),
             // In a transaction, rows arrive only when the statement has ended.
-            Err(_) if self.is_interrupted() && self.open.is_some() => {
-                Err("ERR! interrupted".to_owned())
-            }
+            Err(_) if self.is_interrupted() && self.open.is_some() => bail!("ERR! interrupted"),
             Err(_) if self.is_interrupted() => Err(self.cancel(&texts)),
-            Err(Failure::Answer(text)) => Err(format!("ERR! the answer is not complete: {text}")),
+            Err(Failure::Answer(error)) => bail!("ERR! the answer is not complete: {error}"),
             Err(Failure::Receiver(error)) => {
                 self.stop_writing(&error);
                 Ok(())
@@ -369,65 +368,60 @@ impl Session {
     }
 
     /// After Ctrl-C: cancels these statements on the node, and says what has become of them.
-    fn cancel(&mut self, statements: &[&str]) -> String {
+    fn cancel(&mut self, statements: &[&str]) -> anyhow::Error {
         if let Some(open) = &self.open {
             let state = if open.abort(&mut self.nodes) { "is" } else { "may not be" };
-            return format!(
+            return anyhow!(
                 "ERR! interrupted: the transaction {state} rolled back. Leave it with ROLLBACK"
             );
         }
         let only_reads = statements.iter().all(|sql| !may_write(sql));
         match self.nodes.cancel_last(only_reads) {
             // A read also ends with its connection.
-            _ if only_reads => "ERR! interrupted".to_owned(),
-            Ok(()) => "ERR! interrupted: the statement was cancelled".to_owned(),
-            Err(why) => format!("ERR! interrupted, but the write may take effect: {why}"),
+            _ if only_reads => anyhow!("ERR! interrupted"),
+            Ok(()) => anyhow!("ERR! interrupted: the statement was cancelled"),
+            Err(error) => error.context("ERR! interrupted, but the write may take effect"),
         }
     }
 
     /// An error of SQL with its line in the script, and with what was perhaps meant.
     fn explain(&self, text: &str, statement: Option<&(String, u64)>) -> String {
-        let script = self.script.as_ref().filter(|_| self.manner == Manner::Ferrolite);
+        let script = self.script.as_ref().filter(|_| self.flavor == Flavor::Ferrolite);
         let location = script.zip(statement).map(|(script, (sql, line))| {
             let comments = &sql[..sql.len() - without_comments(sql).len()];
             format!(" near {script}{}", line + comments.matches('\n').count() as u64)
         });
         let location = location.unwrap_or_default();
         let names = self.names.iter().map(String::as_str);
-        let unknown = ["no such table: ", "no such column: "]
-            .into_iter()
-            .find_map(|begin| text.strip_prefix(begin))
-            .and_then(|name| closest(name.rsplit('.').next()?, names));
-        let misspelled = || {
-            let word = text.strip_prefix("near \"")?.strip_suffix("\": syntax error")?;
-            closest(word, KEYWORDS.iter().copied())
-                .filter(|found| !found.eq_ignore_ascii_case(word))
-        };
-        match unknown.or_else(misspelled) {
-            Some(meant) => format!("Error{location}: {text}. Do you mean {meant}?"),
-            None if self.manner == Manner::Ferrolite
-                && matches!(text, "string or blob too big" | "statement too long") =>
-            {
-                let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
-                format!(
-                    "Error{location}: {text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
-                )
+        let meant = match SqlError::classify(text) {
+            Some(SqlError::UnknownName(name)) => {
+                name.rsplit('.').next().and_then(|name| closest(name, names))
             }
-            None => format!("Error{location}: {text}"),
-        }
+            Some(SqlError::Syntax(word)) => closest(word, KEYWORDS.iter().copied())
+                .filter(|found| !found.eq_ignore_ascii_case(word)),
+            Some(SqlError::TooLarge) if self.flavor == Flavor::Ferrolite => {
+                let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
+                return format!(
+                    "Error{location}: {text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
+                );
+            }
+            _ => None,
+        };
+        let advice = meant.map(|meant| format!(". Do you mean {meant}?")).unwrap_or_default();
+        format!("Error{location}: {text}{advice}")
     }
 
     fn style(&self) -> Style {
         let settings = &self.settings;
         // Who has chosen a mode for the screen still wants CSV in a file of that name.
-        let is_free = self.manner == Manner::Ferrolite || !settings.mode_is_fixed;
+        let is_free = self.flavor == Flavor::Ferrolite || !settings.mode_is_fixed;
         let is_chosen = |mode: &Mode| (*mode, settings.mode) == (Mode::Csv, Mode::Spreadsheet);
         let mode_of_file = self.out.mode_of_file().filter(|mode| is_free && !is_chosen(mode));
         Style {
             mode: mode_of_file.unwrap_or(settings.mode),
             with_header: settings.with_header,
-            null: match (self.manner, settings.mode) {
-                (Manner::Rqlite, Mode::Csv) => Some("NULL".to_owned()),
+            null: match (self.flavor, settings.mode) {
+                (Flavor::Rqlite, Mode::Csv) => Some("NULL".to_owned()),
                 _ => settings.null.clone(),
             },
             blob_array: settings.blob_array,
@@ -442,21 +436,19 @@ impl Session {
     ///
     /// # Errors
     /// The results cannot be written.
-    pub fn print(&mut self, columns: &[&str], rows: Vec<Vec<Value>>) -> Result<(), String> {
+    pub fn print(&mut self, columns: &[&str], rows: Vec<Vec<Value>>) -> Result<()> {
         let mut format = self.style().format();
         let out = &mut self.out;
-        format
-            .begin(out, columns.iter().map(ToString::to_string).collect())
-            .and_then(|()| rows.into_iter().try_for_each(|row| format.row(out, row)))
-            .and_then(|()| format.end(out))
-            .map_err(|error| error.to_string())
+        format.begin(out, columns.iter().map(ToString::to_string).collect())?;
+        rows.into_iter().try_for_each(|row| format.row(out, row))?;
+        Ok(format.end(out)?)
     }
 
     /// Reads the rows of a question that the shell itself has.
     ///
     /// # Errors
     /// Why there is no answer.
-    pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<Value>>, String> {
+    pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<Value>>> {
         let statement: Vec<&str> = [sql].iter().chain(parameters).copied().collect();
         let options = format!("exact&blob_array&level={}", self.settings.consistency);
         let body = json(&[statement]);
@@ -464,11 +456,7 @@ impl Session {
             Some(open) => open.send(&mut self.nodes, &options, body)?,
             None => self.nodes.send(&Call::statements(format!("db/query?{options}"), body))?,
         };
-        let mut results = Collected::default();
-        match answer::read(answer, self.nodes.is_ferrolite(), &mut results) {
-            Ok(()) => results.error.map_or(Ok(results.rows), Err),
-            Err(failure) => Err(failure.into_text()),
-        }
+        answer::rows(answer, self.nodes.is_ferrolite())
     }
 }
 
@@ -513,7 +501,7 @@ fn without_comments(sql: &str) -> &str {
 struct Printer<'a> {
     style: &'a Style,
     settings: &'a Settings,
-    manner: Manner,
+    flavor: Flavor,
     /// A person waits for the result of each statement.
     is_watched: bool,
     cancel: Cancel,
@@ -530,7 +518,7 @@ impl Printer<'_> {
     /// Whether the number of changed rows interests somebody.
     fn counts(&self) -> bool {
         let changes = ["insert", "update", "delete", "replace", "with"];
-        self.manner == Manner::Rqlite
+        self.flavor == Flavor::Rqlite
             || (self.is_watched
                 && self
                     .statements
@@ -566,7 +554,7 @@ impl Results for Printer<'_> {
             }
         } else if self.counts() {
             let count = done.rows_affected;
-            let is_one = count == 1 || (count == 0 && self.manner == Manner::Rqlite);
+            let is_one = count == 1 || (count == 0 && self.flavor == Flavor::Rqlite);
             let s = if is_one { "" } else { "s" };
             let time = done.time.map(|time| format!(" ({time:.6} sec)")).unwrap_or_default();
             writeln!(self.out, "{count} row{s} affected{time}")?;

@@ -1,9 +1,10 @@
 //! A transaction that a person has begun at the prompt. A node rolls a silent one back after a few
-//! seconds, so a thread gives signs of life while the person thinks.
+//! seconds, so a thread sends keep-alives while the person thinks.
 
-use super::nodes::{Call, Nodes, UNAUTHORIZED};
+use super::nodes::{Call, Nodes, Unauthorized};
 use crate::client::Answer;
 use crate::db::tokens::Tokens;
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub const PATH: &str = "db/transactions";
-const SIGN_INTERVAL: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Transaction {
     path: String,
@@ -23,45 +24,37 @@ pub struct Transaction {
 
 impl Transaction {
     /// `None`: the node knows no such transactions.
-    ///
-    /// # Errors
-    /// The text is for the user.
-    pub fn begin(nodes: &mut Nodes, sql: &str) -> Result<Option<Transaction>, String> {
+    pub fn begin(nodes: &mut Nodes, sql: &str) -> Result<Option<Transaction>> {
         let answer = nodes.ask(&Call::once(format!("{PATH}?{}", query_of(sql)), String::new()))?;
         if answer.status() == 404 {
             return Ok(None);
         }
-        let text = accepted(answer)?.text().map_err(|error| error.to_string())?;
+        let text = accepted(answer)?.text()?;
         let begun: Value = serde_json::from_str(&text).unwrap_or_default();
-        let id = begun["transaction"].as_str().ok_or("the node has begun no transaction")?;
+        let id = begun["transaction"].as_str().context("the node has begun no transaction")?;
         let (path, in_use) = (format!("{PATH}/{id}"), Arc::new(Mutex::new(())));
         let (alive, ended) = bounded(0);
-        let (mut nodes, lock) = (nodes.twin()?, Arc::clone(&in_use));
-        let sign = Call::post(path.clone(), String::new()).brief();
+        let (mut nodes, lock) = (nodes.try_clone()?, Arc::clone(&in_use));
+        let ping = Call::post(path.clone(), String::new()).brief();
         let keep_alive = move || {
-            while ended.recv_timeout(SIGN_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(KEEP_ALIVE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let _in_use = lock.lock();
                 // If the transaction is lost, the person's next statement says so.
-                let _ = nodes.ask(&sign).map(Answer::text);
+                let _ = nodes.ask(&ping).map(Answer::text);
             }
         };
-        std::thread::Builder::new().spawn(keep_alive).map_err(|error| error.to_string())?;
+        std::thread::Builder::new().spawn(keep_alive)?;
         Ok(Some(Transaction { path, in_use, _alive: alive }))
     }
 
     /// Sends statements, as JSON.
-    ///
-    /// # Errors
-    /// The text is for the user.
-    pub fn send(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer, String> {
+    pub fn send(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer> {
         let _in_use = self.in_use.lock();
         let answer = nodes.ask(&Call::once(format!("{}?{options}", self.path), json))?;
-        accepted(answer).map_err(|text| format!("{text}. Leave it with ROLLBACK"))
+        accepted(answer).map_err(|error| anyhow!("{error:#}. Leave it with ROLLBACK"))
     }
 
-    /// # Errors
-    /// The text is for the user.
-    pub fn commit(self, nodes: &mut Nodes) -> Result<(), String> {
+    pub fn commit(self, nodes: &mut Nodes) -> Result<()> {
         let _in_use = self.in_use.lock();
         let call = Call::statements(format!("{}/commit", self.path), String::new());
         accepted(nodes.ask(&call)?).map(drop)
@@ -77,7 +70,7 @@ impl Transaction {
                 .is_ok_and(|answer| matches!(answer.status(), 200 | 404))
     }
 
-    /// If the node cannot be told, it rolls back by itself.
+    /// If the node cannot be reached, it rolls back by itself.
     pub fn roll_back(self, nodes: &mut Nodes) {
         let _in_use = self.in_use.lock();
         let _ = nodes.ask(&Call::post(format!("{}/rollback", self.path), String::new()).brief());
@@ -98,18 +91,18 @@ fn query_of(begin: &str) -> &'static str {
 }
 
 /// The answer if its status is 200, or else the node's reason.
-pub fn accepted(answer: Answer) -> Result<Answer, String> {
+pub fn accepted(answer: Answer) -> Result<Answer> {
     let status = answer.status();
     if status == 200 {
         return Ok(answer);
     }
+    ensure!(status != 401, Unauthorized);
     let text = answer.text().unwrap_or_default();
     let refusal: Value = serde_json::from_str(&text).unwrap_or_default();
-    Err(match refusal["error"].as_str() {
-        _ if status == 401 => UNAUTHORIZED.to_owned(),
-        Some(error) => error.to_owned(),
-        None => format!("server responded with {status}: {}", text.trim()),
-    })
+    match refusal["error"].as_str() {
+        Some(error) => bail!("{error}"),
+        None => bail!("server responded with {status}: {}", text.trim()),
+    }
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@
 use super::commands::encode;
 use super::format::{Mode, without_controls};
 use super::members::Members;
-use super::nodes::{Call, UNAUTHORIZED};
+use super::nodes::{Call, Unauthorized};
 use super::session::Session;
 use crate::client::Answer;
 use crate::text::time::{Digits, rfc3339_local};
+use anyhow::{Result, bail};
 use serde::Deserialize;
-use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -30,22 +30,39 @@ const TEXT_OFF: &str = "the nodes keep no list of changes, so there is nothing t
 enum End {
     /// The node has gone, or says that another one should be asked.
     Gone,
-    /// The node gives a reason, and ends the stream.
-    Reported(String),
+    /// Some changes are past retention. Those behind `cursor` are not.
+    Gap { cursor: String, text: String },
+    /// The nodes keep no changes.
+    Disabled,
+    /// The node gives another reason.
+    Refused(String),
     /// Nobody reads the lines any more.
     Unread,
 }
 
+impl End {
+    /// The event `end` has no code, and status 410 names the cursor only in its text.
+    fn classify(text: String) -> End {
+        match text.split_once("since=") {
+            Some((_, rest)) => {
+                End::Gap { cursor: rest.chars().take_while(char::is_ascii_digit).collect(), text }
+            }
+            None if text.starts_with("no changes are kept") => End::Disabled,
+            None => End::Refused(text),
+        }
+    }
+}
+
 /// # Errors
 /// Why there is nothing to watch. Ctrl-C is no error.
-pub fn run(session: &mut Session, tables: &[String]) -> Result<(), String> {
+pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
     let tables: Vec<&str> = tables.iter().flat_map(|words| words.split(',')).collect();
     let tables: Vec<&str> = tables.into_iter().filter(|table| !table.is_empty()).collect();
     for table in &tables {
         let sql = "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = ? COLLATE NOCASE";
         // Who may follow the changes need not have the permission to read.
         if session.query(sql, &[table]).is_ok_and(|found| found.is_empty()) {
-            return Err(format!("no such table: {table}"));
+            bail!("no such table: {table}");
         }
     }
     let is_json = session.settings.mode == Mode::Json;
@@ -64,28 +81,24 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<(), String> {
                 follow(session, answer, &mut cursor, is_json)
             }
             Ok(answer) if answer.status() == 503 => End::Gone,
-            Ok(answer) if answer.status() == 401 => return Err(UNAUTHORIZED.to_owned()),
+            Ok(answer) if answer.status() == 401 => bail!(Unauthorized),
             Ok(answer) => {
                 let mut text = String::new();
                 // The status says enough if the text cannot be read.
                 let _ = answer.take(ERROR_BYTES_MAX).read_to_string(&mut text);
-                End::Reported(text.trim().to_owned())
+                End::classify(text.trim().to_owned())
             }
-            Err(text) if cursor.is_none() && !session.is_interrupted() => return Err(text),
+            Err(error) if cursor.is_none() && !session.is_interrupted() => return Err(error),
             Err(_) => End::Gone,
         };
         match end {
             End::Unread => return Ok(()),
-            End::Reported(text) => match text.split_once("since=").map(|(_, rest)| rest) {
-                // Some changes are no longer kept. What follows them is.
-                Some(rest) => {
-                    let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-                    cursor = Some(rest[..digits].to_owned());
-                    session.complain(&format!("ERR! some changes are missing: {text}"));
-                }
-                None if text.starts_with("no changes are kept") => return Err(TEXT_OFF.to_owned()),
-                None => return Err(format!("this node does not tell its changes: {text}")),
-            },
+            End::Gap { cursor: next, text } => {
+                cursor = Some(next);
+                session.complain(&format!("ERR! some changes are missing: {text}"));
+            }
+            End::Disabled => bail!(TEXT_OFF),
+            End::Refused(text) => bail!("this node does not tell its changes: {text}"),
             End::Gone if session.is_interrupted() => {}
             End::Gone => {
                 if cursor.is_some() && !std::mem::replace(&mut is_away, true) {
@@ -120,7 +133,7 @@ fn follow(
             // An empty line ends the event. Only then has all of it arrived.
             "" if line.is_empty() => {
                 if event == "end" {
-                    return End::Reported(data);
+                    return End::classify(data);
                 }
                 if cursor.is_none() && id.is_some() {
                     // From here on, nothing is missed.
@@ -151,59 +164,29 @@ fn print(session: &mut Session, data: &str, is_json: bool) -> io::Result<()> {
 }
 
 /// An event of `GET /db/changes?exact`.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct Change {
     /// Milliseconds since the Unix epoch.
-    time_ms: u64,
+    commit_timestamp: u64,
     op: String,
     table: String,
-    old_row: Option<i64>,
-    new_row: Option<i64>,
+    old_row_id: Option<i64>,
+    new_row_id: Option<i64>,
     before: Members,
     after: Members,
     sql: String,
 }
 
-impl<'de> Deserialize<'de> for Change {
-    fn deserialize<D: Deserializer<'de>>(json: D) -> Result<Change, D::Error> {
-        struct Object;
-        impl<'de> Visitor<'de> for Object {
-            type Value = Change;
-
-            fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
-                f.write_str("a change")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Change, A::Error> {
-                let mut change = Change::default();
-                while let Some(key) = map.next_key::<String>()? {
-                    match key.as_str() {
-                        "commit_timestamp" => change.time_ms = map.next_value()?,
-                        "op" => change.op = map.next_value()?,
-                        "table" => change.table = map.next_value()?,
-                        "old_row_id" => change.old_row = Some(map.next_value()?),
-                        "new_row_id" => change.new_row = Some(map.next_value()?),
-                        "before" => change.before = map.next_value()?,
-                        "after" => change.after = map.next_value()?,
-                        "sql" => change.sql = map.next_value()?,
-                        _ => drop(map.next_value::<IgnoredAny>()?),
-                    }
-                }
-                Ok(change)
-            }
-        }
-        json.deserialize_map(Object)
-    }
-}
-
 impl Change {
     /// One line. Longer values are cut after `chars_max` characters.
     fn to_string(&self, chars_max: usize) -> String {
-        let time = rfc3339_local(UNIX_EPOCH + Duration::from_millis(self.time_ms), Digits::None);
-        // The date and the zone are the same in all lines that somebody looks at.
+        let time =
+            rfc3339_local(UNIX_EPOCH + Duration::from_millis(self.commit_timestamp), Digits::None);
+        // The date and the zone are the same in all lines that somebody reads.
         let clock = time.get(11..19).unwrap_or_default();
         let mut line = format!("{clock} {:6}", self.op);
-        let row = match (self.old_row, self.new_row) {
+        let row = match (self.old_row_id, self.new_row_id) {
             (Some(old), Some(new)) if old != new => format!(" {old} -> {new}"),
             (old, new) => new.or(old).map(|row| format!(" {row}")).unwrap_or_default(),
         };

@@ -2,6 +2,7 @@
 //! mysqldump also hold BLOBs.
 
 use super::engine::{CHATTER, Engine, is_header, is_trailer};
+use crate::tabular::escape::unescape;
 use crate::tabular::message::Message;
 use crate::tabular::record::{RECORD_BYTES_MAX, too_large};
 use std::io::{self, Read};
@@ -303,41 +304,4 @@ impl<'a> Lexer<'a> {
         out.splice(start.., bits.to_be_bytes().into_iter().skip(8 - bytes));
         Ok(Kind::Binary)
     }
-}
-
-/// Appends what the escape at the start of `rest`, behind its backslash, stands for. Gives its
-/// length.
-pub fn unescape(engine: Engine, rest: &[u8], out: &mut Vec<u8>) -> usize {
-    let code = |digits: &[u8], radix: u32, most: usize| {
-        let digits = digits.iter().take(most).map_while(|byte| char::from(*byte).to_digit(radix));
-        digits.fold((0, 0), |(value, count), digit| (value * radix + digit, count + 1))
-    };
-    let byte = match (engine, rest) {
-        (_, []) => return 0,
-        (_, [b'n', ..]) => b'\n',
-        (_, [b'r', ..]) => b'\r',
-        (_, [b't', ..]) => b'\t',
-        (_, [b'b', ..]) => 8,
-        (Engine::Mysql, [b'0', ..]) => 0,
-        (Engine::Mysql, [b'Z', ..]) => 26,
-        (Engine::Mysql, [wildcard @ (b'%' | b'_'), ..]) => {
-            out.push(b'\\');
-            *wildcard
-        }
-        (Engine::Postgres, [b'f', ..]) => 12,
-        (Engine::Postgres, [b'v', ..]) => 11,
-        (Engine::Postgres, [b'0'..=b'7', ..]) => {
-            let (value, count) = code(rest, 8, 3);
-            out.push(value as u8);
-            return count;
-        }
-        (Engine::Postgres, [b'x', digit, ..]) if digit.is_ascii_hexdigit() => {
-            let (value, count) = code(&rest[1..], 16, 2);
-            out.push(value as u8);
-            return 1 + count;
-        }
-        (_, [byte, ..]) => *byte,
-    };
-    out.push(byte);
-    1
 }

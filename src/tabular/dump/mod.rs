@@ -33,7 +33,7 @@ mod tests;
 mod value;
 mod words;
 
-pub use engine::refusal;
+pub use engine::{Engine, refusal};
 pub use plan::DumpPlan;
 
 use super::batches::{Outcome, write_rows};
@@ -44,7 +44,7 @@ use super::survey::Progress;
 use super::target::{Database, run_all};
 use crate::text::file::utf16;
 use encoding_rs::{Encoding, UTF_8};
-use engine::{Engine, Recognised, TEXT_ARCHIVE, recognise};
+use engine::{Recognised, TEXT_ARCHIVE, recognise};
 use reader::Reader;
 use std::io::{self, Read};
 

@@ -1,10 +1,11 @@
 //! The types of PostgreSQL and MySQL, and how their values become those of SQLite.
 
 use super::engine::Engine;
-use super::lexer::{Kind, unescape};
+use super::lexer::Kind;
 use super::reader::{Field, Literal};
 use super::words::Words;
 use crate::command::Value;
+use crate::tabular::escape::unescape;
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use std::borrow::Cow;

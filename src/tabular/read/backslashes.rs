@@ -1,5 +1,5 @@
-//! The backslash escapes of PostgreSQL's `COPY` and MySQL's `INTO OUTFILE`, and the signs that tell
-//! them from the backslashes of Windows paths.
+//! Distinguishes the escapes of PostgreSQL's `COPY` and MySQL's `INTO OUTFILE` from the backslashes
+//! of Windows paths.
 
 use super::text::Text;
 use std::io;
@@ -81,35 +81,4 @@ impl Backslashes {
             _ => self.foreign = true,
         }
     }
-}
-
-/// The value of a field. `None`: its numeric escapes give no UTF-8.
-pub fn decoded(field: &str) -> Option<String> {
-    let (mut rest, mut value) = (field.as_bytes(), Vec::with_capacity(field.len()));
-    while let Some(at) = memchr::memchr(b'\\', rest) {
-        value.extend(&rest[..at]);
-        rest = &rest[at + 1..];
-        let number = |digits: &[u8], radix: u32, most: usize| {
-            let digits = digits.iter().take(most).map_while(|it| char::from(*it).to_digit(radix));
-            digits.fold((0, 0), |(sum, count), digit| ((sum * radix + digit) & 0xff, count + 1))
-        };
-        let (byte, length) = match rest {
-            [] => (u32::from(b'\\'), 0),
-            // MySQL writes this also before digits, and PostgreSQL writes no octal escapes.
-            [b'0', ..] => (0, 1),
-            [b'1'..=b'7', ..] => number(rest, 8, 3),
-            [b'x', digit, ..] if digit.is_ascii_hexdigit() => {
-                let (byte, length) = number(&rest[1..], 16, 2);
-                (byte, length + 1)
-            }
-            [letter, ..] => {
-                let known = b"bfnrtvZ".iter().position(|known| known == letter);
-                (u32::from(known.map_or(*letter, |at| b"\x08\x0c\n\r\t\x0b\x1a"[at])), 1)
-            }
-        };
-        value.push(byte as u8);
-        rest = &rest[length..];
-    }
-    value.extend(rest);
-    String::from_utf8(value).ok()
 }

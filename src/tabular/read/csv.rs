@@ -1,8 +1,8 @@
 //! Reads CSV. Unlike the usual libraries it tells `""` from an empty field, allows spaces around
 //! quotes, and keeps quotes that do not enclose a field, as in `"Heroes" live`.
 
-use super::escapes::decoded;
 use super::text::{Text, line_ends};
+use crate::tabular::escape::decoded;
 use crate::tabular::message::Message;
 use crate::tabular::options::Quote;
 use crate::tabular::record::{FIELDS_MAX, Kind, RECORD_BYTES_MAX, Record, Visit, too_large};
@@ -161,7 +161,7 @@ impl Dialect {
             match bytes[end..] {
                 [] | [b'\r'] | [b'\r', b'\r'] if !is_all => return Ok(None),
                 [] => return Ok(Some((end, lines))),
-                // Python on Windows writes this, unless it is told not to.
+                // Python on Windows writes this, by default.
                 [b'\r', b'\r', b'\n', ..] => return Ok(Some((end + 3, lines))),
                 [b'\r', b'\n', ..] => return Ok(Some((end + 2, lines))),
                 [b'\r' | b'\n', ..] => return Ok(Some((end + 1, lines))),

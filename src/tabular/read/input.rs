@@ -1,4 +1,4 @@
-//! The bytes of a file, unpacked anew for each pass so that they need no room on a disk.
+//! The bytes of a file, unpacked anew for each pass so that they need no disk space.
 
 use super::Choice;
 use crate::tabular::message::Message;

@@ -124,7 +124,7 @@ fn count_items(tokens: &mut Tokens) -> Result<usize, Message> {
     Ok(count)
 }
 
-/// Gives the levels of arrays and objects, as far as it has looked. Of too many arrays, it keeps
+/// Gives the levels of arrays and objects, as far as it has read. Of too many arrays, it keeps
 /// the longest ones and the one that is `wanted`.
 fn find_arrays(
     tokens: &mut Tokens,

@@ -1,15 +1,15 @@
 //! Recognises the format of a file, and streams its records as often as they are asked for.
 
+mod backslashes;
 mod csv;
-mod escapes;
 mod input;
 mod json;
 mod json_tokens;
 mod text;
 mod workbook;
 
+pub use backslashes::Backslashes;
 pub use csv::Dialect;
-pub use escapes::Backslashes;
 pub use input::{Content, Input, UNPACKED_BYTES_MAX};
 pub use text::Text;
 

@@ -2,13 +2,12 @@
 
 use super::write;
 use crate::cli::shell::answer::Value as Cell;
-use crate::cli::shell::nodes::Call;
+use crate::cli::shell::nodes::{Call, Unauthorized};
 use crate::cli::shell::session::Session;
+use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::fs;
-
-type Done = Result<(), String>;
 
 /// The state of a document as lines `key: value`, sorted and indented by two spaces.
 fn outline(value: &Value, depth: usize, out: &mut String) {
@@ -36,26 +35,26 @@ fn outline(value: &Value, depth: usize, out: &mut String) {
     }
 }
 
-fn print_document(session: &mut Session, path: &str, key: Option<&String>) -> Done {
+fn print_document(session: &mut Session, path: &str, key: Option<&String>) -> Result<()> {
     let mut document = session.nodes.json(path)?;
     if let Some(key) = key {
         let part = document.get_mut(key).map(Value::take);
-        document = json!({ key: part.ok_or_else(|| format!("there is no key {key}"))? });
+        document = json!({ key: part.with_context(|| format!("there is no key {key}"))? });
     }
     let mut text = String::new();
     outline(&document, 0, &mut text);
     write(session, text.trim_end())
 }
 
-pub fn status(session: &mut Session, arguments: &[String]) -> Done {
+pub fn status(session: &mut Session, arguments: &[String]) -> Result<()> {
     print_document(session, "status", arguments.first())
 }
 
-pub fn expvar(session: &mut Session, arguments: &[String]) -> Done {
+pub fn expvar(session: &mut Session, arguments: &[String]) -> Result<()> {
     print_document(session, "debug/vars", arguments.first())
 }
 
-pub fn extensions(session: &mut Session, _: &[String]) -> Done {
+pub fn extensions(session: &mut Session, _: &[String]) -> Result<()> {
     let names = session.nodes.json("status?key=extensions.names")?;
     for name in names.as_array().into_iter().flatten().filter_map(Value::as_str) {
         write(session, name)?;
@@ -63,17 +62,17 @@ pub fn extensions(session: &mut Session, _: &[String]) -> Done {
     Ok(())
 }
 
-fn members(session: &mut Session) -> Result<Vec<Value>, String> {
+fn members(session: &mut Session) -> Result<Vec<Value>> {
     let mut answer = session.nodes.json("nodes?nonvoters&ver=2&timeout=5s")?;
     match answer["nodes"].take() {
         Value::Array(nodes) => Ok(nodes),
-        _ => Err("this node does not know the others yet".to_owned()),
+        _ => bail!("this node does not know the others yet"),
     }
 }
 
 /// Lists all nodes. The lag is the number of entries of the log that the leader has committed and
 /// the node has not applied.
-pub fn nodes(session: &mut Session, _: &[String]) -> Done {
+pub fn nodes(session: &mut Session, _: &[String]) -> Result<()> {
     let members = members(session)?;
     let nodes = &session.nodes;
     let raft = |node: &Value| nodes.json_of(node["api_addr"].as_str()?, "status?key=store.raft");
@@ -109,32 +108,34 @@ pub fn nodes(session: &mut Session, _: &[String]) -> Done {
     session.print(&["id", "role", "lag", "version", "api_addr", "raft_addr"], rows)
 }
 
-pub fn leader(session: &mut Session, _: &[String]) -> Done {
+pub fn leader(session: &mut Session, _: &[String]) -> Result<()> {
     let members = members(session)?;
-    let leader = members.iter().find(|node| node["leader"] == true).ok_or("no leader found")?;
+    let leader = members.iter().find(|node| node["leader"] == true).context("no leader found")?;
     let mut text = String::new();
     outline(leader, 0, &mut text);
     write(session, text.trim_end())
 }
 
-pub fn ready(session: &mut Session, _: &[String]) -> Done {
+pub fn ready(session: &mut Session, _: &[String]) -> Result<()> {
     let answer = session.nodes.ask(&Call::get("readyz"))?;
     write(session, if answer.status() == 200 { "ready" } else { "not ready" })
 }
 
 /// Sends a command that answers with nothing but its status.
-fn order(session: &mut Session, call: &Call) -> Result<String, String> {
+fn send_command(session: &mut Session, call: &Call) -> Result<String> {
     let answer = session.nodes.ask(call)?;
     let (status, text) = (answer.status(), answer.text().unwrap_or_default());
     match status {
         // 204: there was nothing to do.
         200 | 204 => Ok(text),
-        401 => Err("unauthorized".to_owned()),
-        _ => Err(format!("server responded with: {status} {}", text.trim()).trim_end().to_owned()),
+        401 => bail!(Unauthorized),
+        _ => {
+            bail!(format!("server responded with: {status} {}", text.trim()).trim_end().to_owned())
+        }
     }
 }
 
-pub fn activity(session: &mut Session, _: &[String]) -> Done {
+pub fn activity(session: &mut Session, _: &[String]) -> Result<()> {
     const COLUMNS: [&str; 6] = ["id", "node", "user", "state", "seconds", "sql"];
     let document = session.nodes.json("db/activity")?;
     let list = |key: &str| document[key].as_array().into_iter().flatten();
@@ -154,61 +155,65 @@ pub fn activity(session: &mut Session, _: &[String]) -> Done {
     Ok(())
 }
 
-pub fn cancel(session: &mut Session, arguments: &[String]) -> Done {
-    let id = arguments.first().ok_or("please specify an ID: .activity lists them")?;
-    order(session, &Call::delete(format!("db/activity/{}", super::encode(id)), String::new()))
-        .map(drop)
+pub fn cancel(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let id = arguments.first().context("please specify an ID: .activity lists them")?;
+    send_command(
+        session,
+        &Call::delete(format!("db/activity/{}", super::encode(id)), String::new()),
+    )
+    .map(drop)
 }
 
-pub fn remove(session: &mut Session, arguments: &[String]) -> Done {
-    let id = arguments.first().ok_or("please specify the ID of the node: .nodes lists them")?;
-    order(session, &Call::delete("remove", json!({ "id": id }).to_string())).map(drop)
+pub fn remove(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let id = arguments.first().context("please specify the ID of the node: .nodes lists them")?;
+    send_command(session, &Call::delete("remove", json!({ "id": id }).to_string())).map(drop)
 }
 
-pub fn snapshot(session: &mut Session, arguments: &[String]) -> Done {
+pub fn snapshot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let path = match arguments.first() {
         None => "snapshot".to_owned(),
         Some(count) => {
-            let count: u64 =
-                count.parse().map_err(|_| format!("invalid trailing logs value: {count}"))?;
+            let count: u64 = count
+                .parse()
+                .ok()
+                .with_context(|| format!("invalid trailing logs value: {count}"))?;
             format!("snapshot?trailing_logs={count}")
         }
     };
-    order(session, &Call::post(path, String::new())).map(drop)
+    send_command(session, &Call::post(path, String::new())).map(drop)
 }
 
-pub fn reap(session: &mut Session, _: &[String]) -> Done {
-    let text = order(session, &Call::post("reap", String::new()))?;
+pub fn reap(session: &mut Session, _: &[String]) -> Result<()> {
+    let text = send_command(session, &Call::post("reap", String::new()))?;
     let answer: Value = serde_json::from_str(&text).unwrap_or_default();
     let count = |key: &str| answer[key].as_u64().unwrap_or(0);
     let (snapshots, wals) = (count("snapshots_reaped"), count("wals_checkpointed"));
     write(session, &format!("snapshots reaped: {snapshots}, WALs checkpointed: {wals}"))
 }
 
-pub fn step_down(session: &mut Session, arguments: &[String]) -> Done {
-    let wish = arguments.first().map_or(String::new(), |id| json!({ "id": id }).to_string());
-    order(session, &Call::post("leader?wait=true", wish)).map(drop)
+pub fn step_down(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let body = arguments.first().map_or(String::new(), |id| json!({ "id": id }).to_string());
+    send_command(session, &Call::post("leader?wait=true", body)).map(drop)
 }
 
-pub fn sysdump(session: &mut Session, arguments: &[String]) -> Done {
-    let name = arguments.first().ok_or("please specify an output file for the sysdump")?;
+pub fn sysdump(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let name = arguments.first().context("please specify an output file for the sysdump")?;
     let mut text = String::new();
     for node in members(session)? {
         let Some(address) = node["api_addr"].as_str().filter(|_| node["voter"] == true) else {
             continue;
         };
         for path in ["status?pretty", "nodes?pretty", "readyz", "debug/vars"] {
-            let done = match session.nodes.text_of(address, path) {
+            match session.nodes.text_of(address, path) {
                 Ok((status, body)) => {
                     let rule = "=".repeat(41);
                     writeln!(text, "{rule}\nURL: {address}/{path}\nStatus: {status}\n\n{body}")
                 }
-                Err(error) => writeln!(text, "Error sysdumping {address}: {error}"),
-            };
-            done.map_err(|error| error.to_string())?;
+                Err(error) => writeln!(text, "Error sysdumping {address}: {error:#}"),
+            }?;
         }
     }
-    fs::write(name, text).map_err(|error| format!("{name}: {error}"))
+    fs::write(name, text).context(name.clone())
 }
 
 #[cfg(test)]

@@ -1,37 +1,36 @@
-//! The commands that copy the whole database, and `.read`.
+//! The commands that back up and restore the database, and `.read`.
 
 use crate::cli::shell::answer::Value as Cell;
 use crate::cli::shell::nodes::Call;
 use crate::cli::shell::script::Script;
-use crate::cli::shell::session::{Manner, Session};
+use crate::cli::shell::session::{Flavor, Session};
 use crate::coordinator::{is_dump, is_packed};
 use crate::tabular::dump_refusal;
 use crate::text::file::{not_utf8, utf16};
 use crate::text::quote;
 use crate::text::script::{decode, has_cr_lines};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
-type Done = Result<(), String>;
-
 const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
 /// A script may read other scripts, but not itself for ever.
 const DEPTH_MAX: usize = 16;
 
-pub fn backup(session: &mut Session, arguments: &[String]) -> Done {
-    let name = arguments.last().ok_or("please specify an output file for the backup")?;
+pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let name = arguments.last().context("please specify an output file for the backup")?;
     download(session, "db/backup", name)?;
     session.say("backup file written successfully");
     Ok(())
 }
 
-pub fn dump(session: &mut Session, arguments: &[String]) -> Done {
-    let is_rqlite = session.manner == Manner::Rqlite;
+pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let is_rqlite = session.flavor == Flavor::Rqlite;
     let (file, tables) = match arguments {
         [] if is_rqlite => {
-            return Err("please specify an output file for the SQL text".to_owned());
+            bail!("please specify an output file for the SQL text");
         }
         [] => (None, arguments),
         // In sqlite3, every word is a table. The name of a table is rarely that of a file.
@@ -43,7 +42,7 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Done {
         names.push(match is_rqlite {
             true => name.to_owned(),
             // The node would leave out what it does not find.
-            false => find_table(session, name)?.ok_or(format!("no such table: {name}"))?,
+            false => find_table(session, name)?.context(format!("no such table: {name}"))?,
         });
     }
     let path = match names.as_slice() {
@@ -51,9 +50,8 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Done {
         names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
     };
     let Some(name) = file else {
-        let answer = session.nodes.send(&Call::get(path).patient())?;
-        return copy_lines(BufReader::new(answer), session.out.guarded())
-            .map_err(|e| e.to_string());
+        let answer = session.nodes.send(&Call::get(path).bulk())?;
+        return copy_lines(BufReader::new(answer), session.out.guarded());
     };
     download(session, &path, name)?;
     session.say("SQL text file written successfully");
@@ -61,7 +59,7 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Done {
 }
 
 /// Never cuts a character in two.
-fn copy_lines(mut from: impl BufRead, mut to: impl Write) -> io::Result<()> {
+fn copy_lines(mut from: impl BufRead, mut to: impl Write) -> Result<()> {
     let mut line = Vec::new();
     while from.read_until(b'\n', &mut line)? > 0 {
         to.write_all(&line)?;
@@ -71,21 +69,18 @@ fn copy_lines(mut from: impl BufRead, mut to: impl Write) -> io::Result<()> {
 }
 
 /// Whether this is a table, or a list of tables with commas.
-fn is_table(session: &mut Session, word: &str) -> Result<bool, String> {
+fn is_table(session: &mut Session, word: &str) -> Result<bool> {
     let first = word.split(',').next().unwrap_or(word);
     Ok(find_table(session, first)?.is_some())
 }
 
 /// The name of a table or view as it was created. SQLite does not distinguish capital letters, but
 /// the node does when it chooses tables.
-fn find_table(session: &mut Session, name: &str) -> Result<Option<String>, String> {
+fn find_table(session: &mut Session, name: &str) -> Result<Option<String>> {
     let sql = "SELECT name FROM sqlite_master
                WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE";
     let found = session.query(sql, &[name])?;
-    Ok(found.into_iter().flatten().find_map(|value| match value {
-        Cell::Text(name) => Some(name),
-        _ => None,
-    }))
+    Ok(found.into_iter().flatten().find_map(Cell::into_text))
 }
 
 /// Percent-encodes everything that could have a meaning in a URL.
@@ -94,46 +89,43 @@ pub fn encode(text: &str) -> String {
 }
 
 /// Writes an answer into a file. An older file stays until the new one is whole.
-fn download(session: &mut Session, path: &str, name: &str) -> Done {
-    let mut answer = session.nodes.send(&Call::get(path).patient())?;
+fn download(session: &mut Session, path: &str, name: &str) -> Result<()> {
+    let mut answer = session.nodes.send(&Call::get(path).bulk())?;
     let partial = format!("{name}.partial");
     let copied = File::create(&partial)
         .and_then(|mut file| io::copy(&mut answer, &mut file).and_then(|_| file.sync_all()))
         .and_then(|()| fs::rename(&partial, name));
-    copied.map_err(|error| {
-        let _ = fs::remove_file(&partial);
-        format!("{name}: {error}")
-    })
+    copied.inspect_err(|_| drop(fs::remove_file(&partial))).context(name.to_owned())
 }
 
 /// Fails for the dump of another database. A pipe is not read, because it can be read only once.
-fn refuse_foreign_dump(name: &str) -> Done {
+fn refuse_foreign_dump(name: &str) -> Result<()> {
     let file = Path::new(name).is_file().then(|| File::open(name).ok()).flatten();
-    file.and_then(dump_refusal).map_or(Ok(()), |text| Err(format!("{name}: {text}")))
+    file.and_then(dump_refusal).map_or(Ok(()), |text| bail!("{name}: {text}"))
 }
 
 /// The first bytes of a file that is to be loaded.
-fn start(name: &str) -> Result<Vec<u8>, String> {
+fn start(name: &str) -> Result<Vec<u8>> {
     refuse_foreign_dump(name)?;
     let mut begin = Vec::new();
     File::open(name)
         .and_then(|file| file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut begin))
-        .map_err(|error| format!("{name}: {error}"))?;
+        .context(name.to_owned())?;
     Ok(begin)
 }
 
-pub fn restore(session: &mut Session, arguments: &[String]) -> Done {
-    let name = arguments.last().ok_or("please specify an input file to restore from")?;
+pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let name = arguments.last().context("please specify an input file to restore from")?;
     let start = start(name)?;
     let is_binary = start == SQLITE_MAGIC || is_packed(&start);
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
     let call = Call::upload("db/load", Path::new(name), content_type);
-    let text = session.nodes.send(&call)?.text().map_err(|error| error.to_string())?;
+    let text = session.nodes.send(&call)?.text()?;
     let answer: Value = serde_json::from_str(&text).unwrap_or_default();
     let result = &answer["results"][0];
     if let Some(error) = answer["error"].as_str().or(result["error"].as_str()) {
-        return Err(error.to_owned());
+        bail!("{error}");
     }
     if result.is_object() {
         for (label, key) in
@@ -146,37 +138,33 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Done {
     Ok(())
 }
 
-pub fn boot(session: &mut Session, arguments: &[String]) -> Done {
-    let name = arguments.first().ok_or("please specify an input file to boot with")?;
+pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let name = arguments.first().context("please specify an input file to boot with")?;
     let start = start(name)?;
-    let is_sql = is_dump(&start) && session.manner != Manner::Rqlite;
+    let is_sql = is_dump(&start) && session.flavor != Flavor::Rqlite;
     if start != SQLITE_MAGIC && !is_packed(&start) && !is_sql {
-        return Err(format!("{name} is not a valid SQLite file"));
+        bail!("{name} is not a valid SQLite file");
     }
     session.schema_is_old = true;
     let call = Call::upload("boot", Path::new(name), "application/octet-stream");
     let answer = session.nodes.ask(&call)?;
     let (status, text) = (answer.status(), answer.text().unwrap_or_default());
-    if status != 200 {
-        return Err(format!("boot failed, status code: {status}, {}", text.trim()));
-    }
+    ensure!(status == 200, "boot failed, status code: {status}, {}", text.trim());
     session.say("Node booted successfully.");
     Ok(())
 }
 
-pub fn read(session: &mut Session, arguments: &[String]) -> Done {
-    let name = arguments.first().ok_or("please specify an input file to read from")?;
+pub fn read(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let name = arguments.first().context("please specify an input file to read from")?;
     refuse_foreign_dump(name)?;
-    let file = File::open(name).map_err(|error| format!("{name}: {error}"))?;
-    if session.depth == DEPTH_MAX {
-        return Err(format!("{} is read by itself", quote(name)));
-    }
+    let file = File::open(name).context(name.to_owned())?;
+    ensure!(session.depth != DEPTH_MAX, "{} is read by itself", quote(name));
     session.depth += 1;
     let before = session.script.replace(format!("{name}:"));
     let done = run_lines(session, BufReader::new(file));
     session.script = before;
     session.depth -= 1;
-    done.map_err(|error| format!("{name}: {error}"))
+    done.context(name.to_owned())
 }
 
 /// Runs a script to its end, or to `.quit`.
@@ -201,13 +189,13 @@ pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<(
     // A terminal tells the end of its input only once.
     let has_ended = is_converted || !start.ends_with(b"\n");
     let mut lines = start.chain(lines.take(if has_ended { 0 } else { u64::MAX }));
-    let mut script = Script::new(session.manner == Manner::Rqlite);
+    let mut script = Script::new(session.flavor == Flavor::Rqlite);
     let (mut line, mut number) = (Vec::new(), 0);
     while lines.read_until(b'\n', &mut line)? > 0 {
         number += 1;
         let text = str::from_utf8(&line).map_err(|_| not_utf8(number))?;
         let is_comment = text.trim().starts_with("--");
-        if session.manner != Manner::Rqlite || session.depth == 0 || !is_comment {
+        if session.flavor != Flavor::Rqlite || session.depth == 0 || !is_comment {
             session.run(script.lines(text));
         }
         if session.has_ended || session.is_interrupted() {

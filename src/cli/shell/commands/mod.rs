@@ -9,19 +9,20 @@ pub use files::{encode, run_lines};
 
 use super::session::Session;
 use super::similar::closest;
+use anyhow::{Context, Result, ensure};
 
 struct Command {
     name: &'static str,
     arguments: &'static str,
     help: &'static str,
-    run: fn(&mut Session, &[String]) -> Result<(), String>,
+    run: fn(&mut Session, &[String]) -> Result<()>,
 }
 
 const fn command(
     name: &'static str,
     arguments: &'static str,
     help: &'static str,
-    run: fn(&mut Session, &[String]) -> Result<(), String>,
+    run: fn(&mut Session, &[String]) -> Result<()>,
 ) -> Command {
     Command { name, arguments, help, run }
 }
@@ -102,7 +103,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 ///
 /// # Errors
 /// What has gone wrong, for the user.
-pub fn run(session: &mut Session, line: &str) -> Result<(), String> {
+pub fn run(session: &mut Session, line: &str) -> Result<()> {
     let words = words(line)?;
     let Some((name, arguments)) = words.split_first() else { return Ok(()) };
     let is = |known: &&Command| known.name == name;
@@ -112,24 +113,22 @@ pub fn run(session: &mut Session, line: &str) -> Result<(), String> {
         (Some(only), None) if name.len() > 2 => Some(only),
         _ => None,
     });
-    match found {
-        Some(command) => (command.run)(session, arguments),
-        None => Err(match closest(name, names()) {
-            Some(meant) => format!("unknown command: {name}. Do you mean {meant}?"),
-            None => format!("unknown command: {name}. \".help\" lists all commands"),
-        }),
-    }
+    let command = found.with_context(|| match closest(name, names()) {
+        Some(meant) => format!("unknown command: {name}. Do you mean {meant}?"),
+        None => format!("unknown command: {name}. \".help\" lists all commands"),
+    })?;
+    (command.run)(session, arguments)
 }
 
 /// Splits a line at blanks. A word with blanks stands in quotes.
-fn words(line: &str) -> Result<Vec<String>, String> {
+fn words(line: &str) -> Result<Vec<String>> {
     let mut words = Vec::new();
     let mut rest = line.trim().trim_end_matches(';').trim_end();
     while let Some(first) = rest.chars().next() {
         let (word, behind) = match first {
-            '\'' | '"' => {
-                rest[1..].split_once(first).ok_or_else(|| format!("a quote has no end: {rest}"))?
-            }
+            '\'' | '"' => rest[1..]
+                .split_once(first)
+                .with_context(|| format!("a quote has no end: {rest}"))?,
             _ => rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len())),
         };
         words.push(word.to_owned());
@@ -138,7 +137,7 @@ fn words(line: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-fn help(session: &mut Session, arguments: &[String]) -> Result<(), String> {
+fn help(session: &mut Session, arguments: &[String]) -> Result<()> {
     let wanted = arguments.first().map(|name| name.trim_start_matches('.'));
     if wanted == Some("import") {
         return write(session, super::import::USAGE.trim_end());
@@ -155,16 +154,14 @@ fn help(session: &mut Session, arguments: &[String]) -> Result<(), String> {
             }
         })
         .collect();
-    match lines.is_empty() {
-        true => Err(format!("unknown command: .{}", wanted.unwrap_or_default())),
-        false => write(session, &lines.join("\n")),
-    }
+    ensure!(!lines.is_empty(), "unknown command: .{}", wanted.unwrap_or_default());
+    write(session, &lines.join("\n"))
 }
 
 /// Writes a line to where the results go.
-fn write(session: &mut Session, text: &str) -> Result<(), String> {
+fn write(session: &mut Session, text: &str) -> Result<()> {
     use std::io::Write;
-    writeln!(session.out.guarded(), "{text}").map_err(|error| error.to_string())
+    Ok(writeln!(session.out.guarded(), "{text}")?)
 }
 
 #[cfg(test)]

@@ -3,21 +3,20 @@
 use super::write;
 use crate::cli::shell::answer::Value;
 use crate::cli::shell::format::Mode;
-use crate::cli::shell::session::{Manner, Session};
-
-type Done = Result<(), String>;
+use crate::cli::shell::session::{Flavor, Session};
+use anyhow::{Result, ensure};
 
 /// In other shells, a star stands for anything.
 fn pattern(arguments: &[String]) -> String {
     arguments.first().map_or("%".to_owned(), |pattern| pattern.replace('*', "%"))
 }
 
-pub fn tables(session: &mut Session, arguments: &[String]) -> Done {
-    let sql = match session.manner {
-        Manner::Rqlite => {
+pub fn tables(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let sql = match session.flavor {
+        Flavor::Rqlite => {
             "SELECT name FROM sqlite_master WHERE type = 'table' AND name LIKE ? ORDER BY name ASC"
         }
-        Manner::Ferrolite => {
+        Flavor::Ferrolite => {
             "SELECT name FROM sqlite_master WHERE type IN ('table', 'view') \
              AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' AND name LIKE ? ORDER BY name ASC"
         }
@@ -26,25 +25,23 @@ pub fn tables(session: &mut Session, arguments: &[String]) -> Done {
     print(session, "name", rows)
 }
 
-pub fn indexes(session: &mut Session, arguments: &[String]) -> Done {
+pub fn indexes(session: &mut Session, arguments: &[String]) -> Result<()> {
     let sql = "SELECT sql FROM sqlite_master WHERE type = 'index' AND tbl_name LIKE ?";
     let rows = session.query(sql, &[&pattern(arguments)])?;
     print(session, "sql", rows)
 }
 
-pub fn schema(session: &mut Session, arguments: &[String]) -> Done {
+pub fn schema(session: &mut Session, arguments: &[String]) -> Result<()> {
     let pattern = pattern(arguments);
     let sql = "SELECT sql FROM sqlite_master WHERE sql IS NOT NULL AND tbl_name LIKE ? ORDER BY rowid ASC";
     let rows = session.query(sql, &[&pattern])?;
-    if rows.is_empty() && !arguments.is_empty() {
-        return Err(format!("no such table: {pattern}"));
-    }
+    ensure!(!rows.is_empty() || arguments.is_empty(), "no such table: {pattern}");
     print(session, "sql", rows)
 }
 
 /// Names and SQL are easier to read, and to copy, without the frame of a table.
-fn print(session: &mut Session, column: &str, rows: Vec<Vec<Value>>) -> Done {
-    if session.manner == Manner::Rqlite || session.settings.mode != Mode::Table {
+fn print(session: &mut Session, column: &str, rows: Vec<Vec<Value>>) -> Result<()> {
+    if session.flavor == Flavor::Rqlite || session.settings.mode != Mode::Table {
         return session.print(&[column], rows);
     }
     for row in rows {

@@ -2,10 +2,9 @@
 
 use super::write;
 use crate::cli::shell::format::Mode;
-use crate::cli::shell::session::{Manner, Session};
+use crate::cli::shell::session::{Flavor, Session};
 use crate::cli::shell::watch;
-
-type Done = Result<(), String>;
+use anyhow::{Context, Result, bail};
 
 /// The levels of `.consistency`.
 const LEVELS: [&str; 4] = ["none", "weak", "linearizable", "strong"];
@@ -19,7 +18,7 @@ fn switch(
     session: &mut Session,
     arguments: &[String],
     setting: fn(&mut Session) -> &mut bool,
-) -> Done {
+) -> Result<()> {
     let setting = setting(session);
     match arguments.first().map(String::as_str) {
         None => {
@@ -28,64 +27,62 @@ fn switch(
         }
         Some("on") => *setting = true,
         Some("off") => *setting = false,
-        Some(other) => {
-            return Err(format!("invalid option '{other}'. Use 'on' or 'off' (default)"));
-        }
+        Some(other) => bail!("invalid option '{other}'. Use 'on' or 'off' (default)"),
     }
     Ok(())
 }
 
-pub fn bail(session: &mut Session, arguments: &[String]) -> Done {
+pub fn bail(session: &mut Session, arguments: &[String]) -> Result<()> {
     switch(session, arguments, |session| &mut session.settings.stops_at_error)
 }
 
-pub fn blob_array(session: &mut Session, arguments: &[String]) -> Done {
+pub fn blob_array(session: &mut Session, arguments: &[String]) -> Result<()> {
     switch(session, arguments, |session| &mut session.settings.blob_array)
 }
 
 /// `on` and `off` are words of sqlite3 and rqlite. Everything else watches tables.
-pub fn changes(session: &mut Session, arguments: &[String]) -> Done {
+pub fn changes(session: &mut Session, arguments: &[String]) -> Result<()> {
     let is_switch = matches!(arguments, [word] if word == "on" || word == "off");
-    if session.manner == Manner::Ferrolite && !is_switch {
+    if session.flavor == Flavor::Ferrolite && !is_switch {
         return watch::run(session, arguments);
     }
     switch(session, arguments, |session| &mut session.settings.changes)
 }
 
-pub fn force_writes(session: &mut Session, arguments: &[String]) -> Done {
+pub fn force_writes(session: &mut Session, arguments: &[String]) -> Result<()> {
     switch(session, arguments, |session| &mut session.settings.force_writes)
 }
 
-pub fn timer(session: &mut Session, arguments: &[String]) -> Done {
+pub fn timer(session: &mut Session, arguments: &[String]) -> Result<()> {
     switch(session, arguments, |session| &mut session.settings.timer)
 }
 
-pub fn headers(session: &mut Session, arguments: &[String]) -> Done {
+pub fn headers(session: &mut Session, arguments: &[String]) -> Result<()> {
     switch(session, arguments, |session| &mut session.settings.with_header)
 }
 
-pub fn consistency(session: &mut Session, arguments: &[String]) -> Done {
+pub fn consistency(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Some(wanted) = arguments.first() else {
         let level = session.settings.consistency;
         return write(session, level);
     };
     let level = LEVELS.into_iter().find(|level| level == wanted);
-    session.settings.consistency = level.ok_or_else(|| {
+    session.settings.consistency = level.with_context(|| {
         format!("invalid consistency '{wanted}'. Use 'none', 'weak', 'linearizable', or 'strong'")
     })?;
     Ok(())
 }
 
-pub fn mode(session: &mut Session, arguments: &[String]) -> Done {
+pub fn mode(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Some(wanted) = arguments.first() else {
         let mode = session.settings.mode.name();
         return write(session, mode);
     };
-    let mode = Mode::named(wanted).ok_or_else(|| match session.manner {
-        Manner::Rqlite => {
+    let mode = Mode::named(wanted).with_context(|| match session.flavor {
+        Flavor::Rqlite => {
             format!("invalid mode '{wanted}'. Use 'column', 'csv', 'json', or 'line'")
         }
-        Manner::Ferrolite => {
+        Flavor::Ferrolite => {
             let names = Mode::ALL.map(|mode| format!("'{}'", mode.name())).join(", ");
             format!("invalid mode '{wanted}'. Use one of {names}")
         }
@@ -98,18 +95,18 @@ pub fn mode(session: &mut Session, arguments: &[String]) -> Done {
     Ok(())
 }
 
-pub fn null(session: &mut Session, arguments: &[String]) -> Done {
+pub fn null(session: &mut Session, arguments: &[String]) -> Result<()> {
     session.settings.null = arguments.first().cloned();
     Ok(())
 }
 
-pub fn rows_max(session: &mut Session, arguments: &[String]) -> Done {
+pub fn rows_max(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Some(wanted) = arguments.first() else {
         let rows = session.settings.rows_max;
         return write(session, &rows.to_string());
     };
     session.settings.rows_max =
-        wanted.parse().map_err(|_| format!("this is no number of rows: {wanted}"))?;
+        wanted.parse().ok().with_context(|| format!("this is no number of rows: {wanted}"))?;
     Ok(())
 }
 
@@ -119,18 +116,18 @@ fn target(arguments: &[String]) -> Option<String> {
     Some(if first.starts_with('|') { arguments.join(" ") } else { first.clone() })
 }
 
-pub fn output(session: &mut Session, arguments: &[String]) -> Done {
+pub fn output(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = target(arguments).filter(|name| name != "stdout");
     let label = name.as_deref().unwrap_or("stdout");
-    session.out.redirect(name.as_deref(), false).map_err(|error| format!("{label}: {error}"))
+    session.out.redirect(name.as_deref(), false).context(label.to_owned())
 }
 
-pub fn once(session: &mut Session, arguments: &[String]) -> Done {
-    let name = target(arguments).ok_or("please specify an output file")?;
-    session.out.redirect(Some(&name), true).map_err(|error| format!("{name}: {error}"))
+pub fn once(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let name = target(arguments).context("please specify an output file")?;
+    session.out.redirect(Some(&name), true).context(name)
 }
 
-pub fn show(session: &mut Session, _: &[String]) -> Done {
+pub fn show(session: &mut Session, _: &[String]) -> Result<()> {
     let settings = &session.settings;
     let lines = [
         ("blobarray", word(settings.blob_array)),
@@ -145,9 +142,10 @@ pub fn show(session: &mut Session, _: &[String]) -> Done {
     write(session, &lines)
 }
 
-pub fn quit(session: &mut Session, arguments: &[String]) -> Done {
-    let status =
-        |word: &String| word.parse().map_err(|_| format!("this is no exit status: {word}"));
+pub fn quit(session: &mut Session, arguments: &[String]) -> Result<()> {
+    let status = |word: &String| {
+        word.parse().ok().with_context(|| format!("this is no exit status: {word}"))
+    };
     session.status = arguments.first().map(status).transpose()?;
     session.has_ended = true;
     Ok(())

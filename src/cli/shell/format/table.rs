@@ -1,4 +1,4 @@
-//! Tables. On a terminal they fit its width: long texts are wrapped and cut, columns without room
+//! Tables. On a terminal they fit its width: long texts are wrapped and cut, columns without space
 //! are left out, and so are rows after the first ones. A last line says what is missing.
 
 use super::{Format, Mode, Style, without_controls};

@@ -3,6 +3,7 @@
 use super::{finish, located, progress};
 use crate::cli::shell::session::Session;
 use crate::tabular::{Dump, DumpPlan};
+use anyhow::{Result, anyhow, bail};
 use std::time::Instant;
 
 /// `only` names the one table to import.
@@ -12,12 +13,12 @@ pub fn run(
     file: &str,
     only: Option<&str>,
     is_dry: bool,
-) -> Result<(), String> {
+) -> Result<()> {
     let began = Instant::now();
     let mut bar = progress(session, "reading");
     let plan = dump.plan(only, &mut session.nodes, &mut bar);
     drop(bar);
-    let mut plan = plan.map_err(|error| located(file, error))?;
+    let mut plan = plan.map_err(|error| anyhow!(located(file, error)))?;
     plan.notes.drain(..).for_each(|note| session.say(located(file, note)));
     let format = dump.format();
     if is_dry {
@@ -29,7 +30,7 @@ pub fn run(
             "{} rows would go into the database: format {format}; {tables}",
             plan.rows
         ));
-        return plan.obstacle.map_or(Ok(()), |obstacle| Err(located(file, obstacle)));
+        return plan.obstacle.map_or(Ok(()), |obstacle| bail!(located(file, obstacle)));
     }
     session.schema_is_old = true;
     let mut bar = progress(session, "writing");

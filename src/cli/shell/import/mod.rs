@@ -11,6 +11,7 @@ use crate::sys::machine::disk::unnamed_file;
 use crate::tabular::{
     self, Dump, Input, Message, Options, Outcome, Plan, Spelling, TableColumn, TableReader,
 };
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::fs::File;
 use std::io;
@@ -60,14 +61,14 @@ const USUAL: [&str; 8] = [
     "decimal point",
 ];
 
-struct Wish<'a> {
+struct Arguments<'a> {
     file: &'a str,
     table: Option<&'a str>,
     options: Options,
     is_dry: bool,
 }
 
-fn wish(arguments: &[String]) -> Result<Wish<'_>, String> {
+fn parse(arguments: &[String]) -> Result<Arguments<'_>> {
     let (mut rest, mut words, mut is_dry) = (Vec::new(), arguments.iter(), false);
     let mut options = Options { keeps_going: true, like_sqlite3: true, ..Options::default() };
     while let Some(word) = words.next() {
@@ -83,18 +84,18 @@ fn wish(arguments: &[String]) -> Result<Wish<'_>, String> {
             format @ ("csv" | "json") => ("format", format),
             flag => (flag.split_once('='))
                 .or_else(|| Some((flag, words.next()?.as_str())))
-                .ok_or_else(|| format!("{word} needs a value"))?,
+                .with_context(|| format!("{word} needs a value"))?,
         };
-        if !options.set(&name.replace('-', "_"), value).map_err(|why| format!("--{name} {why}"))? {
-            return Err(format!("unknown option: {word}. \".help import\" explains them"));
+        if !options.set(&name.replace('-', "_"), value).map_err(|why| anyhow!("--{name} {why}"))? {
+            bail!("unknown option: {word}. \".help import\" explains them");
         }
     }
     let (file, table) = match rest[..] {
         [file] => (file, None),
         [file, table] => (file, Some(table)),
-        _ => return Err("usage: .import FILE TABLE. \".help import\" explains it".to_owned()),
+        _ => bail!("usage: .import FILE TABLE. \".help import\" explains it"),
     };
-    Ok(Wish { file, table, options, is_dry })
+    Ok(Arguments { file, table, options, is_dry })
 }
 
 /// A pipe can be read only once, so it is copied.
@@ -109,10 +110,13 @@ fn open(path: &str) -> io::Result<Input> {
     Ok(Input::file(copy, size))
 }
 
-fn columns_of(session: &mut Session, table: &str) -> Result<Vec<TableColumn>, String> {
-    let text = |cell| if let Cell::Text(text) = cell { Some(text) } else { None };
-    let column = |row: Vec<Cell>| TableColumn::from_row(row.into_iter().filter_map(text).collect());
-    Ok(session.query(TableColumn::QUERY, &[table])?.into_iter().filter_map(column).collect())
+fn columns_of(session: &mut Session, table: &str) -> Result<Vec<TableColumn>> {
+    let rows = session.query(TableColumn::QUERY, &[table])?;
+    Ok(rows.into_iter().map(texts).filter_map(TableColumn::from_row).collect())
+}
+
+fn texts(row: Vec<Cell>) -> Vec<String> {
+    row.into_iter().filter_map(Cell::into_text).collect()
 }
 
 /// Draws a bar if stderr is a terminal, and ends the work at Ctrl-C.
@@ -138,29 +142,29 @@ fn located(file: &str, message: Message) -> String {
     format!("{file}{line}: {}", message.spelled(Spelling::Flag))
 }
 
-pub fn run(session: &mut Session, arguments: &[String]) -> Result<(), String> {
+pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     let began = Instant::now();
-    let Wish { file, table, options, is_dry } = wish(arguments)?;
-    let locate = |message| located(file, message);
+    let Arguments { file, table, options, is_dry } = parse(arguments)?;
+    let locate = |message| anyhow!(located(file, message));
     let input = open(file).map_err(|error| locate(error.into()))?;
     if let Some(dump) = Dump::open(&input, &options).map_err(locate)? {
         return dump::run(session, dump, file, table, is_dry);
     }
     let stem = || Path::new(file).file_name()?.to_str()?.split('.').next();
     let table = table.or_else(stem).unwrap_or("data");
-    let mut source = TableReader::open(input, file, &options).map_err(locate)?;
+    let mut reader = TableReader::open(input, file, &options).map_err(locate)?;
     let existing = columns_of(session, table)?;
     let plan =
-        Plan::make(&mut source, options, table, &existing, &mut progress(session, "reading"));
+        Plan::make(&mut reader, options, table, &existing, &mut progress(session, "reading"));
     let mut plan = plan.map_err(locate)?;
-    plan.notes.drain(..).for_each(|note| session.say(locate(note)));
+    plan.notes.drain(..).for_each(|note| session.say(located(file, note)));
     if is_dry {
         session.say(format_args!(
             "{} rows would go into {table}: {}",
             plan.rows,
             summary(&plan, &[])
         ));
-        let rows = plan.preview(&mut source).map_err(locate)?;
+        let rows = plan.preview(&mut reader).map_err(locate)?;
         let names: Vec<&str> = plan.columns.iter().map(|column| column.name.as_str()).collect();
         session.print(
             &names,
@@ -171,7 +175,7 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<(), String> {
 
     session.schema_is_old |= plan.is_new;
     let mut bar = progress(session, "writing");
-    let outcome = tabular::load(&mut source, &plan, &mut session.nodes, &mut bar);
+    let outcome = tabular::load(&mut reader, &plan, &mut session.nodes, &mut bar);
     drop(bar);
     let summary = summary(&plan, &USUAL);
     finish(
@@ -190,12 +194,12 @@ fn finish(
     file: &str,
     table: Option<&str>,
     details: &str,
-) -> Result<(), String> {
+) -> Result<()> {
     let state = outcome.state(table);
     let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;
     refusals.into_iter().chain(notes).for_each(|message| session.say(located(file, message)));
     if let Some(error) = error {
-        return Err(format!("{}. {state}", located(file, error)));
+        bail!("{}. {state}", located(file, error));
     }
     let table = table.unwrap_or("the database");
     if ignored > 0 {
@@ -203,10 +207,8 @@ fn finish(
             .say(format_args!("{ignored} rows went to a conflict clause or a trigger of {table}"));
     }
     session.say(format_args!("{stored} rows into {table} {details}"));
-    match refused {
-        0 => Ok(()),
-        refused => Err(format!("{refused} rows were refused")),
-    }
+    ensure!(refused == 0, "{refused} rows were refused");
+    Ok(())
 }
 
 /// `format csv, separator tab; item TEXT, stock INTEGER`

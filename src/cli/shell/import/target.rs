@@ -1,10 +1,10 @@
 //! Sends the batches of an import to `/db/execute`.
 
-use crate::cli::shell::answer::{self, Collected, Done, Results, Value as Cell};
+use crate::cli::shell::answer::{self, Done, Failure, Results, Value as Cell};
 use crate::cli::shell::format::hexadecimal;
-use crate::cli::shell::nodes::{Call, Nodes, UNAUTHORIZED};
+use crate::cli::shell::nodes::{Call, Nodes, Unauthorized};
 use crate::command::Value;
-use crate::tabular::{Database, Message, Sql, Target, WriteError};
+use crate::tabular::{Database, Message, Sql, Target, WriteError, WriteResult};
 use std::io;
 
 impl Target for Nodes {
@@ -33,17 +33,17 @@ impl Target for Nodes {
         String::from_utf8(body).expect("JSON is text")
     }
 
-    fn write(
-        &mut self,
-        body: String,
-        is_transaction: bool,
-    ) -> Result<Vec<Result<u64, String>>, WriteError> {
+    fn write(&mut self, body: String, is_transaction: bool) -> WriteResult {
         let path = if is_transaction { "db/execute?transaction" } else { "db/execute" };
-        let answer = (self.send(&Call::statements(path, body)))
-            .map_err(|text| WriteError { may_have_run: text != UNAUTHORIZED, text })?;
+        let answer = self.send(&Call::statements(path, body)).map_err(|error| WriteError {
+            text: format!("{error:#}"),
+            may_have_run: !error.is::<Unauthorized>(),
+        })?;
         let mut counts = Counts(Vec::new());
-        answer::read(answer, false, &mut counts)
-            .map_err(|it| WriteError::of_text(it.into_text()))?;
+        answer::read(answer, false, &mut counts).map_err(|failure| match failure {
+            Failure::Request(text) => WriteError::of_text(text),
+            other => WriteError { text: other.to_string(), may_have_run: true },
+        })?;
         Ok(counts.0)
     }
 }
@@ -51,12 +51,10 @@ impl Target for Nodes {
 impl Database for Nodes {
     fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
         let body = Self::encode(vec![Sql { text: sql.to_owned(), values: &[] }]);
-        let answer = self.send(&Call::statements("db/query", body)).map_err(Message::new)?;
-        let mut results = Collected::default();
-        answer::read(answer, false, &mut results).map_err(|it| Message::new(it.into_text()))?;
-        let text = |cell| if let Cell::Text(text) = cell { Some(text) } else { None };
-        let rows = results.rows.into_iter().map(|row| row.into_iter().filter_map(text).collect());
-        results.error.map_or_else(|| Ok(rows.collect()), |text| Err(Message::new(text)))
+        let rows = self.send(&Call::statements("db/query", body));
+        let rows = rows.and_then(|answer| answer::rows(answer, false));
+        let rows = rows.map_err(|error| Message::new(format!("{error:#}")))?;
+        Ok(rows.into_iter().map(super::texts).collect())
     }
 }
 
@@ -65,7 +63,7 @@ fn append(out: &mut Vec<u8>, value: &impl serde::Serialize) {
 }
 
 /// What became of the statements of a request.
-struct Counts(Vec<Result<u64, String>>);
+struct Counts(Vec<Result<u64, Message>>);
 
 impl Results for Counts {
     fn columns(&mut self, _: Vec<String>) -> io::Result<()> {
@@ -77,7 +75,8 @@ impl Results for Counts {
     }
 
     fn end(&mut self, done: Done) -> io::Result<()> {
-        self.0.push(done.error.map_or(Ok(done.rows_affected.unsigned_abs()), Err));
+        self.0
+            .push(done.error.map(Message::new).map_or(Ok(done.rows_affected.unsigned_abs()), Err));
         Ok(())
     }
 }

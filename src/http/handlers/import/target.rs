@@ -2,7 +2,7 @@
 
 use crate::command::{Parameter, Request, Statement, StatementResult, Value};
 use crate::coordinator::{Backend, Error, ReadOptions, ReadPermit};
-use crate::tabular::{Database, Message, Sql, TableColumn, Target, WriteError};
+use crate::tabular::{Database, Message, Sql, TableColumn, Target, WriteError, WriteResult};
 use crossbeam_channel::bounded;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -96,11 +96,7 @@ impl Target for Cluster {
         }
     }
 
-    fn write(
-        &mut self,
-        request: Request,
-        transaction: bool,
-    ) -> Result<Vec<Result<u64, String>>, WriteError> {
+    fn write(&mut self, request: Request, transaction: bool) -> WriteResult {
         self.wait_for_leader();
         let (done_tx, done_rx) = bounded(1);
         let done = Box::new(move |written| drop(done_tx.send(written)));
@@ -109,7 +105,7 @@ impl Target for Cluster {
         let count = |result| match result {
             StatementResult::Write { rows_affected, .. } => Ok(i64::unsigned_abs(rows_affected)),
             StatementResult::Rows { .. } | StatementResult::Batch(_) => Ok(0),
-            StatementResult::Error { text, .. } => Err(text),
+            StatementResult::Error { text, .. } => Err(Message::new(text)),
         };
         Ok(written.map_err(|error| self.failed(&error))?.results.into_iter().map(count).collect())
     }
