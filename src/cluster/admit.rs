@@ -1,11 +1,12 @@
 //! Membership changes on the leader: adding and removing nodes, and transferring the leadership.
 //! Each has a deadline. Changes wait for each other, because Raft makes one at a time.
 
-use super::ask::refusal_text;
+use super::ask::RequestError;
 use super::bootstrap_state::refused;
 use super::control::NodeControl;
 use super::peers_json::shown;
 use super::step::{self, Context, POLL_INTERVAL, Step, check, pause, transfer};
+use crate::config::address::split_host_port;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, JoinRequest, NodeInfo};
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
@@ -46,8 +47,8 @@ impl Context<'_> {
             return Step::Done(refused("node required"));
         }
         self.resolve(&request.address, deadline).then(self, move |cx, resolved| {
-            if let Err(why) = resolved {
-                return Step::Done(refused(&why));
+            if let Err(error) = resolved {
+                return Step::Done(cx.failed(error));
             }
             if !cx.is_leader() {
                 return Step::Done(cx.not_leader());
@@ -80,13 +81,13 @@ impl Context<'_> {
 
     /// Checks that the host of an address can be resolved before the deadline. An empty host means
     /// the own machine and is allowed.
-    pub(super) fn resolve(&self, address: &str, deadline: Instant) -> Step<Result<(), String>> {
-        let host = split_address(address).to_owned();
+    pub(super) fn resolve(&self, address: &str, deadline: Instant) -> Step<Changed> {
+        let host = split_host_port(address).map_or(address, |(host, _)| host).to_owned();
         if host.is_empty() {
             return Step::Done(Ok(()));
         }
         step::resolve(address.to_owned(), deadline).map(self, move |_, found| {
-            found.map_err(|why| format!("failed to resolve {host}: {why}"))
+            found.map_err(|why| AdminError::Invalid(format!("failed to resolve {host}: {why}")))
         })
     }
 
@@ -200,7 +201,7 @@ impl Context<'_> {
                 Ok(CallAnswer::Meta(NodeInfo { id: other, .. })) => format!(
                     "node {id} says that it is at {address}, but from node {me} that leads to node {other}: {advice}"
                 ),
-                Ok(other) => refusal_text(&other),
+                other @ Ok(_) => RequestError::from(other).to_string(),
                 Err(error) => {
                     let why = error.into_text();
                     format!("node {id} cannot be reached from node {me} ({why}): {advice}")
@@ -368,7 +369,7 @@ impl Context<'_> {
         self.poll(deadline, outcome).map(self, |_, it| it.unwrap_or(Err(AdminError::NotReady)))
     }
 
-    fn failed(&self, error: AdminError) -> CallAnswer {
+    pub(super) fn failed(&self, error: AdminError) -> CallAnswer {
         let kind = match error {
             AdminError::NotLeader => return self.not_leader(),
             AdminError::NotReady => FailureKind::NotReady,
@@ -429,11 +430,6 @@ fn check_log_end(request: &JoinRequest, acknowledged: LogId, end: LogId) -> Resu
 fn log_rejoin(id: &NodeId) {
     log::info!(target: STORE, "removed node {id} prior to rejoin with changed ID or address");
     vars::store::NUM_REMOVED_BEFORE_JOINS.add(1);
-}
-
-/// The host of an address, or the whole text if there is no port.
-fn split_address(address: &str) -> &str {
-    crate::config::address::split_host_port(address).map_or(address, |(host, _)| host)
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 //! formed. A member that was started with `-join` announces its address. Both run while the node
 //! already serves requests.
 
-use super::ask::refusal_text;
+use super::ask::RequestError;
 use super::control::NodeControl;
+use super::disco::DiscoveryError;
 use super::form::{FormError, Formation};
 use super::identity;
 use super::join::{JoinError, Joiner};
@@ -135,8 +136,8 @@ impl Context<'_> {
             left.retain(|Member { id, .. }| match answers.next().expect("every call has its answer") {
                 Ok(CallAnswer::Done) => false,
                 Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => true,
-                Ok(other) => {
-                    log::warn!(target: "cluster-bootstrap", "node {id} does not come in: {}", refusal_text(&other));
+                other @ Ok(_) => {
+                    log::warn!(target: "cluster-bootstrap", "node {id} does not come in: {}", RequestError::from(other));
                     false
                 }
                 Err(_) => true,
@@ -226,11 +227,11 @@ impl Context<'_> {
         })
     }
 
-    fn look_up(&self) -> Step<Result<Vec<String>, String>> {
+    fn look_up(&self) -> Step<Result<Vec<String>, DiscoveryError>> {
         look_up().map(self, |cx, found| {
             // The leader watches a registry, because only it writes there.
             if !cx.has_registry {
-                *cx.discovery_error.lock() = found.as_ref().err().cloned();
+                *cx.discovery_error.lock() = found.as_ref().err().map(ToString::to_string);
             }
             found
         })

@@ -89,11 +89,27 @@ pub fn ask_all(
     answers
 }
 
-/// The reason in an answer that is not the expected one.
-pub fn refusal_text(answer: &CallAnswer) -> String {
-    match answer {
-        CallAnswer::NotLeader { .. } => "not leader".to_owned(),
-        CallAnswer::Failed(CallFailure { text, .. }) => text.clone(),
-        _ => "unexpected answer".to_owned(),
+/// Why another node has not done what it was asked.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("{}", .0.clone().into_text())]
+    NoAnswer(CallError),
+    #[error("{}", .0.text)]
+    Failed(CallFailure),
+    #[error("{0}")]
+    NoLeader(&'static str),
+    #[error("unexpected answer")]
+    Unexpected,
+}
+
+/// For an answer that is not the expected one.
+impl From<Result<CallAnswer, CallError>> for RequestError {
+    fn from(answer: Result<CallAnswer, CallError>) -> RequestError {
+        match answer {
+            Err(error) => RequestError::NoAnswer(error),
+            Ok(CallAnswer::Failed(failure)) => RequestError::Failed(failure),
+            Ok(CallAnswer::NotLeader { .. }) => RequestError::NoLeader("not leader"),
+            Ok(_) => RequestError::Unexpected,
+        }
     }
 }

@@ -3,11 +3,12 @@
 //! one. `bootstrap_state` has the protocol. A read replica waits here too, until there is a cluster
 //! to join.
 
-use super::ask::refusal_text;
+use super::ask::RequestError;
 use super::bootstrap_state::{Attempt, BootstrapState, Notification, Promise};
+use super::disco::list;
 use super::form::{FormError, Formation, Formed};
 use super::identity;
-use super::join::{JOIN_TIMEOUT, join_failure_text, list};
+use super::join::{JOIN_TIMEOUT, join_failure_text};
 use super::step::{
     Answer, Context, FOR_EVER, Step, ask_all, check, jitter, look_up, random, sleep,
     wait_for_bootstrap,
@@ -67,9 +68,7 @@ impl Bootstrap {
         if cx.now >= self.deadline {
             return Step::Done(Err(FormError::BootTimeout));
         }
-        if let Some(cluster) =
-            cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.formed_cluster())
-        {
+        if let Some(cluster) = cx.with_bootstrap_state(|it| it.formed_cluster()) {
             return self.found(Origin::Joined { cluster });
         }
         look_up().then(cx, |cx, found| {
@@ -91,8 +90,7 @@ impl Bootstrap {
 
     /// Tells all other nodes that this node waits, and asks which of them belong to a cluster.
     fn notify(mut self, cx: &Context, targets: Vec<String>) -> Step<Formed> {
-        let notification =
-            cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.notification());
+        let notification = cx.with_bootstrap_state(|state| state.notification());
         // A read replica takes no part in forming a cluster.
         let is_voter = !cx.settings.flags.non_voter;
         let notified = if is_voter { notification.addresses(&targets) } else { Vec::new() };
@@ -102,9 +100,7 @@ impl Bootstrap {
         ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
             let metas = answers.split_off(notified.len());
             self.on_notify_answers(cx, &notification, &notified, answers);
-            if let Some(cluster) =
-                cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.formed_cluster())
-            {
+            if let Some(cluster) = cx.with_bootstrap_state(|it| it.formed_cluster()) {
                 return self.found(Origin::Joined { cluster });
             }
             let member = |(target, answer)| match answer {
@@ -131,16 +127,15 @@ impl Bootstrap {
         let mut failures = Vec::new();
         for (address, answer) in notified.iter().zip(answers) {
             if let Ok(answer) = &answer {
-                cx.with_bootstrap_state(|bootstrap_state| {
-                    bootstrap_state.on_notify_answer(notification, address, answer)
+                cx.with_bootstrap_state(|state| {
+                    state.on_notify_answer(notification, address, answer)
                 });
             }
             match answer {
                 Ok(CallAnswer::Done | CallAnswer::Joined { .. }) => {}
                 // The node was notified. It is busy with forming a cluster.
                 Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => {}
-                Ok(other) => failures.push((address, refusal_text(&other))),
-                Err(error) => failures.push((address, error.into_text())),
+                other => failures.push((address, RequestError::from(other).to_string())),
             }
         }
         let unheard =
@@ -222,13 +217,12 @@ impl Bootstrap {
     /// None of the existing clusters has let this node in. Those that it refuses may never work, so
     /// they must not prevent a new cluster.
     fn form_unless(self, cx: &Context, existing: &Existing) -> Step<Formed> {
-        let may_form = cx.with_bootstrap_state(|bootstrap_state| {
-            existing.iter().all(|(_, id)| bootstrap_state.refuses(*id))
-        });
+        let may_form =
+            cx.with_bootstrap_state(|state| existing.iter().all(|(_, id)| state.refuses(*id)));
         random().then(cx, move |cx, drawn| {
             let drawn = check!(drawn.map_err(FormError::Random));
-            let start = |bootstrap_state: &mut BootstrapState| {
-                bootstrap_state.start_forming(ClusterId(drawn), cx.bootstrap_ms(cx.now))
+            let start = |state: &mut BootstrapState| {
+                state.start_forming(ClusterId(drawn), cx.bootstrap_ms(cx.now))
             };
             match may_form.then(|| cx.with_bootstrap_state(start)).flatten() {
                 Some(attempt) => self.attempt(cx, attempt),
@@ -258,14 +252,12 @@ impl Bootstrap {
         let calls = others.iter().map(|other| (other.address.clone(), call.clone())).collect();
         ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, answers| {
             for (other, answer) in others.iter().zip(answers) {
-                let why = match answer {
-                    Ok(CallAnswer::Done) => continue,
-                    Ok(refusal) => refusal_text(&refusal),
-                    Err(error) => error.into_text(),
-                };
-                return self.back_off(cx, &attempt, &format!("node {}: {why}", other.id));
+                if answer != Ok(CallAnswer::Done) {
+ let why = format!("node {}: {}", other.id, RequestError::from(answer));
+ return self.back_off(cx, &attempt, &why);
+}
             }
-            if !cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.decide(&attempt)) {
+            if !cx.with_bootstrap_state(|state| state.decide(&attempt)) {
                 return self.back_off(cx, &attempt, "another node forms a cluster");
             }
             let servers: Vec<String> =
@@ -276,7 +268,7 @@ impl Bootstrap {
     }
 
     fn back_off(self, cx: &Context, attempt: &Attempt, why: &str) -> Step<Formed> {
-        cx.with_bootstrap_state(|bootstrap_state| bootstrap_state.abandon(attempt));
+        cx.with_bootstrap_state(|state| state.abandon(attempt));
         log::warn!(target: BOOTSTRAP, "cluster bootstrap failed: {why}");
         // The id of the abandoned cluster is a random number.
         sleep(jitter(BACK_OFF, attempt.cluster.0)).then(cx, |cx, ()| self.pass(cx))

@@ -59,7 +59,7 @@
 //! leader of that cluster lets a node in, a majority of its voters has its log. None of these
 //! voters refuses it, so no node was or will be released from its promise.
 
-use super::identity::{ClusterPlan, FormingRecord, Founder, SavedPromise};
+use super::identity::{ClusterPlan, FormingRecord, Founder, IdentityError, SavedPromise};
 use crate::net::call::{CallAnswer, CallFailure, Candidate, FailureKind};
 use raft::{ClusterId, Member, Membership, NodeId, Suffrage};
 use std::collections::BTreeMap;
@@ -134,7 +134,7 @@ pub struct Attempt {
 }
 
 /// Saves the record durably.
-pub type Keep = Box<dyn FnMut(&FormingRecord) -> Result<(), String> + Send>;
+pub type Keep = Box<dyn FnMut(&FormingRecord) -> Result<(), IdentityError> + Send>;
 
 /// The state of a node without a cluster: the candidates that it knows, and its promise.
 pub struct BootstrapState {
@@ -158,23 +158,11 @@ impl BootstrapState {
         forming: FormingRecord,
         keep: Keep,
     ) -> BootstrapState {
-        let promise = forming.promised.map(|SavedPromise { founder, plans }| Promise {
-            founder,
-            plans,
-            serial: 1,
-        });
-        me.refused.clone_from(&forming.refused);
-        let (heard, refused) = (BTreeMap::new(), forming.refused);
-        BootstrapState {
-            me,
-            expect,
-            stage: Stage::Starting,
-            heard,
-            promise,
-            serial: 1,
-            refused,
-            keep,
-        }
+        let (FormingRecord { promised, refused, .. }, serial) = (forming, 1);
+        let promise = promised.map(|it| Promise { founder: it.founder, plans: it.plans, serial });
+        me.refused.clone_from(&refused);
+        let (stage, heard) = (Stage::Starting, BTreeMap::new());
+        BootstrapState { me, expect, stage, heard, promise, serial, refused, keep }
     }
 
     /// Saves the current promise, or that there is none, together with `founding`.
@@ -182,7 +170,7 @@ impl BootstrapState {
         &mut self,
         promise: Option<&Promise>,
         founding: Option<ClusterPlan>,
-    ) -> Result<(), String> {
+    ) -> Result<(), IdentityError> {
         let promised =
             promise.map(|p| SavedPromise { founder: p.founder.clone(), plans: p.plans.clone() });
         (self.keep)(&FormingRecord { promised, founding, refused: self.refused.clone() })
@@ -297,7 +285,7 @@ impl BootstrapState {
         self.serial += 1;
         let promise = Promise { founder, plans, serial: self.serial };
         if is_new && let Err(why) = self.keep(Some(&promise), None) {
-            return not_ready(&why);
+            return not_ready(&why.to_string());
         }
         self.promise = Some(promise);
         CallAnswer::Done

@@ -620,12 +620,8 @@ fn a_promise_survives_a_restart_and_is_not_given_if_it_cannot_be_saved() {
     node.on_notify(candidate(1), 0);
     assert!(is_not_ready(&node.on_promise_request(&id(1), plan(11, &[0, 1, 2]))));
     assert_eq!(node.notification().addresses(&["x:1".into()]), ["x:1".to_owned(), address(0)]);
-    let mut node = BootstrapState::new(
-        candidate(2),
-        3,
-        FormingRecord::default(),
-        Box::new(|_| Err("disk full".into())),
-    );
+    let mut node =
+        BootstrapState::new(candidate(2), 3, FormingRecord::default(), Box::new(disk_full));
     node.open();
     node.on_notify(candidate(1), 0);
     assert!(is_not_ready(&node.on_promise_request(&id(1), plan(11, &[0, 1, 2]))));
@@ -829,16 +825,16 @@ fn a_member_without_a_promise_refuses_with_others_and_one_with_a_promise_does_no
 
 #[test]
 fn a_founder_saves_its_decision_first() {
-    let mut node = BootstrapState::new(
-        candidate(0),
-        2,
-        FormingRecord::default(),
-        Box::new(|_| Err("disk full".into())),
-    );
+    let mut node =
+        BootstrapState::new(candidate(0), 2, FormingRecord::default(), Box::new(disk_full));
     node.open();
     node.on_notify(candidate(1), 0);
     let attempt = node.start_forming(ClusterId(1), 0).expect("two");
     assert!(!node.decide(&attempt));
     node.abandon(&attempt);
     assert!(node.start_forming(ClusterId(2), 0).is_some(), "it may try again");
+}
+
+fn disk_full(_: &FormingRecord) -> Result<(), IdentityError> {
+    Err(IdentityError::Io { path: "file".into(), error: std::io::ErrorKind::StorageFull.into() })
 }

@@ -91,11 +91,15 @@ impl Cluster {
                 Outcome::Answers(vec![self.ask.ask(&address, call, timeout)])
             }
             Effect::Ask { calls, timeout } => Outcome::Answers(ask_all(&*self.ask, calls, timeout)),
-            Effect::LookUp => Outcome::Targets(self.discovery.targets(&self.cancel)),
+            Effect::LookUp => {
+                Outcome::Targets(self.discovery.targets(&self.cancel).map_err(Into::into))
+            }
             Effect::Register { founder, is_voter } => {
                 let registry =
                     self.discovery.registry().expect("only a registry is registered with");
-                Outcome::Registered(registry.register(founder, is_voter, &self.cancel))
+                Outcome::Registered(
+                    registry.register(founder, is_voter, &self.cancel).map_err(Into::into),
+                )
             }
             Effect::Resolve { address, deadline } => {
                 Outcome::Resolved(self.hosts.find(&address, deadline).map(drop))
@@ -185,7 +189,7 @@ impl Cluster {
     /// The node is still a member, for the returned reason. The process logs
     /// `failed to remove this node from cluster before shutdown: <reason>` and exits with status 1.
     pub fn leave(&self) -> Result<(), String> {
-        self.run(|cx| cx.leave())
+        self.run(|cx| cx.leave()).map_err(|error| error.to_string())
     }
 
     /// Transfers the leadership if this node leads (`-raft-shutdown-stepdown`), so that the others

@@ -1,14 +1,13 @@
 //! Tests of the released blocking methods, on real threads and with the real clock.
 
+use super::super::ask::RequestError;
 use super::super::identity;
 use super::super::testing::{Doors, FakeNode, Nowhere, TempDir, settings};
 use super::*;
 use crate::cluster::disco::Fixed;
-use crate::net::call::JoinRequest;
-use crate::net::call::NodeInfo;
+use crate::net::call::{JoinRequest, NodeInfo};
 use crate::node::Origin;
-use raft::NodeId;
-use raft::{Incarnation, Suffrage};
+use raft::{Incarnation, NodeId, Suffrage};
 use std::path::Path;
 use std::time::Duration;
 
@@ -40,7 +39,7 @@ fn a_leader_answers_calls_on_its_admin_threads() {
     let request =
         JoinRequest { id, address, voter: true, incarnation: Incarnation(2), has_log: false };
     let lost = JoinRequest { address: "no such host:1".to_owned(), ..request.clone() };
-    let refusal = super::super::ask::refusal_text(&answer(&cluster, Call::Join(lost)));
+    let refusal = RequestError::from(Ok(answer(&cluster, Call::Join(lost)))).to_string();
     assert!(refusal.starts_with("failed to resolve no such host: "), "{refusal}");
     assert_eq!(
         answer(&cluster, Call::Join(request)),

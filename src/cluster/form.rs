@@ -41,20 +41,14 @@ pub enum FormError {
     BootTimeout,
     #[error("boot canceled")]
     BootCancelled,
-    #[error("{0}")]
-    Identity(IdentityError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
     /// The id or address of this node is not valid in a membership.
     #[error("this node cannot be a member: {0}")]
     Membership(MembershipError),
     /// The system returns no random numbers.
     #[error("no random numbers: {0}")]
     Random(io::Error),
-}
-
-impl From<IdentityError> for FormError {
-    fn from(error: IdentityError) -> Self {
-        FormError::Identity(error)
-    }
 }
 
 /// The result of the machines that find a cluster.
@@ -178,16 +172,12 @@ impl Context<'_> {
         let (dir, base) = (settings.data_dir.clone(), identity.clone());
         let keep = Box::new(move |forming: &FormingRecord| {
             let next = Identity { forming: forming.clone(), ..base.clone() };
-            identity::write(&dir, &next).map_err(|error| error.to_string())
+            identity::write(&dir, &next)
         });
-        let mut bootstrap_state = BootstrapState::new(
-            me,
-            settings.flags.bootstrap_expect,
-            identity.forming.clone(),
-            keep,
-        );
-        bootstrap_state.open();
-        *self.bootstrap_state.lock() = Some(bootstrap_state);
+        let expect = settings.flags.bootstrap_expect;
+        let mut state = BootstrapState::new(me, expect, identity.forming.clone(), keep);
+        state.open();
+        *self.bootstrap_state.lock() = Some(state);
     }
 
     pub(super) fn joiner(&self, incarnation: Incarnation, targets: Vec<String>) -> Joiner {

@@ -293,7 +293,7 @@ fn redirects_have_an_end() {
     world.start(3, &[]);
     let joined =
         world.run(3, |cx| cx.join_through(&address(1), &cx.settings.join_request(Incarnation(1))));
-    assert_eq!(joined.expect_err("a circle"), "max redirects exceeded");
+    assert_eq!(joined.expect_err("a circle").to_string(), "max redirects exceeded");
 }
 
 #[test]

@@ -329,10 +329,7 @@ fn parse(text: &str) -> Result<Identity, &'static str> {
 }
 
 fn unquote(text: &str) -> Result<String, &'static str> {
-    match serde_json::from_str(text) {
-        Ok(serde_json::Value::String(text)) => Ok(text),
-        _ => Err("a text is not quoted"),
-    }
+    serde_json::from_str(text).map_err(|_| "a text is not quoted")
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Asks to join a cluster: every address in turn, and the leaders that they name, for a number of
-//! rounds.
+//! Asks to join a cluster: one address after the other, and the leaders that they name, for a
+//! number of rounds.
 
-use super::ask::refusal_text;
+use super::ask::RequestError;
+use super::disco::list;
 use super::step::{Context, Step, sleep};
-use crate::net::call::{Call, CallAnswer, JoinRequest, UNAUTHORIZED};
+use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest};
 use raft::ClusterId;
 use std::time::Duration;
 
@@ -90,7 +91,7 @@ impl Joiner {
 }
 
 /// The cluster and the address of the node that let this one in, or the reason of a failure.
-type Admission = Result<(ClusterId, String), String>;
+type Admission = Result<(ClusterId, String), RequestError>;
 
 impl Context<'_> {
     /// Asks one node, and then the leader that it names.
@@ -100,7 +101,7 @@ impl Context<'_> {
 
     fn ask_to_join(&self, address: String, request: JoinRequest, hops: usize) -> Step<Admission> {
         if hops > REDIRECTS_MAX {
-            return Step::Done(Err("max redirects exceeded".to_owned()));
+            return Step::Done(Err(RequestError::NoLeader("max redirects exceeded")));
         }
         let call = Call::Join(request.clone());
         self.ask(&address, call, JOIN_TIMEOUT).then(self, move |cx, answer| match answer {
@@ -108,21 +109,18 @@ impl Context<'_> {
             Ok(CallAnswer::NotLeader { leader: Some(leader) }) => {
                 cx.ask_to_join(leader.address, request, hops + 1)
             }
-            Ok(CallAnswer::NotLeader { leader: None }) => Step::Done(Err("no leader".to_owned())),
-            Ok(other) => Step::Done(Err(refusal_text(&other))),
-            Err(error) => Step::Done(Err(error.into_text())),
+            Ok(CallAnswer::NotLeader { leader: None }) => {
+                Step::Done(Err(RequestError::NoLeader("no leader")))
+            }
+            other => Step::Done(Err(other.into())),
         })
     }
 }
 
 /// The log line for a node that did not let this one in.
-pub(super) fn join_failure_text(cx: &Context, target: &str, why: &str) -> String {
-    let is_nobody = why == UNAUTHORIZED && cx.is_anonymous;
+pub(super) fn join_failure_text(cx: &Context, target: &str, why: &RequestError) -> String {
+    let is_nobody = cx.is_anonymous
+        && matches!(why, RequestError::Failed(it) if it.kind == FailureKind::Unauthorized);
     let hint = if is_nobody { " (did you forget to set -join-as?)" } else { "" };
     format!("failed to join via node at {target}: {why}{hint}")
-}
-
-/// A list in the format of these log lines.
-pub(super) fn list(items: &[String]) -> String {
-    format!("[{}]", items.join(" "))
 }

@@ -8,6 +8,7 @@ use crate::config::{Config, DiscoMode};
 use crate::node::holdings;
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
+use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -72,8 +73,8 @@ fn put(address: &mut String, own: IpAddr) {
 /// The name that the directory has, or a new one: that of the machine with some random digits,
 /// because machines that were installed from one image have the same name. It does not depend on
 /// the address, which may change.
-fn name(config: &Config) -> Result<String, String> {
-    let known = identity::owner(&config.data_dir).map_err(|error| error.to_string())?;
+fn name(config: &Config) -> io::Result<String> {
+    let known = identity::owner(&config.data_dir).map_err(io::Error::other)?;
     // The first boot of an image or a package leaves the same name on every machine.
     let is_unused = || holdings::inspect(&config.data_dir).is_ok_and(|(held, _)| held.is_unused);
     let stays = config.cluster.bootstrap_expect == 1 || peers_json::is_there(&config.data_dir);
@@ -83,7 +84,7 @@ fn name(config: &Config) -> Result<String, String> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = host.trim().split('.').next().unwrap_or_default();
     let host: String = host.chars().take(HOST_NAME_CHARS_MAX).collect();
-    let digits = random::u64().map_err(|error| error.to_string())? as u32;
+    let digits = random::u64()? as u32;
     Ok(if host.is_empty() { format!("node-{digits:08x}") } else { format!("{host}-{digits:08x}") })
 }
 
@@ -145,7 +146,7 @@ mod tests {
         let drawn = name(&asked).expect("a name");
         assert_ne!(drawn, name(&asked).expect("another name"), "machines may have equal names");
         identity::prepare(dir.path(), &NodeId(drawn.as_str().into())).expect("writable");
-        assert_eq!(name(&asked), Ok(drawn));
+        assert_eq!(name(&asked).map_err(|it| it.to_string()), Ok(drawn));
 
         let mut address = asked.raft.adv_addr;
         put(&mut address, IpAddr::from([10, 0, 0, 7]));

@@ -1,7 +1,7 @@
 //! What a node does for its cluster at a graceful stop: it leaves the cluster, or transfers the
 //! leadership. This runs before the network and the node are stopped, for a limited time.
 
-use super::ask::refusal_text;
+use super::ask::RequestError;
 use super::step::{Answer, Context, Step, pause, transfer};
 use crate::net::call::{Call, CallAnswer};
 use raft::{Member, Suffrage};
@@ -22,7 +22,7 @@ const SEEN_TIME_MAX: Duration = Duration::from_secs(1);
 const REMOVE: &str = "cluster-remove";
 
 /// The error says why the node is still a member.
-type Left = Result<(), String>;
+type Left = Result<(), RequestError>;
 
 impl Context<'_> {
     /// See [`Cluster::leave`](super::Cluster::leave).
@@ -99,7 +99,7 @@ impl Context<'_> {
 
     fn ask_any_to_remove(&self, mut members: std::vec::IntoIter<Member>) -> Step<Left> {
         let Some(other) = members.find(|member| member.id != self.settings.node) else {
-            return Step::Done(Err("leader not found".to_owned()));
+            return Step::Done(Err(RequestError::NoLeader("leader not found")));
         };
         self.ask_to_remove(other.address.to_string()).then(self, |cx, left| match left {
             Ok(()) => Step::Done(Ok(())),
@@ -126,7 +126,6 @@ impl Context<'_> {
 fn is_done(answer: Answer) -> Left {
     match answer {
         Ok(CallAnswer::Done) => Ok(()),
-        Ok(other) => Err(refusal_text(&other)),
-        Err(error) => Err(error.into_text()),
+        other => Err(other.into()),
     }
 }

@@ -4,8 +4,9 @@
 
 use super::form::{FormError, Formation, Formed};
 use super::histories::Own;
+use super::identity::IdentityError;
 use super::neighbours::{Neighbour, Question};
-use super::peers_json::Peers;
+use super::peers_json::{Peers, PeersError};
 use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
 use super::superseded::Superseded;
 use super::{claimed, identity};
@@ -16,7 +17,6 @@ use crate::node::holdings::Holdings;
 use crate::node::{OpenError, Origin, Store, diverged, known_incarnation};
 use crate::sys::durable;
 use raft::{Incarnation, Index, NodeId, RecoveredState};
-use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,15 +25,45 @@ use std::time::Duration;
 /// A member that does not answer delays the start by this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The error is the last line in the log of the process.
-pub(crate) type Opened = Result<(Store, Formation), String>;
+pub(crate) type Opened = Result<(Store, Formation), StartError>;
 
-pub(crate) fn failed(error: impl Display) -> String {
-    format!("failed to open store: {error}")
+/// Why a node cannot start. It is the last line in the log of the process.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error("clustering failure: {0}")]
+    Cluster(FormError),
+    #[error("failed to open store: {0}")]
+    Store(StoreError),
 }
 
-pub(crate) fn no_cluster(error: FormError) -> String {
-    format!("clustering failure: {error}")
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StoreError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Peers(#[from] PeersError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("{}: {cause}", .path.display())]
+    File { path: PathBuf, cause: io::Error },
+    /// An operator must decide about the directory.
+    #[error("{0}")]
+    Undecided(String),
+}
+
+impl<E: Into<StoreError>> From<E> for StartError {
+    fn from(error: E) -> StartError {
+        StartError::Store(error.into())
+    }
+}
+
+/// Released signatures have a text as their error.
+impl From<StartError> for String {
+    fn from(error: StartError) -> String {
+        error.to_string()
+    }
 }
 
 /// The log and the database of a node.
@@ -59,10 +89,10 @@ impl Opener {
         if let Some(peers) = by_hand {
             return self.recover(cx, exists, peers);
         }
-        if let Some(superseded) = check!(Superseded::read(dir).map_err(failed)) {
+        if let Some(superseded) = check!(Superseded::read(dir)) {
             return self.follow_successor(cx, superseded, exists);
         }
-        if let Some(claim) = check!(claimed::read(dir).map_err(failed)) {
+        if let Some(claim) = check!(claimed::read(dir)) {
             return self.follow_claim(cx, claim, exists);
         }
         self.open_as_it_is(cx, exists)
@@ -77,7 +107,7 @@ impl Opener {
     }
 
     /// The directory of another node is refused, unless it is from the first boot of an image.
-    fn drops_unused_image(&self, cx: &Context) -> Result<bool, String> {
+    fn drops_unused_image(&self, cx: &Context) -> Result<bool, StartError> {
         let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
         let is_foreign = identity::owner(dir).is_ok_and(|it| it.is_some_and(|it| it != *name));
         let holdings = || self.files.open(Origin::Existing)?.holdings();
@@ -85,12 +115,12 @@ impl Opener {
             return Ok(false);
         }
         // In this order, a crash leaves a directory that any node can use.
-        durable::remove(dir, identity::IDENTITY_FILE).map_err(failed)?;
+        durable::remove(dir, identity::IDENTITY_FILE)?;
         self.drop_unused().map(|()| true)
     }
 
-    fn drop_unused(&self) -> Result<(), String> {
-        let moved_to = self.files.retire("mistaken").map_err(failed)?;
+    fn drop_unused(&self) -> Result<(), StartError> {
+        let moved_to = self.files.retire("mistaken")?;
         log::warn!(
             target: "store",
             "nobody has used the cluster that this node made by itself: its files are moved to {}, and the node joins the others",
@@ -101,8 +131,7 @@ impl Opener {
 
     /// Asks the members and the nodes that the flags name, before this node serves anybody.
     fn meet_neighbours(self, cx: &Context, mut store: Store, formation: Formation) -> Step<Opened> {
-        let Holdings { cluster, epoch, members, is_unused, .. } =
-            check!(store.holdings().map_err(failed));
+        let Holdings { cluster, epoch, members, is_unused, .. } = check!(store.holdings());
         let own = Own { cluster, epoch, members, is_unused, leader: None };
         if own.seeks(&cx.settings) && cx.settings.flags.bootstrap_expect > 1 {
             return self.unite(cx, store);
@@ -150,7 +179,7 @@ impl Opener {
             return Step::Done(Ok((store, formation)));
         };
         // Before Raft can put the leader's entries on top of those of another history.
-        let marks = check!(store.last_marks().map_err(failed));
+        let marks = check!(store.last_marks());
         contradicts(cx, leader.address.clone(), marks).then(cx, move |cx, differs| match differs {
             true => self.leave(cx, store, Superseded::by_leader(&cx.settings, &own, &leader)),
             false => Step::Done(Ok((store, formation))),
@@ -159,7 +188,7 @@ impl Opener {
 
     fn leave(self, cx: &Context, store: Store, superseded: Superseded) -> Step<Opened> {
         drop(store);
-        check!(superseded.write(&cx.settings.data_dir).map_err(failed));
+        check!(superseded.write(&cx.settings.data_dir));
         self.follow_successor(cx, superseded, true)
     }
 
@@ -173,7 +202,7 @@ impl Opener {
     fn bar(self, cx: &Context, why: String) -> Step<Opened> {
         log::error!(target: "store", "{why}");
         self.coordinator.bar(why.clone());
-        sleep(FOR_EVER).map(cx, |_, ()| Err(failed(why)))
+        sleep(FOR_EVER).map(cx, |_, ()| Err(StoreError::Undecided(why).into()))
     }
 
     fn follow_successor(self, cx: &Context, superseded: Superseded, exists: bool) -> Step<Opened> {
@@ -181,7 +210,7 @@ impl Opener {
         if exists {
             let holdings = self.files.open(Origin::Existing).and_then(|mut it| it.holdings()).ok();
             if holdings.as_ref().is_some_and(|it| it.cluster != superseded.cluster) {
-                check!(Superseded::forget(dir).map_err(failed));
+                check!(Superseded::forget(dir));
                 return self.open_as_it_is(cx, true);
             }
             if !superseded.follows && !cx.settings.flags.rejoin {
@@ -193,19 +222,19 @@ impl Opener {
         self.coordinator.seeks_cluster();
         cx.join_as(superseded.address, superseded.is_replica).map(cx, move |cx, formed| {
             let created = self.create(formed)?;
-            Superseded::forget(&cx.settings.data_dir).map_err(failed)?;
-            claimed::forget(&cx.settings.data_dir).map_err(failed)?;
+            Superseded::forget(&cx.settings.data_dir)?;
+            claimed::forget(&cx.settings.data_dir)?;
             Ok(created)
         })
     }
 
     /// Retires the files for the history of `other`. If that lacks writes, an alarm names them.
-    pub(super) fn give_way(&self, other: &str, has_more: bool) -> Result<(), String> {
+    pub(super) fn give_way(&self, other: &str, has_more: bool) -> Result<(), StartError> {
         let name = if has_more { "diverged" } else { "overtaken" };
-        let moved_to = self.files.retire(name).map_err(failed)?;
+        let moved_to = self.files.retire(name)?;
         let why = format!("{other} has gone on with another history");
         if has_more {
-            diverged::write_reasons(&moved_to, &why).map_err(failed)?;
+            diverged::write_reasons(&moved_to, &why)?;
         }
         log::warn!(target: "store", "{why}, and this node joins it as one without data. What it had is in {}", moved_to.display());
         Ok(())
@@ -216,15 +245,15 @@ impl Opener {
         self,
         cx: &Context,
         exists: bool,
-    ) -> Step<Result<(Self, Store, Formation), String>> {
+    ) -> Step<Result<(Self, Store, Formation), StartError>> {
         if !exists {
             self.coordinator.seeks_cluster();
         }
         cx.form(exists).then(cx, |cx, formed| {
-            let formation = check!(formed.map_err(no_cluster));
+            let formation = check!(formed.map_err(StartError::Cluster));
             match self.files.open(formation.origin.clone()) {
                 Err(error) if error.is_damage() && cx.settings.flags.rejoin => {
-                    let moved_to = check!(self.files.retire("damaged").map_err(failed));
+                    let moved_to = check!(self.files.retire("damaged"));
                     log::error!(
                         target: "store",
                         "{error}. As -rejoin says, log and database are moved to {} and this node joins its cluster anew",
@@ -234,32 +263,32 @@ impl Opener {
                         self.create(formed).map(|(store, formation)| (self, store, formation))
                     })
                 }
-                opened => Step::Done(opened.map(|store| (self, store, formation)).map_err(failed)),
+                opened => Step::Done(Ok((self, check!(opened), formation))),
             }
         })
     }
 
     /// Creates the log and the database of a new node.
     pub(super) fn create(&self, formed: Formed) -> Opened {
-        let formation = formed.map_err(no_cluster)?;
-        Ok((self.files.open(formation.origin.clone()).map_err(failed)?, formation))
+        let formation = formed.map_err(StartError::Cluster)?;
+        Ok((self.files.open(formation.origin.clone())?, formation))
     }
 
     /// Another cluster knows this node as its member (`claimed`).
     fn follow_claim(self, cx: &Context, claim: Claimant, exists: bool) -> Step<Opened> {
         let dir = &cx.settings.data_dir;
         if exists {
-            let mut store = check!(self.files.open(Origin::Existing).map_err(failed));
+            let mut store = check!(self.files.open(Origin::Existing));
             if store.cluster() == claim.cluster {
                 drop(store);
-                check!(claimed::forget(dir).map_err(failed));
+                check!(claimed::forget(dir));
                 return self.open_as_it_is(cx, true);
             }
-            if check!(store.holds_writes().map_err(failed)) {
+            if check!(store.holds_writes()) {
                 return self.bar(cx, claimed::why_barred(&cx.settings.node.0, dir, &claim));
             }
             drop(store);
-            let moved_to = check!(self.files.retire("mistaken").map_err(failed));
+            let moved_to = check!(self.files.retire("mistaken"));
             log::warn!(
                 target: "store",
                 "nobody has written to the cluster that this node made by itself: its files are moved to {}, and the node joins the \
@@ -269,7 +298,7 @@ impl Opener {
         }
         cx.join_at(claim.address).map(cx, move |cx, formed| {
             let created = self.create(formed)?;
-            claimed::forget(&cx.settings.data_dir).map_err(failed)?;
+            claimed::forget(&cx.settings.data_dir)?;
             Ok(created)
         })
     }
@@ -312,11 +341,11 @@ fn why_rolled_back(cx: &Context, log_end: Index, ahead: &Neighbour) -> String {
 }
 
 /// As [`Holdings::is_unused`], also for a founder that has not written its membership yet.
-pub(crate) fn is_unused(store: &mut Store, formation: &Formation) -> Result<bool, String> {
+pub(crate) fn is_unused(store: &mut Store, formation: &Formation) -> Result<bool, StartError> {
     match &formation.origin {
         Origin::Formed { membership, .. } => Ok(membership.members().len() == 1),
-        _ if !store.is_blank().map_err(failed)? => Ok(false),
-        _ => store.holdings().map(|held| held.is_unused).map_err(failed),
+        _ if !store.is_blank()? => Ok(false),
+        _ => Ok(store.holdings()?.is_unused),
     }
 }
 
@@ -328,12 +357,11 @@ pub(crate) fn settle(
     store: &mut Store,
     formation: &mut Formation,
     exists: bool,
-) -> Result<(RecoveredState, Incarnation), String> {
-    let recovered = store.recovered().map_err(failed)?;
+) -> Result<(RecoveredState, Incarnation), StartError> {
+    let recovered = store.recovered()?;
     let known = known_incarnation(&recovered, name);
     let is_empty = recovered.memberships.is_empty();
-    let incarnation =
-        identity::settle(dir, name, store.cluster(), known, is_empty).map_err(failed)?;
+    let incarnation = identity::settle(dir, name, store.cluster(), known, is_empty)?;
     if exists && !is_empty {
         // The cluster was formed just before a crash.
         formation.origin = Origin::Existing;

@@ -6,6 +6,7 @@ use super::announce::Background;
 use super::control::CONTACTS_AGE_MAX;
 use super::step::{Context, Step, sleep};
 use crate::node::PeerContact;
+use crate::node::handle::AdminError;
 use crate::telemetry::vars;
 use raft::NodeId;
 use std::collections::BTreeMap;
@@ -21,6 +22,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// A member that has announced itself is not removed for this time. Its leader may reach it only
 /// after the announcement, and the member announces itself only once.
 const ANNOUNCED_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+enum ReapError {
+    #[error("{0}")]
+    Postponed(&'static str),
+    #[error(transparent)]
+    Failed(#[from] AdminError),
+}
 
 /// How long members may be unreachable.
 #[derive(Clone, Copy, Debug)]
@@ -128,7 +137,7 @@ impl Context<'_> {
         })
     }
 
-    fn reap_one(&self, contact: PeerContact) -> Step<Result<(), String>> {
+    fn reap_one(&self, contact: PeerContact) -> Step<Result<(), ReapError>> {
         let deadline = self.now + REAP_TIME_MAX;
         // The member may have come back during the wait for the lock, and `contacts` may be out of
         // date. While the lock is held no node is added, so the result after this pause is about
@@ -136,27 +145,28 @@ impl Context<'_> {
         let body = move |cx: &Context| {
             sleep(CONTACTS_AGE_MAX).then(cx, move |cx, ()| cx.remove_if_silent(&contact, deadline))
         };
-        self.exclusively(deadline, body)
-            .map(self, |_, it| it.unwrap_or_else(|| Err("another change is under way".into())))
+        self.exclusively(deadline, body).map(self, |_, it| {
+            it.unwrap_or(Err(ReapError::Postponed("another change is under way")))
+        })
     }
 
     fn remove_if_silent(
         &self,
         contact: &PeerContact,
         deadline: Instant,
-    ) -> Step<Result<(), String>> {
+    ) -> Step<Result<(), ReapError>> {
         if self.is_cancelled {
-            return Step::Done(Err("the node is stopping".into()));
+            return Step::Done(Err(ReapError::Postponed("the node is stopping")));
         }
         let still = self.node().contacts().into_iter().find(|known| known.id == contact.id);
         if still.is_none_or(|still| still.last_contact_ms < contact.last_contact_ms) {
-            return Step::Done(Err("it answers again".into()));
+            return Step::Done(Err(ReapError::Postponed("it answers again")));
         }
         if self.announced.lock().has(&contact.id, self.now) {
-            return Step::Done(Err("it has just started".into()));
+            return Step::Done(Err(ReapError::Postponed("it has just started")));
         }
         self.remove_member(NodeId(contact.id.as_str().into()), deadline)
-            .map(self, |_, removed| removed.map_err(|error| error.to_string()))
+            .map(self, |_, removed| Ok(removed?))
     }
 }
 

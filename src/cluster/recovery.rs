@@ -4,7 +4,7 @@
 //! from the old id and the voters in the file.
 
 use super::form::Formation;
-use super::open::{Opened, Opener, failed, no_cluster};
+use super::open::{Opened, Opener, StartError, StoreError};
 use super::peers_json::Peers;
 use super::step::{Context, Step, check, random};
 use super::superseded::Superseded;
@@ -23,13 +23,13 @@ const BEHIND: &str = "recovered by hand, and missing what is only in the log of 
 impl Opener {
     pub(super) fn recover(self, cx: &Context, exists: bool, peers: Peers) -> Step<Opened> {
         // The operator has decided what these files ask for.
-        check!(Superseded::forget(&cx.settings.data_dir).map_err(failed));
-        check!(claimed::forget(&cx.settings.data_dir).map_err(failed));
+        check!(Superseded::forget(&cx.settings.data_dir));
+        check!(claimed::forget(&cx.settings.data_dir));
         if !exists {
             return self.join_survivors(cx, peers);
         }
         random().then(cx, |cx, drawn| {
-            let drawn = ClusterId(check!(drawn.map_err(failed)));
+            let drawn = ClusterId(check!(drawn));
             self.open(cx, true).and_then(cx, move |cx, (me, store, formation)| {
                 me.compare_logs(cx, peers, (store, formation), drawn)
             })
@@ -41,12 +41,12 @@ impl Opener {
         log::info!(target: "store", "[recovery] this node has no data: waiting for a leader among the nodes of {}", peers.path.display());
         self.coordinator.seeks_cluster();
         self.coordinator.recovers(NO_DATA, LogId::default());
-        cx.await_survivors(&peers.members).then(cx, |cx, leader| match check!(leader.map_err(no_cluster)) {
+        cx.await_survivors(&peers.members).then(cx, |cx, leader| match check!(leader.map_err(StartError::Cluster)) {
             Some(address) => self.join_recovered(cx, peers, address),
-            None => Step::Done(Err(failed(
+            None => Step::Done(Err(StoreError::Undecided(
                 "peers.json recovers what is there, and this directory is empty, as are those of all voters in the file: remove it, and \
-                 start with -join, or restore a backup",
-            ))),
+                 start with -join, or restore a backup".to_owned(),
+            ).into())),
         })
     }
 
@@ -54,7 +54,7 @@ impl Opener {
         cx.join_at(address).map(cx, move |_, formed| {
             let created = self.create(formed)?;
             // Not earlier: after a crash, an empty node without the file might found a cluster.
-            peers.used().map_err(failed)?;
+            peers.used()?;
             Ok(created)
         })
     }
@@ -71,16 +71,16 @@ impl Opener {
         log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
         // It knows its own incarnation. The leader fills in those of the other nodes when it hears
         // from them.
-        let held = check!(store.holdings().map_err(failed));
+        let held = check!(store.holdings());
         let known = held.members.iter().find(|it| it.id == *name).map(|it| it.incarnation);
-        let own = check!(identity::settle(dir, name, held.cluster, known, false).map_err(failed));
+        let own = check!(identity::settle(dir, name, held.cluster, known, false));
         let members = peers.members_with(name, own);
         let old = cluster_to_recover(&held);
         let epochs = Epochs { old, new: shared_id(old, &members).unwrap_or(drawn) };
         self.coordinator.recovers(old, held.log_end);
         let survey = cx.survey(&peers.members, epochs, held.log_end, held.is_blank());
         survey.then(cx, move |cx, survey| {
-            let survey = check!(survey.map_err(no_cluster));
+            let survey = check!(survey.map_err(StartError::Cluster));
             if let Some(other) = survey.yields_to {
                 drop(store);
                 let has_more = held.has_more_than(other.epoch.as_ref(), old);
@@ -92,10 +92,10 @@ impl Opener {
             }
             // First, because the end of the old log is known only until its indexes are skipped.
             let epoch = |start| Epoch::recovered(epochs.new, (old, held.log_end.index), start, held.epoch.clone());
-            check!(store.begin_epoch(epoch(held.log_end)).map_err(failed));
+            check!(store.begin_epoch(epoch(held.log_end)));
             check!(keep_log(cx, &mut store, members, &held.members, survey));
-            check!(epoch(store.log_end()).write(&cx.settings.data_dir).map_err(failed));
-            check!(peers.used().map_err(failed));
+            check!(epoch(store.log_end()).write(&cx.settings.data_dir));
+            check!(peers.used());
             vars::store::NUM_RECOVERIES.add(1);
             log::info!(target: "store", "[recovery] cluster {} begins as the successor of cluster {old}", epochs.new);
             log::info!(target: "store", "[recovery] node recovered successfully using {}", peers.path.display());
@@ -132,26 +132,26 @@ fn keep_log(
     mut members: Vec<Member>,
     former: &[Member],
     survey: Survey,
-) -> Result<(), String> {
-    let quarantine = Quarantine::open(&cx.settings.data_dir).map_err(failed)?;
+) -> Result<(), StartError> {
+    let quarantine = Quarantine::open(&cx.settings.data_dir)?;
     members.retain(|member| !survey.left_out.contains(&member.id));
     if let SurvivorStanding::Behind(by) = survey.standing {
-        store.recover_by_hand(members, false).map_err(failed)?;
+        store.recover_by_hand(members, false)?;
         quarantine.begin(&format!("{BEHIND}{by}"));
         return Ok(());
     }
     // Lost voters may have handed out changes that no survivor has.
     let forks = voters(former).any(|voter| !survey.survivors.contains(&voter.id))
-        && store.has_stream_to_protect().map_err(failed)?;
+        && store.has_stream_to_protect()?;
     match survey.senior {
         Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),
         _ => {
             if forks {
-                store.start_history(None, Index(0)).map_err(failed)?;
+                store.start_history(None, Index(0))?;
             }
             quarantine.end_if(BEHIND);
         }
     }
-    store.recover_by_hand(members, true).map_err(failed)?;
+    store.recover_by_hand(members, true)?;
     Ok(())
 }

@@ -39,10 +39,10 @@ impl Context<'_> {
                     return cx.join_registered(me, address, logged);
                 }
                 Ok(Registration::Nowhere) => logged.clear(),
-                Err(error) if error == logged => {}
+                Err(error) if error.to_string() == logged => {}
                 Err(error) => {
                     log::warn!(target: TARGET, "{error}");
-                    logged = error;
+                    logged = error.to_string();
                 }
             }
             random().then(cx, move |cx, drawn| {

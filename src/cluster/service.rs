@@ -21,16 +21,12 @@ impl Context<'_> {
             Call::Notify(candidate) => self.on_notify(candidate),
             Call::Promise { founder, cluster, membership } => {
                 let plan = ClusterPlan { cluster, membership };
-                Step::Done(self.answer_bootstrap(|bootstrap_state| {
-                    bootstrap_state.on_promise_request(&founder, plan)
-                }))
+                Step::Done(self.answer_bootstrap(|state| state.on_promise_request(&founder, plan)))
             }
             Call::Formed { cluster, membership } => Step::Done(match self.control() {
                 Some(control) if control.cluster() == cluster => CallAnswer::Done,
                 Some(_) => refused("belongs to another cluster"),
-                None => self.answer_bootstrap(|bootstrap_state| {
-                    bootstrap_state.on_formed(cluster, &membership)
-                }),
+                None => self.answer_bootstrap(|state| state.on_formed(cluster, &membership)),
             }),
             Call::Join(_) if !self.is_leader() => Step::Done(self.not_leader()),
             Call::Join(request) => self.admit(request, self.now + JOIN_TIME_MAX),
@@ -56,16 +52,14 @@ impl Context<'_> {
             );
         }
         if self.settings.flags.bootstrap_expect == 0 {
-            return Step::Done(
-                self.answer_bootstrap(|bootstrap_state| bootstrap_state.on_notify(candidate, 0)),
-            );
+            return Step::Done(self.answer_bootstrap(|state| state.on_notify(candidate, 0)));
         }
         self.resolve(&candidate.address, self.now + JOIN_TIME_MAX).map(self, |cx, resolved| {
             match resolved {
-                Ok(()) => cx.answer_bootstrap(|bootstrap_state| {
-                    bootstrap_state.on_notify(candidate, cx.bootstrap_ms(cx.now))
-                }),
-                Err(why) => refused(&why),
+                Ok(()) => {
+                    cx.answer_bootstrap(|state| state.on_notify(candidate, cx.bootstrap_ms(cx.now)))
+                }
+                Err(error) => cx.failed(error),
             }
         })
     }
@@ -74,7 +68,7 @@ impl Context<'_> {
     /// state; it can say more when it is asked again.
     fn answer_bootstrap(&self, act: impl FnOnce(&mut BootstrapState) -> CallAnswer) -> CallAnswer {
         match self.bootstrap_state.lock().as_mut() {
-            Some(bootstrap_state) => act(bootstrap_state),
+            Some(state) => act(state),
             None if self.control().is_some() => refused("belongs to a cluster"),
             None => not_ready("node is starting"),
         }

@@ -91,9 +91,8 @@ impl ClusterState {
 
     /// Whether a cluster was formed with this node, or enough other nodes are known to form one.
     pub(super) fn can_end_bootstrap(&self, now: Instant) -> bool {
-        self.with_bootstrap_state(|bootstrap_state| {
-            bootstrap_state.formed_cluster().is_some()
-                || bootstrap_state.may_start_forming(self.bootstrap_ms(now))
+        self.with_bootstrap_state(|state| {
+            state.formed_cluster().is_some() || state.may_start_forming(self.bootstrap_ms(now))
         })
     }
 }

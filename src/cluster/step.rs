@@ -4,7 +4,7 @@
 //! or one [`Effect`] together with its next state, a function that takes the [`Outcome`] of that
 //! effect. `driver` performs the effects on a thread, `tasks` in virtual time.
 
-use super::disco::discovery::Registration;
+use super::disco::discovery::{DiscoveryError, Registration};
 use super::state::ClusterState;
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
@@ -51,7 +51,7 @@ pub(crate) enum Effect {
         calls: Vec<(String, Call)>,
         timeout: Duration,
     },
-    /// Ask the discovery source where other nodes may be.
+    /// Ask the discovery service where other nodes may be.
     LookUp,
     /// Register with the key-value service.
     Register {
@@ -95,8 +95,8 @@ pub(crate) enum Effect {
 pub(crate) enum Outcome {
     /// In the order of the calls.
     Answers(Vec<Answer>),
-    Targets(Result<Vec<String>, String>),
-    Registered(Result<Registration, String>),
+    Targets(Result<Vec<String>, DiscoveryError>),
+    Registered(Result<Registration, DiscoveryError>),
     Resolved(io::Result<()>),
     ServesHttp(Option<String>),
     /// `AdminError::Unknown` after the deadline.
@@ -187,11 +187,11 @@ pub(super) fn ask_all(calls: Vec<(String, Call)>, timeout: Duration) -> Step<Vec
     effect!(Effect::Ask { calls, timeout } => Answers)
 }
 
-pub(super) fn look_up() -> Step<Result<Vec<String>, String>> {
+pub(super) fn look_up() -> Step<Result<Vec<String>, DiscoveryError>> {
     effect!(Effect::LookUp => Targets)
 }
 
-pub(super) fn register(founder: u64, is_voter: bool) -> Step<Result<Registration, String>> {
+pub(super) fn register(founder: u64, is_voter: bool) -> Step<Result<Registration, DiscoveryError>> {
     effect!(Effect::Register { founder, is_voter } => Registered)
 }
 

@@ -4,6 +4,7 @@
 use super::ClusterSettings;
 use super::histories::Own;
 use super::neighbours::Neighbour;
+use super::open::StoreError;
 use crate::node::epoch::{Epoch, parse_cluster};
 use crate::sys::durable;
 use raft::ClusterId;
@@ -70,7 +71,7 @@ impl Superseded {
     }
 
     /// Durable on return.
-    pub fn write(&self, data_dir: &Path) -> Result<(), String> {
+    pub fn write(&self, data_dir: &Path) -> Result<(), StoreError> {
         let text = json!({
             "format": 1,
             "cluster": self.cluster.to_string(),
@@ -83,7 +84,7 @@ impl Superseded {
         durable::replace(data_dir, FILE, text.to_string().as_bytes()).map_err(named(data_dir))
     }
 
-    pub fn read(data_dir: &Path) -> Result<Option<Superseded>, String> {
+    pub fn read(data_dir: &Path) -> Result<Option<Superseded>, StoreError> {
         let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).map_err(named(data_dir))?;
         let parse = |text: String| {
             let value: Value = serde_json::from_str(&text).ok()?;
@@ -100,11 +101,11 @@ impl Superseded {
         text.map(|text| parse(text).ok_or_else(damaged)).transpose()
     }
 
-    pub fn forget(data_dir: &Path) -> Result<(), String> {
+    pub fn forget(data_dir: &Path) -> Result<(), StoreError> {
         durable::remove(data_dir, FILE).map_err(named(data_dir))
     }
 }
 
-fn named(data_dir: &Path) -> impl Fn(io::Error) -> String + '_ {
-    move |error| format!("{}: {error}", data_dir.join(FILE).display())
+fn named(data_dir: &Path) -> impl Fn(io::Error) -> StoreError + '_ {
+    move |cause| StoreError::File { path: data_dir.join(FILE), cause }
 }

@@ -4,6 +4,7 @@
 //! fingerprint of a welcome. So the high byte of the features holds the newest feature level of
 //! the sender, and a welcome has a [`Profile`] as a second line of its fingerprint.
 
+use super::error::Refusal;
 use super::handshake::{Hello, Welcome, printable};
 use crate::command::{Level, Settings};
 use parking_lot::Mutex;
@@ -179,16 +180,12 @@ impl Builds {
     }
 
     /// Refuses a node that could not apply the log.
-    pub(super) fn judge(&self, id: &NodeId, features: u32) -> Result<(), String> {
-        let (theirs, in_force) = (newest_level(features), *self.in_force.lock());
-        if theirs >= in_force {
+    pub(super) fn judge(&self, id: &NodeId, features: u32) -> Result<(), Refusal> {
+        let (known, in_force) = (newest_level(features), *self.in_force.lock());
+        if known >= in_force {
             return Ok(());
         }
-        Err(format!(
-            "the cluster is at feature level {in_force}, and the build of node {} knows only level {theirs}: upgrade that node to Ferrolite {}",
-            printable(&id.0),
-            env!("CARGO_PKG_VERSION")
-        ))
+        Err(Refusal::OldBuild { node: printable(&id.0), known, in_force })
     }
 }
 
@@ -219,7 +216,7 @@ mod tests {
         let (builds, id) = (Builds::default(), NodeId("a".into()));
         assert_eq!(builds.judge(&id, 0), Ok(()));
         builds.require(Level::SECOND);
-        assert!(builds.judge(&id, 0).unwrap_err().contains("upgrade that node"));
+        assert!(builds.judge(&id, 0).unwrap_err().to_string().contains("upgrade that node"));
         assert_eq!(builds.judge(&id, LEVEL_BITS), Ok(()));
     }
 }

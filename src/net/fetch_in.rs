@@ -17,6 +17,7 @@
 
 use super::chunks::ChunkSender;
 use super::codec::decode_fetch;
+use super::error::ConnectionError;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::limits::{
     FETCH_ACK_WAIT_MAX, FETCH_CHUNK_BYTES, FETCH_WINDOW_BYTES, HANDSHAKE_MAX, IO_TICK,
@@ -50,7 +51,7 @@ pub fn serve(
     from: NodeId,
     stream: &Arc<Stream>,
     reader: &mut FrameReader,
-) -> Result<(), String> {
+) -> Result<(), ConnectionError> {
     let Some(cluster) = shared.cluster() else { return Ok(()) };
     let request = transfer::opening("fetch", cluster, stream, reader, HANDSHAKE_MAX)?;
     let chunk = Vec::with_capacity(FETCH_CHUNK_BYTES);
@@ -77,16 +78,14 @@ pub fn serve(
     match given {
         // Wait for the requester. If the connection were closed before it has read everything, the
         // rest could be lost.
-        Ok(()) => {
-            feeder.wait_for_done().map_err(|error| format!("fetch broken off at its end: {error}"))
-        }
+        Ok(()) => feeder.wait_for_done().map_err(ConnectionError::Unconfirmed),
         Err(text) => {
             // No frame can follow half a chunk.
             if !feeder.chunks.is_busy() {
                 drop(feeder.frame(FrameKind::SnapshotFailed, transfer::failure(&text)));
                 drop(feeder.wait_for_done());
             }
-            Err(format!("fetch broken off: {text}"))
+            Err(ConnectionError::BrokenOff("fetch", text.into()))
         }
     }
 }
@@ -106,7 +105,7 @@ impl Feeder<'_> {
             Err(FrameError::Idle) if waits_since.elapsed() < FETCH_ACK_WAIT_MAX => {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            frame => frame.map_err(|error| io::Error::other(error.to_string()))?,
+            frame => frame.map_err(io::Error::other)?,
         };
         self.waits_since = None;
         match frame.kind {

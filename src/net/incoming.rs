@@ -7,10 +7,11 @@ use super::builds::LEVEL_BITS;
 use super::bulk_in::BulkReceiver;
 use super::call::{Call, CallAnswer, CallFailure, FailureKind};
 use super::codec::decode_call;
+use super::error::{Cause, ConnectionError, Refusal};
 use super::features::{self, PACED, TIMED};
 use super::fetch_in;
 use super::frame::{self, FrameError, FrameKind, FrameReader, Header};
-use super::handshake::{Hello, HelloError, Lane, Welcome, clone_text};
+use super::handshake::{Hello, Lane, Welcome, clone_text};
 use super::limits::{
     BATCH_BYTES_MAX, BULK_FRAME_BYTES_MAX, CALL_CONNECTIONS_MAX, CALL_FRAME_BYTES_MAX,
     CONNECTIONS_MAX, CONNECTIONS_PER_LANE_MAX, CONNECTIONS_SPARE, CONTROL_FRAME_BYTES_MAX,
@@ -229,7 +230,7 @@ impl Connection {
         let remote = self.stream.remote().map_or("?".to_owned(), |remote| remote.ip().to_string());
         let hello = match self.shake_hands() {
             Ok(hello) => hello,
-            Err(Some(text)) => return self.shared.problems.warn(&remote, &text),
+            Err(Some(error)) => return self.shared.problems.warn(&remote, &error.to_string()),
             Err(None) => return,
         };
         if hello.lane == Lane::Probe {
@@ -254,16 +255,15 @@ impl Connection {
         if hello.lane == Lane::Control && !self.shared.is_stopping() && self.was_last_of(&from) {
             self.service.disconnected(from.clone());
         }
-        if let Err(text) = ended
+        if let Err(error) = ended
             && !self.shared.is_stopping()
         {
-            self.shared.problems.warn(&format!("node {from} at {remote}"), &text);
+            self.shared.problems.warn(&format!("node {from} at {remote}"), &error.to_string());
         }
     }
 
-    /// Accepts or refuses the connection. The error is a text for the log, if there is something to
-    /// log.
-    fn shake_hands(&mut self) -> Result<Hello, Option<String>> {
+    /// Accepts or refuses the connection. The error is `None` if there is nothing to log.
+    fn shake_hands(&mut self) -> Result<Hello, Option<ConnectionError>> {
         let deadline = Instant::now() + HANDSHAKE_MAX;
         self.admit(deadline)?;
         let frame = match self.reader.next(&*self.stream, deadline, |_| HELLO_BYTES_MAX) {
@@ -280,11 +280,11 @@ impl Connection {
                     frame::put(&mut out, FrameKind::Refusal, None, 0, b"");
                     let _ = self.stream.write_all(&[&out], WRITE_STALL_MAX);
                 }
-                return Err(Some(format!("connection closed: {error}")));
+                return Err(Some(closed(error)));
             }
         };
         if frame.kind != FrameKind::Hello {
-            return Err(Some("connection closed: it does not begin with a greeting".to_owned()));
+            return Err(Some(closed("it does not begin with a greeting")));
         }
         let cluster = frame.cluster;
         let port = self.stream.remote().map_or(0, |remote| remote.port().into());
@@ -296,23 +296,15 @@ impl Connection {
             true => self.shared.cluster_soon(),
             false => self.shared.cluster(),
         };
-        let verdict = match &hello {
-            Ok(hello) => hello
-                .judge(cluster, &self.shared.own, own_cluster)
-                .and_then(|()| match hello.lane.is_for_members() {
-                    true => self.shared.builds.judge(&hello.node_id, hello.features),
-                    false => Ok(()),
-                })
-                .and_then(|()| self.name(hello, cluster.is_some() && cluster == own_cluster)),
-            Err(HelloError::Protocol(_)) => {
-                Err(hello.as_ref().map(|_| ()).expect_err("it is an error").to_string())
-            }
-            Err(error) => Err(error.to_string()),
-        };
+        let verdict = hello.map_err(Refusal::from).and_then(|hello| {
+            let judged = self.judge(&hello, cluster, own_cluster);
+            judged.inspect_err(|_| self.report_claim(&hello, cluster, own_cluster))?;
+            Ok(hello)
+        });
         let mut out = Vec::new();
         let at = frame::begin(&mut out);
-        match (hello, verdict) {
-            (Ok(hello), Ok(())) => {
+        match verdict {
+            Ok(hello) => {
                 let node_id = self.shared.own.node_id.clone();
                 let fingerprint = self.shared.builds.present(&self.shared.own.fingerprint, &hello);
                 let (incarnation, run) = (self.shared.incarnation(), self.shared.run);
@@ -325,24 +317,33 @@ impl Connection {
                 self.stream.write_all(&[&out], WRITE_STALL_MAX).map_err(|_| None)?;
                 Ok(hello)
             }
-            (hello, verdict) => {
-                if let Ok(hello) = hello {
-                    self.report_claim(&hello, cluster, own_cluster);
-                }
-                let text = verdict.err().unwrap_or_default();
-                out.extend_from_slice(text.as_bytes());
+            Err(refusal) => {
+                out.extend_from_slice(refusal.to_string().as_bytes());
                 frame::finish(&mut out, at, FrameKind::Refusal, own_cluster, 0);
                 // If the connection is already closed, nobody needs the text.
                 let _ = self.stream.write_all(&[&out], WRITE_STALL_MAX);
                 // Do not log that this node is still starting.
-                Err(own_cluster.map(|_| format!("connection refused: {text}")))
+                Err(own_cluster.map(|_| ConnectionError::Refused(refusal.into())))
             }
         }
     }
 
+    fn judge(
+        &self,
+        hello: &Hello,
+        theirs: Option<ClusterId>,
+        ours: Option<ClusterId>,
+    ) -> Result<(), Refusal> {
+        hello.judge(theirs, &self.shared.own, ours).map_err(Refusal::Mismatch)?;
+        if hello.lane.is_for_members() {
+            self.shared.builds.judge(&hello.node_id, hello.features)?;
+        }
+        self.name(hello, theirs.is_some() && theirs == ours)
+    }
+
     /// Lets only those continue who prove that they may talk to this node, if the traffic is
-    /// encrypted. The error is a text for the log, if there is something to log.
-    fn admit(&self, deadline: Instant) -> Result<(), Option<String>> {
+    /// encrypted. The error is `None` if there is nothing to log.
+    fn admit(&self, deadline: Instant) -> Result<(), Option<ConnectionError>> {
         match self.stream.admit(deadline) {
             Ok(()) => Ok(()),
             // Someone has only checked whether the port is open.
@@ -355,10 +356,11 @@ impl Connection {
                             cluster's key file, or with -node-cert and -node-key if the cluster has certificates";
                 frame::put(&mut out, FrameKind::Refusal, None, 0, text.as_bytes());
                 self.stream.refuse_plain(&out);
-                Err(Some("connection refused: it does not encrypt the traffic between nodes, and this node does".to_owned()))
+                let why = "it does not encrypt the traffic between nodes, and this node does";
+                Err(Some(ConnectionError::Refused(why.into())))
             }
             Err(Unsecured::Failed(_)) if self.shared.is_stopping() => Err(None),
-            Err(Unsecured::Failed(error)) => Err(Some(format!("connection refused: {error}"))),
+            Err(Unsecured::Failed(error)) => Err(Some(ConnectionError::Refused(error.into()))),
         }
     }
 
@@ -378,16 +380,12 @@ impl Connection {
 
     /// Lets the process at the other end speak for its node, unless another process does; see
     /// `names`. Waits a moment for a process that may be gone.
-    fn name(&self, hello: &Hello, same_cluster: bool) -> Result<(), String> {
+    fn name(&self, hello: &Hello, same_cluster: bool) -> Result<(), Refusal> {
         if hello.lane == Lane::Probe || hello.incarnation == Incarnation(0) || !same_cluster {
             return Ok(());
         }
-        if self.shared.is_clone_of_this_node(
-            same_cluster,
-            &hello.node_id,
-            hello.incarnation,
-            hello.run,
-        ) {
+        let Hello { node_id, incarnation, run, .. } = hello;
+        if self.shared.is_clone_of_this_node(same_cluster, node_id, *incarnation, *run) {
             return self.refuse_clone(hello, &self.shared.own.address);
         }
         let name = (hello.node_id.clone(), hello.incarnation);
@@ -433,10 +431,10 @@ impl Connection {
         (incarnation == hello.incarnation && run != hello.run).then_some(known)
     }
 
-    fn refuse_clone(&self, hello: &Hello, there: &str) -> Result<(), String> {
+    fn refuse_clone(&self, hello: &Hello, there: &str) -> Result<(), Refusal> {
         let text = clone_text(&hello.node_id, &hello.address, there);
         self.shared.problems.error(&hello.node_id.0, &text);
-        Err(text)
+        Err(Refusal::Clone(text))
     }
 
     /// Whether no other connection of this node carries its small Raft messages.
@@ -471,7 +469,7 @@ impl Connection {
     }
 
     /// Receives Raft messages. Returns why the connection was closed, if that should be logged.
-    fn messages(&mut self, hello: &Hello, bytes_max: usize) -> Result<(), String> {
+    fn messages(&mut self, hello: &Hello, bytes_max: usize) -> Result<(), ConnectionError> {
         let Some(cluster) = self.shared.cluster() else { return Ok(()) };
         let address: Arc<str> = hello.address.as_str().into();
         let (shared, stream) = (&*self.shared, &*self.stream);
@@ -499,7 +497,7 @@ impl Connection {
             let deadline = Instant::now() + IDLE_IN_MAX;
             let frame = match receive(&mut self.reader, stream, deadline, max, |_| true) {
                 Ok(frame) => frame,
-                Err(error) => return log_text_of(error),
+                Err(error) => return ended_by(error),
             };
             if frame.cluster != Some(cluster)
                 || (frame.kind != FrameKind::Message && !is_chunked(frame.kind))
@@ -519,17 +517,21 @@ impl Connection {
     }
 
     /// Receives calls.
-    fn calls(&mut self, hello: &Hello) -> Result<(), String> {
+    fn calls(&mut self, hello: &Hello) -> Result<(), ConnectionError> {
         let answers = Arc::new(AnswerQueue::new(Arc::clone(&self.stream)));
         let (writer, owner) = (Arc::clone(&answers), Arc::clone(&self.shared));
         let started = self.shared.threads.spawn("call-out", move || writer.run(&owner));
-        started.map_err(|error| format!("connection closed: no thread for it: {error}"))?;
+        started.map_err(|error| closed(format!("no thread for it: {error}")))?;
         let ended = self.read_calls(hello, &answers);
         answers.close();
         ended
     }
 
-    fn read_calls(&mut self, hello: &Hello, answers: &Arc<AnswerQueue>) -> Result<(), String> {
+    fn read_calls(
+        &mut self,
+        hello: &Hello,
+        answers: &Arc<AnswerQueue>,
+    ) -> Result<(), ConnectionError> {
         let address: Arc<str> = hello.address.as_str().into();
         let shared = Arc::clone(&self.shared);
         // Nodes of other clusters may send only small calls. Members may send the largest entry.
@@ -550,7 +552,7 @@ impl Connection {
                 Ok(frame) => frame,
                 // The commit of a migration may take that long.
                 Err(FrameError::Idle) if answers.is_awaited() => continue,
-                Err(error) => return log_text_of(error),
+                Err(error) => return ended_by(error),
             };
             let payload: Cow<'_, [u8]> = match frame.kind {
                 FrameKind::Call => frame.payload.into(),
@@ -578,10 +580,12 @@ impl Connection {
             // Refuse another build here, where the operators of both nodes see the reason. If the
             // node became a member, it would only find that all its connections are refused.
             if is_joining(&call.call)
-                && let Err(text) = hello
+                && let Err(refusal) = hello
                     .judge_build(&shared.own)
+                    .map_err(Refusal::Mismatch)
                     .and_then(|()| shared.builds.judge(&hello.node_id, hello.features))
             {
+                let text = refusal.to_string();
                 shared.problems.warn(&hello.node_id.0, &format!("not let in: {text}"));
                 reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text }));
                 continue;
@@ -605,12 +609,12 @@ impl Connection {
     }
 }
 
-fn closed(why: impl std::fmt::Display) -> String {
-    format!("connection closed: {why}")
+fn closed(why: impl Into<Cause>) -> ConnectionError {
+    ConnectionError::Closed(why.into())
 }
 
-/// Returns the text to log for the end of a connection, if there is something to log.
-fn log_text_of(error: FrameError) -> Result<(), String> {
+/// Only an end that is worth a line in the log is an error.
+fn ended_by(error: FrameError) -> Result<(), ConnectionError> {
     match error {
         FrameError::Closed | FrameError::Idle | FrameError::Io(_) => Ok(()),
         error => Err(closed(error)),

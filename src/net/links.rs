@@ -121,7 +121,7 @@ pub fn call(
     loop {
         let link = match shared.links.link(shared, address, is_large) {
             Ok(link) => link,
-            Err(text) => return done.finish(Err(CallError::NotSent(text))),
+            Err(error) => return done.finish(Err(error)),
         };
         // A link that ends because it was idle returns the call. The next attempt creates a new
         // link.
@@ -138,21 +138,21 @@ impl Links {
         shared: &Arc<NetState>,
         address: &str,
         is_large: bool,
-    ) -> Result<Arc<Link>, String> {
+    ) -> Result<Arc<Link>, CallError> {
         let mut state = self.state.lock();
         if state.is_closed {
-            return Err("this node is stopping".to_owned());
+            return Err(CallError::NotSent("this node is stopping".to_owned()));
         }
         if let Some(link) = state.of(is_large).get(address) {
             return Ok(Arc::clone(link));
         }
         if state.small.len() + state.large.len() >= LINKS_MAX {
-            return Err("there are connections to too many addresses".to_owned());
+            return Err(CallError::NotSent("there are connections to too many addresses".into()));
         }
         let link = Arc::new(Link::new(address, is_large));
         let (run, owner) = (Arc::clone(&link), Arc::clone(shared));
         let started = shared.threads.spawn(&format!("call-{address}"), move || run.run(&owner));
-        started.map_err(|error| format!("no thread for the connection: {error}"))?;
+        started.map_err(|it| CallError::NotSent(format!("no thread for the connection: {it}")))?;
         state.of(is_large).insert(address.to_owned(), Arc::clone(&link));
         Ok(link)
     }

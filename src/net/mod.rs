@@ -6,7 +6,7 @@
 //! threads: `peer` (outgoing Raft messages), `links` and `link` (outgoing calls), `incoming`
 //! (everything incoming), `names` (which process speaks for a node), `answers`, `snapshot_out`,
 //! `snapshot_in`, `fetch_out`, `fetch_in`. These use `transfer`, `batch_queue`, `clock`,
-//! `outgoing`, `hosts`, `shared` and `limits`.
+//! `outgoing`, `hosts`, `shared`, `error` and `limits`.
 //!
 //! For narrow links: `features` (what two nodes agree on), `window` and `pacer` (how fast bulk data
 //! goes), `chunks`, `bulk_out`, `bulk_in` and `packed_call` (its frames), `traffic` (the figures).
@@ -43,6 +43,7 @@ pub mod call;
 mod chunks;
 mod clock;
 pub mod codec;
+mod error;
 mod features;
 mod fetch_in;
 mod fetch_out;

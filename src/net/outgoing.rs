@@ -130,7 +130,8 @@ pub fn connect(
         shared.builds.hear(&welcome);
     }
     if lane.is_for_members() {
-        shared.builds.judge(&welcome.node_id, welcome.features).map_err(DialError::Refused)?;
+        let judged = shared.builds.judge(&welcome.node_id, welcome.features);
+        judged.map_err(|refusal| DialError::Refused(refusal.to_string()))?;
     }
     features::agree(shared, &stream, lane, &welcome.node_id, welcome.features, frame.tag == port);
     let round_trip = greeted.elapsed();

@@ -1,6 +1,7 @@
 //! Receives a snapshot. Runs on the connection's own thread. `snapshot_out` describes the frames.
 
 use super::chunks::unpack;
+use super::error::ConnectionError;
 use super::features::DELTA;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::limits::{
@@ -45,7 +46,7 @@ pub fn serve(
     from: NodeId,
     stream: &Arc<Stream>,
     reader: &mut FrameReader,
-) -> Result<(), String> {
+) -> Result<(), ConnectionError> {
     let Some(cluster) = shared.cluster() else { return Ok(()) };
     let header = transfer::opening("snapshot", cluster, stream, reader, SNAPSHOT_SILENCE_MAX)?;
     let kept_alive = Instant::now();
@@ -69,14 +70,12 @@ pub fn serve(
     let is_whole = chunks.stage == Stage::Ended;
     match &verdict {
         Ok(answer) => drop(chunks.write(FrameKind::SnapshotDone, 0, answer)),
-        Err(text) => {
-            drop(chunks.write(FrameKind::SnapshotFailed, 0, transfer::failure(text)));
-        }
+        Err(text) => drop(chunks.write(FrameKind::SnapshotFailed, 0, transfer::failure(text))),
     }
     if !is_whole {
         drain(stream, reader);
     }
-    verdict.map(drop).map_err(|text| format!("snapshot not installed: {text}"))
+    verdict.map(drop).map_err(ConnectionError::NotInstalled)
 }
 
 /// Keeps reading for a moment. If the connection were closed with unread data, it would be reset,
@@ -115,7 +114,7 @@ impl SnapshotSource for IncomingChunks<'_> {
             FrameError::Idle | FrameError::Stalled => {
                 io::Error::new(io::ErrorKind::TimedOut, "the sender has fallen silent")
             }
-            error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
+            error => io::Error::new(io::ErrorKind::InvalidData, error),
         })?;
         if frame.kind == FrameKind::SnapshotEnd {
             self.stage = Stage::Ended;

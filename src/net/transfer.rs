@@ -2,6 +2,7 @@
 //! frames, and an error text as the last frame.
 
 use super::codec::cut;
+use super::error::ConnectionError;
 use super::frame::{self, FrameKind, FrameReader};
 use super::handshake::Lane;
 use super::limits::{HANDSHAKE_MAX, SNAPSHOT_HEADER_BYTES_MAX, TRANSFER_FAILURE_BYTES_MAX};
@@ -41,27 +42,20 @@ pub fn dial(
 
 /// Reads the payload of the opening frame. It must arrive within `patience`. `what` names the
 /// transfer in an error.
-///
-/// # Errors
-/// Why there is no valid opening frame, for the log.
 pub fn opening(
-    what: &str,
+    what: &'static str,
     cluster: ClusterId,
     stream: &Arc<Stream>,
     reader: &mut FrameReader,
     patience: Duration,
-) -> Result<Vec<u8>, String> {
-    match reader.next_patiently(
-        &**stream,
-        Instant::now() + patience,
-        |_| SNAPSHOT_HEADER_BYTES_MAX,
-        |_| true,
-    ) {
+) -> Result<Vec<u8>, ConnectionError> {
+    let deadline = Instant::now() + patience;
+    match reader.next_patiently(&**stream, deadline, |_| SNAPSHOT_HEADER_BYTES_MAX, |_| true) {
         Ok(frame) if frame.kind == FrameKind::SnapshotOpen && frame.cluster == Some(cluster) => {
             Ok(frame.payload.to_vec())
         }
-        Ok(_) => Err(format!("a {what} does not begin as it should")),
-        Err(error) => Err(format!("{what} broken off: {error}")),
+        Ok(_) => Err(ConnectionError::BadOpening(what)),
+        Err(error) => Err(ConnectionError::BrokenOff(what, error.into())),
     }
 }
 

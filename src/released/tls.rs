@@ -1,4 +1,7 @@
-//! Old names in `tls`.
+//! Old names in `tls`, and functions whose errors are texts.
+
+use crate::tls::{Certificate, CertificateFiles, ClusterKeys, Reminder};
+use std::path::Path;
 
 pub(crate) mod digest {
     pub fn hex(bytes: &[u8]) -> String {
@@ -7,8 +10,22 @@ pub(crate) mod digest {
 }
 
 #[doc(hidden)]
-impl crate::tls::Reminder {
-    pub fn look(&self, target: &str, others: &str, file: &std::path::Path, days_left: i64) {
+impl Reminder {
+    pub fn look(&self, target: &str, others: &str, file: &Path, days_left: i64) {
         self.check(target, others, file, days_left);
+    }
+}
+
+#[doc(hidden)]
+impl Certificate {
+    pub fn read(files: &CertificateFiles) -> Result<Certificate, String> {
+        Ok(Certificate::load(files)?)
+    }
+}
+
+#[doc(hidden)]
+impl ClusterKeys {
+    pub fn read(path: &Path) -> Result<ClusterKeys, String> {
+        Ok(ClusterKeys::load(path)?)
     }
 }

@@ -4,7 +4,7 @@
 use crate::backup::periodic::Restore;
 use crate::backup::rqlite::first_start;
 use crate::backup::{continuous, lineage};
-use crate::cluster::open::{Files, Opener, failed, is_unused, no_cluster, settle};
+use crate::cluster::open::{Files, Opener, StartError, is_unused, settle};
 use crate::cluster::{Cluster, Watched, identity, peers_json};
 use crate::config::{AddedConfig, Config};
 use crate::coordinator::Coordinator;
@@ -51,6 +51,10 @@ impl Files for DataDir {
     fn retire(&self, name: &str) -> io::Result<PathBuf> {
         set_aside(&self.options.data_dir, name)
     }
+}
+
+fn failed(error: impl std::fmt::Display) -> String {
+    format!("failed to open store: {error}")
 }
 
 impl Opening<'_> {
@@ -115,7 +119,9 @@ impl Opening<'_> {
         if let Some(changes) = changes {
             node.handle().require_changes(changes);
         }
-        self.cluster.refuse_to_join_elsewhere(&node.handle(), &formation).map_err(no_cluster)?;
+        self.cluster
+            .refuse_to_join_elsewhere(&node.handle(), &formation)
+            .map_err(|error| StartError::Cluster(error).to_string())?;
         upgrade.start(node.handle()).map_err(failed)?;
         let (net, own_id) = (self.net.handle(), self.config.node_id.clone());
         let report = UpgradeReport { node: node.handle(), net, own_id };

@@ -39,7 +39,10 @@ pub(crate) fn misuse(config: &Config) -> Option<String> {
         return None;
     }
     if cluster.non_voter && cluster.join.is_empty() && cluster.disco.is_none() {
-        return Some(crate::cluster::open::no_cluster(crate::cluster::FormError::NonVoterAlone));
+        return Some(
+            crate::cluster::open::StartError::Cluster(crate::cluster::FormError::NonVoterAlone)
+                .to_string(),
+        );
     }
     let all: Option<Vec<String>> = cluster.join.iter().map(|it| of_join_address(it)).collect();
     all?.into_iter().next()

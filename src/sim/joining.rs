@@ -122,7 +122,11 @@ impl World {
     fn on_opened(&mut self, at: usize, exists: bool, opened: Opened) {
         let (mut store, mut formation) = match opened {
             Ok(opened) => opened,
-            Err(why) => return end(&self.process(at).post, at, move |world| world.exit(at, why)),
+            Err(why) => {
+                return end(&self.process(at).post, at, move |world| {
+                    world.exit(at, why.to_string())
+                });
+            }
         };
         let host = &mut self.hosts[at];
         let (recovered, incarnation) =
@@ -212,7 +216,9 @@ impl World {
     /// What `-raft-cluster-remove-shutdown` does before a stop.
     pub fn leave(&mut self, at: usize) -> Reply<Result<(), String>> {
         self.request(at, |process, done| {
-            process.cluster.spawn(clock::now(), |cx| cx.leave().map(cx, |_, left| done(left)));
+            process.cluster.spawn(clock::now(), |cx| {
+                cx.leave().map(cx, |_, left| done(left.map_err(|it| it.to_string())))
+            });
         })
     }
 

@@ -1,13 +1,16 @@
 //! What an operator should do when two nodes do not understand each other. The texts appear in the
 //! log of the node on which they are made, and speak of the other one.
 
+use super::error::{Fault, ProtocolError};
 use std::io;
 
 /// Turns the error of a handshake into a text with advice. Other errors stay as they are.
 pub fn explain(uses_key: bool, has_called: bool, error: io::Error) -> io::Error {
     let text = error.to_string();
-    let has_complained = text.contains(" alert ");
-    let is_plain = text.contains("not speak TLS");
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<ProtocolError>());
+    let fault = cause.map_or(Fault::Other, |cause| cause.fault);
+    let has_complained = matches!(fault, Fault::Alert | Fault::HandshakeFailure);
+    let is_plain = fault == Fault::Plaintext;
     match error.kind() {
         io::ErrorKind::InvalidData => {}
         kind @ io::ErrorKind::UnexpectedEof => {
@@ -35,23 +38,22 @@ pub fn explain(uses_key: bool, has_called: bool, error: io::Error) -> io::Error 
             "it shows a certificate, and this node has a cluster key: give all nodes -cluster-key, or all of them certificates"
                 .to_owned()
         }
-        (true, false) if text.contains("handshake failure") => {
+        (true, false) if fault == Fault::HandshakeFailure => {
             "it wants a cluster key, or a certificate with another common name: give all nodes -cluster-key, or check \
              -node-verify-common-name there"
                 .to_owned()
         }
-        (true, false) if text.contains("mismatch") => format!(
+        (true, false) if fault == Fault::WrongName => format!(
             "{text}: give it a certificate with the name or address that is called, or start this node with -node-verify-server-name and the \
              name in the certificate"
         ),
         (_, false) if has_complained => format!(
             "it does not accept the certificate of this node ({text}): check -node-ca-cert there and -node-cert here"
         ),
-        (true, false) => format!("{text}: check -node-cert there and -node-ca-cert here"),
-        (false, false) if text.contains("did not return a certificate") => {
+        (false, false) if fault == Fault::NoCertificate => {
             "it shows no certificate, and -node-verify-client demands one: start it with -node-cert and -node-key".to_owned()
         }
-        (false, false) => format!("{text}: check -node-cert there and -node-ca-cert here"),
+        (_, false) => format!("{text}: check -node-cert there and -node-ca-cert here"),
     };
     io::Error::new(io::ErrorKind::InvalidData, advice)
 }

@@ -1,5 +1,6 @@
 //! HTTPS for the API: its certificate, and what it demands of clients.
 
+use super::error::SetupError;
 use super::expiry::Expiry;
 use super::material::{Certificate, CertificateFiles, ClientCheck, demand_client, set_common};
 use super::session::Session;
@@ -81,31 +82,26 @@ impl HttpsServer {
 fn context(
     files: &CertificateFiles,
     clients: Option<&ClientCheck>,
-) -> Result<(SslContext, Expiry), String> {
-    let certificate = Certificate::read(files)?;
-    let text = |error: openssl::error::ErrorStack| error.to_string();
+) -> Result<(SslContext, Expiry), SetupError> {
+    let certificate = Certificate::load(files)?;
     // The recommendation of Mozilla for servers with clients of all kinds: TLS 1.2 and newer.
-    let mut builder =
-        SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).map_err(text)?;
+    let mut builder = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server())?;
     set_common(&mut builder);
-    builder.set_cipher_list(SUITES_1_2).map_err(text)?;
+    builder.set_cipher_list(SUITES_1_2)?;
     builder
         .set_groups_list(&format!("{HYBRID_GROUP}:{GROUPS}"))
-        .or_else(|_| builder.set_groups_list(GROUPS))
-        .map_err(text)?;
+        .or_else(|_| builder.set_groups_list(GROUPS))?;
     builder.set_session_cache_size(SESSIONS_MAX);
     // Clients get the chain that is in the file. Otherwise OpenSSL looks for one in each handshake.
     builder.set_mode(SslMode::NO_AUTO_CHAIN);
     // Many clients close the connection without a farewell. A request has its length.
     builder.set_options(SslOptions::IGNORE_UNEXPECTED_EOF);
-    certificate
-        .install(&mut builder)
-        .map_err(|error| format!("{}: {error}", files.certificate.display()))?;
+    certificate.install(&mut builder).map_err(SetupError::file(&files.certificate))?;
     builder.set_alpn_select_callback(|_, offered| {
         openssl::ssl::select_next_proto(HTTP_1_1, offered).ok_or(AlpnError::NOACK)
     });
     // Without a context, OpenSSL resumes no session that has a client's certificate.
-    builder.set_session_id_context(b"ferrolite").map_err(text)?;
+    builder.set_session_id_context(b"ferrolite")?;
     if let Some(check) = clients {
         demand_client(&mut builder, check)?;
     }

@@ -6,6 +6,7 @@
 //! first line on every node, and later remove the old one from every node. A node accepts every key
 //! in its file.
 
+use super::error::SetupError;
 use crate::sys::random;
 use crate::text::file::read_text;
 use base64::Engine;
@@ -82,34 +83,30 @@ pub struct ClusterKeys(Vec<ClusterKey>);
 
 impl ClusterKeys {
     /// Reads a key file.
-    ///
-    /// # Errors
-    /// What is wrong with the file. The text never contains a part of it.
-    pub fn read(path: &Path) -> Result<ClusterKeys, String> {
-        let name = path.display();
-        let text = read_text(path).map_err(|error| format!("{name}: {error}"))?;
-        ClusterKeys::parse(&text).map_err(|error| format!("{name}: {error}"))
+    pub(crate) fn load(path: &Path) -> Result<ClusterKeys, SetupError> {
+        ClusterKeys::parse(path, &read_text(path).map_err(SetupError::file(path))?)
     }
 
-    fn parse(text: &str) -> Result<ClusterKeys, String> {
+    fn parse(path: &Path, text: &str) -> Result<ClusterKeys, SetupError> {
+        let wrong = |reason: &str| SetupError::content(path, reason);
         let mut keys = Vec::new();
-        for (number, line) in text.lines().enumerate() {
+        for (number, line) in (1..).zip(text.lines()) {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
             let key = ClusterKey::from_line(line).ok_or_else(|| {
-                format!("line {} is not a complete key; make one with: ferrolite key", number + 1)
+                wrong(&format!("line {number} is not a complete key; make one with: ferrolite key"))
             })?;
             if keys.contains(&key) {
-                return Err(format!("line {} repeats a key", number + 1));
+                return Err(wrong(&format!("line {number} repeats a key")));
             }
             keys.push(key);
         }
         match keys.len() {
-            0 => Err("there is no key in this file; make one with: ferrolite key".to_owned()),
+            0 => Err(wrong("there is no key in this file; make one with: ferrolite key")),
             1..=KEYS_MAX => Ok(ClusterKeys(keys)),
-            _ => Err(format!("there are more than {KEYS_MAX} keys in this file")),
+            _ => Err(wrong(&format!("there are more than {KEYS_MAX} keys in this file"))),
         }
     }
 
@@ -133,7 +130,7 @@ mod tests {
         let (new, old) =
             (ClusterKey::generate().expect("random"), ClusterKey::generate().expect("random"));
         let text = format!("# new\n{}\n\n  {}  \r\n", new.to_line(), old.to_line());
-        let keys = ClusterKeys::parse(&text).expect("valid");
+        let keys = ClusterKeys::parse(Path::new("key"), &text).expect("valid");
         assert_eq!(keys.all(), [new.clone(), old.clone()]);
         assert_ne!(new.name(), old.name());
     }
@@ -158,7 +155,8 @@ mod tests {
         let swapped = line.replacen(&line[20..21], if &line[20..21] == "A" { "B" } else { "A" }, 1);
         let twice = format!("{line}\n{line}");
         for text in ["", "# nothing", "secret", shortened, swapped.as_str(), twice.as_str()] {
-            let error = ClusterKeys::parse(text).expect_err("refused");
+            let error =
+                ClusterKeys::parse(Path::new("key"), text).expect_err("refused").to_string();
             assert!(!error.contains(&line[20..40]), "{error}");
         }
         assert!(!format!("{key:?}").contains(&line[16..30]));

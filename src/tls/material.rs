@@ -1,5 +1,6 @@
 //! Reads certificates and keys from files, and says in plain words what is wrong with them.
 
+use super::error::{Fault, SetupError};
 use super::expiry::Expiry;
 use crate::text::time::{Digits, rfc3339_local};
 use encoding_rs::UTF_8;
@@ -13,6 +14,11 @@ use openssl::x509::{X509, X509VerifyResult};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::SystemTime;
+
+/// Results of a verification (`x509_vfy.h`): the certificate is not valid yet, or has expired.
+const WRONG_DATE: [i32; 2] = [9, 10];
+/// It lacks the host name, or the IP address.
+const WRONG_NAME: [i32; 2] = [62, 64];
 
 /// A certificate with its private key, as PEM files. The first file may hold a chain: the own
 /// certificate first, then those that lead to the authority.
@@ -47,14 +53,10 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Reads the two files.
-    ///
-    /// # Errors
-    /// A file cannot be read, holds no certificate or key, or the two do not belong together. The
-    /// text names the file.
-    pub fn read(files: &CertificateFiles) -> Result<Certificate, String> {
+    /// Reads the two files, which must belong together.
+    pub(crate) fn load(files: &CertificateFiles) -> Result<Certificate, SetupError> {
         let chain = read_certificates(&files.certificate)?;
-        let name = files.key.display();
+        let (name, wrong) = (files.key.display(), |why| SetupError::content(&files.key, why));
         let pem = clean(&read_file(&files.key)?);
         // Without a callback, OpenSSL would ask for the passphrase on the terminal.
         let mut is_locked = false;
@@ -62,22 +64,18 @@ impl Certificate {
             is_locked = true;
             Ok(0)
         });
-        let key = key.map_err(|_| match is_locked {
+        let key = key.map_err(|_| wrong(match is_locked {
             true => format!(
-                "{name}: the private key is locked with a passphrase; write it without one with openssl pkey -in {name} -out FILE"
+                "the private key is locked with a passphrase; write it without one with openssl pkey -in {name} -out FILE"
             ),
-            false => format!("{name}: no private key in PEM form is in this file"),
-        })?;
-        let own = &chain[0];
-        let fits = own.public_key().is_ok_and(|public| key.public_eq(&public));
-        if !fits {
-            return Err(format!(
-                "{name}: this private key does not belong to the certificate in {}",
-                files.certificate.display()
-            ));
+            false => "no private key in PEM form is in this file".to_owned(),
+        }))?;
+        if !chain[0].public_key().is_ok_and(|public| key.public_eq(&public)) {
+            let other = files.certificate.display();
+            let why = format!("this private key does not belong to the certificate in {other}");
+            return Err(wrong(why));
         }
-        let end = Expiry::of(&chain).map_err(|error| error.to_string())?;
-        Ok(Certificate { chain, key, end })
+        Ok(Certificate { end: Expiry::of(&chain)?, chain, key })
     }
 
     /// Shows this certificate to the other end.
@@ -91,8 +89,8 @@ impl Certificate {
     }
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
+fn read_file(path: &Path) -> Result<Vec<u8>, SetupError> {
+    std::fs::read(path).map_err(SetupError::file(path))
 }
 
 /// Editors of Windows write UTF-16, or a mark before the text, and OpenSSL does not see what stands
@@ -106,10 +104,10 @@ pub(super) fn certificates_in(pem: &[u8]) -> Vec<X509> {
     X509::stack_from_pem(&clean(pem)).unwrap_or_default()
 }
 
-pub(super) fn read_certificates(path: &Path) -> Result<Vec<X509>, String> {
+pub(super) fn read_certificates(path: &Path) -> Result<Vec<X509>, SetupError> {
     let found = certificates_in(&read_file(path)?);
     match found.is_empty() {
-        true => Err(format!("{}: no certificate in PEM form is in this file", path.display())),
+        true => Err(SetupError::content(path, "no certificate in PEM form is in this file")),
         false => Ok(found),
     }
 }
@@ -119,19 +117,13 @@ pub(super) fn read_certificates(path: &Path) -> Result<Vec<X509>, String> {
 /// # Errors
 /// The file cannot be read or holds no certificate.
 pub fn check_authorities(file: &Path) -> Result<(), String> {
-    read_certificates(file).map(drop)
+    read_certificates(file).map(drop).map_err(String::from)
 }
 
 /// The authorities in a PEM file, or those of the system.
-///
-/// # Errors
-/// The file cannot be read or holds no certificate.
-pub(super) fn authorities(file: Option<&Path>) -> Result<X509Store, String> {
-    let found = match file {
-        Some(path) => read_certificates(path)?,
-        None => Vec::new(),
-    };
-    store_of(&found, file.is_none()).map_err(|error| error.to_string())
+pub(super) fn authorities(file: Option<&Path>) -> Result<X509Store, SetupError> {
+    let found = file.map(read_certificates).transpose()?.unwrap_or_default();
+    Ok(store_of(&found, file.is_none())?)
 }
 
 /// A store of trusted certificates. `with_system`: the system's authorities too.
@@ -177,9 +169,8 @@ static DEMANDED_NAME: LazyLock<Index<SslContext, String>> = LazyLock::new(|| {
 pub(super) fn demand_client(
     context: &mut SslContextBuilder,
     check: &ClientCheck,
-) -> Result<(), String> {
-    let authorities = authorities(check.authorities.as_deref())?;
-    context.set_verify_cert_store(authorities).map_err(|error| error.to_string())?;
+) -> Result<(), SetupError> {
+    context.set_verify_cert_store(authorities(check.authorities.as_deref())?)?;
     if let Some(name) = &check.common_name {
         context.set_ex_data(*DEMANDED_NAME, name.clone());
     }
@@ -198,26 +189,17 @@ pub(super) fn demand_client(
 }
 
 /// Why the certificate of the other end was refused.
-pub(super) fn refusal(ssl: &SslRef) -> Option<String> {
-    match ssl.verify_result() {
-        X509VerifyResult::OK => None,
-        X509VerifyResult::APPLICATION_VERIFICATION => {
-            let name = ssl.ssl_context().ex_data(*DEMANDED_NAME).map_or("", String::as_str);
-            Some(format!("client did not provide any valid certificate that matches CN {name:?}"))
-        }
-        why if ["not yet valid", "has expired"]
-            .iter()
-            .any(|end| why.error_string().ends_with(end)) =>
-        {
-            let now = rfc3339_local(SystemTime::now(), Digits::Nanos);
-            Some(format!(
-                "its certificate is not accepted: {} (the clock of this machine says {})",
-                why.error_string(),
-                &now[..10]
-            ))
-        }
-        why => Some(format!("its certificate is not accepted: {}", why.error_string())),
+pub(super) fn refusal(ssl: &SslRef) -> Option<(Fault, String)> {
+    let why = Some(ssl.verify_result()).filter(|why| *why != X509VerifyResult::OK)?;
+    let mut text = format!("its certificate is not accepted: {}", why.error_string());
+    if why == X509VerifyResult::APPLICATION_VERIFICATION {
+        let name = ssl.ssl_context().ex_data(*DEMANDED_NAME).map_or("", String::as_str);
+        text = format!("client did not provide any valid certificate that matches CN {name:?}");
+    } else if WRONG_DATE.contains(&why.as_raw()) {
+        let now = rfc3339_local(SystemTime::now(), Digits::Nanos);
+        text = format!("{text} (the clock of this machine says {})", &now[..10]);
     }
+    Some((if WRONG_NAME.contains(&why.as_raw()) { Fault::WrongName } else { Fault::Other }, text))
 }
 
 pub(super) fn common_name(certificate: &openssl::x509::X509Ref) -> String {

@@ -3,6 +3,7 @@
 //!
 //! - `session`: one encrypted connection, without waiting
 //! - `material`: reads certificates and keys from files
+//! - `error`: what can be wrong with them, and with a connection
 //! - `expiry`: the end of a certificate
 //! - `warnings`: warnings about certificates that others will refuse
 //! - `https`: the HTTP API as a server
@@ -17,6 +18,7 @@
 
 mod advice;
 pub mod digest;
+mod error;
 mod expiry;
 mod https;
 mod key;

@@ -1,6 +1,7 @@
 //! Encryption between nodes: with certificates, or with the cluster key alone.
 
 use super::advice;
+use super::error::SetupError;
 use super::expiry::{Expiry, Reminder};
 use super::key::ClusterKeys;
 use super::material::{
@@ -71,16 +72,16 @@ impl NodeTls {
     /// # Errors
     /// What is wrong with the files, with the name of the file.
     pub fn with_certificates(settings: NodeCertificates) -> Result<NodeTls, String> {
-        NodeTls::new(Credentials::Certificates(settings))
+        Ok(NodeTls::new(Credentials::Certificates(settings))?)
     }
 
     /// # Errors
     /// What is wrong with the key file.
     pub fn with_key_file(path: PathBuf) -> Result<NodeTls, String> {
-        NodeTls::new(Credentials::KeyFile(path))
+        Ok(NodeTls::new(Credentials::KeyFile(path))?)
     }
 
-    fn new(credentials: Credentials) -> Result<NodeTls, String> {
+    fn new(credentials: Credentials) -> Result<NodeTls, SetupError> {
         let current = RwLock::new(credentials.read()?);
         let tls = NodeTls { credentials, current, reminder: Reminder::default() };
         tls.remind();
@@ -232,7 +233,7 @@ impl fmt::Display for NodeTls {
 }
 
 impl Credentials {
-    fn read(&self) -> Result<Contexts, String> {
+    fn read(&self) -> Result<Contexts, SetupError> {
         match self {
             Credentials::KeyFile(path) => with_keys(path),
             Credentials::Certificates(settings) => with_certificates(settings),
@@ -240,23 +241,21 @@ impl Credentials {
     }
 }
 
-fn with_certificates(settings: &NodeCertificates) -> Result<Contexts, String> {
-    let text = |error: ErrorStack| error.to_string();
-    let certificate = Certificate::read(&settings.own)?;
-    let mut incoming =
-        SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).map_err(text)?;
-    set_between_nodes(&mut incoming).map_err(text)?;
-    incoming.set_session_id_context(b"ferrolite").map_err(text)?;
-    certificate.install(&mut incoming).map_err(text)?;
+fn with_certificates(settings: &NodeCertificates) -> Result<Contexts, SetupError> {
+    let certificate = Certificate::load(&settings.own)?;
+    let mut incoming = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server())?;
+    set_between_nodes(&mut incoming)?;
+    incoming.set_session_id_context(b"ferrolite")?;
+    certificate.install(&mut incoming)?;
     if let Some(check) = &settings.callers {
         demand_client(&mut incoming, check)?;
     }
-    let mut outgoing = SslConnector::builder(SslMethod::tls_client()).map_err(text)?;
-    set_between_nodes(&mut outgoing).map_err(text)?;
-    certificate.install(&mut outgoing).map_err(text)?;
+    let mut outgoing = SslConnector::builder(SslMethod::tls_client())?;
+    set_between_nodes(&mut outgoing)?;
+    certificate.install(&mut outgoing)?;
     if settings.verifies {
         let authorities = authorities(settings.authorities.as_deref())?;
-        outgoing.set_verify_cert_store(authorities).map_err(text)?;
+        outgoing.set_verify_cert_store(authorities)?;
     } else {
         outgoing.set_verify(SslVerifyMode::NONE);
     }
@@ -270,17 +269,16 @@ fn with_certificates(settings: &NodeCertificates) -> Result<Contexts, String> {
 /// Both ends prove that they know the same key, and agree on a new secret for each connection
 /// (`psk_dhe_ke`, RFC 8446 section 4.2.9). Nobody has a certificate, so that no other way into the
 /// connection is left.
-fn with_keys(path: &Path) -> Result<Contexts, String> {
-    let keys = ClusterKeys::read(path)?;
-    let text = |error: ErrorStack| error.to_string();
+fn with_keys(path: &Path) -> Result<Contexts, SetupError> {
+    let keys = ClusterKeys::load(path)?;
     let known: Vec<(String, [u8; 32])> =
         keys.all().iter().map(|key| (key.name(), key.for_tls())).collect();
     let mut outgoing = Vec::new();
     for (name, secret) in known.clone() {
-        let mut context = key_context(SslMethod::tls_client()).map_err(text)?;
+        let mut context = key_context(SslMethod::tls_client())?;
         // A node that shows a certificate instead is refused.
         context.set_verify(SslVerifyMode::PEER);
-        context.set_verify_cert_store(store_of(&[], false).map_err(text)?).map_err(text)?;
+        context.set_verify_cert_store(store_of(&[], false)?)?;
         context.set_psk_client_callback(move |_, _, name_buffer, secret_buffer| {
             let (Some(name_to), Some(secret_to)) =
                 (name_buffer.get_mut(..=name.len()), secret_buffer.get_mut(..secret.len()))
@@ -294,7 +292,7 @@ fn with_keys(path: &Path) -> Result<Contexts, String> {
         });
         outgoing.push(context.build());
     }
-    let mut incoming = key_context(SslMethod::tls_server()).map_err(text)?;
+    let mut incoming = key_context(SslMethod::tls_server())?;
     incoming.set_psk_server_callback(move |_, name, buffer| {
         let secret = known.iter().find(|(known, _)| Some(known.as_bytes()) == name);
         let (Some((_, secret)), true) = (secret, buffer.len() >= 32) else { return Ok(0) };

@@ -47,7 +47,7 @@ impl Connector {
             builder.set_verify(SslVerifyMode::NONE);
         }
         if let Some(files) = &settings.certificate {
-            Certificate::read(files)?.install(&mut builder).map_err(text)?;
+            Certificate::load(files)?.install(&mut builder).map_err(text)?;
         }
         Ok(Connector { connector: builder.build(), server_name: settings.server_name.clone() })
     }

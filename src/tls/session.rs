@@ -10,6 +10,7 @@
 //! call gets all that has arrived, and tells whether more can be there. So a small request costs
 //! one system call and one call of OpenSSL, as few as possible.
 
+use super::error::{Fault, ProtocolError};
 use super::material;
 use openssl::ssl::{ErrorCode, ShutdownState, Ssl, SslRef, SslStream};
 use rustix::io::Errno;
@@ -34,6 +35,16 @@ const EMPTY_RECORDS_MAX: u32 = 32;
 /// Most encrypted bytes that wait for the kernel. Data are at most one record of them; the rest are
 /// answers of OpenSSL to what the other end sends.
 const UNSENT_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
+
+/// Codes of OpenSSL (`err.h`, `sslerr.h`), for which its crate has no names.
+const LIBRARY_SSL: i32 = 20;
+const VERIFY_FAILED: i32 = 134;
+const NO_PEER_CERTIFICATE: i32 = 199;
+/// An HTTP request, a packet that is too long, a wrong version number.
+const NOT_TLS: [i32; 3] = [156, 198, 267];
+/// The code of an alert is this plus its number (RFC 8446 section 6).
+const ALERTS: i32 = 1000;
+const HANDSHAKE_FAILURE: i32 = ALERTS + 40;
 
 thread_local! {
     /// The input buffer of this thread while no session uses it; empty before the first use.
@@ -386,20 +397,23 @@ fn explain(error: openssl::ssl::Error, ssl: &SslRef) -> io::Error {
     if error.io_error().is_some() || error.ssl_error().is_none() {
         return error.into_io_error().unwrap_or_else(|_| io::ErrorKind::UnexpectedEof.into());
     }
-    let reasons: Vec<&str> = error
-        .ssl_error()
-        .into_iter()
-        .flat_map(|stack| stack.errors())
-        .filter_map(|each| each.reason())
-        .collect();
-    let has = |wanted: &[&str]| reasons.iter().any(|reason| wanted.contains(reason));
-    let refusal = material::refusal(ssl).filter(|_| has(&["certificate verify failed"]));
-    let text = if let Some(refusal) = refusal {
-        refusal
-    } else if has(&["wrong version number", "packet length too long", "http request"]) {
-        "the other end does not speak TLS".to_owned()
-    } else {
-        format!("TLS: {}", reasons.last().unwrap_or(&"unknown error"))
+    let errors = error.ssl_error().map_or(&[][..], |stack| stack.errors());
+    let code =
+        |it: &openssl::error::Error| (it.library_code() == LIBRARY_SSL).then(|| it.reason_code());
+    let has = |wanted: &[i32]| errors.iter().filter_map(code).any(|code| wanted.contains(&code));
+    let (fault, text) = match material::refusal(ssl).filter(|_| has(&[VERIFY_FAILED])) {
+        Some(refusal) => refusal,
+        None if has(&NOT_TLS) => (Fault::Plaintext, "the other end does not speak TLS".to_owned()),
+        None => {
+            let last = errors.iter().rfind(|it| it.reason().is_some());
+            let fault = match last.and_then(code) {
+                Some(HANDSHAKE_FAILURE) => Fault::HandshakeFailure,
+                Some(NO_PEER_CERTIFICATE) => Fault::NoCertificate,
+                Some(code) if (ALERTS..ALERTS + 256).contains(&code) => Fault::Alert,
+                _ => Fault::Other,
+            };
+            (fault, format!("TLS: {}", last.and_then(|it| it.reason()).unwrap_or("unknown error")))
+        }
     };
-    io::Error::new(io::ErrorKind::InvalidData, text)
+    io::Error::new(io::ErrorKind::InvalidData, ProtocolError { fault, text })
 }

@@ -126,6 +126,56 @@ fn nodes_check_certificates_as_configured() {
     assert!(call(&node(&trusting), &at_misnamed, 0).is_ok());
 }
 
+/// The advice in the log of the caller, and in that of the called node.
+fn advice(mut ends: [Session; 2], nodes: [&NodeTls; 2]) -> [String; 2] {
+    let (mut texts, end) = ([None, None], Instant::now() + Duration::from_secs(60));
+    while texts.contains(&None) {
+        assert!(Instant::now() < end, "the handshake does not fail: {texts:?}");
+        for at in 0..2 {
+            if texts[at].is_none()
+                && let Err(error) = ends[at].read(&mut [0])
+                && error.kind() != io::ErrorKind::WouldBlock
+            {
+                texts[at] = Some(nodes[at].explain(at == 0, error).to_string());
+            }
+        }
+        std::thread::yield_now();
+    }
+    texts.map(Option::unwrap_or_default)
+}
+
+#[test]
+fn the_codes_of_openssl_lead_to_the_right_advice() {
+    let pki = Pki::create();
+    let node = |name| {
+        let (own, authorities) = (pki.issue(name), Some(pki.authority()));
+        let callers = Some(ClientCheck { authorities: authorities.clone(), common_name: None });
+        let settings =
+            NodeCertificates { own, authorities, callers, server_name: None, verifies: true };
+        NodeTls::with_certificates(settings).expect("valid files")
+    };
+    let between = |from: &NodeTls, host, to: &NodeTls| {
+        let (one, two) = pair();
+        let ends = [from.connect(one, host, 0), to.accept(two)];
+        advice(ends.map(|end| end.expect("memory")), [from, to])
+    };
+    let (good, misnamed) = (node("localhost"), node("elsewhere"));
+    for host in ["localhost", "192.0.2.1"] {
+        let [caller, called] = between(&good, host, &misnamed);
+        assert!(caller.contains("-node-verify-server-name"), "{caller}");
+        assert!(called.starts_with("it does not accept the certificate of this node"), "{called}");
+    }
+    let key = ClusterKey::generate().expect("random");
+    let keyed = NodeTls::with_key_file(key_file(pki.dir(), "key", &[&key])).expect("valid");
+    let [caller, _] = between(&good, "localhost", &keyed);
+    assert!(caller.starts_with("it wants a cluster key"), "{caller}");
+    let anonymous = Connector::new(&ClientSettings { accepts_any: true, ..Default::default() });
+    let (one, two) = pair();
+    let ends = [anonymous.expect("valid").connect(one, "localhost"), good.accept(two)];
+    let [_, called] = advice(ends.map(|end| end.expect("memory")), [&good, &good]);
+    assert!(called.starts_with("it shows no certificate"), "{called}");
+}
+
 #[test]
 fn what_is_written_was_taken_by_the_kernel() {
     let pki = Pki::create();

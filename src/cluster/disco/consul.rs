@@ -1,6 +1,7 @@
 //! A key in Consul, over its HTTP API. What the configuration leaves open comes from the variables
 //! that Consul's own programs read (`CONSUL_HTTP_ADDR` and others).
 
+use super::DiscoveryError;
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, Tls};
 use crate::client::{Client, ClientSettings, Request};
@@ -106,7 +107,7 @@ impl Consul {
         })
     }
 
-    fn request(&self, method: &str, parameter: &str) -> Result<Request<'_>, String> {
+    fn request(&self, method: &str, parameter: &str) -> Result<Request<'_>, DiscoveryError> {
         let mut url = format!("{}?{parameter}", self.url);
         for (name, value) in &self.scope {
             url.push_str(&format!("&{name}={}", encode(value, "")));
@@ -116,15 +117,10 @@ impl Consul {
             request = request.basic(name, password);
         }
         // The file wins, as in Consul's own programs.
-        let token = match &self.token_file {
-            Some(path) => {
-                let read = read_text(path);
-                Some(
-                    read.map_err(|error| format!("{}: {error}", path.display()))?.trim().to_owned(),
-                )
-            }
-            None => None,
+        let read = |path: &PathBuf| {
+            read_text(path).map_err(|cause| DiscoveryError::File { path: path.clone(), cause })
         };
+        let token = self.token_file.as_ref().map(read).transpose()?.map(|it| it.trim().to_owned());
         Ok(match token.filter(|token| !token.is_empty()).or_else(|| self.token.clone()) {
             Some(token) => request.header("x-consul-token", &token),
             None => request,

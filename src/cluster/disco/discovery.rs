@@ -3,6 +3,9 @@
 use super::registry::Registry;
 use crate::sys::cancel::Cancel;
 use serde_json::Value;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 
 /// Where other nodes may be.
 pub trait Discovery: Send + Sync + 'static {
@@ -36,4 +39,30 @@ pub enum Registration {
     Member(String),
     /// There is no leader yet.
     Nowhere,
+}
+
+/// Why discovery knows nothing now.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DiscoveryError {
+    #[error("{}: {cause}", .path.display())]
+    File { path: PathBuf, cause: io::Error },
+    #[error("lookup {name}: {cause}")]
+    Lookup { name: String, cause: io::Error },
+    #[error("lookup {name}: name server {server}: {cause}")]
+    NameServer { name: String, server: SocketAddr, cause: io::Error },
+    /// There is no usable answer. The released traits `Discovery` and `Key` give only such a text.
+    #[error("{0}")]
+    NoAnswer(String),
+}
+
+impl From<String> for DiscoveryError {
+    fn from(text: String) -> DiscoveryError {
+        DiscoveryError::NoAnswer(text)
+    }
+}
+
+impl From<DiscoveryError> for String {
+    fn from(error: DiscoveryError) -> String {
+        error.to_string()
+    }
 }

@@ -4,7 +4,7 @@
 use super::lookup_thread::LookupThread;
 use super::resolver::{RESOLV_CONF, Resolver, Service};
 use super::settings::Settings;
-use super::{Discovery, list};
+use super::{Discovery, DiscoveryError, list};
 use crate::config::DiscoMode;
 use crate::config::address::split_host_port;
 use crate::sys::cancel::Cancel;
@@ -93,7 +93,7 @@ impl Discovery for Dns {
         };
         let found = self
             .lookup_thread
-            .run(cancel, LOOKUP_TIME_MAX, move || question.look_up())
+            .run(cancel, LOOKUP_TIME_MAX, move || question.look_up().map_err(String::from))
             .unwrap_or_else(|| Err("no answer from the name servers".to_owned()));
         let mut last = self.last.lock();
         match &found {
@@ -156,13 +156,13 @@ fn service_name(name: &str, service: &str) -> String {
 impl Question {
     /// Returns host:port texts, sorted and without repetitions. Blocks as long as the name servers
     /// take.
-    fn look_up(&self) -> Result<Vec<String>, String> {
+    fn look_up(&self) -> Result<Vec<String>, DiscoveryError> {
         let mut found = match self {
             Question::Listed(hosts) => hosts.clone(),
             Question::Addresses { name, port } => addresses(name, *port)?,
             Question::Services { name, service } => {
                 let resolver = Resolver::read(RESOLV_CONF)
-                    .map_err(|error| format!("{RESOLV_CONF}: {error}"))?;
+                    .map_err(|cause| DiscoveryError::File { path: RESOLV_CONF.into(), cause })?;
                 addresses_of(&resolver.services(&service_name(name, service))?)?
             }
         };
@@ -172,14 +172,13 @@ impl Question {
     }
 }
 
-fn addresses(host: &str, port: u16) -> Result<Vec<String>, String> {
-    let found =
-        (host, port).to_socket_addrs().map_err(|error| format!("lookup {host}: {error}"))?;
-    Ok(found.map(|address| address.to_string()).collect())
+fn addresses(host: &str, port: u16) -> Result<Vec<String>, DiscoveryError> {
+    let failed = |cause| DiscoveryError::Lookup { name: host.to_owned(), cause };
+    Ok((host, port).to_socket_addrs().map_err(failed)?.map(|address| address.to_string()).collect())
 }
 
 /// A host without an address does not hide the others.
-fn addresses_of(services: &[Service]) -> Result<Vec<String>, String> {
+fn addresses_of(services: &[Service]) -> Result<Vec<String>, DiscoveryError> {
     let (mut found, mut failure) = (Vec::new(), None);
     for (host, port) in services {
         match addresses(host, *port) {

@@ -3,7 +3,7 @@
 
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, Tls};
-use crate::client::{Client, ClientSettings, ErrorKind};
+use crate::client::{self, Client, ClientSettings, ErrorKind};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
@@ -15,7 +15,21 @@ const ENDPOINT: &str = "localhost:2379";
 /// there.
 const DIAL_TIME_MIN: Duration = Duration::from_secs(2);
 
-type Failure = (ErrorKind, String);
+#[derive(Debug, thiserror::Error)]
+enum EtcdError {
+    #[error(transparent)]
+    Request(client::Error),
+    #[error(transparent)]
+    AuthenticationOff(client::Error),
+    /// It comes from how etcd is set up, and has this remedy.
+    #[error("{0} ({1})")]
+    Setup(client::Error, &'static str),
+    #[error("{0}: the answer is not one of etcd")]
+    OtherService(String),
+    /// One for each endpoint.
+    #[error("{}", .0.iter().map(EtcdError::to_string).collect::<Vec<_>>().join("; "))]
+    All(Vec<EtcdError>),
+}
 
 /// A client for the leader's key in etcd.
 pub struct Etcd {
@@ -72,7 +86,7 @@ impl Etcd {
     }
 
     /// Asks one server after the other.
-    fn ask(&self, path: &str, question: &Value) -> Result<Value, String> {
+    fn ask(&self, path: &str, question: &Value) -> Result<Value, EtcdError> {
         let until = Instant::now() + REQUEST_TIME_MAX;
         let endpoints = self.endpoints.lock().clone();
         let mut failures = Vec::new();
@@ -87,7 +101,7 @@ impl Etcd {
                 Err(error) => failures.push(error),
             }
         }
-        Err(failures.join("; "))
+        Err(EtcdError::All(failures))
     }
 
     fn ask_one(
@@ -96,7 +110,7 @@ impl Etcd {
         path: &str,
         question: &Value,
         time_max: Duration,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, EtcdError> {
         let until = Instant::now() + time_max;
         // A token is kept only after a success: etcd refuses an old one in many ways, and some
         // versions just close the connection.
@@ -107,20 +121,22 @@ impl Etcd {
             Ok(answer)
         };
         match known.map(|token| ask(Some(token))) {
-            None | Some(Err((ErrorKind::Status(_) | ErrorKind::Broken, _))) => {
-                self.log_in(endpoint, until).and_then(ask)
+            Some(Ok(answer)) => Ok(answer),
+            Some(Err(EtcdError::Request(error)))
+                if !matches!(error.kind(), ErrorKind::Status(_) | ErrorKind::Broken) =>
+            {
+                Err(EtcdError::Request(error))
             }
-            Some(answer) => answer,
+            _ => self.log_in(endpoint, until).and_then(ask),
         }
-        .map_err(explain)
     }
 
     /// Returns a token. `None`: there is no user, or the server has authentication off.
-    fn log_in(&self, endpoint: &str, until: Instant) -> Result<Option<String>, Failure> {
+    fn log_in(&self, endpoint: &str, until: Instant) -> Result<Option<String>, EtcdError> {
         let Some((name, password)) = &self.user else { return Ok(None) };
         let question = json!({"name": name, "password": password});
         match self.post(endpoint, "auth/authenticate", &question, None, until) {
-            Err((_, text)) if text.contains("authentication is not enabled") => Ok(None),
+            Err(EtcdError::AuthenticationOff(_)) => Ok(None),
             answer => Ok(answer?["token"].as_str().map(str::to_owned)),
         }
     }
@@ -132,7 +148,7 @@ impl Etcd {
         question: &Value,
         token: Option<&str>,
         until: Instant,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, EtcdError> {
         let (url, body) = (format!("{endpoint}/v3/{path}"), question.to_string());
         let mut request = self
             .client
@@ -144,19 +160,21 @@ impl Etcd {
         if let Some(token) = token {
             request = request.header("authorization", token);
         }
-        let answer = request.send().and_then(|answer| answer.ok()?.text());
-        let text = answer.map_err(|error| (error.kind(), error.to_string()))?;
+        let text = request.send().and_then(|answer| answer.ok()?.text()).map_err(classify)?;
         // Another service at this address must not pass for an etcd without the key.
-        let answer = serde_json::from_str::<Value>(&text).ok();
-        answer.filter(|answer| answer["header"].is_object()).ok_or_else(|| {
-            (ErrorKind::Broken, format!("{endpoint}: the answer is not one of etcd"))
-        })
+        let answer =
+            serde_json::from_str::<Value>(&text).ok().filter(|it| it["header"].is_object());
+        answer.ok_or_else(|| EtcdError::OtherService(endpoint.to_owned()))
     }
 }
 
-/// Adds the remedy to errors that come from how etcd is set up.
-fn explain((kind, text): Failure) -> String {
-    let advice = if kind == ErrorKind::Status(404) {
+/// The gateway gives many errors the same status and code, so only their texts tell them apart.
+/// `tests/network/discovery/etcd.rs` provokes each of these in a real etcd.
+fn classify(error: client::Error) -> EtcdError {
+    let text = error.to_string();
+    let advice = if text.contains("authentication is not enabled") {
+        return EtcdError::AuthenticationOff(error);
+    } else if error.kind() == ErrorKind::Status(404) {
         "etcd's JSON gateway is off, or not at this address: start etcd (3.4 or later) with --enable-grpc-gateway=true, or put \
          \"enable-grpc-gateway: true\" into its configuration file"
     } else if text.contains("CommonName") {
@@ -165,9 +183,9 @@ fn explain((kind, text): Failure) -> String {
     } else if text.contains("user name is empty") {
         "etcd has authentication on: give \"username\" and \"password\" in -disco-config"
     } else {
-        return text;
+        return EtcdError::Request(error);
     };
-    format!("{text} ({advice})")
+    EtcdError::Setup(error, advice)
 }
 
 /// The gateway writes 64-bit numbers as texts, and leaves out zeros.
@@ -177,7 +195,8 @@ fn number(value: &Value) -> Option<u64> {
 
 impl Key for Etcd {
     fn read(&self) -> Result<Option<Entry>, String> {
-        let answer = self.ask("kv/range", &json!({"key": self.key}))?;
+        let answer =
+            self.ask("kv/range", &json!({"key": self.key})).map_err(|it| it.to_string())?;
         let Some(found) = answer["kvs"].get(0) else { return Ok(None) };
         let value = STANDARD.decode(found["value"].as_str().unwrap_or_default()).ok();
         let entry = value.zip(number(&found["mod_revision"]));
@@ -199,8 +218,8 @@ impl Key for Etcd {
             }
         }
         let put = json!({"request_put": {"key": self.key, "value": STANDARD.encode(value)}});
-        let answer = self.ask("kv/txn", &json!({"compare": [unchanged], "success": [put]}))?;
-        Ok(answer["succeeded"].as_bool().unwrap_or(false))
+        let answer = self.ask("kv/txn", &json!({"compare": [unchanged], "success": [put]}));
+        Ok(answer.map_err(|error| error.to_string())?["succeeded"] == true)
     }
 }
 

@@ -17,7 +17,7 @@ mod resolver;
 mod settings;
 pub(crate) mod warnings;
 
-pub(crate) use discovery::Discovery;
+pub(crate) use discovery::{Discovery, DiscoveryError};
 
 #[doc(hidden)]
 pub use crate::released::cluster::disco::*;
@@ -60,7 +60,7 @@ pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Discovery>, 
                 return Err("-disco-mode lan requires -cluster-key".to_owned());
             };
             let names = |file: &Path| {
-                let keys = ClusterKeys::read(file)?;
+                let keys = ClusterKeys::load(file)?;
                 Ok::<_, String>(keys.all().iter().map(ClusterKey::name).collect())
             };
             let lan = Arc::new(lan::Lan::start(&config.raft.adv_addr, names(file)?)?);
@@ -89,6 +89,6 @@ pub(crate) fn check(config: &Config) -> Result<(), String> {
 }
 
 /// A list in the format of the log lines.
-fn list(items: &[String]) -> String {
+pub(super) fn list(items: &[String]) -> String {
     format!("[{}]", items.join(" "))
 }

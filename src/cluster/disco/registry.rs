@@ -8,7 +8,7 @@ use super::discovery::Registration;
 use super::dns::last_contact;
 use super::lookup_thread::LookupThread;
 use super::settings::Settings;
-use super::{Discovery, consul, etcd};
+use super::{Discovery, DiscoveryError, consul, etcd};
 use crate::config::{Config, DiscoConfig, DiscoMode};
 use crate::node::Node;
 use crate::sys::cancel::Cancel;
@@ -152,11 +152,11 @@ impl Registry {
             address: config.raft.adv_addr.clone(),
             founder: None,
         };
-        Registry::with(disco.mode, key, me)
+        Registry::with(disco.mode, key, me).map_err(|error| error.to_string())
     }
 
-    fn with(mode: DiscoMode, key: Arc<dyn Key>, me: Record) -> Result<Registry, String> {
-        let lookup_thread = LookupThread::start().map_err(|error| error.to_string())?;
+    fn with(mode: DiscoMode, key: Arc<dyn Key>, me: Record) -> std::io::Result<Registry> {
+        let lookup_thread = LookupThread::start()?;
         Ok(Registry { mode, key, me, lookup_thread, answered: Mutex::default() })
     }
 
@@ -169,7 +169,7 @@ impl Registry {
         &self,
         cancel: &Cancel,
         question: impl FnOnce(&dyn Key) -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
+    ) -> Result<T, DiscoveryError> {
         let key = Arc::clone(&self.key);
         let answer = self.lookup_thread.run(cancel, ANSWER_TIME_MAX, move || question(&*key));
         let answer = answer.unwrap_or_else(|| Err("no answer in time".to_owned()))?;
@@ -177,14 +177,13 @@ impl Registry {
         Ok(answer)
     }
 
-    fn read(&self, cancel: &Cancel) -> Result<Option<(Record, u64)>, String> {
+    fn read(&self, cancel: &Cancel) -> Result<Option<(Record, u64)>, DiscoveryError> {
         let Some(entry) = self.ask(cancel, |key| key.read())? else { return Ok(None) };
-        match Record::from_bytes(&entry.value) {
-            Some(record) => Ok(Some((record, entry.version))),
-            None => {
-                Err("the key does not name a node: delete it, or use another -disco-key".to_owned())
-            }
-        }
+        let unusable =
+            || "the key does not name a node: delete it, or use another -disco-key".into();
+        let record =
+            Record::from_bytes(&entry.value).ok_or_else(|| DiscoveryError::NoAnswer(unusable()))?;
+        Ok(Some((record, entry.version)))
     }
 
     /// Finds the role of a node that has no cluster. A voter writes the key if there is none.
@@ -246,7 +245,7 @@ impl Registry {
         if entry.as_ref().is_some_and(|entry| entry.value == text.as_bytes()) {
             return Ok(true);
         }
-        self.ask(cancel, move |key| key.write(entry.map(|entry| entry.version), &text))
+        Ok(self.ask(cancel, move |key| key.write(entry.map(|entry| entry.version), &text))?)
     }
 }
 

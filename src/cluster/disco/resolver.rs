@@ -1,6 +1,7 @@
 //! Looks up SRV records, for which the standard library has no function. Name servers, search
 //! domains and time limits are those of `/etc/resolv.conf`, which is read anew each time.
 
+use super::DiscoveryError;
 use crate::sys::random;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, TYPE};
@@ -34,13 +35,6 @@ pub struct Resolver {
 
 /// A host name with a port.
 pub type Service = (String, u16);
-
-/// What a server says about a name.
-enum Answer {
-    Found(Vec<Service>),
-    /// The name does not exist, or has no such records.
-    Absent,
-}
 
 impl Resolver {
     /// # Errors
@@ -115,57 +109,60 @@ impl Resolver {
     ///
     /// # Errors
     /// There are no such records, or no server answers.
-    pub fn services(&self, name: &str) -> Result<Vec<Service>, String> {
+    pub fn services(&self, name: &str) -> Result<Vec<Service>, DiscoveryError> {
         let mut failure = None;
         for candidate in self.candidates(name) {
             match self.ask_all(&candidate) {
-                Ok(Answer::Found(services)) => return Ok(services),
-                Ok(Answer::Absent) => {}
+                Ok(services) if services.is_empty() => {}
+                Ok(services) => return Ok(services),
                 Err(error) => failure = Some(error),
             }
         }
-        let why = failure.unwrap_or_else(|| "no such service".to_owned());
-        Err(format!("lookup {name}: {why}"))
+        let name = name.to_owned();
+        Err(match failure {
+            Some((server, cause)) => DiscoveryError::NameServer { name, server, cause },
+            None => DiscoveryError::Lookup { name, cause: io::Error::other("no such service") },
+        })
     }
 
-    /// Asks one server after the other until one knows about this name.
-    fn ask_all(&self, name: &str) -> Result<Answer, String> {
-        let mut failure = String::new();
-        for _ in 0..self.attempts {
-            for server in &self.servers {
-                match self.ask(server, name) {
-                    Ok(answer) => return Ok(answer),
-                    Err(error) => failure = format!("name server {server}: {error}"),
-                }
+    /// Asks one server after the other until one knows whether this name has records. The error is
+    /// that of the last one.
+    fn ask_all(&self, name: &str) -> Result<Vec<Service>, (SocketAddr, io::Error)> {
+        let mut answer = Ok(Vec::new());
+        for server in (0..self.attempts).flat_map(|_| &self.servers) {
+            answer = self.ask(server, name).map_err(|error| (*server, name_timeout(error)));
+            if answer.is_ok() {
+                break;
             }
         }
-        Err(failure)
+        answer
     }
 
-    fn ask(&self, server: &SocketAddr, name: &str) -> Result<Answer, String> {
-        let id = random::u64().map_err(|error| error.to_string())? as u16;
+    fn ask(&self, server: &SocketAddr, name: &str) -> io::Result<Vec<Service>> {
+        let id = random::u64()? as u16;
         let mut query = Packet::new_query(id);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
-        let owner = Name::new(name).map_err(|error| format!("{name:?} is no name: {error}"))?;
+        let owner = Name::new(name).map_err(|it| invalid(format!("{name:?} is no name: {it}")))?;
         let (kind, class) = (QTYPE::TYPE(TYPE::SRV), QCLASS::CLASS(CLASS::IN));
         query.questions.push(Question::new(owner, kind, class, false));
-        let bytes = query.build_bytes_vec().map_err(|error| error.to_string())?;
+        let bytes = query.build_bytes_vec().map_err(io::Error::other)?;
         let until = Instant::now() + self.timeout;
-        let answer = over_udp(server, &bytes, until).map_err(text_of)?;
-        match read_answer(&answer, &query)? {
-            Some(answer) => Ok(answer),
-            None => {
-                let answer = over_tcp(server, &bytes, until).map_err(text_of)?;
-                read_answer(&answer, &query)?.ok_or_else(|| "a truncated answer".to_owned())
-            }
+        if let Some(services) = read_answer(&over_udp(server, &bytes, until)?, &query)? {
+            return Ok(services);
         }
+        let answer = over_tcp(server, &bytes, until)?;
+        read_answer(&answer, &query)?.ok_or_else(|| invalid("a truncated answer"))
     }
 }
 
-fn text_of(error: io::Error) -> String {
+fn invalid(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.into())
+}
+
+fn name_timeout(error: io::Error) -> io::Error {
     match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer".to_owned(),
-        _ => error.to_string(),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => io::Error::other("no answer"),
+        _ => error,
     }
 }
 
@@ -219,8 +216,8 @@ fn read_all(stream: &mut TcpStream, mut buffer: &mut [u8], until: Instant) -> io
 }
 
 /// `None`: the answer is truncated, and must be asked for over TCP.
-fn read_answer(bytes: &[u8], query: &Packet) -> Result<Option<Answer>, String> {
-    let packet = Packet::parse(bytes).map_err(|error| format!("an invalid answer: {error}"))?;
+fn read_answer(bytes: &[u8], query: &Packet) -> io::Result<Option<Vec<Service>>> {
+    let packet = Packet::parse(bytes).map_err(|it| invalid(format!("an invalid answer: {it}")))?;
     let is_ours = packet.id() == query.id()
         && packet.has_flags(PacketFlag::RESPONSE)
         && packet.questions.first().is_none_or(|asked| {
@@ -228,15 +225,15 @@ fn read_answer(bytes: &[u8], query: &Packet) -> Result<Option<Answer>, String> {
             asked.eq_ignore_ascii_case(&wanted)
         });
     if !is_ours {
-        return Err("an answer to another question".to_owned());
+        return Err(invalid("an answer to another question"));
     }
     if packet.has_flags(PacketFlag::TRUNCATION) {
         return Ok(None);
     }
     match packet.rcode() {
         RCODE::NoError => {}
-        RCODE::NameError => return Ok(Some(Answer::Absent)),
-        other => return Err(format!("it answers {other:?}")),
+        RCODE::NameError => return Ok(Some(Vec::new())),
+        other => return Err(invalid(format!("it answers {other:?}"))),
     }
     let service = |record: &simple_dns::ResourceRecord| match &record.rdata {
         // The target "." means that the service does not exist there.
@@ -245,8 +242,7 @@ fn read_answer(bytes: &[u8], query: &Packet) -> Result<Option<Answer>, String> {
         }
         _ => None,
     };
-    let services: Vec<Service> = packet.answers.iter().filter_map(service).collect();
-    Ok(Some(if services.is_empty() { Answer::Absent } else { Answer::Found(services) }))
+    Ok(Some(packet.answers.iter().filter_map(service).collect()))
 }
 
 #[cfg(test)]
@@ -339,10 +335,11 @@ mod tests {
         let resolver = asking(vec![good], 60_000);
         let found = resolver.services("_x._tcp").expect("it is in the search domain");
         assert_eq!(found, [("h.example".to_owned(), 1), ("h.example".to_owned(), 2)]);
-        let error = resolver.services("_y._tcp.").expect_err("the name does not exist");
+        let error = resolver.services("_y._tcp.").expect_err("the name does not exist").to_string();
         assert_eq!(error, "lookup _y._tcp.: no such service");
         thread.join().expect("the server does not panic");
-        let error = asking(vec![dead], 20).services("_x._tcp.").expect_err("nobody answers");
+        let error =
+            asking(vec![dead], 20).services("_x._tcp.").expect_err("nobody answers").to_string();
         assert!(error.starts_with("lookup _x._tcp.: name server 127.0.0.1:"), "{error}");
     }
 

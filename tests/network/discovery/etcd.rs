@@ -168,6 +168,15 @@ fn a_needless_user_and_a_tiny_timeout_do_no_harm_and_neither_does_an_outage() {
 }
 
 #[test]
+fn a_missing_user_is_named() {
+    needs!("etcd");
+    let (etcd, dir) = (Etcd::start(), TempDir::new("etcd-no-user"));
+    etcd.enable_authentication();
+    let node = launch(&dir, &json!({"endpoints": [format!("127.0.0.1:{}", etcd.port)]})).spawn();
+    node.wait_for_log("etcd has authentication on");
+}
+
+#[test]
 fn a_gateway_that_is_off_is_named() {
     needs!("etcd");
     let etcd = Etcd::run("http", &["--enable-grpc-gateway=false".to_owned()]);
