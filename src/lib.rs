@@ -1,5 +1,9 @@
 //! Ferrolite: SQLite, replicated with Raft and served over HTTP.
 //!
+//! **The interface to build on is the HTTP API and the command line**, which `docs/` describes.
+//! This crate is the inside of the program. The items that a release has made public keep working,
+//! but no new ones are added, and old names live on as aliases in the private module `released`.
+//!
 //! # Modules, from the highest to the lowest
 //!
 //! A module names only modules below it. `tests/project/tidy.rs` checks this.

@@ -50,7 +50,7 @@ pub fn backoff(failures: u32, min: Duration, max: Duration) -> Duration {
 /// The term in which this node leads, once it has applied the first entry of that term. Before
 /// that, a leader does not know all that is committed.
 pub fn leading_term(node: &NodeHandle) -> Option<Term> {
-    let applied_term = Term(node.state().applier.applied_term.load(Ordering::Acquire));
+    let applied_term = Term(node.shared().applier.applied_term.load(Ordering::Acquire));
     (node.is_leader() && node.term() == applied_term).then_some(applied_term)
 }
 

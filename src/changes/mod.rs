@@ -221,7 +221,7 @@ impl Hub {
     /// The last entry that could change data.
     pub fn changed(&self) -> Index {
         let changed =
-            |node: &NodeHandle| node.state().applier.changed_index.load(Ordering::Acquire);
+            |node: &NodeHandle| node.shared().applier.changed_index.load(Ordering::Acquire);
         Index(self.node.get().map_or(0, changed))
     }
 
@@ -244,7 +244,7 @@ impl Hub {
     /// its changes.
     fn recent(&self, node: &NodeHandle) -> Option<MutexGuard<'_, Recent>> {
         let mut recent = self.recent.lock();
-        let copy = &node.state().copy;
+        let copy = &node.shared().copy;
         recent.belongs_to(copy.taken_over.load(Ordering::Acquire));
         (!copy.quarantine.is_on()).then_some(recent)
     }
@@ -299,7 +299,7 @@ impl Hub {
                 self.poke();
                 continue;
             }
-            let index = &node.state().applier.applied;
+            let index = &node.shared().applier.applied;
             if let Some(key) = waits.take() {
                 index.forget(key);
             }

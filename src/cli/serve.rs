@@ -2,8 +2,8 @@
 
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::config::{
-    AddedConfig, Config, ConfigError, Launch, ParseError, RawFlags, build_info, help, parse, slips,
-    validate,
+    Config, ConfigError, Launch, ParseError, RawFlags, ServerConfig, build_info, help, parse,
+    validate, warnings,
 };
 use crate::db::version::sqlite_version;
 use crate::server;
@@ -57,7 +57,7 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
         log::error!(target: logging::PROCESS, "{misuse}");
         return MISUSED;
     }
-    let serve = || server::run_with(&config, &AddedConfig::from_flags(&raw), &launch);
+    let serve = || server::serve(&ServerConfig::new(config, &raw), &launch);
     // A panic ends the process as on any other thread that the node needs.
     catch_unwind(AssertUnwindSafe(serve)).unwrap_or_else(|_| std::process::abort())
 }
@@ -72,8 +72,8 @@ pub(super) fn warn_of_flags(raw: &RawFlags, config: &Config) {
     for (flag, why) in &config.without_effect {
         log::warn!(target: logging::PROCESS, "-{flag} has no effect in this version: {why}");
     }
-    for slip in slips::find(raw) {
-        log::warn!(target: logging::PROCESS, "{slip}");
+    for warning in warnings::find(raw) {
+        log::warn!(target: logging::PROCESS, "{warning}");
     }
 }
 

@@ -49,19 +49,19 @@ pub trait NodeControl: Send + Sync + 'static {
 
 impl NodeControl for NodeHandle {
     fn cluster(&self) -> ClusterId {
-        self.state().facts.cluster
+        self.shared().facts.cluster
     }
 
     fn configuration(&self) -> CurrentMembership {
         let members = self.members();
-        let raft = self.state().raft.status.lock();
+        let raft = self.shared().raft.status.lock();
         let committed = raft.configuration_index <= raft.commit_index;
         CurrentMembership { members, committed }
     }
 
     fn age(&self) -> Duration {
-        match self.state().applier.created_us.load(Ordering::Relaxed) {
-            ..=0 => self.state().facts.started.elapsed(),
+        match self.shared().applier.created_us.load(Ordering::Relaxed) {
+            ..=0 => self.shared().facts.started.elapsed(),
             // A clock that is far behind must not make an old cluster look new.
             created_us => Duration::from_micros(clock::wall_us().abs_diff(created_us)),
         }
@@ -72,16 +72,16 @@ impl NodeControl for NodeHandle {
     }
 
     fn term(&self) -> u64 {
-        self.state().raft.status.lock().term
+        self.shared().raft.status.lock().term
     }
 
     fn leader(&self) -> Option<LeaderHint> {
-        self.state().raft.leader.lock().clone().map(|(id, address)| LeaderHint { id, address })
+        self.shared().raft.leader.lock().clone().map(|(id, address)| LeaderHint { id, address })
     }
 
     fn contacts(&self) -> Vec<PeerContact> {
         let members = self.members();
-        let mut contacts = self.state().raft.peers.lock().clone();
+        let mut contacts = self.shared().raft.peers.lock().clone();
         // The leader still sends to removed nodes for a while, so leave them out. A learner that
         // will vote counts as a voter, not as a read replica.
         contacts.retain_mut(|contact| {
@@ -109,6 +109,6 @@ impl NodeControl for NodeHandle {
     }
 
     fn extensions(&self) -> Extensions {
-        self.state().applier.extensions.lock().extensions.clone()
+        self.shared().applier.extensions.lock().extensions.clone()
     }
 }

@@ -51,7 +51,7 @@ impl ClusterState {
     }
 
     pub(super) fn holds_writes(&self) -> bool {
-        let changed = |it: &Watched| it.node.state().applier.changed_index.load(Ordering::Acquire);
+        let changed = |it: &Watched| it.node.shared().applier.changed_index.load(Ordering::Acquire);
         self.watched.get().is_some_and(|watched| changed(watched) > 0)
     }
 
@@ -90,8 +90,8 @@ impl Watch {
     pub fn start(cx: &Context) -> Option<Step<()>> {
         let node = cx.watched.get()?.node.clone();
         let watch = Watch {
-            applied: node.state().facts.applied_at_start,
-            logged: Index(node.state().raft_status().last_log_index),
+            applied: node.shared().facts.applied_at_start,
+            logged: Index(node.shared().raft_status().last_log_index),
             node,
             term: None,
             unchecked: BTreeSet::new(),
@@ -120,7 +120,7 @@ impl Watch {
             self.unchecked = BTreeSet::from([self.applied, self.logged.min(applied), applied]);
             self.check_until = cx.now + CHECK_TIME_MAX;
         }
-        let logged = Index(self.node.state().raft_status().last_log_index);
+        let logged = Index(self.node.shared().raft_status().last_log_index);
         (self.term, self.applied, self.logged) = (term, applied, logged);
         match leader.filter(|leader| *leader.id != *cx.settings.node.0).zip(self.unchecked.first())
         {
@@ -215,8 +215,7 @@ impl Watch {
         if let Some(successor) = own.successor(settings, neighbours).filter(|_| is_leaderless) {
             return self.leave(cx, &Superseded::by(settings, &own, successor));
         }
-        let (alarms, before) =
-            (&self.node.state().added().alarms, std::mem::take(&mut self.conflicts));
+        let (alarms, before) = (&self.node.shared().alarms, std::mem::take(&mut self.conflicts));
         for other in neighbours {
             let Some(text) = own.conflict(settings, other) else { continue };
             self.conflicts.insert(other.address.clone());

@@ -2,8 +2,8 @@
 //! [`Config::from_flags`] checks these and converts them.
 //!
 //! Reading order: `flags` (the table of flags), `parse` (Go's grammar of flags), `resolve` (the
-//! meaning of empty and zero values), `validate` (all checks), `slips` (warnings), this file (the
-//! typed result), `help` (the help text), `build_info` and `launch` (facts about the binary and the
+//! meaning of empty and zero values), `validate` (all checks), `warnings`, this file and
+//! `server` (the typed result), `help` (the help text), `build_info` and `launch` (facts about the binary and the
 //! process), `address` (splits `host:port`), `command_line` (the reader of flags that all commands
 //! share).
 //!
@@ -23,12 +23,14 @@ pub mod help;
 pub mod launch;
 pub mod parse;
 mod resolve;
-pub(crate) mod slips;
+mod server;
 mod transaction_mode;
 pub mod validate;
+pub(crate) mod warnings;
 
 pub use launch::Launch;
 pub use parse::{ParseError, RawFlags};
+pub(crate) use server::{ServerConfig, WriteLockTimes};
 pub(crate) use transaction_mode::TransactionMode;
 pub use validate::ConfigError;
 
@@ -53,71 +55,6 @@ pub struct Config {
     pub services: ServicesConfig,
     /// Flags that were changed but have no effect in this build, with the reason. They are logged.
     pub without_effect: Vec<(&'static str, &'static str)>,
-}
-
-/// Flags that came after release 0.1.0. Other crates can build a [`Config`] and its parts, so a new
-/// field there would break them: it goes here.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct AddedConfig {
-    /// `-metered-link`.
-    pub metered_link: bool,
-    /// `-feature-level-max`. `None`: the level is not held.
-    pub level_max: Option<u64>,
-    /// `-busy-poll`.
-    pub busy_poll: Duration,
-    /// `-idempotency-keys-max`. `None`: the default.
-    pub idempotency_keys_max: Option<u64>,
-    pub write_lock_times: WriteLockTimes,
-    pub transaction_mode: TransactionMode,
-    /// `-db-write-timeout`.
-    pub write_timeout: Option<Duration>,
-    /// `-memory-budget`. `None`: it follows the machine.
-    pub memory_budget: Option<u64>,
-    /// `-http-max-body-size` is given.
-    pub has_body_limit: bool,
-    /// `-http-shutdown-delay`. `None`: the node stops without a drain.
-    pub shutdown_delay: Option<Duration>,
-}
-
-/// How long a transaction may keep the write lock from others.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct WriteLockTimes {
-    /// `-write-lock-idle`.
-    pub idle: Duration,
-    /// `-write-lock-wait`.
-    pub wait: Duration,
-}
-
-impl WriteLockTimes {
-    fn from_flags(raw: &RawFlags) -> WriteLockTimes {
-        let time = |name| duration(raw.duration_ns(name));
-        WriteLockTimes { idle: time("write-lock-idle"), wait: time("write-lock-wait") }
-    }
-}
-
-impl Default for WriteLockTimes {
-    fn default() -> WriteLockTimes {
-        WriteLockTimes::from_flags(&RawFlags::default())
-    }
-}
-
-impl AddedConfig {
-    /// [`Config::from_flags`] has checked the flags.
-    pub fn from_flags(raw: &RawFlags) -> AddedConfig {
-        AddedConfig {
-            metered_link: raw.bool("metered-link"),
-            level_max: unless_zero(raw.uint("feature-level-max")),
-            busy_poll: duration(raw.duration_ns("busy-poll")),
-            idempotency_keys_max: Some(raw.uint("idempotency-keys-max")),
-            write_lock_times: WriteLockTimes::from_flags(raw),
-            transaction_mode: TransactionMode::from_name(raw.text("transaction-mode"))
-                .unwrap_or_default(),
-            write_timeout: interval(raw, "db-write-timeout"),
-            memory_budget: size::parse(raw.text("memory-budget")),
-            has_body_limit: raw.is_given("http-max-body-size"),
-            shutdown_delay: interval(raw, "http-shutdown-delay"),
-        }
-    }
 }
 
 /// Access control.
@@ -186,7 +123,7 @@ pub struct ClusterConfig {
     /// Compress snapshots on their way to other nodes.
     pub compress_snapshots: bool,
     pub protection: NodeProtection,
-    /// Time between two comparisons of all copies of the data, which the leader makes. `None`:
+    /// Time between two comparisons of all replicas, which the leader makes. `None`:
     /// never.
     pub verify_interval: Option<Duration>,
 }
@@ -280,7 +217,7 @@ pub struct RaftConfig {
     pub wal_segment_bytes: u64,
     /// Index of a log entry that must fail instead of being applied.
     pub skip_entry: Option<u64>,
-    /// How long a write may wait for its place in the log's queue.
+    /// How long a write may wait for capacity in the log's queue.
     pub apply_timeout: Duration,
     /// Hand leadership over before a graceful stop.
     pub shutdown_stepdown: bool,

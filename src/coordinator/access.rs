@@ -1,4 +1,4 @@
-//! Which permission a call of another node needs, and what a client is told after a refusal. Any
+//! Which permission a call of another node needs, and what a client gets after a refusal. Any
 //! thread.
 //!
 //! The node that calls has already checked its own credentials file. The node that is called does
@@ -6,21 +6,18 @@
 
 use super::Error;
 use crate::auth::Operation;
-use crate::command::{Action, Command, Step};
+use crate::command::{Action, Command, DecodeError, Step};
 use crate::db::session::kind;
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
 
 /// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
-/// each other with it (copies and hashes of the database), or because everybody may know the answer
+/// each other with it (snapshots and hashes of the database), or because everybody may know the answer
 /// (who leads). `is_voter` says whether the member of this name votes.
-///
-/// # Errors
-/// The call is a write that must not go into the log, for this reason.
 pub(super) fn operation(
     call: &Call,
     is_voter: impl Fn(&str) -> bool,
-) -> Result<Option<Operation>, String> {
+) -> Result<Option<Operation>, BadWrite> {
     Ok(match call {
         Call::Meta
         | Call::History(_)
@@ -50,17 +47,23 @@ pub(super) fn operation(
     })
 }
 
+/// Why a forwarded write must not go into the log.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadWrite {
+    #[error("a forwarded write cannot be read: {0}")]
+    Unreadable(DecodeError),
+    #[error("a forwarded write is no request of a client")]
+    NotOfClient,
+    #[error("a forwarded write carries no request id")]
+    NoRequestId,
+}
+
 /// Bytes from another node go into the log only if every node can read them.
-fn write_operation(write: &WriteCall) -> Result<Operation, String> {
-    let command = Command::decode(&write.payload);
-    let command = command.map_err(|error| format!("a forwarded write cannot be read: {error}"))?;
+fn write_operation(write: &WriteCall) -> Result<Operation, BadWrite> {
+    let command = Command::decode(&write.payload).map_err(BadWrite::Unreadable)?;
     // Other actions, such as the verdict of a divergence check, come only from the leader itself.
-    let operation =
-        of_action(&command.action).ok_or("a forwarded write is no request of a client")?;
-    if command.request.is_none() {
-        return Err("a forwarded write carries no request id".to_owned());
-    }
-    Ok(operation)
+    let operation = of_action(&command.action).ok_or(BadWrite::NotOfClient)?;
+    command.request.map(|_| operation).ok_or(BadWrite::NoRequestId)
 }
 
 /// The operation of a client's write; `None`: the action is never a client's.
@@ -210,7 +213,7 @@ mod tests {
 
     #[test]
     fn only_a_clients_write_with_an_id_goes_into_the_log() {
-        let error = |call: &Call| operation(call, |_| false).expect_err("it must not");
+        let error = |call: &Call| operation(call, |_| false).expect_err("it must not").to_string();
         assert_eq!(
             error(&write(Action::Vacuum, true)),
             "a forwarded write is no request of a client"

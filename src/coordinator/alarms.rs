@@ -3,7 +3,7 @@
 
 use super::{Coordinator, activity};
 use crate::node::crash_note::Suspect;
-use crate::node::state::NodeState;
+use crate::node::shared::SharedState;
 use crate::node::{NodeHandle, diverged};
 use crate::sys::clock;
 use crate::telemetry::alarms::{Alarm, Raised};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const TEXT_CHANGES_STUCK: &str = "changes wait for their receiver, and take more and more room: start all nodes with the same -cdc-config, \
+const TEXT_CHANGES_STUCK: &str = "changes wait for their receiver, and take more and more space: start all nodes with the same -cdc-config, \
      or with -cdc-config off if nobody shall receive them";
 
 const TEXT_WAL: &str = "another process holds a read transaction on the database, so its -wal file grows without limit";
@@ -45,7 +45,7 @@ impl Coordinator {
 }
 
 fn of_store(node: &NodeHandle) -> Vec<Raised> {
-    let state = node.state();
+    let state = node.shared();
     // Another leader may know the receiver.
     let is_stuck = node.is_leader() && state.changes_stuck.load(Ordering::Relaxed);
     let withheld = |Suspect { entry, ends, .. }| {
@@ -57,19 +57,19 @@ fn of_store(node: &NodeHandle) -> Vec<Raised> {
         (Alarm::Quarantine, state.copy.quarantine.why()),
         (Alarm::Extensions, state.applier.extensions_wait.lock().clone()),
         (Alarm::ChangesUnclaimed, is_stuck.then(|| TEXT_CHANGES_STUCK.to_owned())),
-        (Alarm::Deviation, state.added().deviation.alarm()),
-        (Alarm::ReplicasDiffer, state.added().difference.alarm()),
+        (Alarm::Deviation, state.deviation.alarm()),
+        (Alarm::ReplicasDiffer, state.difference.alarm()),
         (Alarm::EntryWithheld, state.copy.suspect.lock().map(withheld)),
         (Alarm::LongWrite, long_write(node)),
         (Alarm::OutsideReader, node.readers().is_wal_held_outside().then(|| TEXT_WAL.to_owned())),
     ];
     let states = states.into_iter().filter_map(|(alarm, detail)| Some(alarm.with(detail?)));
-    states.chain(silent_voters(state)).chain(state.added().alarms.raised()).collect()
+    states.chain(silent_voters(state)).chain(state.alarms.raised()).collect()
 }
 
 /// Without the SQL, which needs a permission of its own.
 fn long_write(node: &NodeHandle) -> Option<String> {
-    let running = node.state().added().applying.current()?;
+    let running = node.shared().applying.current()?;
     let (id, time) = (activity::applying_id(node, &running), clock::since(running.entry_since));
     (time >= LONG_WRITE).then(|| {
         let seconds = time.as_secs();
@@ -78,8 +78,8 @@ fn long_write(node: &NodeHandle) -> Option<String> {
 }
 
 /// Also while nobody writes, when they lack no entries and so are not stalled.
-fn silent_voters(state: &NodeState) -> Vec<Raised> {
-    let stalled = state.added().stalled.lock().clone();
+fn silent_voters(state: &SharedState) -> Vec<Raised> {
+    let stalled = state.stalled.lock().clone();
     let peers = state.raft.peers.lock();
     let silent = peers.iter().filter(|peer| {
         peer.voter

@@ -2,7 +2,7 @@
 //!
 //! The leader makes it, after a majority has confirmed that it leads. Another node fetches the
 //! backup from the leader and passes it on as it arrives. With `noleader`, the node that is asked
-//! makes it from its own copy, however old that is.
+//! makes it from its own replica, however old that is.
 
 use super::leader::Route;
 use super::machine::read::check_ready;
@@ -13,7 +13,7 @@ use crate::db::backup::BackupOptions;
 use crate::net::{Feed, NetError, NetHandle};
 use crate::node::NodeHandle;
 use crate::node::backup::OwnBackup;
-use crate::sys::admission::{BACKUPS, Turn};
+use crate::sys::admission::{BACKUPS, Permit};
 use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::vars;
 use std::io::{self, Write};
@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 /// How long a backup waits for other backups to end.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+const PERMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long this node may take to apply what the backup must contain.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -69,10 +69,10 @@ pub trait ServeBackups {
 
 impl ServeBackups for Coordinator {
     fn backup(&self, request: BackupRequest, done: BackupDone) {
-        let BackupRequest { wish, no_leader, redirect, timeout, caller } = request;
+        let BackupRequest { wish: options, no_leader, redirect, timeout, caller } = request;
         let coordinator = self.shared_self();
         if no_leader {
-            let here: BackupStart = Box::new(move || coordinator.backup_here(&wish));
+            let here: BackupStart = Box::new(move || coordinator.backup_here(&options));
             return done(self.node().map(|_| here));
         }
         let Some((route, done)) = self.route_for_client(redirect.then_some(timeout), done) else {
@@ -80,10 +80,10 @@ impl ServeBackups for Coordinator {
         };
         if let (Route::Leader(leader), Some(net)) = (route, self.net()) {
             let (net, address) = (net.clone(), leader.address);
-            return done(Ok(Box::new(move || fetch(&net, &address, &wish, caller, timeout))));
+            return done(Ok(Box::new(move || fetch(&net, &address, &options, caller, timeout))));
         }
         // A node that does not lead any more lacks what another leader has acknowledged since.
-        let options = ReadOptions {
+        let read = ReadOptions {
             level: Level::Linearizable,
             redirect,
             timeout,
@@ -92,8 +92,8 @@ impl ServeBackups for Coordinator {
             purpose: ReadPurpose::Backup,
             ..ReadOptions::default()
         };
-        let here: BackupStart = Box::new(move || coordinator.backup_here(&wish));
-        self.permit_read(&options, Box::new(move |permit| done(permit.map(|_| here))));
+        let here: BackupStart = Box::new(move || coordinator.backup_here(&options));
+        self.permit_read(&read, Box::new(move |permit| done(permit.map(|_| here))));
     }
 
     fn backup_sent(&self) {
@@ -110,20 +110,20 @@ impl Coordinator {
     ///
     /// # Errors
     /// Why there is no backup, or why it ended early.
-    pub(super) fn backup_for_peer(&self, wanted: &[u8], feed: &mut dyn Feed) -> Result<(), String> {
+    pub(super) fn backup_for_peer(&self, wanted: &[u8], feed: &mut dyn Feed) -> Result<(), Error> {
         // This thread ends with the connection.
         work_in_background();
         vars::cluster::NUM_BACKUP_REQ.add(1);
-        let wish = BackupOptions::decode(wanted)
-            .ok_or("the backup that is asked for is not known here")?;
-        self.confirm_leader().map_err(|error| error.to_string())?;
-        let stream = self.backup_here(&wish).map_err(|error| error.to_string())?;
+        let options = BackupOptions::decode(wanted)
+            .ok_or(Error::Request("the backup that is asked for is not known here".into()))?;
+        self.confirm_leader()?;
+        let stream = self.backup_here(&options)?;
         let sent = feed.begin().and_then(|()| stream(feed));
         if sent.is_err() {
             // The client gets what there is: it may have no other copy.
             let _ = feed.flush();
         }
-        sent.map_err(|error| error.to_string())
+        sent.map_err(|error| Error::Request(error.to_string()))
     }
 
     /// Makes a backup for this node's own service. Blocks.
@@ -132,12 +132,12 @@ impl Coordinator {
     /// This node does not lead, or there is no backup now.
     pub fn backup_as_leader(
         &self,
-        wish: &BackupOptions,
+        options: &BackupOptions,
         with_hash: bool,
     ) -> Result<LeaderBackup, Error> {
         let node = self.confirm_leader()?;
-        let index = node.state().applier.changed_index.load(Ordering::Relaxed);
-        let (permit, backup) = self.snapshot_here(wish)?;
+        let index = node.shared().applier.changed_index.load(Ordering::Relaxed);
+        let (permit, backup) = self.snapshot_here(options)?;
         let hash = with_hash.then(|| backup.hash()).transpose().map_err(Error::Request)?;
         Ok(LeaderBackup { index, hash, stream: stream(permit, backup) })
     }
@@ -149,7 +149,7 @@ impl Coordinator {
         if !node.is_leader() {
             return Err(Error::NotLeader);
         }
-        check_ready(node.state())?;
+        check_ready(node.shared())?;
         let (confirmed_tx, confirmed_rx) = crossbeam_channel::bounded(1);
         node.apply_committed(Box::new(move |index| drop(confirmed_tx.send(index))));
         match confirmed_rx.recv_timeout(APPLY_TIME_MAX) {
@@ -160,23 +160,23 @@ impl Coordinator {
     }
 
     /// Takes a snapshot of this node's replica. Blocks until this backup has a permit.
-    fn backup_here(&self, wish: &BackupOptions) -> Result<BackupStream, Error> {
-        self.snapshot_here(wish).map(|(permit, backup)| stream(permit, backup))
+    fn backup_here(&self, options: &BackupOptions) -> Result<BackupStream, Error> {
+        self.snapshot_here(options).map(|(permit, backup)| stream(permit, backup))
     }
 
-    fn snapshot_here(&self, wish: &BackupOptions) -> Result<(Turn, OwnBackup), Error> {
+    fn snapshot_here(&self, options: &BackupOptions) -> Result<(Permit, OwnBackup), Error> {
         let permit = permit()?;
         let node = self.node()?;
         if node.is_quarantined() {
             return Err(Error::Quarantined);
         }
-        let backup = node.backup(wish).map_err(Error::Request)?;
+        let backup = node.backup(options).map_err(Error::Request)?;
         vars::store::NUM_BACKUPS.add(1);
         Ok((permit, backup))
     }
 }
 
-fn stream(permit: Turn, backup: OwnBackup) -> BackupStream {
+fn stream(permit: Permit, backup: OwnBackup) -> BackupStream {
     Box::new(move |out| {
         let sent = backup.write_to(out);
         drop(permit);
@@ -188,14 +188,14 @@ fn stream(permit: Turn, backup: OwnBackup) -> BackupStream {
 fn fetch(
     net: &NetHandle,
     address: &str,
-    wish: &BackupOptions,
+    options: &BackupOptions,
     caller: Credentials,
     timeout: Duration,
 ) -> Result<BackupStream, Error> {
     // It takes a worker and a connection here, as a backup of this node does.
     let permit = permit()?;
     vars::proxy::REMOTE_BACKUPS.add(1);
-    let fetched = net.fetch(address, &caller.into(), &wish.encode(), timeout);
+    let fetched = net.fetch(address, &caller.into(), &options.encode(), timeout);
     let fetched = fetched.map_err(|error| match error {
         NetError::Unauthorized => Error::Unauthorized(Operation::Backup),
         NetError::Failed(text) => Error::Request(text),
@@ -208,9 +208,9 @@ fn fetch(
     }))
 }
 
-fn permit() -> Result<Turn, Error> {
-    // Scripts look for the beginning of this text.
+fn permit() -> Result<Permit, Error> {
+    // Scripts match the beginning of this text.
     let text = "failed to acquire backup CAS lock: other backups are being taken, try again \
                 later. The fixed limit is 2 at a time";
-    BACKUPS.enter_within(TURN_WAIT_MAX).ok_or_else(|| Error::Request(text.to_owned()))
+    BACKUPS.enter_within(PERMIT_WAIT_MAX).ok_or_else(|| Error::Request(text.to_owned()))
 }

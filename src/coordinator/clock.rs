@@ -83,7 +83,7 @@ impl Coordinator {
         let alarms = Arc::new(Alarms::default());
         self.show(Arc::clone(&alarms) as _, Alarm::Clock);
         let work = move || {
-            while !watch.node.state().signals.stopping.load(Ordering::Acquire) {
+            while !watch.node.shared().signals.stopping.load(Ordering::Acquire) {
                 let found = [watch.check_own(), watch.check_peers()].concat();
                 *alarms.0.lock() = found;
                 thread::sleep(POLL_INTERVAL);
@@ -101,7 +101,7 @@ fn since_us(write_us: i64) -> Option<i64> {
 impl Watch {
     /// The time since the last entry.
     fn idle_us(&self) -> Option<i64> {
-        since_us(self.node.state().applier.last_entry_time_us.load(Ordering::Relaxed))
+        since_us(self.node.shared().applier.last_entry_time_us.load(Ordering::Relaxed))
     }
 
     fn note_jump(&mut self, text: String) {

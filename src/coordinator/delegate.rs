@@ -17,7 +17,7 @@ use crate::db::TEXT_READ_CANCELLED;
 use crate::net::AnswerSender;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, ReadCall};
 use crate::node::NodeHandle;
-use crate::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Turn};
+use crate::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
 use crate::sys::{cancel, clock, random};
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use raft::Index;
@@ -90,8 +90,7 @@ impl Coordinator {
         // that this read is cancelled there.
         let key: Box<[u8]> = hex::encode(random::bytes::<16>().ok()?).into_bytes().into();
         let sql = request.statements.iter().map(|statement| &*statement.sql);
-        let activity =
-            self.node().ok()?.state().added().activity.begin(Kind::Read, options.client(), sql);
+        let activity = self.node().ok()?.shared().activity.begin(Kind::Read, options.client(), sql);
         let _watching = activity.watch();
         let timeout = self.read_deadline(options).saturating_duration_since(clock::now());
         let request = Command::encode_unstamped(&Action::Request(request), None);
@@ -159,7 +158,7 @@ impl Coordinator {
 struct Collected {
     results: Vec<StatementResult>,
     bytes: usize,
-    large: Option<Turn>,
+    large: Option<Permit>,
     is_full: bool,
 }
 

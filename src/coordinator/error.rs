@@ -1,6 +1,7 @@
 //! Why a whole request was not served. SQL errors are not here: they are results.
 
 use crate::auth::Operation;
+use crate::command::request_id::TEXT_EXPIRED;
 use crate::node::NodeError;
 
 /// `http/errors.rs` maps them to status codes. Clients compare the text that `Display` gives.
@@ -22,7 +23,7 @@ pub enum Error {
     #[error("store not ready")]
     StoreNotReady,
     /// This node's replica differs from the others and is being replaced.
-    #[error("store not ready: this node's copy differs from the others and is being replaced")]
+    #[error("store not ready: this node's replica differs from the others and is being replaced")]
     Quarantined,
     #[error("stale read")]
     StaleRead,
@@ -75,6 +76,14 @@ pub enum Error {
     /// `COMMIT` failed, or the whole request failed in another way. The text is SQLite's or ours.
     #[error("{0}")]
     Request(String),
+}
+
+impl Error {
+    /// Whether the request id is older than what the cluster remembers. The text is a result of the
+    /// state machine, so it never changes.
+    pub(crate) fn is_expired(&self) -> bool {
+        matches!(self, Error::OutcomeUnknown { why, .. } if why == TEXT_EXPIRED)
+    }
 }
 
 fn how_to_ask(key: Option<&str>) -> String {

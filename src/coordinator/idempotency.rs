@@ -15,7 +15,7 @@ impl Service for IdempotencyReport {
     }
 
     fn status(&self) -> Value {
-        let retention = *self.0.state().added().key_retention.lock();
+        let retention = *self.0.shared().key_retention.lock();
         json!({
             "keys": retention.keys,
             "keys_max": retention.keys_max,
@@ -25,7 +25,7 @@ impl Service for IdempotencyReport {
     }
 
     fn alarms(&self) -> Vec<String> {
-        let (retention, now_us) = (*self.0.state().added().key_retention.lock(), now_us());
+        let (retention, now_us) = (*self.0.shared().key_retention.lock(), now_us());
         if !retention.is_cut_short(now_us) {
             return Vec::new();
         }

@@ -48,7 +48,7 @@ impl Inbound {
                 }
                 None
             }
-            Err(why) => Some(refused(&why)),
+            Err(why) => Some(refused(&why.to_string())),
         }
     }
 }
@@ -109,7 +109,7 @@ impl Service for Inbound {
             Call::Verify { timeout } => self.coordinator.verify_for_peer(timeout, reply),
             Call::SendCopy { id } => match self.coordinator.leading() {
                 Ok(node) => {
-                    node.copy_wanted(NodeId(id.as_str().into()));
+                    node.snapshot_wanted(NodeId(id.as_str().into()));
                     reply.send(CallAnswer::Done);
                 }
                 Err(answer) => reply.send(*answer),
@@ -120,16 +120,16 @@ impl Service for Inbound {
             }
             Call::ShortOfSpace => {
                 if let (Some(node), Some(from)) = (self.coordinator.member(), from) {
-                    node.state().space.hear_short(from);
+                    node.shared().space.hear_short(from);
                 }
                 reply.send(CallAnswer::Done);
             }
             Call::Hash { index } => {
                 let node = self.coordinator.node.get();
-                let hashes = node.map(|node| (&node.state().copy.hashes, node.applied()));
+                let hashes = node.map(|node| (&node.shared().copy.hashes, node.applied()));
                 reply.send(match hashes {
                     Some((hashes, applied)) if hashes.will_never_come(index, applied) => {
-                        refused("the copy was not hashed there, and cannot be any more")
+                        refused("the replica was not hashed there, and cannot be any more")
                     }
                     hashes => CallAnswer::Hash(hashes.and_then(|(hashes, _)| hashes.get(index))),
                 });
@@ -168,7 +168,7 @@ impl Service for Inbound {
         if !self.access.permits_all(callers, Operation::Backup) {
             return Err(UNAUTHORIZED.to_owned());
         }
-        self.coordinator.backup_for_peer(wanted, feed)
+        self.coordinator.backup_for_peer(wanted, feed).map_err(|error| error.to_string())
     }
 }
 
@@ -177,14 +177,14 @@ impl Coordinator {
     pub fn meta(&self) -> NodeInfo {
         let node = self.node.get();
         let recovering = self.recovering.lock().filter(|_| node.is_none());
-        let raft = node.map(|node| node.state().raft_status()).unwrap_or_default();
+        let raft = node.map(|node| node.shared().raft_status()).unwrap_or_default();
         NodeInfo {
             id: self.settings.node_id.clone(),
             api_url: self.settings.api_url.clone(),
             version: self.settings.version.clone(),
             commit_index: Index(raft.commit_index),
             is_leader: node.is_some_and(NodeHandle::is_leader),
-            cluster: self.member().map(|node| node.state().facts.cluster),
+            cluster: self.member().map(|node| node.shared().facts.cluster),
             recovering: recovering.map(|(cluster, _)| cluster),
             term: Term(raft.term),
             log_end: match recovering {
@@ -209,7 +209,7 @@ impl Coordinator {
     /// Whether a member of this name votes, or will vote.
     fn is_voter(&self, id: &str) -> bool {
         let Some(node) = self.member() else { return false };
-        let members = node.state().raft.members.lock();
+        let members = node.shared().raft.members.lock();
         members.iter().any(|member| *member.id.0 == *id && member.suffrage != Suffrage::NonVoter)
     }
 
@@ -228,7 +228,7 @@ impl Coordinator {
         }
         // The other node forgets the write when its client's time is over, but it may run on.
         let client = Client { callers, key: None };
-        let activity = node.state().added().activity.begin(Kind::Forwarded, client, []);
+        let activity = node.shared().activity.begin(Kind::Forwarded, client, []);
         codec::set_label(&mut write.payload, activity.label());
         let coordinator = self.shared_self();
         // It must not wait for capacity here: other calls of the same node wait behind this one.
@@ -252,12 +252,12 @@ impl Coordinator {
             Ok(node) => node,
             Err(answer) => return reply.send(*answer),
         };
-        if let Err(error) = check_ready(node.state()) {
+        if let Err(error) = check_ready(node.shared()) {
             return reply.send(not_ready(&error.to_string()));
         }
         let coordinator = self.shared_self();
         let node = &node.without_waiting();
-        // Look at the term after the index: it must not be older than the term in which the index
+        // Read the term after the index: it must not be older than the term in which the index
         // was committed.
         let of_term = node.clone();
         let readable =

@@ -27,7 +27,7 @@ impl Service for Links {
     }
 
     fn status(&self) -> Value {
-        let raft = &self.node.state().raft;
+        let raft = &self.node.shared().raft;
         let last = raft.status.lock().last_log_index;
         let contacts = raft.peers.lock().clone();
         let mut links = Map::new();
@@ -42,8 +42,7 @@ impl Service for Links {
             if let Some(contact) = contacts.iter().find(|contact| *contact.id == *member.id.0) {
                 link["lag_entries"] = last.saturating_sub(contact.matched.index.0).into();
                 link["lag_seconds"] = (contact.behind_ms as f64 / 1e3).into();
-                link["stalled"] =
-                    self.node.state().added().stalled.lock().contains(&member.id).into();
+                link["stalled"] = self.node.shared().stalled.lock().contains(&member.id).into();
             }
             links.insert(member.id.to_string(), link);
         }
@@ -56,6 +55,6 @@ impl Service for Links {
                 "node {id} lacks entries and has not advanced for a minute: check that it runs, its link and its disk"
             )
         };
-        self.node.state().added().stalled.lock().clone().into_iter().map(text).collect()
+        self.node.shared().stalled.lock().clone().into_iter().map(text).collect()
     }
 }

@@ -10,7 +10,7 @@ use crate::command::{Action, Extensions, Level};
 use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
 use crate::db::{self, extensions};
 use crate::node::NodeHandle;
-use crate::sys::admission::{LOADS, Turn};
+use crate::sys::admission::{LOADS, Permit};
 use crate::sys::random;
 use crate::telemetry::vars;
 use crossbeam_channel::bounded;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a load waits for another load on this node.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+const PERMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The last entry of a load makes a file of all parts. A node makes at least this much of it in a
 /// second.
 const FILE_BYTES_PER_S_MIN: u64 = 4 * 1024 * 1024;
@@ -134,7 +134,7 @@ impl Coordinator {
     fn stage_script(&self, source: &LoadSource, options: &ReadOptions) -> Result<Written, Error> {
         check_script(source)?;
         let ReadOptions { callers, timeout, idempotency_key, .. } = options;
-        let (_permit, mut staging) = begin_load(TURN_WAIT_MAX.max(*timeout))?;
+        let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX.max(*timeout))?;
         source.check_space_for_sql(&self.settings.data_dir).map_err(Error::NoSpace)?;
         let mut sections = Sections::new(source);
         while let Some(section) = sections.next_section().map_err(no_sql)? {
@@ -149,7 +149,7 @@ impl Coordinator {
 
     /// What a database may need so that all nodes can use it. This node may have more.
     fn extensions(&self) -> Result<Arc<Extensions>, Error> {
-        Ok(Arc::new(self.node()?.state().applier.extensions.lock().extensions.clone()))
+        Ok(Arc::new(self.node()?.shared().applier.extensions.lock().extensions.clone()))
     }
 
     fn load(
@@ -161,12 +161,12 @@ impl Coordinator {
         key: Option<&[u8]>,
     ) -> Result<Written, Error> {
         let is_remote = !self.node()?.is_leader();
-        let (_permit, mut staging) = begin_load(TURN_WAIT_MAX)?;
+        let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX)?;
         let unfit = |text: String| Error::UnfitDatabase(text);
         let source = source.unpacked(&self.settings.data_dir).map_err(unfit)?;
         let source = source.into_database(&self.settings.data_dir, &extensions).map_err(unfit)?;
         let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
-        let keys_bytes = self.node()?.state().added().key_retention.lock().bytes;
+        let keys_bytes = self.node()?.shared().key_retention.lock().bytes;
         upload.check_space_with(&self.settings.data_dir, keys_bytes).map_err(unfit)?;
         let with_permit = |error| match error {
             Error::Request(text) if is_remote => {
@@ -209,7 +209,7 @@ impl Coordinator {
 }
 
 /// Waits until no other load runs on this node.
-fn begin_load(wait_max: Duration) -> Result<(Turn, Staging), Error> {
+fn begin_load(wait_max: Duration) -> Result<(Permit, Staging), Error> {
     let permit = LOADS.enter_within(wait_max);
     let permit = permit.ok_or_else(|| Error::Request("load in progress".to_owned()))?;
     let load =
@@ -240,6 +240,6 @@ fn no_sql(why: std::io::Error) -> Error {
 fn may_lead_a_load(node: &NodeHandle) -> Result<(), Error> {
     match node.is_quarantined() {
         true => Err(Error::Quarantined),
-        false => check_ready(node.state()),
+        false => check_ready(node.shared()),
     }
 }

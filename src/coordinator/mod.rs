@@ -85,8 +85,8 @@ use timer::TimerHandle;
 /// Called exactly once, on any thread.
 pub type Done<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
 
-/// Everything that the HTTP API asks of a node. The tests of the API put a fake in the place of the
-/// coordinator.
+/// Everything that the HTTP API asks of a node. The tests of the API replace the coordinator with a
+/// fake.
 pub trait Backend:
     ServeWrites
     + ServeReads
@@ -151,7 +151,7 @@ pub struct Coordinator {
     settings: CoordinatorSettings,
     timer: TimerHandle,
     node: OnceLock<NodeHandle>,
-    /// The node has no data and looks for its cluster.
+    /// The node has no data and searches for its cluster.
     seeking: AtomicBool,
     restart: restart::Restart,
     /// Why the store stays closed.
@@ -319,7 +319,7 @@ impl Coordinator {
         })
     }
 
-    /// Refuses statements that are never allowed. Call it before the leader is looked
+    /// Refuses statements that are never allowed. Call it before the leader is searched
     /// for.
     ///
     /// # Errors
@@ -341,7 +341,7 @@ impl Coordinator {
             Some(why) => Err(Error::Barred(why.clone())),
             None => {
                 Self::check_statements(statements)?;
-                let refusal = self.node.get().and_then(|node| node.state().space.refusal());
+                let refusal = self.node.get().and_then(|node| node.shared().space.refusal());
                 match refusal.filter(|_| db::statements_may_grow(statements)) {
                     Some(why) => Err(Error::NoSpace(why)),
                     None => Ok(()),

@@ -159,7 +159,7 @@ impl Coordinator {
         let Some(calls) = self.calls.get() else {
             return done(unanswered(&member, "the network is not open yet".to_owned()));
         };
-        let Ok(own_cluster) = self.node().map(|node| node.state().facts.cluster) else {
+        let Ok(own_cluster) = self.node().map(|node| node.shared().facts.cluster) else {
             return done(unanswered(&member, "the store is not open yet".to_owned()));
         };
         let address = Arc::clone(&member.address);
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_reports_are_told_once_and_in_order() {
+    fn all_reports_are_delivered_once_and_in_order() {
         let (tx, rx) = crossbeam_channel::bounded(2);
         let done: NodesDone =
             Box::new(move |reports| tx.send(reports.expect("no error")).expect("the test listens"));

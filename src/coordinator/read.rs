@@ -14,7 +14,7 @@ use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
 use crate::node::applied::WaitKey;
-use crate::node::state::NodeState;
+use crate::node::shared::SharedState;
 use crate::sys::clock;
 use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
@@ -86,11 +86,11 @@ impl ServeReads for Coordinator {
             return done(Err(Error::Quarantined));
         }
         let now = clock::now();
-        let Some(level) = leader_level(options.level, node.state()) else {
+        let Some(level) = leader_level(options.level, node.shared()) else {
             if let Some(net) = self.net() {
                 net.note_freshness(options.freshness);
             }
-            return done(check_fresh(now, node.state(), options).map(|()| ReadPermit::default()));
+            return done(check_fresh(now, node.shared(), options).map(|()| ReadPermit::default()));
         };
         let mut read = Read::new(now, level, options, self.election_wait());
         // Most reads end here, and need no memory of their own.
@@ -138,12 +138,12 @@ impl Coordinator {
         let deadline = self.read_deadline(options);
         let node = self.node()?;
         let sql = request.statements.iter().map(|statement| statement.sql.as_str());
-        let activity = node.state().added().activity.begin(Kind::Read, options.client(), sql);
+        let activity = node.shared().activity.begin(Kind::Read, options.client(), sql);
         let _watching = activity.watch();
         let read = node.readers().query(request, Some(deadline), sink);
         if let Err(ReadError::Broken(error)) = &read {
             let text = format!("the database cannot be read: {error}");
-            if node.state().added().alarms.raise(Alarm::Damaged, "", text.clone()) {
+            if node.shared().alarms.raise(Alarm::Damaged, "", text.clone()) {
                 log::error!(target: "store", "{text}");
             }
         }
@@ -158,8 +158,7 @@ impl Coordinator {
         options: &ReadOptions,
     ) -> StepResult {
         let node = self.readable_node()?;
-        let activity =
-            node.state().added().activity.begin(Kind::Read, options.client(), [&*step.sql]);
+        let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
         node.readers().step(step, ignores_rows, self.read_deadline(options))?
     }
@@ -228,7 +227,7 @@ impl Coordinator {
         // The one that comes first cancels the other, so that nothing is left behind.
         let (reached, late) = (Arc::clone(&wait), Arc::clone(&wait));
         let (timer, waiting_node) = (self.timer().clone(), node.clone());
-        let key = node.state().applier.applied.when(
+        let key = node.shared().applier.applied.when(
             index,
             Box::new(move || {
                 let (done, timer_key) = {
@@ -252,7 +251,7 @@ impl Coordinator {
                 (wait.done.take(), wait.key.take())
             };
             if let Some(key) = key {
-                waiting_node.state().applier.applied.forget(key);
+                waiting_node.shared().applier.applied.forget(key);
             }
             if let Some(done) = done {
                 done(Err(Error::FsmTimeout { index: index.0 }));
@@ -272,7 +271,7 @@ impl Coordinator {
     fn route_read(&self, read: &mut Read, now: Instant) -> (Step, Option<Leader<'_>>) {
         let route = self.route();
         let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
-        let step = read.routed(now, destination, self.reading_node().state());
+        let step = read.routed(now, destination, self.reading_node().shared());
         (step, if let Ok(Route::Leader(leader)) = route { Some(leader) } else { None })
     }
 
@@ -310,8 +309,8 @@ impl Reading {
     }
 
     /// Gives the read an event.
-    fn take(mut self: Box<Self>, event: impl FnOnce(&mut Read, &NodeState) -> Step) {
-        let step = event(&mut self.read, self.coordinator.reading_node().state());
+    fn take(mut self: Box<Self>, event: impl FnOnce(&mut Read, &SharedState) -> Step) {
+        let step = event(&mut self.read, self.coordinator.reading_node().shared());
         self.carry_out(step, None);
     }
 
@@ -366,7 +365,7 @@ fn permit_strong(node: &NodeHandle, done: PermitDone) {
         Box::new(move |applied| {
             done(applied.map_err(Error::from).map(|applied| {
                 let term = applied.id.term.0;
-                at_end.state().callers.strong_read_term.store(term, Ordering::Relaxed);
+                at_end.shared().callers.strong_read_term.store(term, Ordering::Relaxed);
                 ReadPermit { raft_index: Some(applied.id.index), served_by: None }
             }));
         }),

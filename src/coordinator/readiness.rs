@@ -54,17 +54,17 @@ impl Coordinator {
         let Some(node) = self.node.get() else { return false };
         self.leader().is_some()
             && !node.is_quarantined()
-            && check_ready(node.state()).is_ok()
+            && check_ready(node.shared()).is_ok()
             && !self.is_too_far_behind(node)
             && !node.readers().is_unavailable(READ_PATIENCE)
             // Reads would be served, but the first writes had better wait for these.
-            && !node.state().added().upgrade.is_founding()
-            && !node.state().applier.extensions_pending.load(Ordering::Acquire)
+            && !node.shared().upgrade.is_founding()
+            && !node.shared().applier.extensions_pending.load(Ordering::Acquire)
     }
 
     fn is_too_far_behind(&self, node: &NodeHandle) -> bool {
         self.lag.is_too_long(node)
-            && !(self.may_delegate() && node.state().added().applying.current().is_some())
+            && !(self.may_delegate() && node.shared().applying.current().is_some())
     }
 
     /// Finds the index that a default read must wait for.
@@ -128,8 +128,8 @@ impl Coordinator {
         let is_only_busy = move || {
             !node.is_leader()
                 && node.applied() == before
-                && node.state().added().is_applying.load(Ordering::Relaxed)
-                && node.state().raft_status().last_log_index >= index.0
+                && node.shared().is_applying.load(Ordering::Relaxed)
+                && node.shared().raft_status().last_log_index >= index.0
                 && timeout < READ_PATIENCE
                 && !me.is_too_far_behind(&node)
         };

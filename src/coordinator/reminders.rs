@@ -15,7 +15,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 impl Coordinator {
     pub(super) fn send_reminders_of(&self, node: &NodeHandle) {
         let coordinator = Arc::downgrade(&self.shared_self());
-        let _ = node.state().added().applying.remind_leader.set(Box::new(move |entry| {
+        let _ = node.shared().applying.remind_leader.set(Box::new(move |entry| {
             let Some(coordinator) = coordinator.upgrade() else { return };
             if let Ok(Route::Leader(leader)) = coordinator.route() {
                 leader.call(Call::Remind { entry }, CALL_TIMEOUT, Box::new(drop));
@@ -27,7 +27,7 @@ impl Coordinator {
     pub(super) fn hear_reminder(&self, entry: Index) {
         let Some(node) = self.member() else { return };
         if entry <= node.applied() && node.level() >= Level::FOURTH {
-            node.state().added().applying.remind(entry);
+            node.shared().applying.remind(entry);
         }
     }
 }

@@ -10,7 +10,7 @@ pub(super) struct Restart {
     is_hidden: AtomicBool,
     /// The node has data from an earlier run, and has not been ready since its start.
     is_returning: AtomicBool,
-    pub is_draining: AtomicBool,
+    is_draining: AtomicBool,
 }
 
 impl Coordinator {
@@ -22,6 +22,11 @@ impl Coordinator {
     /// From now on the node serves, but reports that it is not ready.
     pub(crate) fn begin_drain(&self) {
         self.restart.is_draining.store(true, Ordering::Release);
+    }
+
+    /// Whether this node is about to stop. It still serves, but wants no more clients.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.restart.is_draining.load(Ordering::Acquire)
     }
 
     /// Whether a request that has waited for so long should wait on. A proxy without health checks
@@ -36,7 +41,7 @@ impl Coordinator {
     pub(super) fn expects_leader(&self) -> bool {
         let is_recent = |ms| Duration::from_millis(ms) < self.settings.election_wait;
         let was_heard =
-            || self.node.get().and_then(|node| node.state().leader_heard()).is_some_and(is_recent);
+            || self.node.get().and_then(|node| node.shared().leader_heard()).is_some_and(is_recent);
         self.restart.is_hidden.load(Ordering::Acquire) && (self.is_draining() || was_heard())
     }
 
@@ -47,7 +52,7 @@ impl Coordinator {
         let is_over = match self.node.get() {
             Some(node) => {
                 self.can_serve()
-                    || node.state().facts.started.elapsed() >= self.settings.election_wait
+                    || node.shared().facts.started.elapsed() >= self.settings.election_wait
             }
             None => self.barred.get().is_some() || self.seeking.load(Ordering::Acquire),
         };

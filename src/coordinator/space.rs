@@ -72,7 +72,7 @@ struct Watcher {
     node: NodeHandle,
     net: NetHandle,
     own_id: NodeId,
-    /// When the leader was last told that this node is short of space.
+    /// When the leader was last notified that this node is short of space.
     reported: Option<Instant>,
     /// When this node last tried to hand the leadership over.
     handed_over: Option<Instant>,
@@ -81,11 +81,11 @@ struct Watcher {
 
 impl Watcher {
     fn run(mut self, stop_rx: &Receiver<()>) {
-        if self.node.state().space.disk().min_bytes() == 0 {
+        if self.node.shared().space.disk().min_bytes() == 0 {
             return;
         }
         let mut pause = Duration::ZERO;
-        let heard_rx = self.node.state().space.heard_short().clone();
+        let heard_rx = self.node.shared().space.heard_short().clone();
         loop {
             select! {
                 recv(stop_rx) -> _ => return,
@@ -93,8 +93,8 @@ impl Watcher {
                 recv(heard_rx) -> _ => {}
                 default(pause) => {}
             }
-            let space = &self.node.state().space;
-            let level = space.look(self.node.readers());
+            let space = &self.node.shared().space;
+            let level = space.poll(self.node.readers());
             if let Err(error) = space.disk().keep_reserve(space.free_bytes(), level) {
                 log::debug!(target: "store", "the reserve on the disk cannot be changed: {error}");
             }
@@ -102,7 +102,7 @@ impl Watcher {
             match self.node.is_leader() {
                 true => self.lead(level),
                 false => {
-                    self.node.state().space.refuse(None);
+                    self.node.shared().space.refuse(None);
                     self.report(level);
                 }
             }
@@ -116,13 +116,13 @@ impl Watcher {
         if (before >= Level::Low) != (level >= Level::Low) {
             match shortage(&self.node) {
                 Some(text) => log::warn!(target: "store", "{text}"),
-                None => log::info!(target: "store", "the disk has room again"),
+                None => log::info!(target: "store", "the disk has space again"),
             }
         }
     }
 
     fn lead(&mut self, level: Level) {
-        let space = &self.node.state().space;
+        let space = &self.node.shared().space;
         let short = space.short_peers();
         let voters: Vec<NodeId> = self
             .node
@@ -147,7 +147,7 @@ impl Watcher {
         if self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_INTERVAL) {
             return;
         }
-        let peers = self.node.state().raft.peers.lock().clone();
+        let peers = self.node.shared().raft.peers.lock().clone();
         let next = peers
             .into_iter()
             .filter(|peer| peer.voter && peer.last_contact_ms < CONTACT_MS_MAX)
@@ -200,7 +200,7 @@ fn verdict(own_id: &NodeId, is_short: bool, voters: &[NodeId], short: &[NodeId])
     }
 }
 
-/// What clients are told.
+/// The error that clients get.
 fn refusal(node: &NodeHandle, is_short: bool, short: &[NodeId]) -> String {
     let names: Vec<String> = short.iter().map(|id| format!("node {id}")).collect();
     let whose = match (is_short, names.is_empty()) {
@@ -208,7 +208,7 @@ fn refusal(node: &NodeHandle, is_short: bool, short: &[NodeId]) -> String {
         (true, false) => format!("the leader and of {}", names.join(" and ")),
         (false, _) => names.join(" and "),
     };
-    let min = friendly(node.state().space.disk().min_bytes());
+    let min = friendly(node.shared().space.disk().min_bytes());
     format!(
         "the disk of {whose} is nearly full: only reads and deletes are accepted until {min} are free (-disk-min-free)"
     )
@@ -216,7 +216,7 @@ fn refusal(node: &NodeHandle, is_short: bool, short: &[NodeId]) -> String {
 
 /// Why the disk of this node is short of space; `None`: it is not.
 pub(super) fn shortage(node: &NodeHandle) -> Option<String> {
-    let space = &node.state().space;
+    let space = &node.shared().space;
     let (free, min) = (friendly(space.free_bytes()), friendly(space.disk().min_bytes()));
     match space.level() {
         Level::Ample | Level::Tight => None,
@@ -224,7 +224,7 @@ pub(super) fn shortage(node: &NodeHandle) -> Option<String> {
             "the disk is nearly full: {free} are free, less than {min} (-disk-min-free)"
         )),
         Level::Full => Some(format!(
-            "the disk is full: {free} are free. This node takes no more log entries until there is room"
+            "the disk is full: {free} are free. This node takes no more log entries until there is space"
         )),
     }
 }
@@ -238,7 +238,7 @@ impl Service for DiskService {
     }
 
     fn status(&self) -> Value {
-        let space = &self.0.state().space;
+        let space = &self.0.shared().space;
         json!({
             "free": space.free_bytes(),
             "min_free": space.disk().min_bytes(),
@@ -248,7 +248,7 @@ impl Service for DiskService {
     }
 
     fn alarms(&self) -> Vec<String> {
-        let space = &self.0.state().space;
+        let space = &self.0.shared().space;
         shortage(&self.0).or_else(|| space.refusal()).into_iter().collect()
     }
 }

@@ -22,7 +22,7 @@ pub struct StoreStatus {
     pub dir: PathBuf,
     pub dir_bytes: u64,
     pub ready: bool,
-    /// Why this node serves nothing: its copy of the database differs from the majority's.
+    /// Why this node serves nothing: its replica differs from the majority's.
     pub quarantine: Option<String>,
     pub leader: Option<(String, String)>,
     /// Why no leader is known.
@@ -74,7 +74,7 @@ pub trait Service: Send + Sync {
     /// What `/status` shows under the name. Must not block.
     fn status(&self) -> Value;
 
-    /// What an operator must look at. Must not block.
+    /// What an operator must attend to. Must not block.
     fn alarms(&self) -> Vec<String>;
 }
 
@@ -91,7 +91,7 @@ pub trait ReportStatus {
         Vec::new()
     }
 
-    /// What an operator must look at, one line for each problem.
+    /// What an operator must attend to, one line for each problem.
     fn alarms(&self) -> Vec<String> {
         Vec::new()
     }
@@ -114,12 +114,6 @@ pub trait ReportStatus {
     /// the start is applied, the nodes had time to agree on extensions, and it is not known to be
     /// further behind than a read would wait.
     fn is_ready(&self) -> bool;
-
-    /// Whether this node is about to stop. It still serves, but wants no more clients.
-    #[doc(hidden)]
-    fn is_draining(&self) -> bool {
-        false
-    }
 }
 
 impl ReportStatus for Coordinator {
@@ -129,7 +123,7 @@ impl ReportStatus for Coordinator {
             Err(Error::LeaderNotFound) => return Some(self.seeker_status()),
             Err(_) => return None,
         };
-        let state = node.state();
+        let state = node.shared();
         let mut raft = state.raft_status();
         raft.applied_index = node.applied().0;
         raft.last_contact_ms = match node.is_leader() {
@@ -209,15 +203,11 @@ impl ReportStatus for Coordinator {
 
     fn shortage(&self) -> Option<String> {
         let node = self.node.get()?;
-        space::shortage(node).or_else(|| node.state().space.refusal())
+        space::shortage(node).or_else(|| node.shared().space.refusal())
     }
 
     fn is_ready(&self) -> bool {
         self.can_serve()
-    }
-
-    fn is_draining(&self) -> bool {
-        self.restart.is_draining.load(Ordering::Acquire)
     }
 }
 

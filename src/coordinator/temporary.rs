@@ -4,6 +4,7 @@
 //! would be gone on one node only. So it refuses them there. The steps of a session are applied all
 //! at once, and such a request is turned into them.
 
+use super::Error;
 use crate::command::{
     Action, Batch, Column, Condition, SessionState, Statement, StatementResult, Step, StepResult,
 };
@@ -76,13 +77,13 @@ pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
 
 impl Plan {
     /// # Errors
-    /// The text of a COMMIT that has failed.
+    /// The COMMIT has failed.
     pub(super) fn results(
         &self,
         mut steps: Vec<Option<StepResult>>,
-    ) -> Result<Vec<StatementResult>, String> {
+    ) -> Result<Vec<StatementResult>, Error> {
         if let Some(Some(Err(error))) = self.commit.and_then(|commit| steps.get(commit)) {
-            return Err(error.message.clone());
+            return Err(Error::Request(error.message.clone()));
         }
         let (mut results, mut last_insert_id, mut rows_affected) = (Vec::new(), 0, 0);
         for string in &self.strings {

@@ -20,7 +20,7 @@ impl Service for UpgradeReport {
     }
 
     fn status(&self) -> Value {
-        let state = &self.node.state().added().upgrade;
+        let state = &self.node.shared().upgrade;
         state.is_watched.store(true, Ordering::Release);
         let roster = Roster::read(&self.node, &self.net, &self.own_id);
         let silent = state.silent.lock().clone();
@@ -41,7 +41,7 @@ impl Service for UpgradeReport {
     }
 
     fn alarms(&self) -> Vec<String> {
-        let state = &self.node.state().added().upgrade;
+        let state = &self.node.shared().upgrade;
         let flags = Roster::read(&self.node, &self.net, &self.own_id).flag_warnings();
         // The warning may rest on an old profile.
         state.is_watched.fetch_or(!flags.is_empty(), Ordering::AcqRel);

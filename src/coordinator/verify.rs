@@ -107,7 +107,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn a_report_is_told_as_json() {
+    fn a_report_is_shown_as_json() {
         let hashes = BTreeMap::from([
             ("a".to_owned(), Some([0xab; 32])),
             ("b\"".to_owned(), Some([1; 32])),

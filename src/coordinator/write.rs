@@ -4,7 +4,7 @@
 use super::leader::Route;
 use super::machine::write::{lock_wait_max, written};
 use super::submit::{Submission, random_id};
-use super::{Coordinator, Done, Error, ReadOptions, ReportStatus, Session, activity, temporary};
+use super::{Coordinator, Done, Error, ReadOptions, Session, activity, temporary};
 use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
@@ -87,7 +87,7 @@ impl Coordinator {
         let of_request = move |mut written: Written| {
             if let [StatementResult::Batch(result)] = &mut written.results[..] {
                 let steps = std::mem::take(&mut result.steps);
-                written.results = plan.results(steps).map_err(Error::Request)?;
+                written.results = plan.results(steps)?;
             }
             Ok(written)
         };
@@ -149,7 +149,7 @@ impl Coordinator {
         let Some((route, done)) = self.route_for_write(options, done) else { return };
         if let Some(Route::Here(node)) = route {
             if node.is_quarantined() {
-                // Nothing is applied before there is another copy: the answer would not come.
+                // Nothing is applied before there is another snapshot: the answer would not come.
                 return done(Err(Error::Quarantined));
             }
             // The common case: this node leads, and the client would not send the write again.

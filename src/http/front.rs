@@ -7,7 +7,7 @@
 use super::basic;
 use super::engine::config::SCRATCH_BYTES_MAX;
 use super::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
-use super::handlers::activity;
+use super::handlers::{activity, metrics, readyz};
 use super::headers::{self, CommonHeaders};
 use super::https::Https;
 use super::params::{self, Flag, Params};
@@ -21,7 +21,7 @@ use crate::cluster::disco::Discovery;
 use crate::config::{Config, Launch, build_info};
 use crate::coordinator::queue::QueueWrites;
 use crate::coordinator::{Backend, Level, file_bytes_max};
-use crate::sys::admission::Turn;
+use crate::sys::admission::Permit;
 use crate::sys::reload::Reloader;
 use crate::telemetry::vars;
 use crate::text::file::to_utf8;
@@ -61,7 +61,7 @@ pub struct ApiCall {
     pub started: Instant,
     /// Only a few requests with a large body are handled at the same time. This is the permission
     /// for one of them, until the answer is made.
-    pub turn: Option<Turn>,
+    pub turn: Option<Permit>,
 }
 
 impl ApiCall {
@@ -216,6 +216,10 @@ fn dispatch(streams: &Arc<Streams>, route: &'static Route, call: ApiCall, reply:
         streams.handle(route, call, reply);
     } else if route.is_activity() {
         activity::handle(coordinator, call, reply);
+    } else if route.path == router::READYZ {
+        readyz::check(call, reply, coordinator.is_draining());
+    } else if route.path == router::METRICS {
+        metrics::report(call, reply, coordinator.is_draining());
     } else {
         (route.handle)(call, reply);
     }

@@ -108,6 +108,8 @@ pub fn takes_database(path: &str) -> bool {
 
 /// Its body is a file that is never in memory as a whole, like a database.
 pub(super) const IMPORT: &str = "/db/import";
+pub(super) const READYZ: &str = "/readyz";
+pub(super) const METRICS: &str = "/metrics";
 
 pub(super) const TRANSACTIONS: &str = "/db/transactions";
 
@@ -201,10 +203,10 @@ static ROUTES: &[Route] = &[
     route("/status", Prefix, GET, &[Status], status::handle).typed(JSON).counted(&vars::http::NUM_STATUS),
     route("/nodes", Prefix, GET, &[Status], nodes::handle).typed(JSON),
     route("/leader", Exact, GET_POST, &[LeaderOps], leader::handle).typed(JSON),
-    route("/readyz", Prefix, GET, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ).measured(&PROBE),
+    route(READYZ, Prefix, GET, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ).measured(&PROBE),
     route("/licenses", Exact, GET, &[Status], licenses::handle).typed(TEXT),
     route("/openapi.json", Exact, GET, &[Status], openapi::handle).typed(JSON),
-    route("/metrics", Exact, GET, &[Status], metrics::handle),
+    route(METRICS, Exact, GET, &[Status], metrics::handle),
     route("/debug/vars", Exact, ANY, &[Status], debug::vars).typed(JSON),
     route("/debug/pprof", Prefix, ANY, &[Status], debug::pprof),
 ];

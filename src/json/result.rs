@@ -11,7 +11,7 @@ use super::literal::write_literal;
 use super::value::{write_array, write_items};
 use super::{advice, blob, number, text, time};
 use crate::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
-use crate::sys::admission::{self, RESULT_STEP_BYTES, TURN_WAIT_MAX, Turn};
+use crate::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
 
 /// Most bytes of an answer by default. The statement that exceeds the limit gets an error instead
 /// of its rows, so that one large SELECT cannot use up the memory of a small machine.
@@ -68,7 +68,7 @@ pub struct ResponseTail<'a> {
 pub struct ResultEncoder {
     options: EncodeOptions,
     /// The memory that a large answer has reserved, one for each `RESULT_STEP_BYTES`.
-    permits: Vec<Turn>,
+    permits: Vec<Permit>,
     /// The first limit that a statement has met, if its error does not name it.
     limit: Option<String>,
     names_limits: bool,
@@ -206,7 +206,7 @@ impl ResultEncoder {
         if bytes > self.permits.len() * RESULT_STEP_BYTES && !self.is_turned_away {
             let is_first = self.permits.is_empty();
             let gate = if is_first { &admission::LARGE_RESULTS } else { &admission::RESULT_GROWTH };
-            let permit = gate.reserve(RESULT_STEP_BYTES, TURN_WAIT_MAX);
+            let permit = gate.reserve(RESULT_STEP_BYTES, PERMIT_WAIT_MAX);
             self.is_turned_away = permit.is_none();
             self.permits.extend(permit);
         }

@@ -1,6 +1,5 @@
 //! The index that this node has applied. The applier writes it, and every thread may read it.
 
-use super::state::Added;
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::BTreeMap;
@@ -15,8 +14,6 @@ pub struct AppliedIndex {
     value: AtomicU64,
     waiters: AtomicU64,
     lock: Mutex<Continuations>,
-    /// Kept here because no other crate can build this part of the node's state.
-    pub(super) added: Added,
 }
 
 /// Sorted by the index that each waits for, then by arrival.

@@ -12,8 +12,8 @@ use super::consensus::RaftInput;
 use super::crash_note::CrashNote;
 use super::database::Database;
 use super::inbox::{Inbox, InboxSender, Quiet};
+use super::shared::SharedState;
 use super::spawn::stop_process;
-use super::state::NodeState;
 use super::verify;
 use crate::db::Readers;
 use crate::db::session::prefetch::Prefetch;
@@ -31,24 +31,24 @@ pub struct ApplierThread {
     applier: Applier,
     pub(crate) inbox: Inbox<ApplierInput>,
     raft_tx: InboxSender<RaftInput>,
-    state: Arc<NodeState>,
+    state: Arc<SharedState>,
     prefetch: Prefetch,
 }
 
 impl ApplierThread {
-    pub fn new(
+    pub(crate) fn create(
         writer: Database,
         readers: Arc<Readers>,
         inbox: Inbox<ApplierInput>,
         raft_tx: InboxSender<RaftInput>,
-        state: Arc<NodeState>,
+        state: Arc<SharedState>,
         policy: CompactionPolicy,
         note: CrashNote,
     ) -> Self {
         let wake = raft_tx.clone();
         // If its inbox is full, the raft thread is about to run anyway.
         let wake = Box::new(move |()| drop(wake.try_send(RaftInput::Applied)));
-        let _ = state.added().applying.wake_raft.set(wake);
+        let _ = state.applying.wake_raft.set(wake);
         let prefetch = Prefetch::new(Arc::clone(&readers));
         let applier = Applier::new(writer, readers, Arc::clone(&state), policy, note);
         ApplierThread { applier, inbox, raft_tx, state, prefetch }
@@ -94,14 +94,14 @@ impl ApplierThread {
                     if let Task::Apply(batch) = &task {
                         self.prefetch.begin(&batch.items);
                     }
-                    self.applier.run(task, now, &|| self.state.added().gate.pass());
+                    self.applier.run(task, now, &|| self.state.gate.pass());
                     self.prefetch.end();
                 }
                 None => break,
             }
             self.carry_out(now);
         }
-        self.state.added().is_applying.store(false, Ordering::Relaxed);
+        self.state.is_applying.store(false, Ordering::Relaxed);
         // The raft thread may also wait for capacity in this inbox.
         wake_raft(&self.state, &self.raft_tx);
         Some(self.applier.schedule.due_at())
@@ -111,7 +111,7 @@ impl ApplierThread {
         if self.applier.effects.is_empty() {
             return;
         }
-        let (ended, durable_at) = (clock::now(), self.state.added().gate.opened_at());
+        let (ended, durable_at) = (clock::now(), self.state.gate.opened_at());
         for effect in self.applier.effects.drain(..) {
             match effect {
                 Effect::Publish(index) => {
@@ -136,7 +136,7 @@ impl ApplierThread {
                 }
                 Effect::Answer(answer) => answer(),
                 Effect::Hash(source, pin) => {
-                    verify::hash_in_background(source, pin, Arc::clone(&self.state))
+                    verify::spawn_hash(source, pin, Arc::clone(&self.state))
                 }
                 Effect::Took(work) => report_time(&work, ended - began),
             }
@@ -155,7 +155,7 @@ impl ApplierThread {
 }
 
 /// Wakes the raft thread if it waits for what this thread has done.
-fn wake_raft(state: &NodeState, raft_tx: &InboxSender<RaftInput>) {
+fn wake_raft(state: &SharedState, raft_tx: &InboxSender<RaftInput>) {
     if state.signals.wants_applied.swap(false, Ordering::SeqCst) {
         let _ = raft_tx.send(RaftInput::Applied);
     }
@@ -166,7 +166,7 @@ fn report_time(work: &Work, time: Duration) {
         Work::Batch => vars::store::FSM_APPLY_DURATION_US.set(time.as_micros() as u64),
         Work::Sync => vars::store::SNAPSHOT_CREATE_DURATION.set(time.as_millis() as u64),
         Work::Snapshot(last) => {
-            log::info!(target: "store", "took over a copy of the leader's database up to {last} in {time:?}");
+            log::info!(target: "store", "installed a snapshot of the leader's database up to {last} in {time:?}");
         }
         Work::Load(at) => {
             log::info!(target: "store", "the database was replaced by a loaded one at {at} in {time:?}");

@@ -36,7 +36,6 @@ impl NodeHandle {
     /// Cancels the statement that this leader's applier runs, on all replicas. Blocks until the
     /// cancellation is committed.
     pub(crate) fn cancel_write(&self, entry: LogId, statement: u32) -> Result<(), CancelError> {
-        let added = self.state.added();
         if !self.is_leader() {
             return Err(CancelError::NotLeader);
         }
@@ -44,7 +43,7 @@ impl NodeHandle {
             return Err(CancelError::LevelTooLow);
         }
         let id = StatementId { entry: entry.index, number: statement };
-        match added.applying.cancel(id, STEPS_WAIT_MAX, COMMIT_WAIT_MAX) {
+        match self.state.applying.cancel(id, STEPS_WAIT_MAX, COMMIT_WAIT_MAX) {
             Cancellation::Committed => Ok(()),
             Cancellation::NotRunning => Err(CancelError::NotRunning),
             Cancellation::TooFewSteps => Err(CancelError::NotCancellable),
@@ -55,17 +54,16 @@ impl NodeHandle {
     /// The cancelled statements of these entries, which must be applied. Their decisions may lie
     /// anywhere behind them. The raft thread has seen all that follow the database of the start.
     pub(crate) fn cancellations(&self, range: LogRange) -> Result<Vec<Decision>, LogReadError> {
-        let added = self.state.added();
-        let mut searched = added.cancellations_from.lock();
+        let mut searched = self.state.cancellations_from.lock();
         let (mut next, end) =
             (range.first, searched.unwrap_or(self.state.facts.applied_at_start.next()));
         while next < end {
             let entries = self.read_log(LogRange { first: next, last: Index(end.0 - 1) })?.entries;
-            added.applying.decided(entries.iter().filter_map(codec::decision));
+            self.state.applying.decided(entries.iter().filter_map(codec::decision));
             next = entries.last().map_or(end, |entry| entry.id.index.next());
         }
         *searched = Some(end.min(range.first));
-        let cancellations = added.applying.cancellations(range.first..=range.last);
+        let cancellations = self.state.applying.cancellations(range.first..=range.last);
         // They are forgotten with their entries, so the first entry must still be there.
         self.read_log(LogRange { last: range.first, ..range }).map(|_| cancellations)
     }

@@ -61,7 +61,7 @@ pub fn wanted(config: &Config) -> Option<Wanted> {
 impl NodeHandle {
     /// Call it before anybody can write.
     pub(crate) fn require_changes(&self, wanted: Wanted) {
-        let _ = self.state.added().change_list.wanted.set(wanted);
+        let _ = self.state.change_list.wanted.set(wanted);
     }
 }
 

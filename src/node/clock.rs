@@ -17,14 +17,10 @@ impl EntryClock {
         EntryClock { last_us, seed }
     }
 
-    /// Microseconds since the Unix epoch. Small steps back of the clock are smoothed.
-    pub fn next_time_us(&mut self) -> i64 {
-        self.next_time_at(Level::NEWEST, now_us())
-    }
-
-    /// The same by the rules of a level, if the wall clock shows `now_us`. At the first level,
-    /// stamps never go back: release 0.1.0 must be able to read backups of that level.
-    pub(super) fn next_time_at(&mut self, level: Level, now_us: i64) -> i64 {
+    /// The stamp of the next entry, if the wall clock shows `now_us`. Small steps back of the clock
+    /// are smoothed. At the first level, stamps never go back: release 0.1.0 must be able to read
+    /// backups of that level.
+    pub(crate) fn next_time_at(&mut self, level: Level, now_us: i64) -> i64 {
         if level == Level::FIRST {
             self.last_us = self.last_us.max(now_us);
             return self.last_us;

@@ -1,11 +1,11 @@
 //! The alarm for a write of a transaction that had another result on this replica than its client
-//! was told (`db::apply::commit_entry`). The applier raises it, and any thread may read it.
+//! has observed (`db::apply::commit_entry`). The applier raises it, and any thread may read it.
 
 use parking_lot::Mutex;
 use raft::Index;
 use std::time::{Duration, Instant};
 
-/// Equal replicas do not make right what a client was told, so no check ends the alarm.
+/// Equal replicas do not make right what a client has observed, so no check ends the alarm.
 const ALARM_TIME: Duration = Duration::from_secs(24 * 3600);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 

@@ -60,8 +60,8 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) fn poll(&mut self, node: &NodeHandle, net: &NetHandle, now: Instant) {
-        let difference = &node.state().added().difference;
-        let Some((index, own)) = node.state().copy.hashes.newest() else { return };
+        let difference = &node.shared().difference;
+        let Some((index, own)) = node.shared().copy.hashes.newest() else { return };
         if index != self.index {
             *self = Comparison { index, ask_at: Some(now + VERDICT_WAIT) };
         }

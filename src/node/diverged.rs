@@ -75,7 +75,7 @@ impl Repair {
         let has_earlier =
             repairs(&self.data_dir).iter().any(|(_, dir)| dir.join(DATABASE_FILE).exists());
         let spare = if has_earlier { bytes } else { 0 };
-        check_room(disk, spare)?;
+        check_space(disk, spare)?;
         let unfinished = self.data_dir.join(UNFINISHED_DIR);
         fs::create_dir(&unfinished)?;
         write_reasons(&unfinished, &self.why)?;
@@ -84,7 +84,7 @@ impl Repair {
             let kept = unfinished.join(file.file_name().unwrap_or_default());
             if fs::hard_link(&file, &kept).is_err() {
                 // Not every file system has links.
-                check_room(disk, spare + fs::metadata(&file)?.len())?;
+                check_space(disk, spare + fs::metadata(&file)?.len())?;
                 fs::copy(&file, &kept)?;
             }
             File::open(&kept)?.sync_all()?;
@@ -103,7 +103,7 @@ impl Repair {
 }
 
 /// Fails if the node would be short of space with `bytes` less.
-fn check_room(disk: &Disk, bytes: u64) -> io::Result<()> {
+fn check_space(disk: &Disk, bytes: u64) -> io::Result<()> {
     let needed = disk.min_bytes().saturating_add(bytes);
     match disk.free_bytes().filter(|free| *free < needed) {
         None => Ok(()),

@@ -65,14 +65,14 @@ pub fn agree(node: NodeHandle, net: NetHandle, own_id: String) -> io::Result<()>
         thread::sleep(ASK_INTERVAL_MIN / 10);
     }
     let is_pending = !agreement.is_in_force();
-    agreement.node.state().applier.extensions_pending.store(is_pending, Ordering::Release);
+    agreement.node.shared().applier.extensions_pending.store(is_pending, Ordering::Release);
     let work = move || agreement.run();
     Builder::new().name("extensions".into()).stack_size(256 * 1024).spawn(work).map(drop)
 }
 
 impl Agreement {
     fn in_force(&self) -> InForce {
-        self.node.state().applier.extensions.lock().clone()
+        self.node.shared().applier.extensions.lock().clone()
     }
 
     fn is_in_force(&self) -> bool {
@@ -84,7 +84,7 @@ impl Agreement {
     }
 
     fn run(&self) {
-        let state = self.node.state();
+        let state = self.node.shared();
         while !state.signals.stopping.load(Ordering::Acquire) {
             self.reach();
             let mut in_force = state.applier.extensions.lock();
@@ -99,7 +99,7 @@ impl Agreement {
     /// Returns when the extensions of the flags are in force, or the node stops.
     fn reach(&self) {
         let (began, mut reported) = (Instant::now(), None);
-        let state = self.node.state();
+        let state = self.node.shared();
         while !state.signals.stopping.load(Ordering::Acquire) {
             let standing = self.poll();
             let may_come = matches!(standing, Standing::Ready | Standing::Silent(_));

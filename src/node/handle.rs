@@ -1,9 +1,9 @@
 //! The only way to ask the node for something. Cheap to clone; any thread may call every method.
 
+use super::consensus::ReceivedSnapshot;
 use super::inbox::InboxSender;
-use super::raft_peers::ArrivedCopy;
 use super::raft_thread::RaftInput;
-use super::state::NodeState;
+use super::shared::SharedState;
 use crate::command::{Action, Command, codec};
 use crate::config::WriteLockTimes;
 use crate::db::{self, Outcome, Readers};
@@ -35,7 +35,7 @@ pub enum NodeError {
     /// Leadership was lost while the entry was on its way. The entry may or may not be applied.
     #[error("leadership lost while committing log")]
     LeadershipLost,
-    /// Another leader's entry took its place: it is never applied.
+    /// Another leader's entry has replaced it: it is never applied.
     #[error("not leader")]
     Overwritten,
     /// The inbox stayed full for the whole timeout. Nothing was proposed.
@@ -104,7 +104,7 @@ pub enum AdminError {
 #[derive(Clone)]
 pub struct NodeHandle {
     pub(crate) raft_tx: InboxSender<RaftInput>,
-    pub(super) state: Arc<NodeState>,
+    pub(super) state: Arc<SharedState>,
     pub(super) readers: Arc<Readers>,
     pub(super) apply_timeout: Duration,
 }
@@ -155,12 +155,13 @@ impl NodeHandle {
             return self.send(RaftInput::Propose { payload, done });
         }
         let deadline = Instant::now() + self.apply_timeout;
-        let Some(room) = self.state.callers.room.take(payload.len(), PROPOSED_BYTES_MAX, deadline)
+        let Some(reserved) =
+            self.state.callers.room.take(payload.len(), PROPOSED_BYTES_MAX, deadline)
         else {
             return done(Err(NodeError::EnqueueTimeout));
         };
         let done = Box::new(move |applied| {
-            drop(room);
+            drop(reserved);
             done(applied);
         });
         self.send(RaftInput::Propose { payload, done });
@@ -172,17 +173,17 @@ impl NodeHandle {
     }
 
     /// A snapshot of the leader's database has arrived, and lies beside this node's own database.
-    pub fn copy_arrived(&self, snapshot: ArrivedCopy) {
+    pub(crate) fn snapshot_arrived(&self, snapshot: ReceivedSnapshot) {
         self.send(RaftInput::CopyArrived(Box::new(snapshot)));
     }
 
     /// A peer asks for a snapshot of this node's database, even if the log would be enough.
-    pub fn copy_wanted(&self, peer: NodeId) {
+    pub(crate) fn snapshot_wanted(&self, peer: NodeId) {
         self.send(RaftInput::CopyWanted(peer));
     }
 
     /// Asks a majority whether this node leads (ReadIndex, thesis 6.4). `done` gets the index that
-    /// a copy must have applied before it may serve a linearizable read.
+    /// a replica must have applied before it may serve a linearizable read.
     pub fn read_index(&self, done: ReadDone) {
         self.send(RaftInput::ReadIndex(done));
     }
@@ -211,7 +212,7 @@ impl NodeHandle {
     }
 
     pub(crate) fn write_lock_times(&self) -> WriteLockTimes {
-        *self.state.added().write_lock_times.lock()
+        *self.state.write_lock.times.lock()
     }
 
     /// Renews the write lock, or gives it back. Never blocks.
@@ -227,7 +228,7 @@ impl NodeHandle {
 
     /// How much longer the writes that wait for the write lock can wait. `None`: there are none.
     pub(crate) fn writes_can_wait(&self) -> Option<Duration> {
-        let until = *self.state.added().writes_wait_until.lock();
+        let until = *self.state.write_lock.writes_wait_until.lock();
         until.map(|until| until.saturating_duration_since(clock::now()))
     }
 
@@ -298,7 +299,7 @@ impl NodeHandle {
     }
 
     /// What the threads of the node show.
-    pub fn state(&self) -> &NodeState {
+    pub(crate) fn shared(&self) -> &SharedState {
         &self.state
     }
 

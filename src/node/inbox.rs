@@ -95,7 +95,7 @@ impl<T> InboxSender<T> {
         Ok(())
     }
 
-    /// As `send_timeout`, but does not wake the receiver while it is `busy`. The receiver looks
+    /// As `send_timeout`, but does not wake the receiver while it is `busy`. The receiver checks
     /// into the inbox before it next sleeps without that flag.
     ///
     /// # Errors
@@ -149,7 +149,7 @@ impl<T> Inbox<T> {
     }
 
     /// Sets whether senders need not wake this thread (see [`InboxSender::send_timeout_unless`]).
-    /// The receiver calls it before it waits, because each wait begins with a look into the inbox:
+    /// The receiver calls it before it waits, because each wait begins with a check of the inbox:
     /// that finds what was sent while the flag was set.
     pub fn set_busy(&self, busy: &AtomicBool, value: bool) {
         busy.store(value, Ordering::Relaxed);
@@ -221,7 +221,7 @@ mod tests {
             rx.recv_deadline(Instant::now() + Duration::from_millis(5)),
             Err(Quiet::Timeout)
         );
-        tx.try_send(1).expect("there is room");
+        tx.try_send(1).expect("there is capacity");
         assert!(matches!(tx.try_send(2), Err(TrySendError::Full(2))));
         assert_eq!(rx.try_recv(), Some(1));
         drop(tx);

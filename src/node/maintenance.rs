@@ -118,7 +118,7 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
     let limits = kept.map_or(KeepChanges::default(), |kept| kept.limits);
     let wait = kept.is_some_and(|kept| kept.sent.is_some());
     let is_stuck = wait && options.receiver == ReceiverOfChanges::Unknown;
-    node.state().changes_stuck.store(is_stuck, Ordering::Relaxed);
+    node.shared().changes_stuck.store(is_stuck, Ordering::Relaxed);
     let missing = match options.changes.map(|it| if is_stuck { for_receiver(it) } else { it }) {
         Some(wanted) if wanted != limits => Action::KeepChanges(wanted),
         _ if wait && options.receiver == ReceiverOfChanges::Gone => {
@@ -168,7 +168,7 @@ impl Job {
     /// Time until the next run. The interval counts from the last run, or from the first write. If
     /// that lies in the future, a clock was wrong, and it counts from `ran`.
     fn due_in(self, node: &NodeHandle, interval: Duration, ran: Instant) -> Duration {
-        let state = node.state();
+        let state = node.shared();
         let last_us = match self {
             Job::Vacuum => state.applier.last_vacuum_us.load(Ordering::Relaxed),
             Job::Optimize => state.applier.last_optimize_us.load(Ordering::Relaxed),
@@ -188,7 +188,7 @@ impl Job {
         let action = match self {
             Job::Vacuum => Action::Vacuum,
             Job::Optimize => {
-                let first = node.state().applier.last_optimize_us.load(Ordering::Relaxed) == 0;
+                let first = node.shared().applier.last_optimize_us.load(Ordering::Relaxed) == 0;
                 Action::Optimize { mask: if first { OPTIMIZE_MASK_FIRST } else { OPTIMIZE_MASK } }
             }
         };

@@ -1,7 +1,7 @@
 //! One replica. Two state machines decide: `consensus` what is committed, and `applier` how it gets
 //! into SQLite. Threads drive them, and a third writes the log to disk.
 //!
-//! Reading order: [`handle`] (the only way in), [`state`] (what the parts show), `consensus`,
+//! Reading order: [`handle`] (the only way in), `shared` and [`state`] (what the parts show), `consensus`,
 //! `applier`, [`open`] (the start). The drivers are [`raft_thread`], [`wal_thread`] and
 //! [`applier_thread`]. They talk through bounded channels; `docs/design.md` says which thread may
 //! wait for which.
@@ -26,6 +26,7 @@ pub mod foreign;
 pub mod handle;
 pub(crate) mod holdings;
 pub mod inbox;
+pub(crate) mod local_snapshot;
 pub mod log_read;
 pub mod maintenance;
 pub mod net_peers;
@@ -39,6 +40,7 @@ pub mod raft_thread;
 mod raft_thread_tests;
 pub mod recover;
 pub(crate) mod retire;
+pub(crate) mod shared;
 pub mod slow_log;
 pub mod snapshot_in;
 pub mod space;
@@ -59,4 +61,4 @@ pub use recover::{OpenError, Store, known_incarnation, set_aside};
 pub use status::{PeerContact, RaftStatus};
 
 #[doc(hidden)]
-pub use crate::released::node::*;
+pub use crate::released::node::{pending, replay};

@@ -1,5 +1,5 @@
 //! Sends the raft thread's messages to its peers, and snapshots of the database, each on a thread
-//! `copy-<peer>`.
+//! `snapshot-<peer>`.
 
 use super::inbox::InboxSender;
 use super::pins::Lent;
@@ -25,9 +25,6 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Pages that differ are sent in portions of this size.
 const PORTION_BYTES: usize = 240 << 10;
-
-const TEXT_BAD_REPLY: &str = "the peer does not say which pages it needs";
-const TEXT_REPLACED: &str = "the node is stopping, or gets another database";
 
 pub struct NetPeers {
     net: NetHandle,
@@ -76,7 +73,7 @@ impl PeerNetwork for NetPeers {
             address,
         };
         // The name of a thread must not contain a zero byte.
-        let name = format!("copy-{}", transfer.peer).replace('\0', "?");
+        let name = format!("snapshot-{}", transfer.peer).replace('\0', "?");
         Builder::new().name(name).spawn(move || transfer.run()).map(drop)
     }
 }
@@ -97,43 +94,43 @@ impl Transfer {
         // The panic hook has printed a panic already. The raft thread must hear of the end, or it
         // would never send this peer another snapshot.
         let sent = catch_unwind(AssertUnwindSafe(|| self.send()));
-        let sent = sent.unwrap_or_else(|_| Err("the thread of the copy panicked".to_owned()));
+        let sent = sent.unwrap_or(Err(TransferError::Panicked)).map_err(|error| error.to_string());
         let _ = self.raft_tx.send(RaftInput::CopyEnded { peer: self.peer.clone(), sent });
     }
 
     /// The snapshot is held until the peer has all of it, on however many connections, or until
     /// this node gets another database.
-    fn send(&self) -> Result<LogId, String> {
+    fn send(&self) -> Result<LogId, TransferError> {
         let pins = &self.state.copy.pins;
-        let pin = pins.take().ok_or(TEXT_REPLACED)?;
-        let source = SnapshotReader::open(&self.database).map_err(|error| error.to_string())?;
+        let pin = pins.take().ok_or(TransferError::Replaced)?;
+        let source = SnapshotReader::open(&self.database)?;
         let meta = source.meta().clone();
         let last = meta.applied;
-        let source = pins.lend(source, pin).ok_or(TEXT_REPLACED)?;
+        let source = pins.lend(source, pin).ok_or(TransferError::Replaced)?;
         let _ = self.raft_tx.send(RaftInput::CopyBegun { peer: self.peer.clone(), last });
         let mut attempt = 1;
         loop {
             match self.attempt(&source, &meta) {
                 Ok(()) => return Ok(last),
-                Err(Broken::ForGood(error)) => return Err(error),
-                Err(Broken::Connection(error)) if attempt == ATTEMPTS_MAX => return Err(error),
-                Err(Broken::Connection(error)) => {
-                    log::info!(target: "store", "the copy to node {} broke off, going on with it: {error}", self.peer);
+                Err(TransferError::Connection(error)) if attempt < ATTEMPTS_MAX => {
+                    log::info!(target: "store", "the snapshot to node {} broke off, resuming it: {error}", self.peer);
                 }
+                Err(error) => return Err(error),
             }
             attempt += 1;
             std::thread::sleep(ATTEMPT_INTERVAL);
         }
     }
 
-    fn attempt(&self, source: &Lent, meta: &SnapshotHeader) -> Result<(), Broken> {
+    fn attempt(&self, source: &Lent, meta: &SnapshotHeader) -> Result<(), TransferError> {
         with(source, |_| Ok(()))?;
         let mut stream = self.net.open_snapshot(&self.peer, &self.address, &meta.encode())?;
         let mut page = stream.resume_from() / u64::from(meta.page_bytes);
         if stream.gets_replies() {
             // The peer may have some of the pages before this one.
-            let comparable =
-                u64::from_le_bytes(stream.reply()?.try_into().map_err(|_| TEXT_BAD_REPLY)?);
+            let comparable = u64::from_le_bytes(
+                stream.reply()?.try_into().map_err(|_| TransferError::BadReply)?,
+            );
             while page < comparable.min(meta.pages) {
                 let segment = delta::segment_at(meta, page);
                 page = segment.end;
@@ -163,7 +160,7 @@ fn send_differences(
     meta: &SnapshotHeader,
     segment: Range<u64>,
     stream: &mut SnapshotSender,
-) -> Result<(), Broken> {
+) -> Result<(), TransferError> {
     let (mut hashes, mut pages, mut next) = (Vec::new(), Vec::new(), segment.start);
     while next < segment.end {
         next += with(source, |source| source.read(next, &mut pages))? as u64;
@@ -171,8 +168,8 @@ fn send_differences(
         hashes.extend(each.flat_map(|page| delta::page_hash(meta, page)));
     }
     stream.send(&hashes)?;
-    let needed =
-        Needed::decode(stream.reply()?, hashes.len() / HASH_BYTES).ok_or(TEXT_BAD_REPLY)?;
+    let needed = Needed::decode(stream.reply()?, hashes.len() / HASH_BYTES)
+        .ok_or(TransferError::BadReply)?;
     pages.clear();
     for (_, page) in segment.enumerate().filter(|(at, _)| needed.contains(*at)) {
         with(source, |source| source.read_page(page, &mut pages))?;
@@ -187,24 +184,21 @@ fn send_differences(
 fn with<T>(
     source: &Lent,
     work: impl FnOnce(&mut SnapshotReader) -> Result<T, Fatal>,
-) -> Result<T, Broken> {
-    source.with(work).ok_or(TEXT_REPLACED)?.map_err(|error| Broken::ForGood(error.to_string()))
+) -> Result<T, TransferError> {
+    Ok(source.with(work).ok_or(TransferError::Replaced)??)
 }
 
-enum Broken {
-    /// Another connection may help.
-    Connection(String),
-    ForGood(String),
-}
-
-impl From<NetError> for Broken {
-    fn from(error: NetError) -> Broken {
-        Broken::Connection(error.to_string())
-    }
-}
-
-impl From<&str> for Broken {
-    fn from(text: &str) -> Broken {
-        Broken::ForGood(text.to_owned())
-    }
+#[derive(Debug, thiserror::Error)]
+enum TransferError {
+    /// Only here another connection may help.
+    #[error(transparent)]
+    Connection(#[from] NetError),
+    #[error(transparent)]
+    Database(#[from] Fatal),
+    #[error("the peer does not say which pages it needs")]
+    BadReply,
+    #[error("the node is stopping, or gets another database")]
+    Replaced,
+    #[error("the thread of the snapshot panicked")]
+    Panicked,
 }

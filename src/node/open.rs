@@ -14,11 +14,10 @@ use super::quarantine::Quarantine;
 use super::raft_peers::{PeerNetwork, PeerNotes};
 use super::raft_thread::{LogBounds, RAFT_INBOX_MAX, RaftInput, RaftThread};
 use super::recover::{OpenError, Store};
+use super::shared::{ReplicaState, SharedState};
 use super::space::{Disk, Space};
 use super::spawn::spawn_critical;
-use super::state::{
-    ApplierState, CallerState, CopyState, Facts, NodeState, RaftState, Signals, Started,
-};
+use super::state::{ApplierState, CallerState, Facts, NodeState, RaftState, Signals, Started};
 use super::status::RaftStatus;
 use super::suspect;
 use super::upgrade::UpgradeState;
@@ -69,7 +68,7 @@ pub struct NodeOptions {
     pub snapshot: SnapshotConfig,
     /// This entry fails instead of being applied (`-skip-entry`).
     pub skip_entry: Option<Index>,
-    /// The log is also copied to another place (see [`NodeHandle::keep_log_after`]).
+    /// The log is also archived (see [`NodeHandle::keep_log_after`]).
     pub is_archived: bool,
     /// `-disk-min-free`.
     pub disk_free_min: u64,
@@ -154,10 +153,10 @@ impl Node {
     pub fn stop(self) {
         let state = &self.handle.state;
         state.signals.stopping.store(true, Ordering::Release);
-        // The thread `extensions` has the lock while it looks at the flag and begins to wait.
+        // The thread `extensions` has the lock while it checks the flag and begins to wait.
         drop(state.applier.extensions.lock());
         state.applier.extensions_changed.notify_all();
-        state.added().upgrade.wake();
+        state.upgrade.wake();
         state.copy.pins.cancel();
         let _ = self.handle.raft_tx.send(RaftInput::Stop);
         for thread in self.threads {
@@ -205,14 +204,19 @@ fn start(
         (store.options.data_dir.join(DATABASE_FILE), store.options.node_id.clone());
     let peers = |node: &NodeHandle| -> Box<dyn PeerNetwork> {
         net.identify(NetIdentity { cluster: node.state.facts.cluster, incarnation });
-        Box::new(NetPeers::new(net.clone(), path, node.raft_tx.clone(), Arc::clone(&node.state)))
+        Box::new(NetPeers::new(
+            net.clone(),
+            path,
+            node.raft_tx.clone(),
+            Arc::clone(&node.state.base),
+        ))
     };
     let Parts { handle, raft, wal, applier, groups } =
         assemble(store, recovered, incarnation, peers)?;
     let suspect = *handle.state.copy.suspect.lock();
     let (for_wal, for_validator) = (Arc::clone(&handle.state), handle.clone());
     let threads = vec![
-        spawn_critical("wal", move || wal.run_with(&for_wal.added().gate))?,
+        spawn_critical("wal", move || wal.serve(&for_wal.gate))?,
         spawn_critical("applier", move || applier.run())?,
         spawn_critical("raft", move || raft.run())?,
         spawn_critical("validate", move || {
@@ -249,16 +253,16 @@ pub(crate) fn assemble(
     let (raft_tx, raft_rx) = inbox(RAFT_INBOX_MAX);
     let (wal_tx, wal_rx) = inbox(WAL_INBOX_MAX);
     let (applier_tx, applier_rx) = inbox(APPLIER_INBOX_MAX);
-    let state = Arc::new(node_state(&writer, members, &options, &found)?);
+    let state = Arc::new(shared_state(&writer, members, &options, &found)?);
     if state.copy.quarantine.is_on() {
         writer.ignore_lack();
     } else if let Some(lack) = writer.lack() {
         return Err(OpenError::Setup(lack.to_owned()));
     }
     state.copy.hashes.begin_at(writer.applied().id.index);
-    let copied = writer.installed_snapshot()?.map_or(Index(0), |installed| installed.index);
+    let installed = writer.installed_snapshot()?.map_or(Index(0), |installed| installed.index);
     if let Some((index, hash)) =
-        state.copy.quarantine.kept_hash()?.filter(|(index, _)| *index > copied)
+        state.copy.quarantine.kept_hash()?.filter(|(index, _)| *index > installed)
     {
         state.copy.hashes.remember(index, hash);
     }
@@ -286,7 +290,7 @@ pub(crate) fn assemble(
         is_whole: note.is_whole(writer.applied().id.index),
     };
     let is_set_back = is_sole_voter && !bounds.is_whole;
-    state.added().is_set_back.store(is_set_back, Ordering::Relaxed);
+    state.is_set_back.store(is_set_back, Ordering::Relaxed);
     let clock = EntryClock::new(writer.applied().time_us, random::u64()?);
     let handle = NodeHandle {
         raft_tx: raft_tx.clone(),
@@ -300,7 +304,7 @@ pub(crate) fn assemble(
     skips.suspect(suspect);
     *state.copy.suspect.lock() = suspect;
     let mut raft =
-        RaftThread::new(replica, raft_rx, outbox, Arc::clone(&state), clock, bounds, notes);
+        RaftThread::create(replica, raft_rx, outbox, Arc::clone(&state), clock, bounds, notes);
     raft.set_skips(skips);
     let (group_tx, groups) = crossbeam_channel::bounded(1);
     raft.validate_with(group_tx);
@@ -313,7 +317,8 @@ pub(crate) fn assemble(
     // The log is dropped only when the database is durable. So the database is durable at least up
     // to the start of the log.
     let durable = found.first;
-    let mut applier = ApplierThread::new(writer, readers, applier_rx, raft_tx, state, policy, note);
+    let mut applier =
+        ApplierThread::create(writer, readers, applier_rx, raft_tx, state, policy, note);
     applier.is_durable_to(durable);
     skip.into_iter().for_each(|entry| applier.skip(entry));
     Ok(Parts { handle, raft, wal, applier, groups })
@@ -366,12 +371,12 @@ fn timing(flags: &RaftTiming) -> Timing {
     }
 }
 
-fn node_state(
+fn shared_state(
     writer: &Writer,
     members: Vec<Member>,
     options: &NodeOptions,
     found: &raft::wal::RecoveredLog,
-) -> Result<NodeState, OpenError> {
+) -> Result<SharedState, OpenError> {
     let applied = writer.applied();
     // This holds until the raft thread writes more. Without it, a node that announces itself would
     // seem to have lost its log.
@@ -382,11 +387,7 @@ fn node_state(
         last_log_term: found.last.term.0,
         ..RaftStatus::default()
     };
-    let mut applied_index = AppliedIndex::new(applied.id.index);
-    applied_index.added.upgrade = UpgradeState::new(writer.settings());
-    applied_index.added.change_list = ChangeList::new(writer.delivery());
-    applied_index.added.key_retention = writer.key_retention().into();
-    Ok(NodeState {
+    let base = NodeState {
         facts: Facts {
             cluster: found.cluster_id,
             started: Started::default(),
@@ -400,7 +401,7 @@ fn node_state(
             ..RaftState::default()
         },
         applier: ApplierState {
-            applied: applied_index,
+            applied: AppliedIndex::new(applied.id.index),
             applied_term: AtomicU64::new(applied.id.term.0),
             last_entry_time_us: AtomicI64::new(applied.time_us),
             changed_index: AtomicU64::new(applied.changed.0),
@@ -411,15 +412,22 @@ fn node_state(
             extensions: Mutex::new(writer.extensions().clone()),
             ..ApplierState::default()
         },
-        copy: CopyState {
+        copy: ReplicaState {
             quarantine: Quarantine::open(&options.data_dir)?,
-            ..CopyState::default()
+            ..ReplicaState::default()
         },
         callers: CallerState::default(),
         signals: Signals::default(),
         space: Space::new(Disk::new(&options.data_dir, options.disk_free_min)),
-        // Nothing is dropped until the copy elsewhere says what it has.
+        // Nothing is dropped until the archive says what it has.
         archive_needs_from: AtomicU64::new(u64::from(options.is_archived)),
         changes_stuck: AtomicBool::default(),
+    };
+    Ok(SharedState {
+        base: Arc::new(base),
+        upgrade: UpgradeState::new(writer.settings()),
+        change_list: ChangeList::new(writer.delivery()),
+        key_retention: writer.key_retention().into(),
+        ..SharedState::default()
     })
 }

@@ -1,4 +1,4 @@
-//! Counts the snapshots of the database that are held for long, for copies, backups and hashes. All
+//! Counts the snapshots of the database that are held for long, for transfers, backups and hashes. All
 //! of them must end before the database is replaced.
 
 use crate::db::SnapshotReader;
@@ -56,7 +56,7 @@ impl Pins {
     /// `None`: the database is about to be replaced.
     pub fn lend(&self, source: SnapshotReader, pin: Pin) -> Option<Arc<Lent>> {
         let mut lent = self.lent.lock();
-        // `clear` sets the flag before it looks at the list.
+        // `clear` sets the flag before it reads the list.
         if self.cancelled().load(Ordering::Acquire) {
             return None;
         }

@@ -56,7 +56,7 @@ impl Quarantine {
     /// This node's replica is wrong, so the node serves nothing until it has a new one. Ends the
     /// process if the mark cannot be written.
     pub fn begin(&self, why: &str) {
-        log::error!(target: "store", "{why}: this node serves nothing until it has a fresh copy from the leader");
+        log::error!(target: "store", "{why}: this node serves nothing until it has a fresh snapshot from the leader");
         why.clone_into(&mut self.why.lock());
         self.on.store(true, Ordering::Release);
         let mark = format!("{why}{MARK_FORMAT}");
@@ -103,10 +103,10 @@ impl Quarantine {
         if !self.on.swap(false, Ordering::AcqRel) {
             return;
         }
-        log::info!(target: "store", "this node's copy is good again, and it serves");
+        log::info!(target: "store", "this node's replica is good again, and it serves");
         if let Err(error) = durable::remove(&self.dir, MARK_FILE) {
             let what = format!(
-                "the mark {} cannot be removed, now that the copy is good",
+                "the mark {} cannot be removed, now that the replica is good",
                 self.dir.join(MARK_FILE).display()
             );
             stop_process(&what, &error);
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mark_of_a_wrong_copy_and_its_hash_outlive_a_restart() {
+    fn the_mark_of_a_wrong_replica_and_its_hash_outlive_a_restart() {
         let dir = std::env::temp_dir().join(format!("ferrolite-quarantine-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a temporary directory can be made");
         let open = || Quarantine::open(&dir).expect("it can be read");

@@ -1,6 +1,7 @@
 //! The network as the raft thread sees it.
 
-pub use super::consensus::ArrivedCopy;
+#[doc(hidden)]
+pub use crate::released::node::raft_peers::*;
 
 use super::consensus::Links;
 use crate::net::LinkFigures;

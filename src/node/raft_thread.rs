@@ -13,7 +13,7 @@ use super::handle::NodeError;
 use super::inbox::{Inbox, Quiet};
 use super::outbox::Outbox;
 use super::raft_peers::{PeerNetwork, PeerNotes};
-use super::state::NodeState;
+use super::shared::SharedState;
 use super::validator::Group;
 use crate::sys::clock;
 use crossbeam_channel::Sender;
@@ -39,15 +39,15 @@ pub struct RaftThread {
     outbox: Outbox,
     peers: Box<dyn PeerNetwork>,
     validator: Option<Sender<Group>>,
-    state: Arc<NodeState>,
+    state: Arc<SharedState>,
 }
 
 impl RaftThread {
-    pub fn new(
+    pub(crate) fn create(
         replica: Replica,
         inbox: Inbox<RaftInput>,
         outbox: Outbox,
-        state: Arc<NodeState>,
+        state: Arc<SharedState>,
         clock: EntryClock,
         log: LogBounds,
         notes: PeerNotes,
@@ -126,7 +126,7 @@ impl RaftThread {
             match effect {
                 Effect::Log(input) => self.outbox.send_wal(input),
                 Effect::Apply(input) => self.outbox.send_applier(input),
-                Effect::CloseGate { append } => self.state.added().gate.close_until(append),
+                Effect::CloseGate { append } => self.state.gate.close_until(append),
                 Effect::Validate(group) => {
                     let is_sent =
                         self.validator.as_ref().is_some_and(|it| it.try_send(group).is_ok());

@@ -389,7 +389,7 @@ fn check_agreement(
     )))
 }
 
-/// And on to where it ends, or further. But a copy that was just taken over stands for a log that
+/// And on to where it ends, or further. But a snapshot that was just installed stands for a log that
 /// is not there yet: the replica resets its own behind it.
 fn check_no_entry_lost(
     found: &raft::wal::RecoveredLog,

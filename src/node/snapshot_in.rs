@@ -5,9 +5,9 @@
 //! (`db::transfer::delta`).
 
 use super::NodeHandle;
+use super::consensus::ReceivedSnapshot;
 use super::open::DATABASE_FILE;
 use super::pins::Lent;
-use super::raft_peers::ArrivedCopy;
 use crate::db::delta::{self, HASH_BYTES, Needed};
 use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use crate::net::SnapshotSource;
@@ -42,14 +42,14 @@ pub fn receive(
     // This thread ends with the connection.
     crate::sys::machine::threads::work_in_background();
     let Some(_one) = RECEIVING.try_lock_for(KEEP_ALIVE_INTERVAL) else {
-        return Err("another copy is being received".to_owned());
+        return Err("another snapshot is being received".to_owned());
     };
-    let meta = SnapshotHeader::decode(header).ok_or("the header of the copy cannot be read")?;
-    if meta.cluster != node.state().facts.cluster {
+    let meta = SnapshotHeader::decode(header).ok_or("the header of the snapshot cannot be read")?;
+    if meta.cluster != node.shared().facts.cluster {
         return Err(format!(
-            "the copy belongs to cluster {}, this node to {}",
+            "the snapshot belongs to cluster {}, this node to {}",
             meta.cluster,
-            node.state().facts.cluster
+            node.shared().facts.cluster
         ));
     }
     let membership = Membership::decode(&meta.membership).map_err(|error| error.to_string())?;
@@ -60,7 +60,7 @@ pub fn receive(
     let here_bytes = target.pages() * u64::from(meta.page_bytes);
     log::info!(
         target: "store",
-        "receiving a copy of the database of node {from} up to {}, {} bytes, {here_bytes} of them here already",
+        "receiving a snapshot of the database of node {from} up to {}, {} bytes, {here_bytes} of them here already",
         meta.applied, meta.bytes()
     );
     source.accept(here_bytes).map_err(io)?;
@@ -74,7 +74,7 @@ pub fn receive(
     let done = Box::new(move |taken| {
         let _ = done_tx.send(taken);
     });
-    node.copy_arrived(ArrivedCopy { meta: snapshot, incoming, done });
+    node.snapshot_arrived(ReceivedSnapshot { meta: snapshot, incoming, done });
     loop {
         match done_rx.recv_timeout(KEEP_ALIVE_INTERVAL) {
             Ok(taken) => return taken.map(|()| Vec::new()),
@@ -90,7 +90,7 @@ fn own_pages(
     data_dir: &Path,
     meta: &SnapshotHeader,
 ) -> Option<(Arc<Lent>, u64)> {
-    let pins = &node.state().copy.pins;
+    let pins = &node.shared().copy.pins;
     let pin = pins.take()?;
     let own = SnapshotReader::open(&data_dir.join(DATABASE_FILE)).ok()?;
     let pages = (own.meta().page_bytes == meta.page_bytes).then_some(own.meta().pages)?;
@@ -160,7 +160,7 @@ fn receive_rest(
     let mut checksum = [0; CHECKSUM_BYTES];
     arriving.read_exact(&mut checksum)?;
     if !arriving.chunk.fill_buf()?.is_empty() || arriving.source.read_chunk()?.is_some() {
-        return Err(io::Error::other("the copy is longer than was announced"));
+        return Err(io::Error::other("the snapshot is longer than was announced"));
     }
     Ok(checksum)
 }
@@ -177,7 +177,7 @@ impl Arriving<'_> {
         while self.chunk.fill_buf()?.is_empty() {
             let next = self.source.read_chunk()?;
             self.chunk =
-                Cursor::new(next.ok_or_else(|| io::Error::other("the copy ended too early"))?);
+                Cursor::new(next.ok_or_else(|| io::Error::other("the snapshot ended too early"))?);
         }
         self.chunk.fill_buf()
     }

@@ -34,6 +34,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+#[doc(hidden)]
+pub use crate::released::node::space::*;
+
 /// The reserve, in the data directory.
 const RESERVE_FILE: &str = "disk-reserve";
 
@@ -191,7 +194,7 @@ impl Space {
     }
 
     /// Checks the disk, and the database if there is not much space.
-    pub fn look(&self, readers: &Readers) -> Level {
+    pub(crate) fn poll(&self, readers: &Readers) -> Level {
         let Some(free) = self.disk.free_bytes() else { return self.level() };
         let space = match free < self.disk.tight_bytes().saturating_mul(2) {
             true => readers.file_space().unwrap_or_default(),
@@ -258,7 +261,7 @@ pub fn is_used_up() -> bool {
 }
 
 /// Whether the disk has less space than a new start waits for.
-pub fn lacks_room() -> bool {
+pub(crate) fn lacks_space() -> bool {
     DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes))
 }
 
@@ -270,10 +273,10 @@ pub(super) fn has_spare_space() -> bool {
 /// Waits until a full disk has space, and starts the program again, in this process. For a thread
 /// that cannot go on, after an error that is in the log already. Returns if `ends` says so, or if
 /// the program cannot be started.
-pub fn start_again_with_room(ends: impl Fn(Duration) -> bool) {
+pub(crate) fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
     let Some(disk) = DISK.get() else { return };
     let mut pause = Duration::ZERO;
-    if lacks_room() {
+    if lacks_space() {
         log::error!(
             target: "ferrolite",
             "the disk of {} is full: when {} are free, this node starts again by itself",
@@ -288,12 +291,12 @@ pub fn start_again_with_room(ends: impl Fn(Duration) -> bool) {
         );
     }
     let began = Instant::now();
-    while began.elapsed() < pause || lacks_room() {
+    while began.elapsed() < pause || lacks_space() {
         if ends(FULL_POLL_INTERVAL) {
             return;
         }
     }
-    log::info!(target: "ferrolite", "the disk has room again: starting again");
+    log::info!(target: "ferrolite", "the disk has space again: starting again");
     log::logger().flush();
     let error = disk::replace_process();
     log::error!(target: "ferrolite", "the program cannot be started again: {error}");
@@ -327,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn free_pages_of_the_database_count_unless_the_log_has_no_room() {
+    fn free_pages_of_the_database_count_unless_the_log_has_no_space() {
         let level = |free| disk().level(Level::Low, free * MB, 60 * MB);
         assert_eq!(level(40), Level::Tight);
         assert_eq!(level(29), Level::Low);

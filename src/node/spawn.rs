@@ -37,7 +37,7 @@ pub fn stop_process(what: &str, why: &dyn std::fmt::Display) -> ! {
 /// The same after an error that says that the disk is full. It may not look full any more: the
 /// thread `disk` gives up the reserve at about the same moment.
 pub fn stop_for_full_disk(what: &str, why: &dyn std::fmt::Display) -> ! {
-    stop(what, why, space::lacks_room())
+    stop(what, why, space::lacks_space())
 }
 
 /// The same after SQLite's temporary files have filled a disk. They are gone now, but the next
@@ -50,7 +50,7 @@ fn stop(what: &str, why: &dyn std::fmt::Display, waits: bool) -> ! {
     blame_machine();
     if waits {
         log::error!(target: "ferrolite", "{what}: {why}");
-        space::start_again_with_room(|pause| {
+        space::restart_when_space_is_free(|pause| {
             std::thread::sleep(pause);
             false
         });

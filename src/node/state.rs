@@ -5,33 +5,29 @@
 //! comment says so.
 
 use super::applied::AppliedIndex;
-use super::change_list::ChangeList;
-use super::crash_note::Suspect;
-use super::pins::Pins;
-use super::quarantine::Quarantine;
+use super::shared::ReplicaState;
 use super::space::Space;
 use super::status::{PeerContact, RaftStatus};
-use super::upgrade::UpgradeState;
-use super::verify::Hashes;
-use crate::db::applying::Applying;
-use crate::db::{InForce, KeyRetention};
-use crate::sys::admission::Room;
+use crate::db::InForce;
+use crate::sys::admission::Capacity;
 use crate::sys::clock;
-use crate::telemetry::alarms::Board;
 use parking_lot::{Condvar, Mutex};
 use raft::{ClusterId, Index, LogId, Member};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The state that the threads of a node share.
+#[doc(hidden)]
+pub use crate::released::node::state::*;
+
+/// The progress of a node's threads. It is the base of `SharedState`, where new fields go.
 #[derive(Default)]
 pub struct NodeState {
     pub facts: Facts,
     pub raft: RaftState,
     pub applier: ApplierState,
     pub callers: CallerState,
-    pub copy: CopyState,
+    pub copy: ReplicaState,
     pub signals: Signals,
     pub space: Space,
     /// Continuous backups still need the log from this index on; 0: there are none. Their thread
@@ -40,44 +36,6 @@ pub struct NodeState {
     /// Changes wait until they are sent on, and the flags of this node do not say to whom. The
     /// maintenance thread writes it.
     pub changes_stuck: AtomicBool,
-}
-
-/// State that came after release 0.1.0. Other crates can build the structs of this file, so a new
-/// field there would break them: it goes here.
-#[derive(Default)]
-pub(crate) struct Added {
-    pub upgrade: UpgradeState,
-    pub change_list: ChangeList,
-    /// The only voter has started with a database that may lack what it had shown, as after a power
-    /// cut. It needs nobody to catch up, so no read is served before. The start writes it.
-    pub is_set_back: AtomicBool,
-    /// The applier writes it.
-    pub key_retention: Mutex<KeyRetention>,
-    /// The peers that lack entries and do not advance. The raft thread writes it.
-    pub stalled: Mutex<Vec<raft::NodeId>>,
-    /// The last entry that was made durable in the database file, and the bytes of the file then.
-    pub database_size: Mutex<(Index, u64)>,
-    pub gate: super::early::Gate,
-    /// From the flags, at the start.
-    pub write_lock_times: Mutex<crate::config::WriteLockTimes>,
-    pub transaction_mode: Mutex<crate::config::TransactionMode>,
-    /// When a write that waits for the write lock cannot wait any longer. The raft thread writes
-    /// it.
-    pub writes_wait_until: Mutex<Option<Instant>>,
-    pub deviation: super::deviation::Deviation,
-    pub difference: super::difference::Difference,
-    /// The applier is at work, and not idle or stuck. It writes this.
-    pub is_applying: AtomicBool,
-    /// Any thread raises and clears them.
-    pub alarms: Board,
-    /// The statement that the applier runs, and the decisions about long ones.
-    pub applying: Arc<Applying>,
-    /// The lowest index from which the log before the start was searched for cancellations.
-    pub cancellations_from: Mutex<Option<Index>>,
-    /// Any thread registers what it does for a client.
-    pub activity: Arc<crate::activity::Registry>,
-    /// The transaction that has the write lock; 0: none. The raft thread writes it.
-    pub lock_holder: AtomicU64,
 }
 
 /// Known at the start, and the same until the end.
@@ -95,7 +53,7 @@ pub struct Facts {
 #[derive(Default)]
 pub struct RaftState {
     pub is_leader: AtomicBool,
-    /// The first entry of the term in which this node leads. Until it is applied, the copy may lack
+    /// The first entry of the term in which this node leads. Until it is applied, the replica may lack
     /// what earlier leaders have acknowledged. 0: it lacks nothing.
     pub leads_from: AtomicU64,
     /// This node's term. It is written before anything that is committed in the term can be
@@ -150,27 +108,11 @@ pub struct ApplierState {
 #[derive(Default)]
 pub struct CallerState {
     /// Counts the bytes of large payloads, from the proposal to the answer.
-    pub room: Arc<Room>,
-    /// The highest commit index that other nodes have told in their answers.
+    pub room: Arc<Capacity>,
+    /// The highest commit index that other nodes have reported in their answers.
     pub commit_heard: AtomicU64,
     /// Term of the last strong read that completed.
     pub strong_read_term: AtomicU64,
-}
-
-/// Whether this node's replica is sound, and who reads it. Every part of it may be
-/// changed by any thread.
-#[derive(Default)]
-pub struct CopyState {
-    /// On while this replica differs from the others.
-    pub quarantine: Quarantine,
-    /// How many snapshots of the leader's database this process has taken over.
-    pub taken_over: AtomicU64,
-    /// Hashes of this replica, where the log asked for them.
-    pub hashes: Hashes,
-    /// The entry that has ended this process before, while it is withheld from the applier.
-    pub suspect: Mutex<Option<Suspect>>,
-    /// Snapshots that are held for long.
-    pub pins: Arc<Pins>,
 }
 
 /// Flags by which one thread tells another one something.
@@ -202,10 +144,6 @@ impl Started {
 }
 
 impl NodeState {
-    pub(crate) fn added(&self) -> &Added {
-        &self.applier.applied.added
-    }
-
     /// What the raft thread shows. It may not have heard yet that an applied entry is committed.
     pub(crate) fn raft_status(&self) -> RaftStatus {
         let mut status = self.raft.status.lock().clone();

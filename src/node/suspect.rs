@@ -27,7 +27,7 @@
 //!   leader's log holds everything committed.
 //! - One machine with bad memory cannot make the others skip an entry that they have applied: their
 //!   answers prevent it. A node that has applied the entry may have been out of reach for
-//!   `PATIENCE`. When it comes back and finds the skip in the log, it takes a copy of the
+//!   `PATIENCE`. When it comes back and finds the skip in the log, it takes a snapshot of the
 //!   database (`Writer::has_skipped`).
 //! - An acknowledged write can be lost only in this case: the only node that has applied it was out
 //!   of reach for `PATIENCE`, and the entry has ended each node of a majority twice.
@@ -52,14 +52,14 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a majority that withholds the entry waits for the other voters.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// If the entry has ended the process so often and other nodes have applied it, this node takes a
-/// copy.
+/// snapshot.
 const CRASHES_BEFORE_SNAPSHOT: u64 = 3;
 
 /// Whether this node has applied an entry, or withholds it.
 pub fn fate(node: &NodeHandle, entry: Index) -> Fate {
-    let suspect = *node.state().copy.suspect.lock();
+    let suspect = *node.shared().copy.suspect.lock();
     match suspect {
-        _ if node.state().applier.applied.get() >= entry => Fate::Past,
+        _ if node.shared().applier.applied.get() >= entry => Fate::Past,
         Some(suspect) if suspect.entry.index == entry => Fate::Withheld,
         _ => Fate::Open,
     }
@@ -82,7 +82,7 @@ pub fn watch(node: NodeHandle, net: NetHandle, own_id: String, suspect: Suspect)
 
 fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
     let began = Instant::now();
-    let state = node.state();
+    let state = node.shared();
     while !state.signals.stopping.load(Ordering::Acquire) && state.copy.suspect.lock().is_some() {
         let voices = ask(node, net, own_id, suspect.entry.index);
         match verdict(&voices, began.elapsed()) {
@@ -142,7 +142,7 @@ fn verdict(voices: &[Voice], waited: Duration) -> Verdict {
 }
 
 fn ask(node: &NodeHandle, net: &NetHandle, own_id: &str, entry: Index) -> Vec<Voice> {
-    let members = node.state().raft.members.lock().clone();
+    let members = node.shared().raft.members.lock().clone();
     let fate_at = |address: &str| match net.call_wait(address, Call::Fate { entry }, ASK_TIMEOUT) {
         Ok(CallAnswer::Fate(fate)) => Some(fate),
         _ => None,

@@ -3,7 +3,7 @@
 
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
-use super::state::NodeState;
+use super::shared::SharedState;
 use crate::command::{Code, Commit, Rejection, SqlError};
 use crate::db::Readers;
 use crate::db::session::layers::SPARE_TIME;
@@ -24,7 +24,7 @@ const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) type Group = Vec<Arc<Commit>>;
 
 thread_local! {
-    static NODE: OnceCell<Arc<NodeState>> = const { OnceCell::new() };
+    static NODE: OnceCell<Arc<SharedState>> = const { OnceCell::new() };
     static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
@@ -33,7 +33,7 @@ fn is_late() -> bool {
 }
 
 fn is_unwanted() -> bool {
-    let is_stopping = |node: &Arc<NodeState>| node.signals.stopping.load(Ordering::Acquire);
+    let is_stopping = |node: &Arc<SharedState>| node.signals.stopping.load(Ordering::Acquire);
     is_late() || NODE.with(|node| node.get().is_some_and(is_stopping))
 }
 
@@ -42,7 +42,7 @@ pub(super) fn run(
     groups: &Receiver<Group>,
     raft_tx: &InboxSender<RaftInput>,
     readers: &Arc<Readers>,
-    state: Arc<NodeState>,
+    state: Arc<SharedState>,
 ) {
     NODE.with(|node| drop(node.set(state)));
     cancel::let_work_end(is_unwanted);

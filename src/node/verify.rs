@@ -8,6 +8,7 @@
 use super::difference::Comparison;
 use super::pins::Pin;
 use super::quarantine::Hash;
+use super::shared::SharedState;
 use super::state::NodeState;
 use super::upgrade::{Roster, Transition};
 use super::{NodeError, NodeHandle};
@@ -25,6 +26,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
+
+#[doc(hidden)]
+pub use crate::released::node::verify::*;
 
 /// The number of hashes that are kept for other nodes.
 const HASHES_MAX: usize = 16;
@@ -135,7 +139,7 @@ impl Hashes {
 
 /// Hashes a snapshot on a thread of its own, so that the applier can go on. Call [`Hashes::begin`]
 /// before.
-pub fn hash_in_background(source: HashSource, pin: Pin, state: Arc<NodeState>) {
+pub(crate) fn spawn_hash(source: HashSource, pin: Pin, state: Arc<SharedState>) {
     let index = source.applied().index;
     let owner = Arc::clone(&state);
     let work = move || {
@@ -146,10 +150,10 @@ pub fn hash_in_background(source: HashSource, pin: Pin, state: Arc<NodeState>) {
         if let Err(error) = &hash {
             let text = format!("the database cannot be hashed at index {index}: {error}");
             log::warn!(target: "store", "{text}");
-            state.added().alarms.raise(Alarm::Damaged, "", text);
+            state.alarms.raise(Alarm::Damaged, "", text);
         }
         let Some(hash) = hash.ok().flatten() else { return state.copy.hashes.end(index, None) };
-        state.added().alarms.clear(Alarm::Damaged, "");
+        state.alarms.clear(Alarm::Damaged, "");
         log::info!(target: "store", "database hash at index {index} computed in {:?}", began.elapsed());
         // Write it down before other nodes can ask for it: this node must still know the hash when
         // it reads the verdict, also after a restart.
@@ -201,6 +205,21 @@ impl Report {
     }
 }
 
+/// Why a check was not made.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CheckError {
+    #[error("this node's own replica is wrong and must be replaced first")]
+    Quarantined,
+    #[error("{BUSY}")]
+    Busy,
+    #[error("the entry of the check was not committed in time")]
+    Timeout,
+    #[error("the node is stopping")]
+    Stopping,
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
 /// Makes one check on the leader: proposes the position in the log, collects the hashes, proposes
 /// the verdict. Blocks until the deadline at most. Nodes that have not answered by then are missing
 /// in the report.
@@ -213,22 +232,22 @@ fn check(
     own_id: &str,
     transition: &mut Transition,
     deadline: Instant,
-) -> Result<Report, String> {
-    if node.state().copy.quarantine.is_on() {
+) -> Result<Report, CheckError> {
+    if node.shared().copy.quarantine.is_on() {
         // Its entry would be applied here only after this node has a new snapshot, and this thread
         // must ask for that snapshot.
-        return Err("this node's own copy is wrong and must be replaced first".to_owned());
+        return Err(CheckError::Quarantined);
     }
     if Instant::now() >= deadline {
-        return Err(BUSY.to_owned());
+        return Err(CheckError::Busy);
     }
     let (roster, term) = (poll(node, net, own_id, transition), node.term());
     let index = propose(node, Action::Hash, deadline)?.index;
-    let own = node.state().copy.hashes.wait(index, deadline, node.state());
+    let own = node.shared().copy.hashes.wait(index, deadline, node.shared());
     let mut hashes = ask_others(node, net, own_id, index, deadline);
     // The others were not awaited, so the report would call them missing.
     if !node.is_leader() && hashes.values().any(Option::is_none) {
-        return Err(NodeError::LeadershipLost.to_string());
+        return Err(NodeError::LeadershipLost.into());
     }
     hashes.insert(own_id.to_owned(), own);
     let majority = majority(hashes.values().flatten());
@@ -244,14 +263,14 @@ fn check(
         let text = format!(
             "replicas differed at index {index}, after nodes had run with different SQLite versions or flags. {repair}. Check the writes of that period"
         );
-        node.state().added().alarms.raise(Alarm::UpgradeCheck, "", text);
+        node.shared().alarms.raise(Alarm::UpgradeCheck, "", text);
     }
     // The only voter could get a new snapshot from nobody, so there is no verdict against it. The
     // report still says that its read replicas differ.
     let voters = node.members().into_iter().filter(|member| member.suffrage == Suffrage::Voter);
     let sole_voter = voters.count() <= 1;
     let verdict = report.majority.filter(|hash| !sole_voter || own == Some(*hash));
-    let difference = &node.state().added().difference;
+    let difference = &node.shared().difference;
     match report.equal() {
         Some(true) => difference.settle(index),
         Some(false) if verdict.is_none() => {
@@ -270,7 +289,7 @@ fn check(
 
 fn poll(node: &NodeHandle, net: &NetHandle, own_id: &str, transition: &mut Transition) -> Roster {
     let roster = Roster::read(node, net, own_id);
-    let changed = Index(node.state().applier.changed_index.load(Ordering::Relaxed));
+    let changed = Index(node.shared().applier.changed_index.load(Ordering::Relaxed));
     transition.poll(&roster, changed, node.is_leader().then(|| node.term()));
     roster
 }
@@ -294,12 +313,15 @@ fn prompt_old_leader(
     let (answer_tx, answer_rx) = bounded(1);
     let on_answer = Box::new(move |answer| drop(answer_tx.send(answer)));
     net.call(&address, Call::Verify { timeout: CHECK_TIMEOUT }, CHECK_TIMEOUT, on_answer);
-    let is_running = |_: &u64| !node.state().signals.stopping.load(Ordering::Acquire);
+    let is_running = |_: &u64| !node.shared().signals.stopping.load(Ordering::Acquire);
     let mut waits = (0..CHECK_TIMEOUT.as_secs()).take_while(is_running);
     let answer = waits.find_map(|_| answer_rx.recv_timeout(POLL_INTERVAL).ok());
     transition.pause(began.elapsed());
+    let differed = |report: &str| {
+        serde_json::from_str(report).is_ok_and(|it: serde_json::Value| it["equal"] == false)
+    };
     let text = match answer {
-        Some(Ok(CallAnswer::Verified { report })) if report.contains("\"equal\":false") => {
+        Some(Ok(CallAnswer::Verified { report })) if differed(&report) => {
             "replicas differed while nodes ran with different SQLite versions: see the log of the leader"
         }
         Some(Ok(CallAnswer::Failed(failure))) if failure.kind == FailureKind::Unauthorized => {
@@ -307,7 +329,7 @@ fn prompt_old_leader(
         }
         _ => return,
     };
-    node.state().added().alarms.raise(Alarm::UpgradeCheck, "", text);
+    node.shared().alarms.raise(Alarm::UpgradeCheck, "", text);
 }
 
 /// A member whose hash is not there yet.
@@ -336,7 +358,7 @@ fn ask_others(
         awaited.iter().map(|other| (other.id.clone(), None)).collect();
     // If this node does not lead any more, there will be no verdict.
     while !awaited.is_empty()
-        && !node.state().signals.stopping.load(Ordering::Acquire)
+        && !node.shared().signals.stopping.load(Ordering::Acquire)
         && node.is_leader()
     {
         let now = Instant::now();
@@ -395,19 +417,16 @@ pub(super) fn propose(
     node: &NodeHandle,
     action: Action,
     deadline: Instant,
-) -> Result<LogId, String> {
+) -> Result<LogId, CheckError> {
     let (done_tx, done_rx) = bounded(1);
     let done = Box::new(move |applied: Result<super::handle::AppliedEntry, super::NodeError>| {
         let _ = done_tx.send(applied.map(|applied| applied.id));
     });
     node.propose(action, done);
     match done_rx.recv_deadline(deadline) {
-        Ok(Ok(id)) => Ok(id),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(RecvTimeoutError::Timeout) => {
-            Err("the entry of the check was not committed in time".to_owned())
-        }
-        Err(RecvTimeoutError::Disconnected) => Err("the node is stopping".to_owned()),
+        Ok(applied) => Ok(applied?),
+        Err(RecvTimeoutError::Timeout) => Err(CheckError::Timeout),
+        Err(RecvTimeoutError::Disconnected) => Err(CheckError::Stopping),
     }
 }
 
@@ -498,17 +517,18 @@ fn run(
         };
         let now = Instant::now();
         if let Some((deadline, done)) = asked {
-            done(check(node, net, own_id, &mut transition, deadline).inspect(tell));
+            let checked = check(node, net, own_id, &mut transition, deadline).inspect(log_report);
+            done(checked.map_err(|error| error.to_string()));
             led_since = node.is_leader().then_some(now);
         }
-        if node.state().copy.quarantine.is_on() && now >= heal_next {
+        if node.shared().copy.quarantine.is_on() && now >= heal_next {
             heal_next = now + HEAL_INTERVAL;
             heal(node, net, own_id);
         }
         comparison.poll(node, net, now);
         let roster = poll(node, net, own_id, &mut transition);
         prompt_old_leader(node, net, &roster, &mut transition);
-        if !node.is_leader() || node.state().raft.members.lock().len() < 2 {
+        if !node.is_leader() || node.shared().raft.members.lock().len() < 2 {
             led_since = None;
             continue;
         }
@@ -516,21 +536,21 @@ fn run(
         // checks.
         let since = *led_since.get_or_insert(now);
         let is_reachable = |id: &str| {
-            let peers = node.state().raft.peers.lock();
+            let peers = node.shared().raft.peers.lock();
             peers.iter().any(|peer| {
                 peer.id == id && Duration::from_millis(peer.last_contact_ms) < SILENCE_MAX
             })
         };
         // While builds are mixed, each repair would otherwise start the next check at once.
         let is_wanted = !roster.has_mixed_engines()
-            && node.state().signals.verify_wanted.swap(false, Ordering::AcqRel);
+            && node.shared().signals.verify_wanted.swap(false, Ordering::AcqRel);
         let soon = is_wanted || transition.is_due(&roster, is_reachable);
         if !soon && interval.is_none_or(|interval| now.duration_since(since) < interval) {
             continue;
         }
         led_since = Some(now);
         if let Err(error) =
-            check(node, net, own_id, &mut transition, now + CHECK_TIMEOUT).inspect(tell)
+            check(node, net, own_id, &mut transition, now + CHECK_TIMEOUT).inspect(log_report)
         {
             log::warn!(target: "store", "the divergence check was not made: {error}");
         }
@@ -538,7 +558,7 @@ fn run(
     }
 }
 
-fn tell(report: &Report) {
+fn log_report(report: &Report) {
     let (index, missing) = (report.index, report.missing());
     let silent = match missing.is_empty() {
         true => String::new(),
@@ -546,18 +566,18 @@ fn tell(report: &Report) {
     };
     match (report.equal(), report.majority) {
         (Some(true), _) if report.hashes.len() == 1 => {
-            log::info!(target: "store", "divergence check at index {index}: this copy is the only one");
+            log::info!(target: "store", "divergence check at index {index}: this replica is the only one");
         }
         (Some(true), _) => {
-            log::info!(target: "store", "divergence check at index {index}: all copies that answered are equal{silent}");
+            log::info!(target: "store", "divergence check at index {index}: all replicas that answered are equal{silent}");
         }
         (Some(false), Some(_)) => {
             let diverged = report.diverged().join(", ");
-            log::error!(target: "store", "divergence check at index {index}: the copies of {diverged} differ{silent}");
+            log::error!(target: "store", "divergence check at index {index}: the replicas of {diverged} differ{silent}");
         }
         (Some(false), None) => log::error!(
             target: "store",
-            "divergence check at index {index}: the copies differ, and no majority of them is equal{silent}. Compare the nodes' \
+            "divergence check at index {index}: the replicas differ, and no majority of them is equal{silent}. Compare the nodes' \
              databases, empty the directory of the wrong one, and start it again with -join"
         ),
         (None, _) => {
@@ -572,12 +592,12 @@ fn heal(node: &NodeHandle, net: &NetHandle, own_id: &str) {
     if node.is_leader() {
         return node.transfer(None, Box::new(|_| {}));
     }
-    let leader = node.state().raft.leader.lock().clone();
+    let leader = node.shared().raft.leader.lock().clone();
     if let Some((_, address)) = leader
         && let Err(error) =
             net.call_wait(&address, Call::SendCopy { id: own_id.to_owned() }, ASK_TIMEOUT)
     {
-        log::warn!(target: "store", "the leader cannot be asked for a fresh copy: {error:?}");
+        log::warn!(target: "store", "the leader cannot be asked for a fresh snapshot: {error:?}");
     }
 }
 
@@ -586,7 +606,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_needs_two_equal_copies_and_more_than_half() {
+    fn a_majority_needs_two_equal_replicas_and_more_than_half() {
         let (a, b, c) = ([1; 32], [2; 32], [3; 32]);
         assert_eq!(majority([a].iter()), None);
         assert_eq!(majority([a, b].iter()), None);
@@ -623,7 +643,7 @@ mod tests {
         hashes.begin_at(Index(10));
         assert!(never(10, 10), "it was applied by another process");
         assert!(!never(12, 11), "it is not applied yet");
-        assert!(!never(12, 12), "it is applied, and not yet looked at");
+        assert!(!never(12, 12), "it is applied, and not yet hashed");
         hashes.begin(Index(12));
         assert!(!never(12, 50), "it is being computed");
         hashes.end(Index(12), Some([1; 32]));
@@ -631,9 +651,9 @@ mod tests {
         hashes.begin(Index(13));
         hashes.end(Index(13), None);
         assert!(never(13, 13), "it failed");
-        assert!(never(14, 15), "nobody looked");
+        assert!(never(14, 15), "nobody hashed it");
         hashes.begin_at(Index(100));
-        assert!(never(60, 100) && never(12, 100), "a copy was taken over");
+        assert!(never(60, 100) && never(12, 100), "a snapshot was installed");
         hashes.remember(Index(90), [3; 32]);
         assert_eq!(hashes.get(Index(90)), Some([3; 32]));
     }

@@ -23,7 +23,7 @@ pub const WAL_INBOX_MAX: usize = 256;
 /// How much of the log one read brings into memory, in bytes of payload.
 pub const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The same for a copy of the log elsewhere. Appends wait meanwhile, so it is little.
+/// The same for the archive of the log. Appends wait meanwhile, so it is little.
 const ARCHIVE_READ_BYTES_MAX: u64 = 256 * 1024;
 
 /// The size of the log on disk, apart from entries that the database does not hold durably yet. A
@@ -50,7 +50,7 @@ pub enum WalInput {
     Read(LogRange),
     /// The same for a peer; answered by `RaftInput::PeerEntries`.
     ReadForPeer(LogRead),
-    /// The same for a copy of the log elsewhere.
+    /// The same for the archive of the log.
     ReadForArchive(LogRange, LogReadDone),
     /// Drop whole segments up to `kept_from`. While the log is larger than `bytes_kept`, also drop
     /// those up to `needless`. Entries after `archived` are kept even then, as long as the log is
@@ -84,12 +84,8 @@ pub struct WalThread {
 }
 
 impl WalThread {
-    pub fn run(self) {
-        self.run_with(&Gate::default());
-    }
-
-    /// Also opens `gate` after each sync.
-    pub(super) fn run_with(mut self, gate: &Gate) {
+    /// Runs until the node stops, and opens `gate` after each sync.
+    pub(crate) fn serve(mut self, gate: &Gate) {
         let mut next_mark = Instant::now();
         loop {
             let first = match self.inbox.recv_deadline(next_mark.max(Instant::now() + IDLE_TIME)) {

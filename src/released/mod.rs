@@ -6,6 +6,8 @@ pub(crate) mod cluster;
 pub(crate) mod db;
 pub(crate) mod net;
 pub(crate) mod node;
+pub(crate) mod server;
+pub(crate) mod sys;
 pub(crate) mod tls;
 
 pub(crate) mod root {

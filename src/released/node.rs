@@ -1,8 +1,137 @@
-//! Two parts of `node::consensus` in their released form, which carries out each effect at once.
+//! Released names of `node`.
 
-use crate::node::consensus::{Effect, Effects};
+use crate::db::{HashSource, Readers};
+use crate::node::NodeHandle;
+use crate::node::applier_thread::{ApplierInput, ApplierThread, CompactionPolicy, now_us};
+use crate::node::clock::EntryClock;
+use crate::node::consensus::{Effect, Effects, ReceivedSnapshot};
+use crate::node::crash_note::CrashNote;
+use crate::node::database::Database;
+use crate::node::inbox::{Inbox, InboxSender};
+use crate::node::local_snapshot::LocalSnapshot;
 use crate::node::outbox::Outbox;
+use crate::node::raft_peers::PeerNotes;
+use crate::node::raft_thread::{LogBounds, RaftInput, RaftThread};
+use crate::node::shared::SharedState;
+use crate::node::space::{Level, Space};
+use crate::node::state::NodeState;
+use crate::node::wal_thread::WalThread;
+use parking_lot::Mutex;
+use raft::{NodeId, Replica};
+use std::sync::{Arc, Weak};
 
+pub(crate) mod backup {
+    pub use crate::node::local_snapshot::LocalSnapshot as OwnCopy;
+}
+
+pub(crate) mod raft_peers {
+    pub use crate::node::consensus::ReceivedSnapshot as ArrivedCopy;
+}
+
+pub(crate) mod space {
+    pub fn lacks_room() -> bool {
+        crate::node::space::lacks_space()
+    }
+
+    pub fn start_again_with_room(ends: impl Fn(std::time::Duration) -> bool) {
+        crate::node::space::restart_when_space_is_free(ends);
+    }
+}
+
+pub(crate) mod state {
+    pub use crate::node::shared::ReplicaState as CopyState;
+}
+
+pub(crate) mod verify {
+    use super::{Arc, HashSource, NodeState, shared};
+
+    pub fn hash_in_background(
+        source: HashSource,
+        pin: crate::node::pins::Pin,
+        state: Arc<NodeState>,
+    ) {
+        crate::node::verify::spawn_hash(source, pin, shared(state));
+    }
+}
+
+/// Threads that were given the same `NodeState` must share the rest of the state too.
+fn shared(base: Arc<NodeState>) -> Arc<SharedState> {
+    static IN_USE: Mutex<Vec<Weak<SharedState>>> = Mutex::new(Vec::new());
+    let mut in_use = IN_USE.lock();
+    in_use.retain(|state| state.strong_count() > 0);
+    let found = in_use.iter().filter_map(Weak::upgrade).find(|it| Arc::ptr_eq(&it.base, &base));
+    found.unwrap_or_else(|| {
+        let state = Arc::new(SharedState { base, ..SharedState::default() });
+        in_use.push(Arc::downgrade(&state));
+        state
+    })
+}
+
+impl NodeHandle {
+    pub fn state(&self) -> &NodeState {
+        self.shared()
+    }
+
+    pub fn copy(&self) -> Result<LocalSnapshot, String> {
+        self.open_snapshot().map_err(|error| error.to_string())
+    }
+
+    pub fn copy_arrived(&self, snapshot: ReceivedSnapshot) {
+        self.snapshot_arrived(snapshot);
+    }
+
+    pub fn copy_wanted(&self, peer: NodeId) {
+        self.snapshot_wanted(peer);
+    }
+}
+
+impl RaftThread {
+    pub fn new(
+        replica: Replica,
+        inbox: Inbox<RaftInput>,
+        outbox: Outbox,
+        state: Arc<NodeState>,
+        clock: EntryClock,
+        log: LogBounds,
+        notes: PeerNotes,
+    ) -> Self {
+        Self::create(replica, inbox, outbox, shared(state), clock, log, notes)
+    }
+}
+
+impl ApplierThread {
+    pub fn new(
+        writer: Database,
+        readers: Arc<Readers>,
+        inbox: Inbox<ApplierInput>,
+        raft_tx: InboxSender<RaftInput>,
+        state: Arc<NodeState>,
+        policy: CompactionPolicy,
+        note: CrashNote,
+    ) -> Self {
+        Self::create(writer, readers, inbox, raft_tx, shared(state), policy, note)
+    }
+}
+
+impl WalThread {
+    pub fn run(self) {
+        self.serve(&Default::default());
+    }
+}
+
+impl EntryClock {
+    pub fn next_time_us(&mut self) -> i64 {
+        self.next_time_at(crate::command::Level::NEWEST, now_us())
+    }
+}
+
+impl Space {
+    pub fn look(&self, readers: &Readers) -> Level {
+        self.poll(readers)
+    }
+}
+
+/// `Pending` and `Replay` as released carry out each effect at once.
 fn at_once<T>(mut outbox: Option<&mut Outbox>, work: impl FnOnce(&mut Effects) -> T) -> T {
     let mut effects = Effects::default();
     let result = work(&mut effects);

@@ -1,6 +1,6 @@
 //! `ferrolite check`: the steps of a start that only read, and what the others would need.
 
-use super::{directory, slips};
+use super::{directory, warnings};
 use crate::backup::continuous::restore_test::WorkDir;
 use crate::client::{Client, ClientSettings};
 use crate::cluster::{disco, identity, peers_json};
@@ -23,7 +23,7 @@ pub(crate) fn run(config: &Config) {
     // It has no thread, so it follows no file.
     let reloader = Reloader::default();
     let services = &config.services;
-    slips::warn(config);
+    warnings::warn(config);
     report(super::credentials(config, &reloader).map(drop));
     report(super::https(config, &reloader).map(drop));
     report(super::protect(config, &reloader).map(drop));

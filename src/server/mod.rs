@@ -5,11 +5,13 @@
 pub(crate) mod check;
 mod directory;
 mod drain;
-pub mod opening;
 mod optional;
-mod slips;
+pub(crate) mod startup;
+mod warnings;
 
-pub(crate) use slips::misuse;
+#[doc(hidden)]
+pub use crate::released::server::*;
+pub(crate) use warnings::misuse;
 
 use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser, Permission, Verdict};
 use crate::backup::continuous::{self, Archive, Archiving, History};
@@ -20,7 +22,9 @@ use crate::client::TlsSettings;
 use crate::cluster::disco;
 use crate::cluster::{self, Cluster, NetAsk, lan_address};
 use crate::config::address::{is_only_here, split_host_port};
-use crate::config::{AddedConfig, CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, build_info};
+use crate::config::{
+    CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, ServerConfig, build_info,
+};
 use crate::coordinator::inbound::Inbound;
 use crate::coordinator::queue::{QueueHandle, QueueOptions};
 use crate::coordinator::space::SpaceWatch;
@@ -40,8 +44,8 @@ use crate::node::space::{self, Disk};
 use crate::node::verify::Verifier;
 use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
 use crate::otlp::{Otlp, OtlpSettings};
-use crate::server::opening::{Opening, READ_TIMEOUT_NONE};
 use crate::server::optional::Optional;
+use crate::server::startup::{READ_TIMEOUT_NONE, Startup};
 use crate::sys::admission::LARGE_RESULTS_MAX;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::systemd;
@@ -73,8 +77,8 @@ const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
 /// the files. The next start does what is left.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
 
-// Limits that belong together and are set in different parts. A small machine must have room for
-// the largest results that are made at the same time, and an answer must have room for whatever an
+// Limits that belong together and are set in different parts. A small machine must have memory
+// for the largest results that are made at the same time, and an answer must hold whatever an
 // entry or a value may hold.
 const _: () = assert!(LARGE_RESULTS_MAX * DEFAULT_RESULT_BYTES_MAX <= 48 * 1024 * 1024);
 const _: () = assert!(limits::ENTRY_RESULT_BYTES_MAX <= DEFAULT_RESULT_BYTES_MAX);
@@ -82,14 +86,8 @@ const _: () = assert!(limits::VALUE_BYTES_MAX as usize <= DEFAULT_RESULT_BYTES_M
 
 /// Runs a node until a signal stops it. Returns the exit status: 0 after a signal, also one during
 /// the start; 1 when it could not start.
-///
-/// Flags that [`Config`] does not hold have their defaults.
-pub fn run(config: Config, launch: Launch) -> i32 {
-    run_with(&config, &AddedConfig::default(), &launch)
-}
-
-pub(crate) fn run_with(config: &Config, added: &AddedConfig, launch: &Launch) -> i32 {
-    match run_until_signal(config, added, launch) {
+pub(crate) fn serve(config: &ServerConfig, launch: &Launch) -> i32 {
+    match run_until_signal(config, launch) {
         Ok(()) => {
             log::info!(target: "rqlited", "{} server stopped", launch.program);
             0
@@ -101,12 +99,12 @@ pub(crate) fn run_with(config: &Config, added: &AddedConfig, launch: &Launch) ->
     }
 }
 
-fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Result<(), String> {
+fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<(), String> {
     // Before any thread: a signal must find its handler.
     let signals = Signals::new([SIGHUP, SIGINT, SIGTERM])
         .map_err(context("failed to install signal handlers"))?;
-    busy_poll::allow(added.busy_poll);
-    budget::set(added.memory_budget, !added.has_body_limit);
+    busy_poll::allow(config.busy_poll);
+    budget::set(config.memory_budget, !config.has_body_limit);
     let reloader =
         Reloader::start().map_err(context("failed to start the thread for changed files"))?;
     let events =
@@ -116,8 +114,9 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
         systemd::starting();
         let waiting = Cancel::default();
         events.cancel_also(waiting.clone());
-        let Some(placed) = lan_address::find(config, &waiting)? else { return Ok(()) };
-        let server = match start(&placed, added, launch, &events, &reloader) {
+        let Some(base) = lan_address::find(config, &waiting)? else { return Ok(()) };
+        let resolved = ServerConfig { base, ..config.clone() };
+        let server = match start(&resolved, launch, &events, &reloader) {
             Err(error) if events.has_signal() => {
                 log::info!(target: "rqlited", "a signal has ended the start: {error}");
                 return Ok(());
@@ -126,22 +125,22 @@ fn run_until_signal(config: &Config, added: &AddedConfig, launch: &Launch) -> Re
                 log::error!(target: "rqlited", "{error}");
                 let waiting = Cancel::default();
                 events.cancel_also(waiting.clone());
-                space::start_again_with_room(|pause| waiting.sleep(pause));
+                space::restart_when_space_is_free(|pause| waiting.sleep(pause));
                 return if waiting.is_cancelled() { Ok(()) } else { Err(error) };
             }
             started => started?,
         };
-        systemd::ready(&placed.http.url());
-        let mut watch = lan_address::Watch::new(config, &placed);
+        systemd::ready(&resolved.http.url());
+        let mut watch = lan_address::Watch::new(config, &resolved);
         let event = events.wait(&mut watch);
         if let Event::Signal(signal) = event {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
             systemd::stopping();
-            if let Some(delay) = added.shutdown_delay {
-                server.drain(&placed, delay, &events.second_signal);
+            if let Some(delay) = config.shutdown_delay {
+                server.drain(&resolved, delay, &events.second_signal);
             }
         }
-        server.stop(&placed);
+        server.stop(&resolved);
         if matches!(event, Event::Signal(_)) {
             return Ok(());
         }
@@ -249,14 +248,13 @@ struct Server {
 }
 
 fn start(
-    config: &Config,
-    added: &AddedConfig,
+    config: &ServerConfig,
     launch: &Launch,
     events: &Events,
     reloader: &Reloader,
 ) -> Result<Server, String> {
     // `check::run` takes the same steps, as far as they only read.
-    slips::warn(config);
+    warnings::warn(config);
     let (access, user) = credentials(config, reloader)?;
     let https = https(config, reloader)?;
     if let Some(text) = directory::refusal(config) {
@@ -265,7 +263,7 @@ fn start(
     // A wrong configuration must be found before a new node joins anything. A node with data serves
     // whatever is wrong with an outside service, and raises an alarm.
     let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
-    let source = disco::open(config, reloader)?;
+    let discovery = disco::open(config, reloader)?;
     let services = &config.services;
     for warning in crate::backup::check::warnings(config) {
         log::warn!(target: "uploader", "{warning}");
@@ -304,7 +302,7 @@ fn start(
         },
         timer.handle(),
     );
-    if added.shutdown_delay.is_some() {
+    if config.shutdown_delay.is_some() {
         coordinator.hide_restarts(!is_new);
     }
     let files = reloader.clone();
@@ -323,15 +321,15 @@ fn start(
     let net = Net::start(raft_listeners, net_options(config, tls)?, Arc::clone(&inbound) as _)
         .map_err(context(&format!("failed to listen on {}", config.raft.addr)))?;
     log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
-    net.handle().set_metered(added.metered_link);
+    net.handle().set_metered(config.metered_link);
     coordinator.attach_net(net.handle());
     let ask = Arc::new(NetAsk::new(net.handle(), user));
     let settings = cluster::ClusterSettings::from_config(config);
-    let cluster = Cluster::new(settings, ask, Arc::clone(&source));
+    let cluster = Cluster::new(settings, ask, Arc::clone(&discovery));
     coordinator.attach_membership(Arc::clone(&cluster) as _);
     events.cancel_also(cluster.canceller());
     let claims = events.tx.clone();
-    // This happens once for each cluster, so the channel has room.
+    // This happens once for each cluster, so the channel has capacity.
     cluster.when_claimed(move || {
         let _ = claims.try_send(Event::Claimed);
     });
@@ -343,11 +341,11 @@ fn start(
     let front = Front::new(Api {
         backend: Arc::clone(&coordinator) as _,
         queue: Arc::new(queue.clone()),
-        config: Arc::new(config.clone()),
+        config: Arc::new(config.base.clone()),
         launch: launch.clone(),
         access,
         changes: following.hub(),
-        source,
+        source: discovery,
         reloader: reloader.clone(),
         https: https.clone(),
     });
@@ -368,16 +366,17 @@ fn start(
     if is_new && let Some(archive) = &archive {
         archive.check().map_err(context("failed to start auto-backups"))?;
     }
-    let opening = Opening {
+    let startup = Startup {
         config,
         lock,
         cluster: &cluster,
         net: &net,
         coordinator: &coordinator,
-        restore,
+        restore: restore.as_ref(),
+        restore_error,
         is_archived: archive.is_some(),
     };
-    let node = opening.run_with(added, restore_error)?;
+    let node = startup.run()?;
     let verifier = Verifier::start(
         node.handle(),
         net.handle(),
@@ -624,7 +623,7 @@ impl Server {
             if done_rx.recv_timeout(limit) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
-            let next = node.state().applier.applied.get().next();
+            let next = node.shared().applier.applied.get().next();
             log::warn!(
                 target: "rqlited",
                 "the stop is not done after {limit:?}: ending the process while entry {next} or a later one is being \

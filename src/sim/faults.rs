@@ -63,7 +63,7 @@ impl Fault {
 impl World {
     /// Asks the node to cancel the long statement that it runs. False: there is none.
     pub fn cancel_write(&mut self, at: usize) -> bool {
-        let applying = self.node(at).map(|node| Arc::clone(&node.state().added().applying));
+        let applying = self.node(at).map(|node| Arc::clone(&node.shared().applying));
         let Some((case, applying)) = applying.and_then(|it| Some((it.open_case()?, it))) else {
             return false;
         };
@@ -172,7 +172,7 @@ impl World {
     fn sole_survivor(&self) -> Option<usize> {
         let at = self.leader()?;
         let leader = self.node(at)?;
-        let is_current = leader.applied().0 == leader.state().raft_status().last_log_index;
+        let is_current = leader.applied().0 == leader.shared().raft_status().last_log_index;
         let agreeing = self.nodes().filter(|(_, node)| node.term() == leader.term()).count();
         (is_current && agreeing == self.hosts.len()).then_some(at)
     }

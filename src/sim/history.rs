@@ -14,7 +14,7 @@ pub type Item = (i64, i64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
     Succeeded,
-    /// The client was told that it had no effect.
+    /// The client has learned that it had no effect.
     Failed,
     #[default]
     Unknown,
@@ -65,7 +65,7 @@ pub fn check(history: &[Operation], items: &[Item]) -> Result<(), String> {
     let (mut seen, mut sees) = (0, BTreeMap::new());
     for (moment, operation) in moments {
         if moment == operation.began {
-            let count = order.place(operation, seen);
+            let count = order.position(operation, seen);
             sees.insert(operation.began, count.map_err(|why| format!("{why}: {operation:?}"))?);
         } else if operation.outcome == Outcome::Succeeded {
             seen = seen.max(sees[&operation.began]);
@@ -96,7 +96,7 @@ pub fn check_rowids(history: &[Operation], rows: &[(i64, i64)]) -> Result<(), St
 impl Order<'_> {
     /// The least number of values that the database had after the operation. When it began, some
     /// client had seen `seen` values.
-    fn place(&self, operation: &Operation, seen: usize) -> Result<usize, &'static str> {
+    fn position(&self, operation: &Operation, seen: usize) -> Result<usize, &'static str> {
         let positions: Vec<_> = operation.writes.iter().map(|it| self.positions.get(it)).collect();
         let first = positions.first().copied().flatten().copied();
         if positions.iter().zip(0..).any(|(it, n)| it.copied() != first.map(|first| first + n)) {

@@ -115,7 +115,7 @@ impl Host {
         Member { id, incarnation: self.incarnation, suffrage, address }
     }
 
-    /// False while it looks for its cluster, or has a `peers.json` for its next start.
+    /// False while it searches for its cluster, or has a `peers.json` for its next start.
     pub fn is_settled(&self) -> bool {
         match &self.process {
             Some(process) => process.node.get().is_some(),

@@ -70,7 +70,7 @@ impl Files for HostFiles {
         Store::open_on(Arc::new(self.log.clone()), self.options.clone(), origin)
     }
 
-    /// Nobody will look at them, so they are deleted.
+    /// Nobody will inspect them, so they are deleted.
     fn retire(&self, name: &str) -> io::Result<PathBuf> {
         for name in FILES_OF_HISTORY {
             let _ = std::fs::remove_file(self.options.data_dir.join(name));

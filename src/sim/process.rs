@@ -155,7 +155,7 @@ impl Process {
         let transport = Transport { from: at, post: self.post.clone() };
         let parts = assemble(store, recovered, incarnation, |_| Box::new(transport));
         let mut parts = parts.unwrap_or_else(|error| panic!("n{at} does not start: {error}"));
-        *parts.handle.state().added().write_lock_times.lock() = write_lock;
+        *parts.handle.shared().write_lock.times.lock() = write_lock;
         parts.raft.start();
         self.coordinator.attach_node(parts.handle.clone());
         (self.node, self.parts) = (OpenNode(Some(parts.handle.clone())), Some(parts));
@@ -167,7 +167,7 @@ impl Process {
     /// Has the threads finish their work and close their files.
     pub fn stop(&mut self) {
         let Some(Parts { raft, mut wal, mut applier, .. }) = self.parts.take() else { return };
-        let gate = &self.node.state().added().gate;
+        let gate = &self.node.shared().gate;
         raft.stop();
         self.unsynced.take().inspect(|written| wal.sync(written, gate));
         while let Some(first) = wal.inbox.try_recv() {
@@ -192,7 +192,7 @@ impl Process {
             Thread::Raft => !parts.raft.inbox.is_empty(),
             Thread::Wal => self.unsynced.is_some() || !parts.wal.inbox.is_empty(),
             // It would wait before its COMMIT, and nobody sees what it does until then.
-            Thread::Applier if !self.node.state().added().gate.is_open() => return Wake::Never,
+            Thread::Applier if !self.node.shared().gate.is_open() => return Wake::Never,
             Thread::Applier if self.applying().next() == Next::Wait => false,
             Thread::Applier => !parts.applier.inbox.is_empty() || parts.applier.has_rest(),
             Thread::Validator => !parts.groups.is_empty(),
@@ -206,7 +206,7 @@ impl Process {
     }
 
     fn applying(&self) -> &Applying {
-        &self.node.state().added().applying
+        &self.node.shared().applying
     }
 
     /// The applier cannot block here. It puts a long statement down, which seems to run until this
@@ -227,7 +227,7 @@ impl Process {
             Thread::Applier => return parts.applier.step(None),
             Thread::Wal => {
                 if let Some(written) = self.unsynced.take() {
-                    parts.wal.sync(&written, &self.node.state().added().gate);
+                    parts.wal.sync(&written, &self.node.shared().gate);
                 } else if let Some(first) = parts.wal.inbox.try_recv() {
                     self.unsynced = Some(parts.wal.write(first)).filter(Written::needs_sync);
                 } else {
@@ -263,7 +263,7 @@ impl Drop for Process {
             }
         }
         let Some(node) = self.node.get() else { return };
-        node.state().applier.applied.forget_all();
+        node.shared().applier.applied.forget_all();
         if !std::thread::panicking() {
             node.readers().close(Duration::ZERO);
         }
@@ -351,7 +351,7 @@ impl World {
     /// Checks that all replicas answer the probe alike after the same write.
     fn compare_replica(&mut self, at: usize) {
         let (Some(sql), Some(node)) = (self.probe, self.node(at)) else { return };
-        let changed = node.state().applier.changed_index.load(Ordering::Relaxed);
+        let changed = node.shared().applier.changed_index.load(Ordering::Relaxed);
         let statement = Statement { sql: sql.to_owned(), parameters: Vec::new() };
         let result = node.readers().step(&statement, false, clock::now() + secs(60)).unwrap();
         let first = self.probed.entry(changed).or_insert_with(|| result.clone());

@@ -5,8 +5,8 @@ use super::network::Lane;
 use super::secs;
 use super::world::World;
 use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
+use crate::node::consensus::ReceivedSnapshot;
 use crate::node::open::DATABASE_FILE;
-use crate::node::raft_peers::ArrivedCopy;
 use crate::node::raft_thread::RaftInput;
 use raft::{Membership, NodeId, SnapshotMeta};
 use std::sync::Arc;
@@ -79,6 +79,6 @@ impl World {
                 world.transmit((at, from), Lane::Snapshot, 0, |_| end(taken));
             });
         });
-        self.process(at).node.copy_arrived(ArrivedCopy { meta, incoming, done });
+        self.process(at).node.snapshot_arrived(ReceivedSnapshot { meta, incoming, done });
     }
 }

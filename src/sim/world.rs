@@ -257,7 +257,7 @@ impl World {
         self.until("all replicas to catch up", |world| {
             let leader = world.node(world.leader()?)?;
             let (last, known) =
-                (leader.state().raft_status().last_log_index, leader.known_leader());
+                (leader.shared().raft_status().last_log_index, leader.known_leader());
             let is_current = |node: &NodeHandle| {
                 node.applied() == Index(last)
                     && node.known_leader() == known
@@ -271,7 +271,7 @@ impl World {
     pub fn assert_equal_replicas(&mut self) {
         self.await_replicas();
         let hash = |(at, node): (usize, &NodeHandle)| {
-            assert_eq!(node.state().added().deviation.alarm(), None, "equal replicas: n{at}");
+            assert_eq!(node.shared().deviation.alarm(), None, "equal replicas: n{at}");
             let source = HashSource::pin(&self.hosts[at].dir.join(DATABASE_FILE)).unwrap();
             (at, source.without_pauses().hash(&AtomicBool::new(false)).unwrap().unwrap())
         };

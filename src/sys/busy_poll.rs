@@ -1,4 +1,4 @@
-//! Busy polling: a thread whose last waits were all short looks for work for a moment before it
+//! Busy polling: a thread whose last waits were all short polls for work for a moment before it
 //! sleeps. Waking a sleeping core takes as long as serving a small request, above all in a VM.
 //!
 //! A thread that waits longer now and then never polls, so an idle or lightly loaded node does not
@@ -20,7 +20,7 @@ pub fn allow(time: Duration) {
     TIME_NS.store(if has_cores { ns } else { 0 }, Ordering::Relaxed);
 }
 
-/// What one thread knows of its waits at one place.
+/// What one thread knows of its waits at one call site.
 #[derive(Debug, Default)]
 pub struct Polling {
     short_waits: AtomicU32,

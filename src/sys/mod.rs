@@ -2,12 +2,12 @@
 //!
 //! - [`machine`]: memory, disk and thread priority
 //! - `access`: owners and permissions of files
-//! - [`admission`]: bounds the memory for large work, by the rules of `reservations`
+//! - [`admission`]: bounds the memory for large work, with `semaphore`, `reservations` and `capacity`
 //! - `budget`: the memory budget, and its shares
 //! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash
 //! - [`reload`]: files that are read again when they change
-//! - `busy_poll`: a busy thread looks for work for a moment before it sleeps
+//! - `busy_poll`: a busy thread polls for work for a moment before it sleeps
 //! - [`cancel`], [`random`]: the end of waiting, random numbers
 //! - `clock`, `mutant`: the time and deliberate faults, which the simulator controls
 
@@ -16,6 +16,7 @@ pub mod admission;
 pub(crate) mod budget;
 pub(crate) mod busy_poll;
 pub mod cancel;
+pub(crate) mod capacity;
 pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub mod durable;
@@ -24,3 +25,4 @@ pub(crate) mod mutant;
 pub mod random;
 pub mod reload;
 mod reservations;
+pub(crate) mod semaphore;

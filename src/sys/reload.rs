@@ -1,7 +1,7 @@
 //! Reads files again when they change, and when the process gets SIGHUP: users, certificates, keys.
 //!
 //! Each part of the server registers its files with a function that reads them. The thread `reload`
-//! looks at the files and calls the functions. If a new file is wrong, the part goes on with what
+//! polls the files and calls the functions. If a new file is wrong, the part goes on with what
 //! it has, and the error is an alarm until a later attempt succeeds.
 
 use parking_lot::{Condvar, Mutex};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-/// How often the files are looked at.
+/// How often the files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// A changed file is read when it has not changed for this long: it may be half written, and a
 /// certificate may be newer than its key.

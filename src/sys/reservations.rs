@@ -1,4 +1,4 @@
-//! Decides which large work may begin: the rules of `admission`, without threads and time.
+//! Decides which large work may begin: the policy of `admission`, without threads and time.
 //!
 //! A request may reserve again while it holds memory: a large body can be a large read with a large
 //! result. If all that hold memory wait for more, one of them exceeds the share.

@@ -195,7 +195,7 @@ def away(lab: Lab) -> Iterator[str]:
     lab.write_through(replica, lab.far)
     carried = lab.carried() - before
     deadline = time.monotonic() + 30
-    while "took over a copy" not in replica.tail(50):  # logged after the data is visible
+    while "installed a snapshot" not in replica.tail(50):  # logged after the data is visible
         if time.monotonic() > deadline:
             raise Failed("the replica needed no snapshot\n" + lab.leader.tail())
         time.sleep(0.1)

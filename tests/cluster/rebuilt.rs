@@ -230,7 +230,7 @@ fn content(database: &Connection) -> Vec<String> {
 
 /// Waits until a node that has just been started has got a copy of the leader's database.
 fn wait_for_copy(group: &Group, at: usize) {
-    group.node(at).wait_for_log("took over a copy");
+    group.node(at).wait_for_log("installed a snapshot");
 }
 
 /// Writes until no running node has the log of this moment any more.
@@ -284,7 +284,7 @@ fn cause(group: &mut Group, fault: Fault) {
             poll("the difference to be found", LIMIT, || {
                 let node = group.node(follower);
                 let _ = group.node(leader).client().post("/verify", "").ok()?;
-                (node.log().contains("took over a copy")).then_some(())
+                (node.log().contains("installed a snapshot")).then_some(())
             });
             assert_eq!(local_rows(group.node(follower), "fixed"), json!([["right"]]));
         }

@@ -79,7 +79,7 @@ impl Pair {
         meanwhile(self);
         self.replica = self.replica.launch().spawn();
         let bytes = self.bytes_until_caught_up();
-        self.leader.wait_for_log("taken over a copy");
+        self.leader.wait_for_log("has installed a snapshot");
         let all = |node| query(node, "level=none", "SELECT id, hex(substr(v, -8)) FROM t");
         assert!(all(&self.replica)["results"] == all(&self.leader)["results"]);
         bytes

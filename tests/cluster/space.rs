@@ -187,7 +187,7 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     assert_eq!(count(&group), Some(1), "it still answers reads");
     disk.resize(1 << 30);
     poll("the write after a start", LIMIT, || (count(&group)? == ROWS + 1).then_some(()));
-    group.node(0).wait_for_log("the disk has room again: starting again");
+    group.node(0).wait_for_log("the disk has space again: starting again");
     assert!(
         group.nodes[0].as_mut().expect("it runs").try_exit().is_none(),
         "it is the same process"

@@ -170,6 +170,6 @@ fn check_counts(cluster: &Cluster, report: &mut Report) {
         );
     }
     if answers.iter().any(|answer| *answer != answers[0] || answer.contains("\"error\"")) {
-        report.fail(format!("the copies differ: {answers:?}"));
+        report.fail(format!("the replicas differ: {answers:?}"));
     }
 }

@@ -10,7 +10,7 @@ use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
 use crate::db::{LogicalHash, SnapshotHeader, hash};
-use crate::node::backup::OwnCopy;
+use crate::node::local_snapshot::LocalSnapshot;
 use crate::sys::machine::threads::give_way;
 use crate::sys::machine::unnamed::UnnamedFile;
 use crate::sys::machine::writeback::free;
@@ -127,7 +127,7 @@ pub fn hash_of(part: &[u8]) -> [u8; 32] {
 
 /// The snapshot of which a base is made.
 pub struct Copying {
-    copy: OwnCopy,
+    copy: LocalSnapshot,
     pub name: BaseName,
     fingerprint: Fingerprint,
     /// For the description.
@@ -140,7 +140,7 @@ impl Copying {
     ///
     /// # Errors
     /// There are no random numbers.
-    pub fn begin(copy: OwnCopy, fingerprint: &Fingerprint) -> io::Result<Option<Copying>> {
+    pub fn begin(copy: LocalSnapshot, fingerprint: &Fingerprint) -> io::Result<Option<Copying>> {
         let (source, meta) = (&copy.source, copy.source.meta());
         if source.is_half_applied() {
             return Ok(None);

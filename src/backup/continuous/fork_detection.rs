@@ -26,7 +26,7 @@ pub struct Dispute {
 /// # Errors
 /// The destination cannot be asked.
 pub fn examine(destination: &Destination, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
-    let cluster = node.state().facts.cluster;
+    let cluster = node.shared().facts.cluster;
     let backups = Backups::read(&*destination.storage, cluster)?;
     let forks = forks::find(destination, cluster, &backups)?;
     if forks.is_empty() {

@@ -20,8 +20,8 @@ use crate::backup::storage::{Location, Metadata, Storage};
 use crate::command::{Action, LoadChunk, LoadCommit};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::{Item, Writer, WriterOptions, hash};
-use crate::node::backup::OwnCopy;
 use crate::node::database::Database;
+use crate::node::local_snapshot::LocalSnapshot;
 use crate::sys::cancel::Cancel;
 use raft::{ClusterId, Entry, EntryKind, Index, LogId};
 use rng::Rng;
@@ -195,7 +195,7 @@ fn send(
 }
 
 fn send_base(destination: &Destination, replica: &Replica) -> super::name::BaseName {
-    let copy = OwnCopy::of_file(&replica.path());
+    let copy = LocalSnapshot::of_file(&replica.path());
     let copying =
         Copying::begin(copy, &fingerprint()).expect("random numbers").expect("no half entry");
     let mut sending = copying.run(replica.scratch.dir()).expect("the disk works");

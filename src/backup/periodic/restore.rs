@@ -79,7 +79,7 @@ impl Restore {
         node: &NodeHandle,
         cancel: &Cancel,
     ) -> Result<(), String> {
-        let applier = &node.state().applier;
+        let applier = &node.shared().applier;
         let has_data = || applier.changed_index.load(Ordering::Acquire) > 0;
         if has_data() {
             log::info!(
@@ -178,7 +178,7 @@ impl Restore {
         let loader = coordinator.apart(node.clone());
         loader.only_in(node.term());
         apply_committed(node)?;
-        if node.state().applier.changed_index.load(Ordering::Acquire) > 0 {
+        if node.shared().applier.changed_index.load(Ordering::Acquire) > 0 {
             return Ok(false);
         }
         log::info!(target: "store", "this node is now leader, auto-restoring from {location}");
@@ -239,7 +239,7 @@ pub(crate) fn fetch_single(
 }
 
 fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), String> {
-    let written = origin.epoch(node.state().facts.cluster, Cause::AutoRestore).write(dir);
+    let written = origin.epoch(node.shared().facts.cluster, Cause::AutoRestore).write(dir);
     written.map_err(|error| format!("{}: {error}", dir.join(ORIGIN_FILE).display()))
 }
 

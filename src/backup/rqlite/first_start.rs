@@ -77,7 +77,7 @@ pub fn load(
         blame_machine();
         "stopped before the imported data were loaded: the next start does it".to_owned()
     };
-    while !node.is_leader() || !node.state().applier.caught_up.load(Ordering::Acquire) {
+    while !node.is_leader() || !node.shared().applier.caught_up.load(Ordering::Acquire) {
         if cancel.sleep(POLL_INTERVAL) {
             return Err(cancelled());
         }

@@ -155,10 +155,10 @@ impl Service for Reporter {
     }
 
     fn alarms(&self) -> Vec<String> {
-        let node = self.node.state();
+        let node = self.node.shared();
         let is_settled =
             self.node.known_leader().is_some() && node.facts.started.elapsed() > START_TIME;
-        if is_settled && *node.added().change_list.delivery.lock() != Some(Delivery::Running) {
+        if is_settled && *node.change_list.delivery.lock() != Some(Delivery::Running) {
             return vec![TEXT_NOT_KEPT.to_owned()];
         }
         let problem = self.state.lock().problem.clone();
@@ -345,7 +345,7 @@ impl Transmitter {
                         "the changes up to entry {after} are lost: they were removed before they were sent"
                     );
                     log::error!(target: "cdc-service", "{lost}");
-                    self.node.state().added().alarms.raise(Alarm::ChangesLost, "", lost);
+                    self.node.shared().alarms.raise(Alarm::ChangesLost, "", lost);
                     way.groups.push_back(Group::gap(after, now_us()));
                     way.is_news = true;
                     way.follower.go_back_to(Cursor::behind(after));
@@ -390,7 +390,7 @@ impl Transmitter {
                     "failed to send request to endpoint after {attempt} retries, last error: {problem}"
                 );
                 let dropped = format!("a message was dropped (transmit_max_retries): {problem}");
-                self.node.state().added().alarms.raise(Alarm::ChangesLost, "", dropped.clone());
+                self.node.shared().alarms.raise(Alarm::ChangesLost, "", dropped.clone());
                 self.state.state.lock().problem = Some(dropped);
                 return Some(false);
             }
@@ -411,7 +411,7 @@ impl Transmitter {
             let written = out.write_all(message).and_then(|()| out.write_all(b"\n"));
             return written.and_then(|()| out.flush()).map_err(|error| error.to_string());
         };
-        let cluster = &self.node.state().facts.cluster.to_string();
+        let cluster = &self.node.shared().facts.cluster.to_string();
         Post { client, cluster, message, timeout: self.cdc.settings.timeout }.deliver(url)
     }
 }

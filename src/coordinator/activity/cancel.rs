@@ -65,7 +65,7 @@ impl Verdict {
         }
     }
 
-    fn of_answer(node: &str, answer: Result<Value, String>) -> Verdict {
+    fn of_answer(node: &str, answer: Result<Value, super::NoReport>) -> Verdict {
         let answer = match answer {
             Ok(answer) => answer,
             Err(why) => return Verdict::Unavailable(format!("no answer from {node}: {why}")),
@@ -84,7 +84,7 @@ impl Verdict {
 /// On the leader: cancels the statement that is being applied, if `name` is its id or names its
 /// entry. Blocks until that is committed.
 pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
-    let Some(running) = node.state().added().applying.current() else { return Verdict::NotRunning };
+    let Some(running) = node.shared().applying.current() else { return Verdict::NotRunning };
     let id = applying_id(node, &running);
     let names_entry = refs_of(&running).iter().any(|it| it.name() == name);
     let entry_of = |id: &str| id.rsplit_once('-').map(|(entry, _)| entry.to_owned());
@@ -179,7 +179,7 @@ impl Coordinator {
             }
             Wanted::OwnKey(key) => Some(Target::RequestOf(Client { callers, key: Some(key) })),
         };
-        match target.map_or(Found::Nothing, |target| node.state().added().activity.cancel(target)) {
+        match target.map_or(Found::Nothing, |target| node.shared().activity.cancel(target)) {
             Found::Nothing => Verdict::NotRunning,
             Found::Cancelled => Verdict::Cancelled,
             Found::Write(write) => {
@@ -226,7 +226,7 @@ impl Coordinator {
         let (question, (tx, answer)) = (Question::CancelWrite(name.to_owned()), bounded(1));
         let done = move |answer| drop(tx.send(answer));
         self.ask_about_activity(&address, (&question, callers), COMMIT_TIME, done);
-        let answer = answer.recv().unwrap_or_else(|_| Err("this node is stopping".to_owned()));
+        let answer = answer.recv().unwrap_or(Err(super::NoReport::Stopping));
         Verdict::of_answer("the leader", answer)
     }
 }

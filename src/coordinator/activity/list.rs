@@ -3,7 +3,7 @@
 //! A node reports JSON. `rows` are as clients see them, with two more keys that only the merge
 //! reads: `write` and `lock`. `applying` has `writes`, and the leader names its `lock_holder`.
 
-use super::{Question, applying_id, refs_of};
+use super::{NoReport, Question, applying_id, refs_of};
 use crate::activity::{Kind, Listed, WriteRef, append_sql};
 use crate::auth::Callers;
 use crate::coordinator::{Coordinator, Done};
@@ -20,7 +20,7 @@ use std::time::Duration;
 const ROWS_MAX: usize = 1000;
 
 /// A node's id, and its report or why there is none.
-type Report = (String, Result<Value, String>);
+type Report = (String, Result<Value, NoReport>);
 
 struct Gathering {
     reports: Vec<Report>,
@@ -37,7 +37,7 @@ impl Coordinator {
         };
         let mut others = node.members();
         others.retain(|member| *member.id.0 != *self.settings.node_id);
-        let silent = || Err(format!("no answer within {timeout:?}"));
+        let silent = || Err(NoReport::Timeout(timeout));
         let mut reports: Vec<Report> =
             others.iter().map(|it| (it.id.to_string(), silent())).collect();
         reports.push((self.settings.node_id.clone(), Ok(self.own_activity(node))));
@@ -65,8 +65,8 @@ impl Coordinator {
     }
 
     pub(super) fn own_activity(&self, node: &NodeHandle) -> Value {
-        let (added, prefix) = (node.state().added(), self.id_prefix(node));
-        let (listed, omitted) = added.activity.list(ROWS_MAX);
+        let (state, prefix) = (node.shared(), self.id_prefix(node));
+        let (listed, omitted) = state.activity.list(ROWS_MAX);
         let row = |listed: Listed| {
             let state = match listed.kind {
                 _ if listed.is_cancelled => "cancelling",
@@ -87,12 +87,12 @@ impl Coordinator {
                 "lock": listed.lock,
             })
         };
-        let applying = added.applying.current().map(|running| {
+        let applying = state.applying.current().map(|running| {
             let (refs, mut sql) = (refs_of(&running), String::new());
             append_sql(&mut sql, &running.sql);
             json!({
                 "id": applying_id(node, &running),
-                "user": added.activity.user_of(&refs).unwrap_or_default(),
+                "user": state.activity.user_of(&refs).unwrap_or_default(),
                 "state": "applying",
                 "seconds": seconds(clock::since(running.entry_since)),
                 "sql": sql,
@@ -106,7 +106,7 @@ impl Coordinator {
             "omitted": omitted,
             "applying": applying,
             "is_leader": node.is_leader(),
-            "lock_holder": added.lock_holder.load(Ordering::Relaxed),
+            "lock_holder": state.write_lock.holder.load(Ordering::Relaxed),
         })
     }
 }
@@ -156,7 +156,7 @@ fn merge(reports: Vec<Report>) -> Value {
     for (node, report) in reports {
         match report {
             Ok(report) => answered.push((node, report)),
-            Err(error) => missing.push(json!({"node": node, "error": error})),
+            Err(error) => missing.push(json!({"node": node, "error": error.to_string()})),
         }
     }
     answered.sort_by_key(|(_, report)| report["is_leader"] != true);
@@ -223,7 +223,7 @@ mod tests {
             ("n1".to_owned(), Ok(follower)),
             ("n2".to_owned(), Ok(leader)),
             ("n3".to_owned(), Ok(json!({"applying": applying("w1"), "omitted": 4}))),
-            ("n4".to_owned(), Err("gone".to_owned())),
+            ("n4".to_owned(), Err(NoReport::Failed("gone".to_owned()))),
         ]);
         let brief = |row: &Value| json!([row["id"], row["node"], row["user"], row["state"]]);
         let expected = json!([

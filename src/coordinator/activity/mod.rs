@@ -77,7 +77,7 @@ impl ReadOptions {
 
 /// Registers a write of a client.
 pub(super) fn begin_write(node: &NodeHandle, client: Client<'_>, action: &Action) -> Activity {
-    let registry = &node.state().added().activity;
+    let registry = &node.shared().activity;
     fn sql(step: &Step) -> &str {
         &step.statement.sql
     }
@@ -99,7 +99,7 @@ pub(super) fn begin_write(node: &NodeHandle, client: Client<'_>, action: &Action
 
 /// The id of a statement that is being applied. It is the same on all nodes of one history.
 pub(super) fn applying_id(node: &NodeHandle, running: &Running) -> String {
-    let (cluster, entry) = (node.state().facts.cluster.0 as u32, running.entry);
+    let (cluster, entry) = (node.shared().facts.cluster.0 as u32, running.entry);
     format!("{APPLYING}{cluster:08x}-{}-{}-{}", entry.term.0, entry.index.0, running.statement)
 }
 
@@ -113,10 +113,29 @@ fn node_prefix(node_id: &str) -> String {
     hex::encode(&relay::node_tag(node_id)[..2])
 }
 
+/// Why another node has not reported on its activity.
+#[derive(Debug, thiserror::Error)]
+enum NoReport {
+    #[error("the network is not open yet")]
+    NetworkClosed,
+    #[error("this node is stopping")]
+    Stopping,
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error("it refuses the question, as releases before 0.3.0 do: {0}")]
+    Refused(String),
+    #[error("{0}")]
+    Failed(String),
+    #[error("unexpected answer")]
+    Unexpected,
+    #[error(transparent)]
+    Unreadable(#[from] serde_json::Error),
+}
+
 impl Coordinator {
     /// What stands before the serial number in the ids of this process.
     fn id_prefix(&self, node: &NodeHandle) -> String {
-        let process = node.state().added().activity.process() >> 16;
+        let process = node.shared().activity.process() >> 16;
         format!("{}{process:012x}-", node_prefix(&self.settings.node_id))
     }
 
@@ -126,22 +145,20 @@ impl Coordinator {
         address: &str,
         (question, callers): (&Question, &Callers),
         timeout: Duration,
-        done: impl FnOnce(Result<Value, String>) + Send + 'static,
+        done: impl FnOnce(Result<Value, NoReport>) + Send + 'static,
     ) {
         let Some(calls) = self.calls.get() else {
-            return done(Err("the network is not open yet".to_owned()));
+            return done(Err(NoReport::NetworkClosed));
         };
         let answered = Box::new(|answer| {
             done(match answer {
-                Ok(CallAnswer::Stream(json)) => {
-                    serde_json::from_slice(&json).map_err(|error| error.to_string())
-                }
+                Ok(CallAnswer::Stream(json)) => serde_json::from_slice(&json).map_err(Into::into),
                 Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })) => {
-                    Err(format!("it refuses the question, as releases before 0.3.0 do: {text}"))
+                    Err(NoReport::Refused(text))
                 }
-                Ok(CallAnswer::Failed(failure)) => Err(failure.text),
-                Ok(_) => Err("unexpected answer".to_owned()),
-                Err(error) => Err(CallError::into_text(error)),
+                Ok(CallAnswer::Failed(failure)) => Err(NoReport::Failed(failure.text)),
+                Ok(_) => Err(NoReport::Unexpected),
+                Err(error) => Err(NoReport::Failed(CallError::into_text(error))),
             });
         });
         let call = Call::Activity(question.encode()).in_name_of(callers.clone());

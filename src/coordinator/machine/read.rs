@@ -10,7 +10,7 @@ use crate::coordinator::{Error, ReadPermit, access};
 use crate::net::CallError;
 use crate::net::call::{CallAnswer, FailureKind, ReadLevel};
 use crate::node::NodeError;
-use crate::node::state::NodeState;
+use crate::node::shared::SharedState;
 use crate::sys::mutant::mutant;
 use raft::{Index, Term};
 use std::sync::atomic::Ordering;
@@ -70,7 +70,7 @@ pub struct Read {
 }
 
 /// The level of a read that needs the leader; `None`: it needs nobody.
-pub fn leader_level(level: Level, node: &NodeState) -> Option<ReadLevel> {
+pub fn leader_level(level: Level, node: &SharedState) -> Option<ReadLevel> {
     match level {
         Level::Auto if node.raft.status.lock().voter => Some(ReadLevel::Weak),
         Level::None | Level::Auto => None,
@@ -117,7 +117,7 @@ impl Read {
         &mut self,
         now: Instant,
         destination: Result<Destination, Error>,
-        node: &NodeState,
+        node: &SharedState,
     ) -> Step {
         let timeout = self.deadline.saturating_duration_since(now);
         match destination {
@@ -145,7 +145,7 @@ impl Read {
         }
     }
 
-    fn serve_here(&mut self, timeout: Duration, node: &NodeState) -> Step {
+    fn serve_here(&mut self, timeout: Duration, node: &SharedState) -> Step {
         self.attempts = 0;
         self.election.end();
         let leads_from = Index(node.raft.leads_from.load(Ordering::Acquire));
@@ -165,7 +165,7 @@ impl Read {
         &mut self,
         now: Instant,
         index: Result<Index, NodeError>,
-        node: &NodeState,
+        node: &SharedState,
     ) -> Step {
         match index {
             Ok(index) => self.await_index(index, None, ReadPermit::default()),
@@ -199,7 +199,7 @@ impl Read {
         now: Instant,
         answer: Result<CallAnswer, CallError>,
         leader: String,
-        node: &NodeState,
+        node: &SharedState,
     ) -> Step {
         match answer {
             Ok(CallAnswer::Readable { term, index, logged }) => {
@@ -210,8 +210,7 @@ impl Read {
                 (self.permit, self.awaited) =
                     (Some(permit), Some((index, now + self.apply_timeout)));
                 // The wait counts from the start of the write, so later reads do not wait.
-                let since =
-                    node.added().applying.current().map_or(now, |running| running.entry_since);
+                let since = node.applying.current().map_or(now, |running| running.entry_since);
                 let wait = (since + BUSY_WAIT_MAX).saturating_duration_since(now);
                 Step::Await { index, term: Some(term), timeout: wait.min(self.apply_timeout) }
             }
@@ -231,9 +230,14 @@ impl Read {
         Step::Await { index, term, timeout: self.apply_timeout }
     }
 
-    pub fn applied(&mut self, now: Instant, applied: Result<(), Error>, node: &NodeState) -> Step {
+    pub fn applied(
+        &mut self,
+        now: Instant,
+        applied: Result<(), Error>,
+        node: &SharedState,
+    ) -> Step {
         if let (Err(Error::FsmTimeout { .. }), Some((index, until))) = (&applied, self.awaited) {
-            if node.added().is_applying.load(Ordering::Relaxed) {
+            if node.is_applying.load(Ordering::Relaxed) {
                 let permit = self.permit.take().unwrap_or_default();
                 return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
             }
@@ -266,16 +270,16 @@ impl Read {
 ///
 /// # Errors
 /// `Error::StoreNotReady`: it is not applied yet.
-pub fn check_ready(node: &NodeState) -> Result<(), Error> {
+pub fn check_ready(node: &SharedState) -> Result<(), Error> {
     match node.applier.caught_up.load(Ordering::Acquire) {
         true => Ok(()),
         false => Err(Error::StoreNotReady),
     }
 }
 
-/// A read of level none may set a limit to the age of the copy.
-pub fn check_fresh(now: Instant, node: &NodeState, options: &ReadOptions) -> Result<(), Error> {
-    if node.added().is_set_back.load(Ordering::Relaxed) {
+/// A read of level none may set a limit to the age of the replica.
+pub fn check_fresh(now: Instant, node: &SharedState, options: &ReadOptions) -> Result<(), Error> {
+    if node.is_set_back.load(Ordering::Relaxed) {
         check_ready(node)?;
     }
     if options.freshness.is_zero() || node.raft.is_leader.load(Ordering::Acquire) {
@@ -305,8 +309,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn read(now: Instant, level: ReadLevel) -> (Read, NodeState) {
-        let node = NodeState::default();
+    fn read(now: Instant, level: ReadLevel) -> (Read, SharedState) {
+        let node = SharedState::default();
         node.applier.caught_up.store(true, Ordering::Release);
         let options =
             ReadOptions { timeout: 5 * SECOND, linearizable_timeout: SECOND, ..Default::default() };
@@ -349,7 +353,7 @@ mod tests {
         assert_eq!(step, Step::Await { index, term: Some(term), timeout: BUSY_WAIT_MAX });
         let again = Step::Await { index, term: None, timeout: BUSY_WAIT_MAX };
         assert_eq!(weak.applied(now + BUSY_WAIT_MAX, Err(late.clone()), &node), again);
-        node.added().is_applying.store(true, Ordering::Relaxed);
+        node.is_applying.store(true, Ordering::Relaxed);
         let permit = ReadPermit { raft_index: Some(index), served_by: Some("b:1".into()) };
         assert_eq!(weak.applied(now, Err(late.clone()), &node), Step::Finish(Ok(permit)));
         let failed = Step::Finish(Err(late.clone()));

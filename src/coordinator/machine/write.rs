@@ -4,7 +4,7 @@
 //! A write may be tried again because it carries a request id. The database keeps the ids and
 //! outcomes of recent entries, and an entry whose id is known changes nothing. If an attempt
 //! certainly never reached a log, it is always safe to try again. If an attempt is still open at
-//! the deadline, the client is told that the outcome is unknown.
+//! the deadline, the client learns that the outcome is unknown.
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::command::{Action, Command, Outcome, Repeat, RequestId, codec};
@@ -241,7 +241,7 @@ impl Write {
     }
 }
 
-/// What the client is told about the entry `id`, which is applied.
+/// The client's answer for the entry `id`, which is applied.
 ///
 /// # Errors
 /// The write failed as a whole.

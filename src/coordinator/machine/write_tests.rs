@@ -1,4 +1,4 @@
-//! When a write is sent again, under which id, and what its client is told in the end.
+//! When a write is sent again, under which id, and what its client gets in the end.
 
 use super::*;
 use crate::command::Request;

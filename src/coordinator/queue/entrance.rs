@@ -1,7 +1,7 @@
 //! The way into the queue, for any thread. Requests that find it full wait here, in order.
 //!
 //! They hold no HTTP worker meanwhile. The queue may be waiting for the write lock, whose holder
-//! needs a worker to finish. And if a client is about to give up, the holder is told to give way.
+//! needs a worker to finish. And if a client is about to give up, the holder is asked to give way.
 
 use super::thread::QueueInput;
 use super::{QueueDone, Queued};

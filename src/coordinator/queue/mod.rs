@@ -17,7 +17,7 @@ use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::CROWDED_WAIT_MAX;
 use crate::node::spawn::spawn_critical;
-use crate::sys::admission::{Room, RoomTaken};
+use crate::sys::admission::{Capacity, Reserved};
 use crate::sys::budget;
 use crate::telemetry::vars;
 use crossbeam_channel::{Sender, bounded};
@@ -79,7 +79,7 @@ struct Queued {
     statements: Vec<Statement>,
     waiter: Option<Waiter>,
     /// Dropped with the request.
-    _capacity: RoomTaken,
+    _capacity: Reserved,
 }
 
 /// At least as many as in a log entry.
@@ -110,7 +110,7 @@ pub struct QueueHandle {
     queue_tx: Sender<QueueInput>,
     entrance: Arc<Entrance>,
     written: Arc<AtomicU64>,
-    capacity: Arc<Room>,
+    capacity: Arc<Capacity>,
 }
 
 impl QueueWrites for QueueHandle {

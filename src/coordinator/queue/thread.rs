@@ -44,7 +44,7 @@ pub struct QueueThread {
     coordinator: Arc<Coordinator>,
     options: QueueOptions,
     inbox: Receiver<QueueInput>,
-    /// It is told when the inbox has capacity again.
+    /// It is notified when the inbox has capacity again.
     pub(super) entrance: Weak<Entrance>,
     written: Arc<AtomicU64>,
     answer_tx: Sender<Result<Written, Error>>,
@@ -331,23 +331,23 @@ mod tests {
     use crate::auth::Credentials;
     use crate::coordinator::CoordinatorSettings;
     use crate::coordinator::timer::Timer;
-    use crate::sys::admission::Room;
+    use crate::sys::admission::Capacity;
     use std::path::PathBuf;
 
     fn batch(callers: impl IntoIterator<Item = String>) -> Vec<Queued> {
-        let capacity = Arc::new(Room::default());
+        let capacity = Arc::new(Capacity::default());
         let queued = |(n, name): (usize, String)| Queued {
             sequence: n as u64,
             caller: Credentials::new(name, "p".to_owned()).expect("short"),
             statements: Vec::new(),
             waiter: None,
-            _capacity: capacity.take(1, 1000, Instant::now()).expect("there is room"),
+            _capacity: capacity.take(1, 1000, Instant::now()).expect("there is capacity"),
         };
         callers.into_iter().enumerate().map(queued).collect()
     }
 
     #[test]
-    fn a_batch_stays_in_the_queue_while_the_copy_of_the_leader_is_replaced() {
+    fn a_batch_stays_in_the_queue_while_the_replica_of_the_leader_is_replaced() {
         let timer = Timer::start().expect("a thread");
         let settings = CoordinatorSettings {
             election_wait: Duration::ZERO,
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_go_together_as_one_call_has_room_for_their_callers() {
+    fn so_many_go_together_as_one_call_has_capacity_for_their_callers() {
         let few = batch(["a", "b", "a", "", "b"].map(str::to_owned));
         let (count, callers) = callers_of(&few, Callers::MAX);
         let names: Vec<&str> = callers.as_slice().iter().map(Credentials::username).collect();

@@ -8,7 +8,6 @@ use super::{Session, Stage};
 use crate::activity::Kind as ActivityKind;
 use crate::auth::Operation;
 use crate::command::outcome::VALUES_BYTES_MAX;
-use crate::command::request_id::TEXT_EXPIRED;
 use crate::command::{
     self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId,
     SessionState, SqlError, StatementResult, Step, StepResult, StepRows,
@@ -379,7 +378,7 @@ impl Job {
                 }
                 Err(error) => self.fail_until(end, &error),
             },
-            (Need::Question, Err(Error::OutcomeUnknown { why, .. })) if why == TEXT_EXPIRED => {
+            (Need::Question, Err(error)) if error.is_expired() => {
                 let text = "outcome unknown: the cluster no longer remembers whether this \
                             transaction was committed. Read its data to find out";
                 self.push(Some(Err(SqlError::new(Code::FORGOTTEN, text))));
@@ -649,7 +648,7 @@ impl Job {
                 self.require_level()?;
                 let mode = self.session.mode_of(&control, &statement.sql, &self.options.callers);
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
-                let registry = &coordinator.node()?.state().added().activity;
+                let registry = &coordinator.node()?.shared().activity;
                 let activity = registry.begin(
                     ActivityKind::Transaction,
                     self.options.client(),
@@ -684,7 +683,7 @@ impl Job {
                 self.require_permit()?;
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
                 let mut layer = coordinator.open_layer(&self.options.callers, start)?;
-                let registry = &coordinator.node()?.state().added().activity;
+                let registry = &coordinator.node()?.shared().activity;
                 let activity =
                     registry.begin(ActivityKind::Read, self.options.client(), [&*statement.sql]);
                 let _watching = activity.watch();
@@ -704,7 +703,7 @@ impl Job {
         let may_write = self.check_permitted(Operation::Execute).is_ok();
         let Session { coordinator, stage: Stage::Open(transaction), state, .. } = &mut self.session
         else {
-            unreachable!("the caller has looked");
+            unreachable!("the caller has checked");
         };
         if transaction.is_empty() && *kind == Kind::Control(Control::Commit) {
             self.end(Ending::Committed);
@@ -730,7 +729,7 @@ impl Job {
             Ok(Some(ran)) => ran,
             Ok(None) => return Err(Stop::Needs(Need::Rowids)),
             Err(error) => {
-                // The step is taken again, by the rules for a transaction that is aborted.
+                // The step is taken again, as for a transaction that is aborted.
                 let error = transaction.ended().unwrap_or(error);
                 self.abort(error);
                 return self.step(at);

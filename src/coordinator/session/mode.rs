@@ -14,7 +14,7 @@ impl Session {
         let Some(node) = self.coordinator.node().ok().filter(|_| self.uses_transaction_mode) else {
             return written;
         };
-        let of_node = || *node.state().added().transaction_mode.lock();
+        let of_node = || *node.shared().transaction_mode.lock();
         let setting = self.access.transaction_mode(callers).unwrap_or_else(of_node);
         resolve(setting, node.level(), written, sql)
     }

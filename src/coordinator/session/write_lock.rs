@@ -165,7 +165,7 @@ impl Claim {
             return self.hold();
         }
         let claim = Arc::clone(self);
-        self.coordinator.tell_leader(self.id, WriteLockStep::Renew, &self.callers, move |left| {
+        self.coordinator.notify_leader(self.id, WriteLockStep::Renew, &self.callers, move |left| {
             if left < needed {
                 claim.end();
             }
@@ -184,19 +184,19 @@ impl Claim {
     }
 
     fn end(&self) {
-        self.coordinator.tell_leader(self.id, WriteLockStep::End, &self.callers, |_| {});
+        self.coordinator.notify_leader(self.id, WriteLockStep::End, &self.callers, |_| {});
     }
 }
 
 impl Coordinator {
     /// Has the holder of the write lock give way to the writes that wait for it. Never blocks.
     pub(in crate::coordinator) fn release_writes(&self, callers: &Callers) {
-        self.tell_leader(ANY_LOCK_HOLDER, WriteLockStep::End, callers, |_| {});
+        self.notify_leader(ANY_LOCK_HOLDER, WriteLockStep::End, callers, |_| {});
     }
 
     /// Renews the write lock or ends it. If the message is lost, the lease runs out. If writes wait
-    /// for the lock, `writes_wait` is told how much longer they can.
-    fn tell_leader(
+    /// for the lock, `writes_wait` learns how much longer they can.
+    fn notify_leader(
         &self,
         id: u64,
         step: WriteLockStep,

@@ -26,7 +26,7 @@ use crate::db::sqlite::{
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
-use crate::sys::admission::{LARGE_READS, TURN_WAIT_MAX, Turn};
+use crate::sys::admission::{LARGE_READS, PERMIT_WAIT_MAX, Permit};
 use crate::sys::cancel;
 use crate::sys::descriptors::Exhausted;
 use crate::telemetry::vars::db as vars;
@@ -333,7 +333,7 @@ impl Reader {
         if described.is_ok() || !memory::is_budget_exceeded() {
             return described;
         }
-        let _permit = reserve_large_read(sql, TURN_WAIT_MAX).map_err(error_of)?;
+        let _permit = reserve_large_read(sql, PERMIT_WAIT_MAX).map_err(error_of)?;
         let _budget = Budget::begin_large_read(sql.len());
         self.try_describe(sql)
     }
@@ -448,7 +448,7 @@ impl Reader {
                     if permit.is_some() {
                         return send_error(Failure::Client(TEXT_READ_MEMORY.to_owned()), sink);
                     }
-                    match reserve_large_read(&sql.sql, time_left().min(TURN_WAIT_MAX)) {
+                    match reserve_large_read(&sql.sql, time_left().min(PERMIT_WAIT_MAX)) {
                         Ok(reserved) => permit = Some(reserved),
                         Err(busy) => return send_error(busy, sink),
                     }
@@ -623,7 +623,7 @@ impl Reader {
     }
 }
 
-fn reserve_large_read(sql: &str, wait_max: Duration) -> Result<Turn, Failure> {
+fn reserve_large_read(sql: &str, wait_max: Duration) -> Result<Permit, Failure> {
     let reserved = LARGE_READS.reserve(memory::large_read_bytes(sql.len()), wait_max);
     reserved.ok_or_else(|| Failure::Client(TEXT_BUSY.to_owned()))
 }

@@ -23,13 +23,18 @@ use std::time::UNIX_EPOCH;
 const DAY_SECONDS: i64 = 24 * 3600;
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
+    report(call, reply, false);
+}
+
+/// `is_draining`: the node is about to stop.
+pub(crate) fn report(call: ApiCall, reply: ApiReply, is_draining: bool) {
     let mut text = Text::default();
     process(&mut text, &call.api);
     budgets(&mut text);
     requests(&mut text);
     writes(&mut text);
     transactions(&mut text);
-    services(&mut text, &call.api);
+    services(&mut text, &call.api, is_draining);
     links(&mut text, &call.api);
     let mut conflicting = Value::Null;
     for (name, status) in call.api.backend.services() {
@@ -183,11 +188,11 @@ fn conflicts(text: &mut Text, statements: &Value) {
     }
 }
 
-fn services(text: &mut Text, api: &Api) {
+fn services(text: &mut Text, api: &Api, is_draining: bool) {
     text.gauge(
         "ferrolite_ready",
         "1 if the node can serve: it knows a leader, has applied its log, and is not known to lag.",
-        u8::from(api.backend.is_ready() && !api.backend.is_draining()),
+        u8::from(api.backend.is_ready() && !is_draining),
     );
     text.gauge(
         "ferrolite_alarms",

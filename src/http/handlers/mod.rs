@@ -86,7 +86,7 @@ pub(super) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
             true => &admission::TRANSACTION_BODIES,
             false => &admission::LARGE_BODIES,
         };
-        call.turn = gate.reserve(memory, admission::TURN_WAIT_MAX);
+        call.turn = gate.reserve(memory, admission::PERMIT_WAIT_MAX);
         if call.turn.is_none() {
             let text =
                 "busy with other large requests (-memory-budget): try again, or send smaller ones";

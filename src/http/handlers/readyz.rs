@@ -28,6 +28,11 @@ struct ReadyCheck {
 }
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
+    check(call, reply, false);
+}
+
+/// `is_draining`: the node is about to stop.
+pub(crate) fn check(call: ApiCall, reply: ApiReply, is_draining: bool) {
     let mut check = ReadyCheck { call, reply, lines: Vec::new() };
     check.pass("node ok");
     if check.call.params.has(Flag::NoLeader) {
@@ -36,7 +41,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     if check.call.params.has(Flag::Alarms) {
         return check.alarms();
     }
-    if check.call.api.backend.is_draining() {
+    if is_draining {
         return check.fail("node is stopping".to_owned());
     }
     let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);

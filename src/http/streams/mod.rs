@@ -27,7 +27,7 @@ use crate::config::Config;
 use crate::coordinator::relay::{NodeTag, node_tag};
 use crate::coordinator::{Answer, Coordinator, Progress, ReadOptions, ServeWrites, Session};
 use crate::net::AnswerSender;
-use crate::sys::admission::Turn;
+use crate::sys::admission::Permit;
 use crate::sys::budget;
 use registry::Registry;
 use std::collections::HashSet;
@@ -63,7 +63,7 @@ struct Asked {
 /// Where the answer goes.
 enum Back {
     /// With the permission for a large body.
-    Client(ApiReply, Option<Turn>),
+    Client(ApiReply, Option<Permit>),
     Node(AnswerSender, Executor),
 }
 

@@ -1,6 +1,6 @@
-//! What the applier is told.
+//! The inputs of the applier.
 
-use crate::node::consensus::ArrivedCopy;
+use crate::node::consensus::ReceivedSnapshot;
 use crate::node::handle::{ApplyDone, NodeError, SnapshotDone};
 use raft::{Entry, LogId};
 use std::time::Instant;
@@ -20,8 +20,8 @@ pub enum ApplierInput {
     CaughtUp,
     /// This entry, which comes later, fails instead of being applied.
     Skip(LogId),
-    /// Replace the database with a copy from a peer.
-    Install(Box<ArrivedCopy>),
+    /// Replace the database with a snapshot from a peer.
+    Install(Box<ReceivedSnapshot>),
     Snapshot {
         trailing: Option<u64>,
         done: SnapshotDone,

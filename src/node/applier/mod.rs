@@ -9,15 +9,15 @@ pub use input::{ApplierInput, Committed};
 pub use schedule::CompactionPolicy;
 pub(crate) use schedule::{BATCH_ENTRIES_MAX, Schedule, Task};
 
-use super::consensus::{ArrivedCopy, RaftInput};
+use super::consensus::{RaftInput, ReceivedSnapshot};
 use super::crash_note::CrashNote;
 use super::database::Database;
 use super::handle::{AppliedEntry, ApplyDone, NodeError, SnapshotDone};
 use super::pins::Pin;
 use super::quarantine::Hash;
+use super::shared::SharedState;
 use super::space;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
-use super::state::NodeState;
 use crate::command::{Action, Command, Level, Outcome, Settings};
 use crate::db::applying::Next;
 use crate::db::transfer::swap;
@@ -75,7 +75,7 @@ pub(crate) struct Applier {
     pub effects: Vec<Effect>,
     writer: Database,
     readers: Arc<Readers>,
-    state: Arc<NodeState>,
+    state: Arc<SharedState>,
     note: CrashNote,
     /// The log of the start was discarded, so only the next snapshot catches up with it.
     owes_caught_up: bool,
@@ -85,7 +85,7 @@ impl Applier {
     pub fn new(
         writer: Database,
         readers: Arc<Readers>,
-        state: Arc<NodeState>,
+        state: Arc<SharedState>,
         policy: CompactionPolicy,
         note: CrashNote,
     ) -> Applier {
@@ -102,7 +102,7 @@ impl Applier {
     }
 
     pub fn next_task(&mut self, now: Instant) -> Option<Task> {
-        match self.state.added().applying.next() {
+        match self.state.applying.next() {
             Next::Apply => {}
             Next::Wait => return None,
             Next::Discard => self.discard(),
@@ -124,9 +124,9 @@ impl Applier {
                 self.note.begin(entry);
             }
             Task::Apply(batch) => {
-                self.state.added().is_applying.store(true, Ordering::Relaxed);
+                self.state.is_applying.store(true, Ordering::Relaxed);
                 self.apply(batch, now, await_log);
-                self.state.added().applying.task_ended();
+                self.state.applying.task_ended();
             }
             Task::Skip(committed) => {
                 await_log();
@@ -137,7 +137,7 @@ impl Applier {
             }
             Task::Tidy => self.tidy(),
             Task::Install(snapshot) => self.install(*snapshot),
-            Task::CaughtUp if self.state.added().applying.next() == Next::Discard => {
+            Task::CaughtUp if self.state.applying.next() == Next::Discard => {
                 self.owes_caught_up = true
             }
             Task::CaughtUp => self.effects.push(Effect::CaughtUp),
@@ -192,11 +192,11 @@ impl Applier {
             }
         }
         // A follower that catches up writes as fast as the disk allows. The Raft logs on the same
-        // disk (its own, and those of other nodes on the machine) must get their turn in between:
+        // disk (its own, and those of other nodes on the machine) must be able to run in between:
         // if a log waits too long, the leader loses its leadership. Clients wait for the leader's
         // applier, so only followers pause.
         pace(!self.state.raft.is_leader.load(Ordering::Acquire));
-        let supervised = Supervised::by(&self.state.added().applying);
+        let supervised = Supervised::by(&self.state.applying);
         let outcomes = self.writer.apply_batch_when(items, await_log);
         drop(supervised);
         let outcomes = outcomes.unwrap_or_else(|fatal| self.stop(&fatal));
@@ -205,7 +205,7 @@ impl Applier {
             self.show_setup();
         }
         if let Some(index) = self.writer.take_deviation() {
-            self.state.added().deviation.note(index, now);
+            self.state.deviation.note(index, now);
         }
         self.publish(*last);
         metrics::APPLY_ENTRIES.record(outcomes.len() as u64);
@@ -247,7 +247,7 @@ impl Applier {
     /// Compares this node's hash with the majority's. Call it before the verdict is applied: if the
     /// process ends in between, it reads the verdict again.
     fn hear_verdict(&mut self, index: Index, hash: &Hash) {
-        self.state.added().difference.settle(index);
+        self.state.difference.settle(index);
         if self.state.copy.hashes.get(index).is_some_and(|own| own != *hash) {
             self.distrust(&format!("the database differs from the majority's at index {index}"));
         }
@@ -298,7 +298,7 @@ impl Applier {
     fn show_setup(&self) {
         *self.state.applier.extensions.lock() = self.writer.extensions().clone();
         self.state.applier.extensions_changed.notify_all();
-        self.state.added().upgrade.show(self.writer.settings());
+        self.state.upgrade.show(self.writer.settings());
     }
 
     fn distrust(&mut self, why: &str) {
@@ -311,15 +311,15 @@ impl Applier {
     /// Takes over a snapshot of the leader's database. Running reads finish first, new ones wait.
     /// If it fails in the middle, the process ends, and the next start finds either the old
     /// database or the new one.
-    fn install(&mut self, snapshot: ArrivedCopy) {
-        let ArrivedCopy { meta, incoming, done } = snapshot;
+    fn install(&mut self, snapshot: ReceivedSnapshot) {
+        let ReceivedSnapshot { meta, incoming, done } = snapshot;
         let applied = self.exchange(incoming);
-        assert_eq!(applied, meta.last, "the copy is what was offered");
+        assert_eq!(applied, meta.last, "the snapshot is what was offered");
         self.state.copy.hashes.begin_at(applied.index);
-        self.state.added().difference.settle(applied.index);
+        self.state.difference.settle(applied.index);
         self.publish(applied);
         self.effects.push(Effect::Installed);
-        self.state.added().applying.snapshot_installed();
+        self.state.applying.snapshot_installed();
         if std::mem::take(&mut self.owes_caught_up) {
             self.effects.push(Effect::CaughtUp);
         }
@@ -362,7 +362,7 @@ impl Applier {
         if let Err(fatal) = replaced {
             self.stop(&fatal);
         }
-        self.state.added().alarms.clear(Alarm::Damaged, "");
+        self.state.alarms.clear(Alarm::Damaged, "");
         self.state.copy.pins.allow();
         self.show_skipped();
         self.show_setup();
@@ -391,7 +391,7 @@ impl Applier {
         );
         let lost =
             format!("entry {} had crashed the nodes that applied it, and has failed", entry.id);
-        self.state.added().alarms.raise(Alarm::EntrySkipped, "", lost);
+        self.state.alarms.raise(Alarm::EntrySkipped, "", lost);
         self.show_skipped();
         self.publish(entry.id);
         if let Some(done) = done {
@@ -416,8 +416,8 @@ impl Applier {
         state.applier.last_optimize_us.store(applied.optimize_us, Ordering::Relaxed);
         state.applier.created_us.store(applied.created_us, Ordering::Relaxed);
         state.applier.applied_term.store(last.term.0, Ordering::Relaxed);
-        *state.added().change_list.delivery.lock() = self.writer.delivery();
-        *state.added().key_retention.lock() = self.writer.key_retention();
+        *state.change_list.delivery.lock() = self.writer.delivery();
+        *state.key_retention.lock() = self.writer.key_retention();
         self.effects.push(Effect::Publish(last.index));
     }
 
@@ -428,8 +428,7 @@ impl Applier {
         if is_new {
             let durable = self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
             self.schedule.made_durable(durable.index);
-            *self.state.added().database_size.lock() =
-                (durable.index, database_bytes(self.writer.path()));
+            *self.state.database_size.lock() = (durable.index, database_bytes(self.writer.path()));
             vars::store::NUM_SNAPSHOTS.add(1);
             self.effects.push(Effect::Took(Work::Sync));
             self.effects.push(Effect::Report(RaftInput::DatabaseDurable { durable, trailing }));
@@ -456,9 +455,8 @@ impl Applier {
         let what = format!("the database {} cannot be kept", self.writer.file().display());
         let why = format!("{fatal}; {}", fatal.advice());
         // For as long as the process waits for space.
-        let added = self.state.added();
-        added.is_applying.store(false, Ordering::Relaxed);
-        added.alarms.raise(Alarm::ApplierStopped, "", format!("{what}: {why}"));
+        self.state.is_applying.store(false, Ordering::Relaxed);
+        self.state.alarms.raise(Alarm::ApplierStopped, "", format!("{what}: {why}"));
         if fatal.is_of_temporary_files() {
             stop_for_temporary_files(&what, &why);
         }

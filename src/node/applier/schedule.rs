@@ -4,7 +4,7 @@
 use super::{ApplierInput, Committed};
 use crate::command::Action;
 use crate::db::Item;
-use crate::node::consensus::ArrivedCopy;
+use crate::node::consensus::ReceivedSnapshot;
 use crate::node::handle::{ApplyDone, SnapshotDone};
 use raft::{Index, LogId};
 use std::collections::VecDeque;
@@ -41,7 +41,7 @@ pub(crate) enum Task {
     },
     /// Shortens SQLite's WAL after a batch, when its clients have their answers.
     Tidy,
-    Install(Box<ArrivedCopy>),
+    Install(Box<ReceivedSnapshot>),
     CaughtUp,
     /// `done` hears whether there was anything new.
     MakeDurable {

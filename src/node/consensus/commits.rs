@@ -199,7 +199,7 @@ impl Consensus {
         let Window::Proposing { mut base, mut follows, mut judged } =
             std::mem::take(&mut self.commits.window)
         else {
-            unreachable!("just looked at");
+            unreachable!("just checked");
         };
         while base == self.last_write()
             && let Some((candidate, verdict)) = judged.pop_front()

@@ -62,11 +62,11 @@ impl Consensus {
             (is_committed && it.append <= self.durable_last)
                 || it.decision.statement.entry <= applied
         };
-        self.state.added().applying.decided(in_log.extract_if(.., is_final).map(|it| it.decision));
+        self.state.applying.decided(in_log.extract_if(.., is_final).map(|it| it.decision));
     }
 
     pub(super) fn decide(&mut self) {
-        let applying = &self.state.added().applying;
+        let applying = &self.state.applying;
         let (case, reminder) = (applying.open_case(), applying.take_reminder());
         self.skips.decisions.due_at = None;
         if !self.replica.is_leader() {

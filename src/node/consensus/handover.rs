@@ -47,7 +47,7 @@ impl Consensus {
         Some(ApplierInput::Committed(entries.collect()))
     }
 
-    /// Looks for entries that must fail. Call it before anything is handed to the applier.
+    /// Searches for entries that must fail. Call it before anything is handed to the applier.
     pub(super) fn settle_skips(&mut self) {
         for entry in self.skips.decided(self.replica.commit(), self.replica.handed_over()) {
             self.send_applier(ApplierInput::Skip(entry));
@@ -106,7 +106,7 @@ impl Consensus {
         if settled && self.log.is_whole && self.is_sole_voter() {
             // No client has an answer to a write that is not applied here. So reads need not wait
             // until the rest of the log is applied, which may take minutes. They wait a moment
-            // nevertheless: a client without an answer looks for its write, and repeats it if it
+            // nevertheless: a client without an answer checks for its write, and repeats it if it
             // does not find it.
             let until = tail_until.unwrap_or(self.now.at + TAIL_WAIT_MAX);
             if self.state.applier.applied.get() < goal && self.now.at < until {

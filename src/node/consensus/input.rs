@@ -1,4 +1,4 @@
-//! What the consensus machine is told.
+//! The inputs of the consensus machine.
 
 use crate::command::Rejection;
 use crate::db::Incoming;
@@ -57,7 +57,7 @@ pub enum RaftInput {
         incarnation: Incarnation,
         address: Arc<str>,
     },
-    /// From the network: another node told its commit index in an answer.
+    /// From the network: another node reported its commit index in an answer.
     HearCommit {
         term: Term,
         index: Index,
@@ -75,7 +75,7 @@ pub enum RaftInput {
         last: LogId,
         log_bytes: u64,
     },
-    /// Read entries that are applied, for a copy of the log elsewhere.
+    /// Read entries that are applied, for the archive of the log.
     ReadLog {
         range: LogRange,
         done: LogReadDone,
@@ -113,7 +113,7 @@ pub enum RaftInput {
         sent: Result<LogId, String>,
     },
     /// From a peer: a snapshot of its database.
-    CopyArrived(Box<ArrivedCopy>),
+    CopyArrived(Box<ReceivedSnapshot>),
     /// From the applier: the database is that snapshot now.
     CopyInstalled(SnapshotMeta),
     /// The database differs from the others.
@@ -141,7 +141,7 @@ impl RaftInput {
 }
 
 /// A complete snapshot of the database that has arrived. `done` hears whether it was taken over.
-pub struct ArrivedCopy {
+pub struct ReceivedSnapshot {
     pub meta: SnapshotMeta,
     pub incoming: Incoming,
     pub done: Box<dyn FnOnce(Result<(), String>) + Send>,

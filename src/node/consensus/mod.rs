@@ -2,7 +2,7 @@
 //! socket. A round takes the time and the inputs that have arrived, and leaves [`Effect`]s.
 //! `node::raft_thread` drives it, in the server and in the simulator.
 //!
-//! It also reads what the other parts show in [`NodeState`], and shows its own state there before
+//! It also reads what the other parts show in [`SharedState`], and shows its own state there before
 //! any effect of the round is carried out.
 //!
 //! Reading order: `input`, `effects`, [`Consensus::round`]. Then the way of a write: `proposals`,
@@ -28,15 +28,15 @@ mod tests;
 mod write_lock;
 
 pub(crate) use effects::{Effect, Effects, Wait};
-pub use input::{ArrivedCopy, RaftInput};
 pub(crate) use input::{Links, Now};
+pub use input::{RaftInput, ReceivedSnapshot};
 pub(crate) use proposals::CROWDED_WAIT_MAX;
 pub use skips::Skips;
 
 use super::applier::ApplierInput;
 use super::clock::EntryClock;
 use super::handle::{AdminError, NodeError, TransferDone};
-use super::state::NodeState;
+use super::shared::SharedState;
 use super::wal_thread::WalInput;
 use crate::db::applying::Next;
 use crate::sys::mutant::mutant;
@@ -69,7 +69,7 @@ pub struct LogBounds {
 
 pub(crate) struct Consensus {
     replica: Replica,
-    state: Arc<NodeState>,
+    state: Arc<SharedState>,
     now: Now,
     effects: Effects,
     clock: EntryClock,
@@ -103,7 +103,7 @@ impl Consensus {
     /// With `retires_when_removed`, a removed node says that it is shut down.
     pub fn new(
         replica: Replica,
-        state: Arc<NodeState>,
+        state: Arc<SharedState>,
         clock: EntryClock,
         log: LogBounds,
         retires_when_removed: bool,
@@ -194,7 +194,7 @@ impl Consensus {
     pub fn stop(&mut self, inputs: impl Iterator<Item = RaftInput>, links: &dyn Links) {
         inputs.for_each(|input| self.take(input, links));
         let stopped = NodeError::Stopped;
-        self.state.added().applying.give_up(Index(u64::MAX));
+        self.state.applying.give_up(Index(u64::MAX));
         // Others may have these entries, and will apply them.
         self.pending.fail_all(&NodeError::LeadershipLost, &mut self.effects);
         self.refuse_write_lock(&stopped);
@@ -260,7 +260,7 @@ impl Consensus {
                 self.send_applier(ApplierInput::Snapshot { trailing, done })
             }
             RaftInput::Durable { seq, last, log_bytes } => {
-                self.state.added().alarms.clear(Alarm::DiskStalled, "");
+                self.state.alarms.clear(Alarm::DiskStalled, "");
                 self.log.bytes = log_bytes;
                 self.durable_last = seq;
                 self.replica.durable(seq, last);
@@ -276,7 +276,7 @@ impl Consensus {
                 self.log.bytes = log_bytes;
                 self.log.purged_to = purged_to;
                 self.replica.purged(purged_to);
-                self.state.added().applying.purged(purged_to.index);
+                self.state.applying.purged(purged_to.index);
             }
             RaftInput::DatabaseDurable { durable, trailing } => {
                 self.database_durable(durable, trailing)
@@ -313,7 +313,7 @@ impl Consensus {
         }
         self.check_caught_up();
         // Entries that the applier discards must not keep the snapshot behind them waiting.
-        let discards = self.state.added().applying.next() == Next::Discard;
+        let discards = self.state.applying.next() == Next::Discard;
         let taken = if discards { Index(u64::MAX) } else { self.replica.applied_index() };
         self.replay.go_on(taken, &mut self.effects);
         self.publish();

@@ -127,7 +127,7 @@ impl Consensus {
     }
 
     fn raise(&mut self, alarm: raft::Alarm) {
-        let (board, text) = (&self.state.added().alarms, alarm_text(&alarm));
+        let (board, text) = (&self.state.alarms, alarm_text(&alarm));
         log::error!(target: "raft", "{text}");
         match alarm {
             raft::Alarm::DiskStalled => board.raise(Alarm::DiskStalled, "", text),
@@ -144,7 +144,7 @@ impl Consensus {
         self.peers.set_back.retain(|id, acknowledged| {
             let lasts = peers(id).is_some_and(|matched| matched <= *acknowledged);
             if !lasts {
-                self.state.added().alarms.clear(Alarm::PeerSetBack, &id.0);
+                self.state.alarms.clear(Alarm::PeerSetBack, &id.0);
             }
             lasts
         });
@@ -185,11 +185,11 @@ impl Consensus {
                 let text =
                     format!("this node was removed from the cluster by the entry at {index}");
                 log::warn!(target: "store", "{text}");
-                self.state.added().alarms.raise(Alarm::Removed, "", text);
+                self.state.alarms.raise(Alarm::Removed, "", text);
             }
             Standing::Member(_) if matches!(before, Standing::Removed(_)) => {
                 log::info!(target: "store", "this node was let into the cluster again");
-                self.state.added().alarms.clear(Alarm::Removed, "");
+                self.state.alarms.clear(Alarm::Removed, "");
             }
             _ => {}
         }
@@ -206,7 +206,7 @@ impl Consensus {
             self.peers.log_ages = LogAges::default();
             self.peers.advances.clear();
             self.forget_set_back(|_| None);
-            self.state.added().stalled.lock().clear();
+            self.state.stalled.lock().clear();
             return self.state.raft.peers.lock().clear();
         }
         let now_ms = self.now_ms();
@@ -243,13 +243,13 @@ impl Consensus {
             notes.advances.insert(peer.id.clone(), advance);
         }
         let stalled = notes.advances.iter().filter(|(_, advance)| advance.is_stalled(now_ms));
-        *self.state.added().stalled.lock() = stalled.map(|(id, _)| id.clone()).collect();
+        *self.state.stalled.lock() = stalled.map(|(id, _)| id.clone()).collect();
         self.weigh_log_against_snapshot();
     }
 
     /// Decides from where on a replica that returns gets the log instead of a snapshot.
     pub(super) fn weigh_log_against_snapshot(&mut self) {
-        if let (index, bytes @ 1..) = *self.state.added().database_size.lock() {
+        if let (index, bytes @ 1..) = *self.state.database_size.lock() {
             self.replica.prefer_snapshot_before(self.peers.backlog.dearer_before(index, bytes));
         }
     }

@@ -20,7 +20,7 @@ impl Pending {
     pub fn push(&mut self, id: LogId, done: ApplyDone, now: Instant, effects: &mut Effects) {
         self.until = None;
         while self.waiting.back().is_some_and(|(last, ..)| last.index >= id.index) {
-            let (last, done, _) = self.waiting.pop_back().expect("just looked at");
+            let (last, done, _) = self.waiting.pop_back().expect("just checked");
             assert!(
                 last.term < id.term,
                 "proposals of one term come in log order: {last} then {id}"
@@ -32,7 +32,7 @@ impl Pending {
     }
 
     /// The client that waits for this committed entry, if it was proposed here. Indexes come in
-    /// order. If the term differs, another entry has taken its place, and the client's entry is
+    /// order. If the term differs, another entry has replaced it, and the client's entry is
     /// never applied.
     pub fn take(
         &mut self,
@@ -44,7 +44,7 @@ impl Pending {
             if id.index > committed.index {
                 return None;
             }
-            let (id, done, since) = self.waiting.pop_front().expect("just looked at");
+            let (id, done, since) = self.waiting.pop_front().expect("just checked");
             if id == committed {
                 metrics::WRITE_LOG.took(now.saturating_duration_since(since));
                 return Some(done);
@@ -67,7 +67,7 @@ impl Pending {
     /// these entries hear that the outcome is unknown.
     pub fn pass(&mut self, index: Index, effects: &mut Effects) {
         while self.waiting.front().is_some_and(|(id, ..)| id.index <= index) {
-            let (_, done, _) = self.waiting.pop_front().expect("just looked at");
+            let (_, done, _) = self.waiting.pop_front().expect("just checked");
             effects.answer(done, Err(NodeError::LeadershipLost));
         }
     }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_came_in_a_copy_of_the_database_is_not_said_to_be_overwritten() {
+    fn an_entry_that_came_in_a_snapshot_of_the_database_is_not_said_to_be_overwritten() {
         let (mut pending, answers) = waiting(&[id(2, 10), id(2, 11), id(2, 12)]);
         pending.pass(Index(11));
         assert!(pending.take(id(2, 12), Instant::now()).is_some());

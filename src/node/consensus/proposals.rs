@@ -3,7 +3,7 @@
 //! While entries of this leader are on their way, new proposals wait for the next batch, as in
 //! Nagle's algorithm (RFC 896). When the last of those entries is committed, they wait a little
 //! longer, or until the clients that are being answered now have written again. Otherwise two
-//! groups of clients would take turns for ever, each with half a batch. A batch of any size costs a
+//! groups of clients would alternate for ever, each with half a batch. A batch of any size costs a
 //! sync on each node, a message to each follower, and a wake-up of each thread on its way. Under
 //! load that is most of the cost of a write. A client that writes alone never waits, and no client
 //! waits longer than `GATHER_MAX`.
@@ -29,10 +29,10 @@ const GATHER_MAX: Duration = Duration::from_millis(3);
 const RETURN_PERCENT: u32 = 70;
 
 /// From this many entries on, the clients of a batch may write again together. A smaller batch
-/// comes from one client that writes alone, or takes turns with another.
+/// comes from one client that writes alone, or alternates with another.
 const TOGETHER_MIN: usize = 2;
 
-/// How long writes wait for the write lock if they take the room of others, who wait for
+/// How long writes wait for the write lock if they take the capacity of others, who wait for
 /// `-raft-apply-timeout` only.
 pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -159,7 +159,7 @@ impl Consensus {
             return self.effects.answer(done, Err(NodeError::EnqueueTimeout));
         }
         let goes_first = codec::skipped(&payload).is_some()
-            || (codec::is_configure(&payload) && self.state.added().upgrade.is_founding());
+            || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: self.now.at };
         let lock_id = codec::lock_id(&held.payload);
         let holds_lock = lock_id.is_some_and(|id| self.write_lock.is_of(id));
@@ -217,7 +217,7 @@ impl Consensus {
             // While an entry is withheld, the replica soon has no capacity for more. The entry that
             // decides about the withheld one must still find capacity.
             let waits_for_skip = self.skips.is_waiting() && codec::skipped(&held.payload).is_none();
-            let waits_for_settings = self.state.added().upgrade.is_founding()
+            let waits_for_settings = self.state.upgrade.is_founding()
                 && self.replica.is_leader()
                 && !codec::is_configure(&held.payload);
             let is_urgent =
@@ -248,7 +248,7 @@ impl Consensus {
                 metrics::WRITE_WAIT.took(now.saturating_duration_since(since));
                 self.pending.push(id, done, now, &mut self.effects);
                 if label != 0 {
-                    self.state.added().activity.logged(label, id);
+                    self.state.activity.logged(label, id);
                 }
                 self.commits.note_proposal(id, &payload);
                 let batch = self.proposals.batch.take().filter(|batch| batch.sent == now);
@@ -277,14 +277,14 @@ impl Consensus {
 
     /// Writes the time and the random seed into a command.
     pub(super) fn stamp(&mut self, payload: &mut [u8]) {
-        let time_us = self.clock.next_time_at(self.state.added().upgrade.level(), self.now.wall_us);
+        let time_us = self.clock.next_time_at(self.state.upgrade.level(), self.now.wall_us);
         codec::stamp(payload, time_us, self.clock.next_seed());
     }
 
     /// Whether the changes of the next entry would be kept as the flags ask. If not, proposes what
     /// is missing; ask again when more is applied.
     fn prepare_change_list(&mut self) -> bool {
-        let list = &self.state.added().change_list;
+        let list = &self.state.change_list;
         let (Some(wanted), Some(term_start)) = (list.wanted.get(), self.replica.term_start())
         else {
             return true;

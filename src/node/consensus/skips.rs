@@ -28,7 +28,7 @@ pub struct Skips {
 }
 
 impl Skips {
-    /// Looks at an entry of the log. Call it for all entries that are not applied, in order.
+    /// Inspects an entry of the log. Call it for all entries that are not applied, in order.
     pub fn scan(&mut self, entry: &Entry) {
         self.decisions.scan(entry, 0);
         self.scan_skip(entry);

@@ -1,7 +1,7 @@
 //! Snapshots for peers that need entries from before the start of the log, and the compaction that
 //! drops those entries.
 
-use super::{ArrivedCopy, Consensus, Effect};
+use super::{Consensus, Effect, ReceivedSnapshot};
 use crate::node::applier::ApplierInput;
 use crate::node::space::Level;
 use crate::node::wal_thread::{LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, WalInput};
@@ -21,10 +21,10 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// After a snapshot, the log is kept for the peer. But if the peer makes no progress for this time,
 /// the log is dropped.
-const COPIED_PATIENCE: Duration = Duration::from_secs(30);
+const CATCH_UP_PATIENCE: Duration = Duration::from_secs(30);
 /// The log is also dropped if the peer has not caught up after this time: it is slower than the
 /// writes, and the log must not grow for ever.
-const COPIED_TIME_MAX: Duration = Duration::from_secs(600);
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Snapshots {
     /// Snapshots that are being sent, and the last entry in each. Its receiver needs the log after
@@ -33,7 +33,7 @@ pub(super) struct Snapshots {
     /// Peers that wait for a snapshot, and the time from which they may get it.
     transfers_wanted: BTreeMap<NodeId, Instant>,
     /// Peers that have taken over a snapshot and now need the log after it.
-    copied: BTreeMap<NodeId, Copied>,
+    catching_up: BTreeMap<NodeId, CatchUp>,
     /// Peers to which a snapshot could not be sent, and the time until which they wait.
     resting: BTreeMap<NodeId, Instant>,
     extra_transfer_from: Instant,
@@ -44,7 +44,7 @@ impl Snapshots {
         Snapshots {
             transfers: BTreeMap::new(),
             transfers_wanted: BTreeMap::new(),
-            copied: BTreeMap::new(),
+            catching_up: BTreeMap::new(),
             resting: BTreeMap::new(),
             extra_transfer_from: now,
         }
@@ -52,22 +52,22 @@ impl Snapshots {
 
     /// The peer gets closer to the end of the log, if only by a part of a large entry.
     pub(super) fn note_progress(&mut self, peer: &NodeId, now: Instant) {
-        if let Some(copied) = self.copied.get_mut(peer) {
-            copied.seen = now;
+        if let Some(catch_up) = self.catching_up.get_mut(peer) {
+            catch_up.seen = now;
         }
     }
 }
 
 /// A peer that has installed a snapshot.
-struct Copied {
+struct CatchUp {
     matched: Index,
     seen: Instant,
     until: Instant,
 }
 
-impl Copied {
-    fn new(last: Index, now: Instant) -> Copied {
-        Copied { matched: last, seen: now, until: now + COPIED_TIME_MAX }
+impl CatchUp {
+    fn new(last: Index, now: Instant) -> CatchUp {
+        CatchUp { matched: last, seen: now, until: now + CATCH_UP_TIME_MAX }
     }
 
     /// Whether the log after `self.matched` must be kept for this peer. The log from
@@ -77,7 +77,7 @@ impl Copied {
             (self.matched, self.seen) = (matched, now);
         }
         self.matched < kept_anyway_from
-            && now.saturating_duration_since(self.seen) < COPIED_PATIENCE
+            && now.saturating_duration_since(self.seen) < CATCH_UP_PATIENCE
             && now < self.until
     }
 }
@@ -109,7 +109,7 @@ impl Consensus {
             if !self.replica.is_leader() || address.is_empty() {
                 continue;
             }
-            log::info!(target: "store", "sending a copy of the database to node {peer} at {address}");
+            log::info!(target: "store", "sending a snapshot of the database to node {peer} at {address}");
             self.snapshots.transfers.insert(peer.clone(), None);
             self.snapshots.extra_transfer_from = now + EXTRA_TRANSFER_INTERVAL;
             self.effects.push(Effect::SendSnapshot { peer, address });
@@ -123,14 +123,14 @@ impl Consensus {
         let now = self.now.at;
         let log = &self.log;
         let status = self.replica.status();
-        self.snapshots.copied.retain(|id, copied| {
+        self.snapshots.catching_up.retain(|id, catch_up| {
             let peer = status.peers.iter().find(|peer| peer.id == *id);
             let kept_anyway_from =
                 Index(log.database_durable.index.0.saturating_sub(log.trailing_entries));
-            peer.is_some_and(|peer| copied.needs_log(peer.matched, kept_anyway_from, now))
+            peer.is_some_and(|peer| catch_up.needs_log(peer.matched, kept_anyway_from, now))
         });
         let under_way = self.snapshots.transfers.values().flatten().map(|last| last.index);
-        under_way.chain(self.snapshots.copied.values().map(|copied| copied.matched)).min()
+        under_way.chain(self.snapshots.catching_up.values().map(|catch_up| catch_up.matched)).min()
     }
 
     pub(super) fn transfer_begun(&mut self, peer: NodeId, last: LogId) {
@@ -141,13 +141,13 @@ impl Consensus {
         self.snapshots.transfers.remove(&peer);
         match sent {
             Ok(last) => {
-                log::info!(target: "store", "node {peer} has taken over a copy of the database up to {last}");
+                log::info!(target: "store", "node {peer} has installed a snapshot of the database up to {last}");
                 self.replica.snapshot_sent(&peer, last);
-                self.snapshots.copied.insert(peer, Copied::new(last.index, self.now.at));
+                self.snapshots.catching_up.insert(peer, CatchUp::new(last.index, self.now.at));
                 self.state.signals.verify_wanted.store(true, Ordering::Release);
             }
             Err(error) => {
-                log::warn!(target: "store", "a copy of the database did not get through to node {peer}: {error}");
+                log::warn!(target: "store", "a snapshot of the database did not get through to node {peer}: {error}");
                 self.replica.snapshot_failed(&peer);
                 // The replica asks again when it hears from the peer.
                 self.snapshots.resting.insert(peer, self.now.at + TRANSFER_RETRY_INTERVAL);
@@ -156,16 +156,18 @@ impl Consensus {
     }
 
     /// A complete snapshot has arrived. The applier takes it over if the replica agrees.
-    pub(super) fn snapshot_arrived(&mut self, snapshot: ArrivedCopy) {
+    pub(super) fn snapshot_arrived(&mut self, snapshot: ReceivedSnapshot) {
         match self.replica.offer_snapshot(&snapshot.meta) {
             Ok(()) => {
                 // The log may never bring the decisions about the entries before it.
-                self.state.added().applying.give_up(snapshot.meta.last.index);
+                self.state.applying.give_up(snapshot.meta.last.index);
                 self.send_applier(ApplierInput::Install(Box::new(snapshot)));
             }
             Err(error) => {
-                let why =
-                    format!("the copy up to {} is of no use here: {error:?}", snapshot.meta.last);
+                let why = format!(
+                    "the snapshot up to {} is of no use here: {error:?}",
+                    snapshot.meta.last
+                );
                 self.effects.answer(snapshot.done, Err(why));
             }
         }
@@ -214,27 +216,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_is_not_taken_from_under_a_peer_that_follows_a_copy() {
+    fn the_log_is_not_taken_from_under_a_peer_that_follows_a_snapshot() {
         let now = Instant::now();
         let second = Duration::from_secs(1);
-        let mut copied = Copied::new(Index(1000), now);
+        let mut catch_up = CatchUp::new(Index(1000), now);
         assert!(
-            copied.needs_log(Index(0), Index(5000), now + second),
+            catch_up.needs_log(Index(0), Index(5000), now + second),
             "it has acknowledged nothing yet"
         );
-        assert_eq!(copied.matched, Index(1000));
-        assert!(copied.needs_log(Index(2000), Index(6000), now + 20 * second));
+        assert_eq!(catch_up.matched, Index(1000));
+        assert!(catch_up.needs_log(Index(2000), Index(6000), now + 20 * second));
         assert!(
-            copied.needs_log(Index(2000), Index(6000), now + 45 * second),
+            catch_up.needs_log(Index(2000), Index(6000), now + 45 * second),
             "it moved 25 seconds ago"
         );
-        assert!(!copied.needs_log(Index(2000), Index(6000), now + 51 * second), "it is gone");
-        let mut copied = Copied::new(Index(1000), now);
-        assert!(!copied.needs_log(Index(6000), Index(6000), now + second), "it has caught up");
-        let mut copied = Copied::new(Index(1000), now);
+        assert!(!catch_up.needs_log(Index(2000), Index(6000), now + 51 * second), "it is gone");
+        let mut catch_up = CatchUp::new(Index(1000), now);
+        assert!(!catch_up.needs_log(Index(6000), Index(6000), now + second), "it has caught up");
+        let mut catch_up = CatchUp::new(Index(1000), now);
         let falls_back = (1..700).find(|s| {
-            !copied.needs_log(Index(1000 + s), Index(5000 + 10 * s), now + *s as u32 * second)
+            !catch_up.needs_log(Index(1000 + s), Index(5000 + 10 * s), now + *s as u32 * second)
         });
-        assert_eq!(falls_back, Some(COPIED_TIME_MAX.as_secs()), "the log does not grow for ever");
+        assert_eq!(falls_back, Some(CATCH_UP_TIME_MAX.as_secs()), "the log does not grow for ever");
     }
 }

@@ -45,8 +45,8 @@ impl Bench {
         let mut replica = Replica::new(config, RecoveredState::default()).unwrap();
         let member = Member { id, incarnation, suffrage: Suffrage::Voter, address: "a:1".into() };
         replica.bootstrap(Membership::new(vec![member]).unwrap()).unwrap();
-        let state = Arc::new(NodeState::default());
-        state.added().upgrade.show(Settings::new(Level::NEWEST, false));
+        let state = Arc::new(SharedState::default());
+        state.upgrade.show(Settings::new(Level::NEWEST, false));
         let (now, none) = (state.facts.started.0, LogId::default());
         let log = LogBounds {
             purged_to: none,

@@ -84,7 +84,7 @@ impl WriteLock {
 
 impl Consensus {
     pub(super) fn lock_times(&self) -> WriteLockTimes {
-        *self.state.added().write_lock_times.lock()
+        *self.state.write_lock.times.lock()
     }
 
     /// When the holder loses the lock to the writes that wait for it.
@@ -135,7 +135,7 @@ impl Consensus {
         self.proposals.release_blocked_writes();
         while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
             // Below level 4, a node may have a build that renews nothing while it waits.
-            if self.now.at >= lease_ends && self.state.added().upgrade.level() >= Level::FOURTH {
+            if self.now.at >= lease_ends && self.state.upgrade.level() >= Level::FOURTH {
                 self.let_go_on(done);
                 continue;
             }
@@ -170,10 +170,10 @@ impl Consensus {
     pub(super) fn grant_write_lock(&mut self) {
         let until = self.holder_gives_way_at();
         if std::mem::replace(&mut self.write_lock.shown_until, until) != until {
-            *self.state.added().writes_wait_until.lock() = until;
+            *self.state.write_lock.writes_wait_until.lock() = until;
         }
         let holder = self.write_lock.current.as_ref().map_or(0, |grant| grant.id);
-        self.state.added().lock_holder.store(holder, Ordering::Relaxed);
+        self.state.write_lock.holder.store(holder, Ordering::Relaxed);
         let Some(grant) = &mut self.write_lock.current else { return };
         if grant.after.is_none() && self.proposals.is_empty() && self.commits.is_empty() {
             grant.after = Some(self.replica.last().index);

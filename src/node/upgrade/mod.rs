@@ -15,7 +15,7 @@ pub(crate) use transition::Transition;
 use super::quarantine::Quarantine;
 use super::{NodeHandle, Store, verify};
 use crate::command::{Action, Level, Settings};
-use crate::config::{AddedConfig, build_info};
+use crate::config::{ServerConfig, build_info};
 use crate::db::build;
 use crate::net::{NetHandle, Profile};
 use last_build::LastBuild;
@@ -81,7 +81,7 @@ impl UpgradeState {
 impl NodeHandle {
     /// The settings at the applied index.
     pub(crate) fn settings(&self) -> Settings {
-        *self.state.added().upgrade.in_force.lock()
+        *self.state.upgrade.in_force.lock()
     }
 
     /// The feature level at the applied index. It never falls.
@@ -102,7 +102,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     /// Gives the network this node's profile. Call it before the node starts.
-    pub fn introduce(store: &Store, net: NetHandle, added: &AddedConfig) -> io::Result<Upgrade> {
+    pub fn introduce(store: &Store, net: NetHandle, config: &ServerConfig) -> io::Result<Upgrade> {
         let dir = store.options.data_dir.clone();
         let engine = build::engine().map_err(io::Error::other)?;
         let on_disk = LastBuild::read(&dir);
@@ -112,7 +112,7 @@ impl Upgrade {
             _ => store.writer.applied().id.index,
         };
         let hashed = Quarantine::open(&dir)?.kept_hash()?.map_or(Index(0), |(index, _)| index);
-        let held = added.level_max.and_then(|level| u8::try_from(level).ok());
+        let held = config.level_max.and_then(|level| u8::try_from(level).ok());
         let level_allowed = held.map_or(Level::NEWEST, Level).min(Level::NEWEST);
         let level = store.writer.settings().level;
         if level > level_allowed {
@@ -126,7 +126,7 @@ impl Upgrade {
             level_newest: Level::NEWEST,
             level_allowed,
             foreign_keys: Some(store.options.foreign_keys),
-            keys_max: Some(added.idempotency_keys_max.unwrap_or(Settings::KEYS_DEFAULT)),
+            keys_max: Some(config.idempotency_keys_max),
             has_new_engine: engine_after > Index(0)
                 && engine_after >= hashed.min(store.found.first.index),
             skips_entry: store.skip.is_some(),
@@ -155,7 +155,7 @@ impl Upgrade {
             thread::sleep(FOUNDING_INTERVAL / 10);
         }
         let may_rise = self.net.builds().own().is_some_and(|own| own.level_allowed > Level::FIRST);
-        node.state.added().upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
+        node.state.upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
         let work = move || self.run(&node);
         Builder::new().name("upgrade".into()).stack_size(256 * 1024).spawn(work).map(drop)
     }
@@ -165,7 +165,7 @@ impl Upgrade {
     }
 
     fn run(mut self, node: &NodeHandle) {
-        let state = &node.state.added().upgrade;
+        let state = &node.state.upgrade;
         let mut led_since = None;
         while !node.state.signals.stopping.load(Ordering::Acquire) {
             let seen = node.settings();
@@ -213,7 +213,7 @@ impl Upgrade {
 
     /// Proposes the change that all members ask for. True: it is applied.
     fn lead(&mut self, node: &NodeHandle) -> bool {
-        let (mut roster, silent) = (self.roster(node), &node.state.added().upgrade.silent);
+        let (mut roster, silent) = (self.roster(node), &node.state.upgrade.silent);
         if roster.change().is_none() || node.is_quarantined() {
             *silent.lock() = None;
             return false;
@@ -235,7 +235,7 @@ impl Upgrade {
     fn refresh(&mut self, node: &NodeHandle) {
         let roster = self.roster(node);
         let votes = roster.seats.iter().any(|seat| seat.is_own && seat.votes());
-        let silent = &node.state.added().upgrade.silent;
+        let silent = &node.state.upgrade.silent;
         for seat in roster.seats.iter().filter(|seat| !seat.is_own) {
             let (id, is_near) = (&seat.member.id, votes && seat.votes());
             let age_max = if is_near { VOTER_PROFILE_AGE_MAX } else { REPLICA_PROFILE_AGE_MAX };
@@ -250,10 +250,10 @@ impl Upgrade {
         }
     }
 
-    /// Whether the member has told its profile just now.
+    /// Whether the member has reported its profile just now.
     fn ask(&mut self, node: &NodeHandle, Seat { member, .. }: &Seat) -> bool {
         let timeout =
-            if node.state.added().upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };
+            if node.state.upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };
         self.asked.insert(member.id.clone(), Instant::now());
         self.net.ask_profile(&member.id, &member.address, timeout).is_some()
     }

@@ -72,7 +72,7 @@ impl Transition {
     }
 
     /// The hash that all replicas must have. Between two engines a majority proves nothing: the
-    /// right results are those that clients were told, and the leader told them.
+    /// right results are those that clients have observed, and the leader reported them.
     pub fn reference(&self, roster: &Roster, report: &Report, term: Term) -> Option<Hash> {
         let Some(own) = roster.own().filter(|_| self.is_of_engines) else { return report.majority };
         let hash = |seat: &Seat| report.hashes.get(&*seat.member.id.0)?.as_ref();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_results_that_clients_were_told_outrank_a_majority_with_another_engine() {
+    fn the_results_that_clients_observed_outrank_a_majority_with_another_engine() {
         let reference = |engines: &str, hashes: &[u8], term| {
             let mut transition = Transition::default();
             transition.poll(&with_engines("oo"), Index(1), Some(Term(1)));

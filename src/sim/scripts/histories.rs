@@ -24,7 +24,7 @@ impl World {
     fn alarm(&mut self, at: usize, alarm: Alarm) -> Option<String> {
         self.show_clock(at);
         let mut raised = self.hosts[at].process.as_ref()?.coordinator.board().raised();
-        raised.extend(self.node(at).into_iter().flat_map(|it| it.state().added().alarms.raised()));
+        raised.extend(self.node(at).into_iter().flat_map(|it| it.shared().alarms.raised()));
         raised.into_iter().find(|raised| raised.alarm == alarm).map(|raised| raised.detail)
     }
 
@@ -147,7 +147,7 @@ fn writes_of_a_later_leader_are_named_although_the_survivor_has_a_longer_log() {
 }
 
 #[test]
-fn a_copy_that_is_recovered_for_a_test_does_not_stop_a_cluster_without_a_leader() {
+fn a_clone_that_is_recovered_for_a_test_does_not_stop_a_cluster_without_a_leader() {
     let mut world = World::empty(1, Setup { replicas: 1, ..Setup::voters(4) });
     (0..4).for_each(|at| world.start(at));
     world.await_leader();

@@ -41,7 +41,7 @@ impl World {
     }
 
     pub fn last_log_index(&self, at: usize) -> u64 {
-        self.node(at).unwrap().state().raft_status().last_log_index
+        self.node(at).unwrap().shared().raft_status().last_log_index
     }
 }
 

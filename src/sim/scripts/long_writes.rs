@@ -22,7 +22,7 @@ impl World {
     }
 
     fn open_case(&self, at: usize) -> Option<StatementId> {
-        Some(self.node(at)?.state().added().applying.open_case()?.statement)
+        Some(self.node(at)?.shared().applying.open_case()?.statement)
     }
 
     fn await_long_statement(&mut self) {
@@ -75,7 +75,7 @@ fn a_long_write_commits_when_the_leader_has_finished_it() {
 #[test]
 fn the_timeout_of_the_leader_ends_a_write_on_all_replicas() {
     let (mut world, leader, next) = cluster(Setup::voters(3));
-    world.node(leader).unwrap().state().added().applying.set_timeout(Some(secs(2)));
+    world.node(leader).unwrap().shared().applying.set_timeout(Some(secs(2)));
     let (began, write) = (world.now, world.begin_long_write(next));
     let results = world.wait(write).unwrap().results;
     let [StatementResult::Error { text, .. }] = &results[..] else { panic!("{results:?}") };
@@ -181,7 +181,7 @@ fn the_leader_decides_about_an_applied_entry_when_a_replica_waits_for_that() {
     let last = world.last_log_index(leader);
     for (entry, logged) in [(last + 1, 0), (last, 1)] {
         let remind = move |process: &mut crate::sim::process::Process, _| {
-            process.node.state().added().applying.send_reminder(Index(entry));
+            process.node.shared().applying.send_reminder(Index(entry));
         };
         drop(world.request::<()>(next, remind));
         world.run_for(secs(1));

@@ -53,7 +53,7 @@ fn a_follower_that_needs_longer_for_a_write_is_ready_for_as_long_as_a_read_would
     world.hosts[slow].apply_time = secs(200);
     let index = world.write(leader, "INSERT INTO t VALUES(1)").raft_index;
     // The simulator delays the applier, and then applies in no time.
-    world.node(slow).unwrap().state().added().is_applying.store(true, Ordering::Relaxed);
+    world.node(slow).unwrap().shared().is_applying.store(true, Ordering::Relaxed);
     assert!(world.passes_probe(slow));
     assert!(!world.serves_default_read(slow));
     assert!(!world.passes_probe(slow));
@@ -76,7 +76,7 @@ fn a_follower_that_applies_nothing_is_not_ready() {
 #[test]
 fn nobody_is_ready_while_the_leader_is_in_quarantine() {
     let (mut world, leader, follower) = cluster(Setup::voters(3));
-    world.node(leader).unwrap().state().copy.quarantine.begin("it differs");
+    world.node(leader).unwrap().shared().copy.quarantine.begin("it differs");
     world.assert_serves(leader, false);
     world.assert_serves(follower, false);
 }

@@ -56,7 +56,7 @@ fn reads_that_time_out_leave_nothing_behind() {
     let options = ReadOptions { min_index: index, ..within(ms(10), Level::None) };
     let reads: Vec<_> = (0..100).map(|_| world.query(node, COUNT, options.clone())).collect();
     let state = world.node(node).unwrap().clone();
-    let waiting = || state.state().applier.applied.waiting();
+    let waiting = || state.shared().applier.applied.waiting();
     world.run_for(ms(5));
     assert_eq!(waiting(), 100);
     for read in reads {

@@ -30,7 +30,7 @@ pub fn release_code() {
     #[cfg(target_os = "linux")]
     {
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-        // SAFETY: getauxval only reads what the kernel has told this process at its start.
+        // SAFETY: getauxval only reads what the kernel has passed to this process at its start.
         let headers = unsafe { libc::getauxval(libc::AT_PHDR) } as usize;
         for range in unchanged_mappings(&maps, headers) {
             // SAFETY: the range is a mapping of a file that nobody could write to, so that each

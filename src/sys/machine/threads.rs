@@ -18,7 +18,7 @@ thread_local! {
 }
 
 /// Gives the calling thread a low priority until it ends. For long work in the background, such as
-/// copies of the database: no request must wait for the processor because of it.
+/// snapshots of the database: no request must wait for the processor because of it.
 pub fn work_in_background() {
     // SAFETY: a plain system call; zero means the calling thread on Linux. If it fails, the thread
     // keeps its priority.

@@ -9,7 +9,7 @@ use std::path::Path;
 /// The node must stop when its disk is full. So much stays free.
 pub const FREE_BYTES_MIN: u64 = 256 * 1024 * 1024;
 
-/// A file that disappears when it is closed. While it grows, it leaves room on the disk for the
+/// A file that disappears when it is closed. While it grows, it leaves space on the disk for the
 /// node, and the log need not wait long for its syncs.
 pub struct UnnamedFile<'a> {
     dir: &'a Path,
@@ -22,7 +22,7 @@ pub struct UnnamedFile<'a> {
 
 impl UnnamedFile<'_> {
     /// # Errors
-    /// The file cannot be made, or the disk has no room.
+    /// The file cannot be made, or the disk has no space.
     pub fn new(dir: &Path) -> io::Result<UnnamedFile<'_>> {
         check_space(dir)?;
         let file = disk::unnamed_file(dir)?;
@@ -52,6 +52,6 @@ fn check_space(dir: &Path) -> io::Result<()> {
     if disk::free_bytes(dir)? >= FREE_BYTES_MIN {
         return Ok(());
     }
-    let text = format!("no room for a copy of the database in {}", dir.display());
+    let text = format!("no space for a copy of the database in {}", dir.display());
     Err(io::Error::new(ErrorKind::StorageFull, text))
 }

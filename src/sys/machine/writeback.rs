@@ -98,7 +98,7 @@ pub fn free(file: &File, offset: u64, bytes: u64) {
         let now = Instant::now();
         let portion = portion.min(offset + bytes - start);
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        // The disk is told at the next commit of the file system. The sync is one, so that this
+        // The disk is informed at the next commit of the file system. The sync is one, so that this
         // portion does not wait for others.
         if fallocate(file, flags, start, portion).is_err() || file.sync_all().is_err() {
             return;
@@ -115,7 +115,7 @@ pub fn rest(busy: Duration) {
     std::thread::sleep((PAUSE_MIN + 2 * busy).min(PAUSE_MAX));
 }
 
-/// Whether the kernel was told.
+/// Whether the kernel was notified.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Begun {
     Done,
@@ -202,7 +202,7 @@ mod tests {
         let mut file =
             crate::sys::machine::disk::unnamed_file(&std::env::temp_dir()).expect("a file");
         let part = vec![7; 100_000];
-        (0..50).for_each(|_| file.write_all(&part).expect("there is room"));
+        (0..50).for_each(|_| file.write_all(&part).expect("there is space"));
         free(&file, 100_000, 4_800_000);
         let blocks = file.metadata().expect("it is open").blocks();
         assert!(blocks * 512 < 300_000, "{blocks} blocks are left");

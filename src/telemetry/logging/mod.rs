@@ -30,7 +30,7 @@ use outlet::Outlet;
 pub use rarely::Rarely;
 
 /// The component of lines about the whole process. It is rqlite's name, because programs that read
-/// the log look for it.
+/// the log match it.
 pub const PROCESS: &str = "rqlited";
 
 /// The component whose lines show their level.

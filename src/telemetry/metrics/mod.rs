@@ -75,7 +75,7 @@ impl Histogram {
     }
 }
 
-/// From the moment when the raft thread gets a write to its place in the log.
+/// From the moment when the raft thread gets a write to its position in the log.
 pub static WRITE_WAIT: Histogram = Histogram::of_times();
 /// From there until a majority has it on disk.
 pub static WRITE_LOG: Histogram = Histogram::of_times();

@@ -112,7 +112,7 @@ impl Archiver {
     }
 
     fn is_outdated(&self, newest: &BaseName, known: &Known) -> bool {
-        let changed = self.node.state().applier.changed_index.load(Ordering::Acquire);
+        let changed = self.node.shared().applier.changed_index.load(Ordering::Acquire);
         let is_old = known.base_wait.left().is_zero();
         let is_far =
             known.base_bytes.is_some_and(|bytes| known.log_bytes > LOG_BYTES_MIN.max(2 * bytes));
@@ -121,7 +121,7 @@ impl Archiver {
 
     fn begin_base(&self, known: &mut Known) -> Result<bool, Failure> {
         let node = &self.node;
-        let copy = node.copy().map_err(Failure)?;
+        let copy = node.open_snapshot().map_err(failure)?;
         let begun = Copying::begin(copy, self.history.now()).map_err(failure)?;
         let Some(mut copying) = begun else { return Ok(false) };
         let BaseName { applied, time_us, .. } = copying.name;
@@ -202,7 +202,7 @@ impl Archiver {
     fn send_timeline(&mut self, base: &BaseName) -> Result<bool, Failure> {
         let (destination, origin) =
             (self.archive.destination(), Origin::read(&self.dir, base.cluster));
-        let is_empty = self.node.state().applier.changed_index.load(Ordering::Acquire) == 0;
+        let is_empty = self.node.shared().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());
         let record =

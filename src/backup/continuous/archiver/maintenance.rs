@@ -113,7 +113,7 @@ impl Archiver {
             return Ok(());
         }
         let (mut old, mut bases) = (std::mem::take(&mut known.old), known.bases.clone());
-        let (calls, cluster) = (self.calls.for_another_thread(), self.node.state().facts.cluster);
+        let (calls, cluster) = (self.calls.for_another_thread(), self.node.shared().facts.cluster);
         let (destination, node) = (self.archive.destination(), self.node.clone());
         known.maintenance.deleting.start("archive-delete", move || {
             let mut work = || {

@@ -138,7 +138,7 @@ impl Archive {
         foreign_keys: bool,
     ) -> Result<Archiving, String> {
         let fingerprint = Fingerprint::now(foreign_keys)?;
-        let applied = node.state().facts.applied_at_start;
+        let applied = node.shared().facts.applied_at_start;
         let history =
             restore_test::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
         let history = history.map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -339,7 +339,7 @@ impl Archiver {
     fn step(&mut self) -> Duration {
         if !self.leads() {
             self.follow();
-            let has_data = self.node.state().applier.changed_index.load(Ordering::Acquire) > 0;
+            let has_data = self.node.shared().applier.changed_index.load(Ordering::Acquire) > 0;
             return match has_data && self.started.elapsed() < EAGER_TIME {
                 true => BUSY_POLL_INTERVAL,
                 false => POLL_INTERVAL.min(self.archive.settings.lag),

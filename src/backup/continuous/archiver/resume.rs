@@ -48,11 +48,11 @@ impl Archiver {
     /// Whether this cluster has stored anything. If not, its first writes must not wait.
     fn has_begun(&self, known: &Known) -> Result<bool, Failure> {
         Ok(!known.bases.is_empty()
-            || self.calls.has(&timeline::name(self.node.state().facts.cluster))?)
+            || self.calls.has(&timeline::name(self.node.shared().facts.cluster))?)
     }
 
     fn look_up(&self) -> Result<Known, Failure> {
-        let cluster = self.node.state().facts.cluster;
+        let cluster = self.node.shared().facts.cluster;
         let found = self.calls.list(&BaseName::prefix(cluster))?;
         let mut bases: Vec<_> =
             found.iter().filter_map(|found| BaseName::parse(&found.name)).collect();

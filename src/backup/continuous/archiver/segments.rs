@@ -117,10 +117,10 @@ impl Archiver {
             Ok(cancelled) => cancelled,
             Err(error) => return unreadable(&error),
         };
-        let skipped = node.state().applier.skipped.lock().clone();
+        let skipped = node.shared().applier.skipped.lock().clone();
         let is_here = |id: &LogId| (first..=last.index).contains(&id.index);
         let name = SegmentName {
-            cluster: node.state().facts.cluster,
+            cluster: node.shared().facts.cluster,
             chapter: position.log_chain,
             before: position.last,
             last,

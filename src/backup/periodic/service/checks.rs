@@ -38,7 +38,7 @@ impl Uploader {
         };
         if self.known.current.is_none() || self.known.replaced.is_none() {
             // A member may have heard of the restore only after its start.
-            self.origin = lineage::Origin::read(&self.dir, self.node.state().facts.cluster);
+            self.origin = lineage::Origin::read(&self.dir, self.node.shared().facts.cluster);
             let replaced =
                 lineage::replaced_by(&self.cluster(), self.origin.as_ref(), &survey.timelines);
             self.known.replaced.get_or_insert_default().extend(replaced);

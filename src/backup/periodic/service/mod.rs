@@ -126,7 +126,7 @@ impl Plan {
         let (ending, ended) = bounded(0);
         let cancel = self.cancel.clone();
         age::watch_clock();
-        let origin = Origin::read(&dir, node.state().facts.cluster);
+        let origin = Origin::read(&dir, node.shared().facts.cluster);
         // Only a node without data has been through `check`.
         let is_new = origin.is_none() && self.access.is_proven();
         let first_wait = Wait::new(if is_new { self.settings.interval } else { Duration::ZERO });
@@ -310,11 +310,11 @@ impl Uploader {
     }
 
     fn cluster(&self) -> String {
-        self.node.state().facts.cluster.to_string()
+        self.node.shared().facts.cluster.to_string()
     }
 
     fn changed_index(&self) -> u64 {
-        self.node.state().applier.changed_index.load(Ordering::Relaxed)
+        self.node.shared().applier.changed_index.load(Ordering::Relaxed)
     }
 
     /// Makes a backup if there is something new.

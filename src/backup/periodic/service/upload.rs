@@ -37,7 +37,7 @@ impl Uploader {
         // After the snapshot, so that it stands for all that is in there.
         let entry = history::own_mark(&self.node, self.node.applied());
         self.known.dispute.note_upload(entry);
-        let (pins, cancel) = (Arc::clone(&self.node.state().copy.pins), self.plan.cancel.clone());
+        let (pins, cancel) = (Arc::clone(&self.node.shared().copy.pins), self.plan.cancel.clone());
         // The node must not wait for the storage when it stops or gets another database.
         let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
         let (mut writer, reader) = pipe(must_end);

@@ -4,29 +4,29 @@ use super::directory;
 use crate::changes::cdc;
 use crate::cluster::{disco, peers_json};
 use crate::config::address::split_host_port;
-use crate::config::slips::of_join_address;
+use crate::config::warnings::of_join_address;
 use crate::config::{Config, NodeProtection};
 use crate::node::Node;
 use crate::tls::warnings as certificates;
 
 /// Logs what is accepted, but probably wrong. Flags, users and backups have their own warnings.
 pub(super) fn warn(config: &Config) {
-    let mut slips = Vec::from_iter(directory::warning(config));
-    slips.extend(config.cluster.disco.iter().flat_map(disco::warnings::find));
-    slips.extend(config.services.cdc.as_deref().into_iter().flat_map(cdc::warnings::find));
+    let mut warnings = Vec::from_iter(directory::warning(config));
+    warnings.extend(config.cluster.disco.iter().flat_map(disco::warnings::find));
+    warnings.extend(config.services.cdc.as_deref().into_iter().flat_map(cdc::warnings::find));
     if let Some(https) = &config.http.https {
-        slips.extend(certificates::too_early(&https.files.certificate));
-        slips.extend(https.authorities.as_deref().and_then(certificates::of_authorities));
+        warnings.extend(certificates::too_early(&https.files.certificate));
+        warnings.extend(https.authorities.as_deref().and_then(certificates::of_authorities));
     }
     if let NodeProtection::Certificates(settings) = &config.cluster.protection {
-        slips.extend(certificates::too_early(&settings.own.certificate));
+        warnings.extend(certificates::too_early(&settings.own.certificate));
         let other = settings.authorities.as_deref().filter(|it| *it != settings.own.certificate);
-        slips.extend(other.and_then(certificates::of_authorities));
+        warnings.extend(other.and_then(certificates::of_authorities));
         let (host, _) = split_host_port(&config.raft.adv_addr).unwrap_or_default();
-        slips.extend(certificates::of_node(settings, host));
+        warnings.extend(certificates::of_node(settings, host));
     }
-    for slip in slips {
-        log::warn!(target: "rqlited", "{slip}");
+    for warning in warnings {
+        log::warn!(target: "rqlited", "{warning}");
     }
 }
 

@@ -6,7 +6,7 @@ use crate::backup::rqlite::first_start;
 use crate::backup::{continuous, lineage};
 use crate::cluster::open::{Files, Opener, StartError, is_unused, settle};
 use crate::cluster::{Cluster, Watched, identity, peers_json};
-use crate::config::{AddedConfig, Config};
+use crate::config::ServerConfig;
 use crate::coordinator::Coordinator;
 use crate::coordinator::idempotency::IdempotencyReport;
 use crate::coordinator::upgrade::UpgradeReport;
@@ -26,14 +26,16 @@ use std::time::Duration;
 /// Used as a limit when there is none: ten years.
 pub const READ_TIMEOUT_NONE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-pub struct Opening<'a> {
-    pub config: &'a Config,
+pub(crate) struct Startup<'a> {
+    pub config: &'a ServerConfig,
     pub lock: Lock,
     pub cluster: &'a Arc<Cluster>,
     pub net: &'a Net,
     pub coordinator: &'a Coordinator,
     /// The backup with which a new cluster begins.
-    pub restore: Option<Restore>,
+    pub restore: Option<&'a Restore>,
+    /// Why the file of `-auto-restore` cannot be used. A node with data does not need it.
+    pub restore_error: Option<String>,
     /// Continuous backups need the log.
     pub is_archived: bool,
 }
@@ -57,22 +59,12 @@ fn failed(error: impl std::fmt::Display) -> String {
     format!("failed to open store: {error}")
 }
 
-impl Opening<'_> {
+impl Startup<'_> {
     /// Finds the cluster of this node, opens or creates its log and database, and starts it.
     ///
     /// # Errors
     /// Why the node cannot start. It is the last line in the log.
     pub fn run(&self) -> Result<Node, String> {
-        self.run_with(&AddedConfig::default(), None)
-    }
-
-    /// `restore_error`: why the file of `-auto-restore` cannot be used. A node with data does not
-    /// need it.
-    pub(super) fn run_with(
-        &self,
-        added: &AddedConfig,
-        restore_error: Option<String>,
-    ) -> Result<Node, String> {
         let dir = &self.config.data_dir;
         let name = self.name();
         keep_temporary_files_in(dir);
@@ -83,9 +75,9 @@ impl Opening<'_> {
         let exists = Node::exists(dir).map_err(failed)?;
         let changes = change_list::wanted(self.config);
         // Readers of changes may come later, so every rebuilt cluster skips the old indexes.
-        let replaced = self.restore.as_ref().map(|restore| {
-            let look = || continuous::last_index(restore, &self.cluster.canceller());
-            (!exists && changes.is_some()).then(look).flatten().unwrap_or_default()
+        let replaced = self.restore.map(|restore| {
+            let last_index = || continuous::last_index(restore, &self.cluster.canceller());
+            (!exists && changes.is_some()).then(last_index).flatten().unwrap_or_default()
         });
         let (mut store, mut formation) =
             self.cluster.run(|cx| self.opener().run(cx, exists, by_hand))?;
@@ -95,8 +87,8 @@ impl Opening<'_> {
         if store.is_restored().map_err(failed)? {
             self.begin_restored(&mut store)?;
         }
-        match restore_error {
-            Some(error) if store.is_blank().map_err(failed)? => return Err(error),
+        match &self.restore_error {
+            Some(error) if store.is_blank().map_err(failed)? => return Err(error.clone()),
             Some(error) => {
                 log::warn!(target: "rqlited", "{error}. This node has data, and needs no restore")
             }
@@ -104,15 +96,15 @@ impl Opening<'_> {
         }
         let (recovered, incarnation) = settle(dir, &name, &mut store, &mut formation, exists)?;
         self.share_origin(store.cluster());
-        let upgrade = Upgrade::introduce(&store, self.net.handle(), added).map_err(failed)?;
+        let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config).map_err(failed)?;
         let last_write_us = store.last_write_us();
         let was_unused = is_unused(&mut store, &formation)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
         let restores = self.restore.is_some();
         self.cluster.watch_histories(Watched { node: node.handle(), was_unused, restores });
-        *node.handle().state().added().write_lock_times.lock() = added.write_lock_times;
-        *node.handle().state().added().transaction_mode.lock() = added.transaction_mode;
-        node.handle().state().added().applying.set_timeout(added.write_timeout);
+        *node.handle().shared().write_lock.times.lock() = self.config.write_lock_times;
+        *node.handle().shared().transaction_mode.lock() = self.config.transaction_mode;
+        node.handle().shared().applying.set_timeout(self.config.write_timeout);
         self.coordinator
             .watch_clock(node.handle(), self.net.handle(), last_write_us)
             .map_err(failed)?;
@@ -133,7 +125,7 @@ impl Opening<'_> {
         let cancel = self.cluster.canceller();
         first_start::load(dir, &self.coordinator.apart(node.handle()), &node.handle(), &cancel)
             .map_err(failed)?;
-        if let Some(restore) = &self.restore {
+        if let Some(restore) = self.restore {
             // The other nodes of a new cluster must find it first: without them, nothing can be
             // committed.
             self.coordinator.prepares(node.handle());
@@ -141,7 +133,7 @@ impl Opening<'_> {
             let coordinator = self.coordinator.apart(node.handle());
             coordinator.attach_net(self.net.handle());
             restore.run(dir, &coordinator, &node.handle(), &cancel)?;
-            self.share_origin(node.handle().state().facts.cluster);
+            self.share_origin(node.handle().shared().facts.cluster);
             self.coordinator.attach_node(node.handle());
             return Ok(node);
         }

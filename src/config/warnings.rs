@@ -8,49 +8,49 @@ use crate::text::lint::is_padded;
 
 const LOG_LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "OFF"];
 
-/// One warning for each slip.
+/// One warning for each likely mistake.
 pub(crate) fn find(raw: &RawFlags) -> Vec<String> {
-    let mut slips = Vec::new();
+    let mut warnings = Vec::new();
     let is_set = |name| !raw.text(name).is_empty();
     let expected = raw.int("bootstrap-expect");
     if expected > 1 && raw.list("join").is_empty() && !is_set("disco-mode") {
-        slips.push(format!(
+        warnings.push(format!(
             "-bootstrap-expect {expected} has no effect without -join or -disco-mode: this node cannot find its peers, and a new one \
              forms a cluster of its own"
         ));
     }
-    slips.extend(raw.list("join").iter().filter_map(|address| of_join_address(address)));
+    warnings.extend(raw.list("join").iter().filter_map(|address| of_join_address(address)));
     for (name, needs) in [
         ("disco-config", "disco-mode"),
         ("disco-key", "disco-mode"),
         ("changes-age", "changes-size"),
     ] {
         if flags::find(name).is_some_and(|at| raw.is_changed(&FLAGS[at])) && !is_set(needs) {
-            slips.push(format!("-{name} has no effect without -{needs}"));
+            warnings.push(format!("-{name} has no effect without -{needs}"));
         }
     }
     let level = raw.text("raft-log-level");
     if !LOG_LEVELS.iter().any(|known| known.eq_ignore_ascii_case(level)) {
         let known = LOG_LEVELS.join(", ");
-        slips.push(format!("-raft-log-level {level:?} is taken as INFO; there are {known}"));
+        warnings.push(format!("-raft-log-level {level:?} is taken as INFO; there are {known}"));
     }
     for flag in FLAGS.iter().filter(|flag| matches!(flag.kind, FlagKind::Text(_))) {
         let (name, value) = (flag.name, raw.text(flag.name));
         if let Some((other, _)) = split_flag(value).filter(|(it, _)| flags::find(it).is_some()) {
-            slips.push(format!("-{name} has taken -{other} as its value: is its own missing?"));
+            warnings.push(format!("-{name} has taken -{other} as its value: is its own missing?"));
         } else if is_padded(value) && name != "disco-config" {
-            slips.push(format!("the value of -{name} begins or ends with white space"));
+            warnings.push(format!("the value of -{name} begins or ends with white space"));
         }
     }
     for name in raw.repeated_lists() {
-        slips.push(format!(
+        warnings.push(format!(
             "-{name} is given more than once, and only the last one counts: separate the values with commas"
         ));
     }
     if let Some(word @ ("true" | "false")) = raw.positionals.first().map(String::as_str) {
-        slips.push(format!("the data directory is {word:?}: write a switch as -flag={word}"));
+        warnings.push(format!("the data directory is {word:?}: write a switch as -flag={word}"));
     }
-    slips
+    warnings
 }
 
 /// Why no node can ever answer at this address of `-join`.
@@ -64,13 +64,13 @@ pub(crate) fn of_join_address(address: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn slips(line: &str) -> Vec<String> {
+    fn warnings(line: &str) -> Vec<String> {
         let words: Vec<String> = line.split('|').map(str::to_owned).collect();
         find(&super::super::parse::parse(&words).expect("well-formed"))
     }
 
     #[test]
-    fn each_slip_gets_one_warning() {
+    fn each_mistake_gets_one_warning() {
         for (line, warning) in [
             ("-bootstrap-expect=3|d", "-bootstrap-expect 3 has no effect without -join or"),
             ("-join=a:1,http://b|d", "\"http://b\" is none"),
@@ -83,7 +83,7 @@ mod tests {
             ("-node-id=n1\r|d", "-node-id begins or ends with white space"),
             ("-fk|false", "write a switch as -flag=false"),
         ] {
-            let found = slips(line);
+            let found = warnings(line);
             assert!(matches!(&found[..], [one] if one.contains(warning)), "{line}: {found:?}");
         }
     }
@@ -96,7 +96,7 @@ mod tests {
             "-bootstrap-expect=3|-join=a:1,[::1]:2|d",
             "-bootstrap-expect=3|-disco-mode=dns|-disco-config={}\n|d",
         ] {
-            assert_eq!(slips(line), [""; 0], "{line}");
+            assert_eq!(warnings(line), [""; 0], "{line}");
         }
     }
 }
