@@ -5,6 +5,10 @@ use super::continuous::{self, Settings};
 use super::periodic::settings::{self, BackupSettings, RestoreSettings};
 use super::storage::{Kind, Location};
 use super::warnings;
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::config::Config;
 use crate::node::Node;
 use crate::sys::cancel::Cancel;
@@ -53,33 +57,33 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
 }
 
 /// An error, or perhaps a warning.
-type Verdict = Result<Option<String>, String>;
+type Verdict = Result<Option<String>, BackupError>;
 
 impl Findings {
     /// On a thread of its own, because a file server may hang.
     fn add(&mut self, flag: &str, test: impl FnOnce() -> Verdict + Send + 'static) {
         let (verdict_tx, verdict_rx) = bounded(1);
         let thread = Builder::new().name("check".into()).spawn(move || verdict_tx.send(test()));
-        let verdict = thread.map_err(|error| error.to_string()).and_then(|_| {
-            let silence = |_| Err("the destination does not answer".to_owned());
+        let verdict = thread.map_err(BackupError::Io).and_then(|_| {
+            let silence = |_| Err(Failed("the destination does not answer".into()));
             verdict_rx.recv_timeout(3 * PROBE_TIME_MAX).unwrap_or_else(silence)
         });
         match verdict {
             Ok(warning) => self.warnings.extend(warning.map(|text| format!("-{flag}: {text}"))),
-            Err(text) => self.errors.push(format!("-{flag}: {text}")),
+            Err(error) => self.errors.push(format!("-{flag}: {error}")),
         }
     }
 }
 
 fn destination(file: &Path) -> Verdict {
-    let (directory, needs_list) = match Settings::read(file)? {
+    let (directory, needs_list) = match Settings::read(file).map_err(BackupError::other)? {
         Some(settings) => (settings.location, true),
         None => {
-            let settings = BackupSettings::read(file)?;
-            let split = settings.location.directory_and_name().map_err(|it| it.to_string())?;
+            let settings = BackupSettings::read(file).map_err(BackupError::other)?;
+            let split = settings.location.directory_and_name()?;
             let object = settings.location.to_string();
             if settings.location.kind() == Kind::File && Path::new(&object).is_dir() {
-                return Err(format!("{object}: there is a directory of this name"));
+                return Err(Failed(format!("{object}: there is a directory of this name")));
             }
             (split.0, settings.keep.is_some())
         }
@@ -97,11 +101,11 @@ fn writable(dir: &Path) -> Verdict {
         Ok(_) => true,
     };
     let nearest = dir.ancestors().find(exists).unwrap_or(dir);
-    let failed = |error: io::Error| format!("cannot write to {}: {error}", nearest.display());
-    if !nearest.metadata().map_err(failed)?.is_dir() {
-        return Err(failed(io::ErrorKind::NotADirectory.into()));
-    }
-    access(nearest, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| failed(error.into()))?;
+    let checked = nearest.metadata().and_then(|meta| match meta.is_dir() {
+        true => Ok(access(nearest, Access::WRITE_OK | Access::EXEC_OK)?),
+        false => Err(io::ErrorKind::NotADirectory.into()),
+    });
+    checked.context(format_args!("cannot write to {}", nearest.display()))?;
     let missing = dir.parent().filter(|parent| !parent.exists());
     Ok(missing.map(|parent| {
         format!("{} does not exist and will be created. Is a mount missing?", parent.display())
@@ -109,19 +113,19 @@ fn writable(dir: &Path) -> Verdict {
 }
 
 fn bucket(directory: &Location, needs_list: bool) -> Verdict {
-    let storage = directory.open_directory(&Cancel::default()).map_err(|it| it.to_string())?;
+    let storage = directory.open_directory(&Cancel::default())?;
     // A prefix without objects keeps the answer short.
     match storage.list("ferrolite-check", PROBE_TIME_MAX) {
         Ok(_) => Ok(None),
         Err(error) if error.is_denial() && !needs_list => Ok(Some(format!(
             "{error}. With credentials that can only write, backups are made but not checked"
         ))),
-        Err(error) => Err(format!("cannot list the destination: {error}")),
+        Err(error) => Err(error).context("cannot list the destination"),
     }
 }
 
 fn source(file: &Path, has_data: bool) -> Verdict {
-    let settings = RestoreSettings::read(file)?;
+    let settings = RestoreSettings::read(file).map_err(BackupError::other)?;
     // Such a node ignores the flag.
     if has_data {
         return Ok(None);

@@ -128,7 +128,7 @@ pub fn id_of(first_object: &str) -> String {
 }
 
 /// Where `-set-aside` moves a history, within its destination.
-pub fn aside_prefix(id: &str) -> String {
+pub fn set_aside_prefix(id: &str) -> String {
     format!("set-aside-{id}/")
 }
 
@@ -154,14 +154,17 @@ impl fmt::Display for Summary {
 
 const CAUSE: &str = "a clone or an old copy of a data directory has used this destination";
 
-/// Lists the histories of a cluster.
-pub fn choices(cluster: &str, histories: &[Summary]) -> String {
-    let lines: String = histories.iter().map(|it| format!("\n  {it}")).collect();
-    format!(
-        "{AMBIGUOUS}: cluster {cluster} has {} histories, because {CAUSE}. Choose one with ferrolite restore -history ID, or move \
-         the others away with ferrolite backups -set-aside ID:{lines}",
-        histories.len()
-    )
+/// A cluster has several histories, among which the operator must choose.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{AMBIGUOUS}: cluster {cluster} has {} histories, because {CAUSE}. Choose one with ferrolite restore -history ID, or move \
+     the others away with ferrolite backups -set-aside ID:{}",
+    histories.len(),
+    histories.iter().map(|it| format!("\n  {it}")).collect::<String>()
+)]
+pub struct Forked {
+    pub cluster: String,
+    pub histories: Vec<Summary>,
 }
 
 /// The alarm of a leader. `rivals`: the histories that are not its own, if they can be listed yet.

@@ -12,7 +12,7 @@ use std::path::Path;
 
 /// The file with the [`Origin`] of a restored node, in its data directory.
 pub const ORIGIN_FILE: &str = epoch::FILE;
-/// The metadata of an object has room for no more. Those that are named replace the older ones.
+/// The metadata of an object can hold no more. Those that are named replace the older ones.
 pub const REPLACED_MAX: usize = epoch::ANCESTORS_MAX;
 /// How the error begins when there is a choice.
 pub const AMBIGUOUS: &str = "cannot tell which backup is the newest";

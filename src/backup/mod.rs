@@ -7,6 +7,7 @@
 //! - `schedule`: which node makes the next backup of either kind, and when
 //! - `age`, `access`: retention, and the check that a destination takes writes
 //! - `check`, `warnings`: find mistakes in the configuration before a start
+//! - `error`: why any of this has failed
 //! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
 //! - [`rqlite`]: takes over the data of a stopped rqlite node
 
@@ -14,6 +15,7 @@ pub(crate) mod access;
 pub(crate) mod age;
 pub(crate) mod check;
 pub mod continuous;
+pub(crate) mod error;
 pub(crate) mod history;
 pub(crate) mod lineage;
 pub mod periodic;

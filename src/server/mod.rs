@@ -277,7 +277,7 @@ fn start(
     let mut cdc = cdc_config.as_deref().filter(|_| is_new).map(read_cdc).transpose()?;
     let (restore, restore_error) =
         match services.auto_restore.as_deref().map(continuous::auto_restore).transpose() {
-            Err(error) if !is_new => (None, Some(error)),
+            Err(error) if !is_new => (None, Some(error.to_string())),
             restore => (restore?, None),
         };
     let tls = protect(config, reloader)?;

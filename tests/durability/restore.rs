@@ -209,7 +209,7 @@ fn each_kind_of_object_is_missed_by_name() {
     for kind in ["bases", "pages", "log"] {
         let mut all = objects(&place.join(kind)).into_iter();
         let path = all.find(|path| match kind {
-            // Nobody misses the objects that say that a copy has passed its trial.
+            // Nobody misses the objects that say that a base backup has passed its restore test.
             "bases" => path.extension().is_some_and(|extension| extension == "json"),
             "log" => is_wanted(path),
             _ => true,
@@ -228,7 +228,7 @@ fn each_kind_of_object_is_missed_by_name() {
             let (code, said) = restore(&new);
             assert!(code == Some(1) && !new.exists(), "{kind}: {said}");
             let is_named = match (kind, is_missing) {
-                ("bases", true) => said.contains("every description of a copy is missing"),
+                ("bases", true) => said.contains("every description of a base backup is missing"),
                 // Nothing tells the name of an object that is gone, but its entries are known.
                 ("log", true) => said.contains("of the log") && said.contains("in no good object"),
                 _ => said.contains(&name) && said.contains("Nothing was restored"),

@@ -27,6 +27,8 @@ IGNORED = {
 # Kinds of log entries and of calls to nodes. They have to grow with the protocol, so a `match`
 # on them in another crate needs a wildcard arm.
 GROWING = {"Action", "StatementResult", "Call", "CallAnswer", "RaftInput"}
+# Types that occur in signatures but have no public path, so that no other crate can name them.
+RENAMED = {"RulesDigest": "FingerprintDigest"}
 # Traits that only the compiler can name.
 UNSTABLE = {"Freeze", "StructuralPartialEq", "UnsafeUnpin", "TrivialClone"}
 # Stands for the implementation of a trait, of which only the presence is compared.
@@ -79,7 +81,7 @@ class Crate:
             return value
         if "id" in value and "path" in value:
             last = self.foreign.get(str(value["id"]), {}).get("path", [value["path"]])[-1]
-            return [self.names.get(value["id"], last), self.shape(value["args"])]
+            return [self.names.get(value["id"], RENAMED.get(last, last)), self.shape(value["args"])]
         if "is_c_variadic" in value:
             value = value | {"inputs": [declared for _, declared in value["inputs"]]}
         return {key: self.shape(part) for key, part in value.items()}

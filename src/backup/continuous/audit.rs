@@ -48,10 +48,6 @@ fn failed(error: Error) -> RestoreError {
     RestoreError::Failed(error.to_string())
 }
 
-fn bad(name: &str, text: &str) -> RestoreError {
-    RestoreError::Bad { name: name.to_owned(), text: text.to_owned() }
-}
-
 impl Audit {
     /// # Errors
     /// An object is lost, or the destination cannot be asked.
@@ -108,7 +104,7 @@ impl Audit {
             |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, RestoreError> {
                 match listed.get(name) {
                     Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => {
-                        Err(bad(name, "its size has changed"))
+                        Err(RestoreError::bad(name, "its size has changed"))
                     }
                     Some(entry) => {
                         good.insert(name.to_owned(), entry.modified);
@@ -117,7 +113,7 @@ impl Audit {
                     }
                     // Some lists lag behind.
                     None if calls.has(name).map_err(failed)? => Ok(None),
-                    None => Err(bad(name, "it is missing")),
+                    None => Err(RestoreError::bad(name, "it is missing")),
                 }
             };
         let name = base.text();
@@ -127,8 +123,7 @@ impl Audit {
             true => Some(destination.read(&name, DESCRIPTION_BYTES_MAX)?),
             false => destination.read_if_permitted(&name, DESCRIPTION_BYTES_MAX).map_err(failed)?,
         };
-        let description = description.map(|bytes| Description::decode(base, &bytes)).transpose();
-        let description = description.map_err(|text| bad(&name, &text))?;
+        let description = description.map(|bytes| Description::decode(base, &bytes)).transpose()?;
         for (number, (bytes, hash)) in description.iter().flat_map(|it| &it.parts).enumerate() {
             let name = base.page(number);
             // The restore test reads the parts as they were uploaded.
@@ -136,7 +131,7 @@ impl Audit {
             if check_object(&name, Some(*bytes))?.is_some_and(is_rewritten)
                 && hash_of(&destination.read(&name, *bytes)?) != *hash
             {
-                return Err(bad(&name, "it was changed"));
+                return Err(RestoreError::bad(&name, "it was changed"));
             }
         }
         for (name, bytes) in segments {

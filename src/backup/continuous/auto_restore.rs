@@ -4,6 +4,10 @@ use super::catalog::Moment;
 use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
 use super::restore_test::{self, WorkDir};
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::{Restore, fetch_single};
@@ -12,7 +16,6 @@ use crate::node::open::DATABASE_FILE;
 use crate::sys::cancel::Cancel;
 use raft::{ClusterId, Index};
 use std::fs::File;
-use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,8 +23,8 @@ use std::time::Duration;
 const LIST_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Reads the configuration file. Nothing is asked over the network.
-pub fn auto_restore(path: &Path) -> Result<Restore, String> {
-    Restore::read_with(path, fetch)
+pub fn auto_restore(path: &Path) -> Result<Restore, BackupError> {
+    Restore::new(path, fetch)
 }
 
 /// How far the backups reach that `restore` will find. `None`: the destination does not say soon.
@@ -31,12 +34,19 @@ pub(crate) fn last_index(restore: &Restore, cancel: &Cancel) -> Option<Index> {
 }
 
 /// Whether a restore would find one backup to take, and its warning.
-pub(crate) fn restorable(location: &Location, cancel: &Cancel) -> Result<Option<String>, String> {
+pub(crate) fn restorable(
+    location: &Location,
+    cancel: &Cancel,
+) -> Result<Option<String>, BackupError> {
     let inventory = Inventory::find(location, cancel)?;
     inventory.choose(&Wanted::NEWEST).map(|_| inventory.warning())
 }
 
-fn fetch(location: &Location, dir: &Path, cancel: &Cancel) -> Result<(Fetched, Origin), String> {
+fn fetch(
+    location: &Location,
+    dir: &Path,
+    cancel: &Cancel,
+) -> Result<(Fetched, Origin), BackupError> {
     let inventory = Inventory::find(location, cancel)?;
     if let Some(warning) = inventory.warning() {
         log::warn!(target: "downloader", "{warning}");
@@ -52,19 +62,19 @@ fn fetch(location: &Location, dir: &Path, cancel: &Cancel) -> Result<(Fetched, O
 }
 
 /// The newest state as a database file, which is loaded like a periodic backup.
-fn replayed(inventory: &Inventory, cluster: ClusterId, dir: &Path) -> Result<Fetched, String> {
-    let on_disk = |error: io::Error| format!("{}: {error}", dir.display());
-    let work = restore_test::clear(dir).and_then(|()| WorkDir::create(dir)).map_err(on_disk)?;
-    let tell = |line: &str| log::info!(target: "downloader", "{line}");
-    let replay = recover(inventory, cluster, None, Moment::Newest, &work.path, &tell)?;
+fn replayed(inventory: &Inventory, cluster: ClusterId, dir: &Path) -> Result<Fetched, BackupError> {
+    let shown = &dir.display();
+    let work = restore_test::clear(dir).and_then(|()| WorkDir::create(dir)).context(shown)?;
+    let report = |line: &str| log::info!(target: "downloader", "{line}");
+    let replay = recover(inventory, cluster, None, Moment::Newest, &work.path, &report)?;
     if let Some(difference) = replay.checks.difference() {
-        return Err(difference);
+        return Err(Failed(difference));
     }
-    replay.database.checkpoint().map_err(|fatal| fatal.to_string())?;
+    replay.database.checkpoint()?;
     drop(replay);
     let path = work.path.join(DATABASE_FILE);
-    let file = File::open(&path).map_err(on_disk)?;
+    let file = File::open(&path).context(shown)?;
     // The work directory frees the blocks of every file that it still holds.
-    std::fs::remove_file(&path).map_err(on_disk)?;
-    Ok(Fetched { bytes: file.metadata().map_err(on_disk)?.len(), file })
+    std::fs::remove_file(&path).context(shown)?;
+    Ok(Fetched { bytes: file.metadata().context(shown)?.len(), file })
 }

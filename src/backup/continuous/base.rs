@@ -9,6 +9,7 @@
 use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
+use crate::backup::error::BackupError::{self, Failed};
 use crate::db::{LogicalHash, SnapshotHeader, hash};
 use crate::node::local_snapshot::LocalSnapshot;
 use crate::sys::machine::threads::give_way;
@@ -33,6 +34,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 const STEP_BYTES: usize = 16 * 1024;
 /// What is wrong with an object that has other bytes than it should have.
 pub const DAMAGED: &str = "it is damaged or cut off: its checksum does not match";
+pub const NEWER_FORMAT: &str = "its format is not known: a newer version has written it";
 
 /// Describes a base; the object with the name of the base.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,23 +75,24 @@ impl Description {
 
     /// # Errors
     /// What is wrong with the object.
-    pub fn decode(name: &BaseName, bytes: &[u8]) -> Result<Description, String> {
+    pub fn decode(name: &BaseName, bytes: &[u8]) -> Result<Description, RestoreError> {
+        let bad = |text| RestoreError::bad(&name.text(), text);
         let object: Value = serde_json::from_slice(bytes)
-            .map_err(|_| "it is damaged or cut off: it cannot be read".to_owned())?;
-        let content = object.get("base").ok_or("it is not the description of a base")?;
-        let check = blake3::hash(content.to_string().as_bytes()).to_hex();
-        if object.get("hash").and_then(Value::as_str) != Some(check.as_str()) {
-            return Err("it is damaged: its checksum does not match".to_owned());
+            .map_err(|_| bad("it is damaged or cut off: it cannot be read"))?;
+        let content =
+            object.get("base").ok_or_else(|| bad("it is not the description of a base"))?;
+        if object["hash"] != blake3::hash(content.to_string().as_bytes()).to_hex().as_str() {
+            return Err(bad("it is damaged: its checksum does not match"));
         }
-        if content.get("format").and_then(Value::as_u64) != Some(FORMAT)
+        if content["format"] != FORMAT
             || content.get("content_format").is_some_and(|it| *it != hash::FORMAT)
         {
-            return Err("its format is not known: a newer version has written it".to_owned());
+            return Err(bad(NEWER_FORMAT));
         }
-        let found = parse(content).ok_or("it cannot be read")?;
+        let found = parse(content).ok_or_else(|| bad("it cannot be read"))?;
         match (found.meta.cluster, found.meta.applied) == (name.cluster, name.applied) {
             true => Ok(found),
-            false => Err("it describes another base than its name tells".to_owned()),
+            false => Err(bad("it describes another base than its name tells")),
         }
     }
 
@@ -126,8 +129,8 @@ pub fn hash_of(part: &[u8]) -> [u8; 32] {
 }
 
 /// The snapshot of which a base is made.
-pub struct Copying {
-    copy: LocalSnapshot,
+pub struct BaseSnapshot {
+    snapshot: LocalSnapshot,
     pub name: BaseName,
     fingerprint: Fingerprint,
     /// For the description.
@@ -135,13 +138,16 @@ pub struct Copying {
     pub writer: Option<String>,
 }
 
-impl Copying {
+impl BaseSnapshot {
     /// `None`: a long entry is half applied, try again soon.
     ///
     /// # Errors
     /// There are no random numbers.
-    pub fn begin(copy: LocalSnapshot, fingerprint: &Fingerprint) -> io::Result<Option<Copying>> {
-        let (source, meta) = (&copy.source, copy.source.meta());
+    pub fn begin(
+        snapshot: LocalSnapshot,
+        fingerprint: &Fingerprint,
+    ) -> io::Result<Option<BaseSnapshot>> {
+        let (source, meta) = (&snapshot.source, snapshot.source.meta());
         if source.is_half_applied() {
             return Ok(None);
         }
@@ -152,29 +158,22 @@ impl Copying {
             rules: fingerprint.digest(),
             id: random::u64()?,
         };
-        Ok(Some(Copying {
-            copy,
-            name,
-            fingerprint: fingerprint.clone(),
-            entry: None,
-            writer: None,
-        }))
+        let fingerprint = fingerprint.clone();
+        Ok(Some(BaseSnapshot { snapshot, name, fingerprint, entry: None, writer: None }))
     }
 
-    /// Copies all pages into a file in `dir`.
+    /// Compresses all pages into a file in `dir`.
     ///
     /// # Errors
     /// The snapshot must end, or the disk is full.
-    pub fn run(self, dir: &Path) -> Result<Sending, String> {
-        let Copying { mut copy, name, fingerprint, entry, writer } = self;
-        let text = |error: io::Error| error.to_string();
-        let file = UnnamedFile::new(dir).map_err(text)?;
-        let mut encoder = zstd::Encoder::new(file, LEVEL).map_err(text)?;
+    pub fn run(self, dir: &Path) -> Result<Sending, BackupError> {
+        let BaseSnapshot { mut snapshot, name, fingerprint, entry, writer } = self;
+        let file = UnnamedFile::new(dir)?;
+        let mut encoder = zstd::Encoder::new(file, LEVEL)?;
         let (mut from_page, mut chunk) = (0, Vec::new());
         loop {
-            copy.check().map_err(text)?;
-            let pages =
-                copy.source.read(from_page, &mut chunk).map_err(|fatal| fatal.to_string())?;
+            snapshot.check()?;
+            let pages = snapshot.source.read(from_page, &mut chunk)?;
             if pages == 0 {
                 break;
             }
@@ -182,17 +181,17 @@ impl Copying {
             for step in chunk.chunks(STEP_BYTES) {
                 give_way();
                 // Without the flush, zstd would collect 128 KiB and compress them at once.
-                encoder.write_all(step).and_then(|()| encoder.flush()).map_err(text)?;
+                encoder.write_all(step).and_then(|()| encoder.flush())?;
             }
         }
-        let UnnamedFile { file, bytes, .. } = encoder.finish().map_err(text)?;
-        let content = copy.source.content(&|| copy.check().is_ok());
-        let Some(content) = content.map_err(|fatal| fatal.to_string())? else {
-            copy.check().map_err(text)?;
-            return Err("the snapshot had to end".to_owned());
+        let UnnamedFile { file, bytes, .. } = encoder.finish()?;
+        let content = snapshot.source.content(&|| snapshot.check().is_ok());
+        let Some(content) = content? else {
+            snapshot.check()?;
+            return Err(Failed("the snapshot had to end".into()));
         };
-        let meta = copy.source.meta().clone();
-        let checksum = copy.source.checksum().expect("all pages were read");
+        let meta = snapshot.source.meta().clone();
+        let checksum = snapshot.source.checksum().expect("all pages were read");
         let description =
             Description { fingerprint, meta, checksum, content, parts: Vec::new(), entry, writer };
         Ok(Sending { name, file, bytes, sent: 0, description })
@@ -257,8 +256,7 @@ pub fn read_pages(
 ) -> Result<(), RestoreError> {
     let parts =
         Parts { destination, name, parts: &description.parts, number: 0, now: None, error: None };
-    let failed =
-        |error: io::Error| RestoreError::Bad { name: name.text(), text: error.to_string() };
+    let failed = |error: io::Error| RestoreError::bad(&name.text(), error);
     let mut input = zstd::Decoder::new(parts).map_err(failed)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
@@ -291,7 +289,7 @@ impl Parts<'_> {
         let part = self.destination.read(&name, bytes)?;
         match part.len() as u64 == bytes && hash_of(&part) == hash {
             true => Ok(part),
-            false => Err(RestoreError::Bad { name, text: DAMAGED.to_owned() }),
+            false => Err(RestoreError::bad(&name, DAMAGED)),
         }
     }
 }

@@ -10,7 +10,7 @@ const BYTES_FIRST: usize = 1024 * 1024;
 /// An object should take so long.
 const TIME: Duration = Duration::from_secs(4);
 /// Smaller objects do not tell how fast the connection is.
-const TELLING_BYTES: usize = 64 * 1024;
+const SAMPLE_BYTES_MIN: usize = 64 * 1024;
 
 /// The size of the next upload, adapted to the speed of the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl BatchSize {
 
     /// An object of this size has arrived.
     pub fn arrived(&mut self, bytes: usize, took: Duration) {
-        if bytes >= TELLING_BYTES {
+        if bytes >= SAMPLE_BYTES_MIN {
             let fitting = bytes as f64 * TIME.as_secs_f64() / took.as_secs_f64().max(1e-3);
             self.bytes = (fitting as usize).clamp(BYTES_MIN, PART_BYTES);
         }
@@ -40,7 +40,7 @@ impl BatchSize {
 
     /// An object of this size has not arrived. Perhaps it was too large.
     pub fn failed(&mut self, bytes: usize) {
-        if bytes >= TELLING_BYTES {
+        if bytes >= SAMPLE_BYTES_MIN {
             self.bytes = (self.bytes / 2).max(BYTES_MIN);
         }
     }

@@ -4,7 +4,7 @@
 //! reading it can tell. Then it is put on the list of bad objects, and the next plan does without
 //! it.
 
-use super::fingerprint::RulesDigest;
+use super::fingerprint::FingerprintDigest;
 use super::name::{self, BASES, BaseName, LOG, PAGES, SegmentName};
 use crate::backup::history::Mark;
 use crate::backup::storage::{self, Entry, Storage};
@@ -178,7 +178,7 @@ impl Backups {
         Ok(backups)
     }
 
-    /// See [`log_after`].
+    /// The segments that continue `base` without a gap, with any fingerprint.
     pub(super) fn log_after(&self, base: &BaseName) -> Vec<Segment> {
         let later = self.segments.iter().filter(|it| it.name.last > base.applied);
         let later = Backups { bases: Vec::new(), segments: later.cloned().collect() };
@@ -205,7 +205,7 @@ impl Backups {
     }
 
     /// The fingerprints of all segments, for a plan that replays the entries of any build.
-    pub(super) fn fingerprints(&self) -> Vec<RulesDigest> {
+    pub(super) fn fingerprints(&self) -> Vec<FingerprintDigest> {
         let mut fingerprints: Vec<_> =
             self.segments.iter().map(|segment| segment.name.rules).collect();
         fingerprints.dedup();
@@ -220,7 +220,7 @@ impl Backups {
     pub fn plan(
         &self,
         moment: Moment,
-        fingerprints: &[RulesDigest],
+        fingerprints: &[FingerprintDigest],
         bad: &BadObjects,
     ) -> Result<Plan, Box<NoPlan>> {
         let mut why = None;
@@ -248,7 +248,7 @@ impl Backups {
         &self,
         base: &Base,
         moment: Moment,
-        fingerprints: &[RulesDigest],
+        fingerprints: &[FingerprintDigest],
         bad: &BadObjects,
     ) -> (Vec<Segment>, Point, Option<Reason>) {
         let mut at = base.name.applied;
@@ -365,7 +365,7 @@ pub struct Range {
     pub to: Point,
     pub bases: usize,
     pub bytes: u64,
-    pub rules: RulesDigest,
+    pub rules: FingerprintDigest,
     /// The first and the last moment after it that are lost, although there are later ones.
     pub gap: Option<(Index, Index)>,
 }

@@ -65,16 +65,15 @@ pub fn find(
 }
 
 fn pass(destination: &Destination, name: &SegmentName, time_us: i64) -> Result<Pass, RestoreError> {
-    let bad = |text| RestoreError::Bad { name: name.text(), text };
     let segment = Segment::fetch(destination, name)?;
     let mut point = Point { index: name.before.index, time_us: name.from_us };
-    for entry in segment.entries().map_err(bad)? {
-        let entry = entry.map_err(bad)?;
+    for entry in segment.entries()? {
+        let entry = entry?;
         let next_us = time_after(point.time_us, &entry);
         if next_us > time_us {
             return Ok(Pass { point, next_us });
         }
         point = Point { index: entry.id.index, time_us: next_us };
     }
-    Err(bad("its entries have other times than its name tells".to_owned()))
+    Err(RestoreError::bad(&name.text(), "its entries have other times than its name tells"))
 }

@@ -1,8 +1,10 @@
 //! Reads objects for a restore. A destination that does not answer is asked again for a while.
 
 use crate::backup::storage::{Error, ErrorKind, Storage};
+use crate::db::Fatal;
 use crate::sys::cancel::Cancel;
-use std::io::Read;
+use std::fmt;
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +22,20 @@ pub enum RestoreError {
     /// Anything else, for people.
     #[error("{0}")]
     Failed(String),
+}
+
+impl RestoreError {
+    pub(super) fn bad(name: &str, why: impl fmt::Display) -> RestoreError {
+        RestoreError::Bad { name: name.to_owned(), text: why.to_string() }
+    }
+}
+
+pub(super) fn fatal(fatal: Fatal) -> RestoreError {
+    RestoreError::Failed(format!("{fatal}; {}", fatal.advice()))
+}
+
+pub(super) fn on_disk(error: io::Error) -> RestoreError {
+    RestoreError::Failed(format!("the disk refuses: {error}"))
 }
 
 /// A storage with continuous backups, and the signal that cancels reads from it.
@@ -56,10 +72,9 @@ impl Destination {
         let mut attempt = 1;
         loop {
             let mut content = Vec::new();
-            let read = self.storage.get(name, READ_TIME_MAX).map_err(std::io::Error::from);
+            let read = self.storage.get(name, READ_TIME_MAX).map_err(io::Error::from);
             let read = read.and_then(|input| input.take(bytes_max + 1).read_to_end(&mut content));
-            let bad =
-                |text: &str| RestoreError::Bad { name: name.to_owned(), text: text.to_owned() };
+            let bad = |text| RestoreError::bad(name, text);
             match read {
                 Ok(_) if content.len() as u64 > bytes_max => return Err(bad("it is too large")),
                 Ok(_) => return Ok(content),
@@ -73,7 +88,7 @@ impl Destination {
     }
 }
 
-fn is_missing(error: &std::io::Error) -> bool {
+fn is_missing(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     inner.is_some_and(|error| error.kind() == ErrorKind::NotFound)
 }

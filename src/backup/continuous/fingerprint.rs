@@ -31,7 +31,7 @@ pub struct Fingerprint {
 
 /// A short text for names. Different fingerprints have different ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RulesDigest(pub u32);
+pub struct FingerprintDigest(pub u32);
 
 impl Fingerprint {
     /// Of this process.
@@ -42,10 +42,10 @@ impl Fingerprint {
         Ok(Fingerprint { build: build::fingerprint_of_program()?, foreign_keys })
     }
 
-    pub fn digest(&self) -> RulesDigest {
+    pub fn digest(&self) -> FingerprintDigest {
         let hash = blake3::hash(self.to_string().as_bytes());
         let (first, _) = hash.as_bytes().split_first_chunk().expect("a hash is longer");
-        RulesDigest(u32::from_le_bytes(*first))
+        FingerprintDigest(u32::from_le_bytes(*first))
     }
 
     pub fn to_json(&self) -> Value {
@@ -66,13 +66,13 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-impl RulesDigest {
-    pub fn parse(text: &str) -> Option<RulesDigest> {
-        (text.len() == 8).then(|| u32::from_str_radix(text, 16).ok().map(RulesDigest))?
+impl FingerprintDigest {
+    pub fn parse(text: &str) -> Option<FingerprintDigest> {
+        (text.len() == 8).then(|| u32::from_str_radix(text, 16).ok().map(FingerprintDigest))?
     }
 }
 
-impl fmt::Display for RulesDigest {
+impl fmt::Display for FingerprintDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08x}", self.0)
     }

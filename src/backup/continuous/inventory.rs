@@ -7,11 +7,12 @@ use super::name::{BASES, LOG, PAGES, parse_cluster};
 use super::single::{self, Singles};
 use super::table::{self, Part};
 use super::timeline;
-use crate::backup::history::{self, Summary};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
 use crate::backup::periodic::forks::Branch;
 use crate::backup::periodic::survey::Single;
-use crate::backup::storage::{Error, Location, Storage};
+use crate::backup::storage::{Location, Storage};
 use crate::sys::cancel::Cancel;
 use raft::ClusterId;
 use std::collections::BTreeMap;
@@ -61,16 +62,13 @@ pub struct Inventory {
 impl Inventory {
     /// # Errors
     /// There are no backups, or the destination cannot be asked.
-    pub fn find(location: &Location, cancel: &Cancel) -> Result<Inventory, String> {
-        let text = |error: Error| error.to_string();
-        let destination = Destination {
-            storage: location.open_directory(cancel).map_err(text)?,
-            cancel: cancel.clone(),
-        };
+    pub fn find(location: &Location, cancel: &Cancel) -> Result<Inventory, BackupError> {
+        let destination =
+            Destination { storage: location.open_directory(cancel)?, cancel: cancel.clone() };
         // A file is no directory, and credentials may reach one kind only. But a failure that
         // passes must not hide the kind with the newer data.
         let (catalog, unread) = match Catalog::read(&*destination.storage) {
-            Err(error) if error.may_pass() => return Err(text(error)),
+            Err(error) if error.may_pass() => return Err(error.into()),
             Err(error) => (Catalog::default(), Some(error)),
             Ok(catalog) => (catalog, None),
         };
@@ -79,7 +77,7 @@ impl Inventory {
         let unasked = singles.as_ref().err().filter(|_| location.directory_and_name().is_ok());
         let unasked = unasked.map(|error| format!(" (periodic backups cannot be read: {error})"));
         let singles = match singles {
-            Err(error) if error.may_pass() => return Err(text(error)),
+            Err(error) if error.may_pass() => return Err(error.into()),
             Ok(singles) if is_continuous && singles.survey.unlisted.is_some() => None,
             singles => singles.ok().filter(|singles| !singles.survey.backups.is_empty()),
         };
@@ -87,32 +85,26 @@ impl Inventory {
         let holds =
             |prefix| destination.storage.list(prefix, LIST_TIME_MAX).is_ok_and(|it| !it.is_empty());
         let timelines = match unread {
-            _ if is_continuous => timeline::read(&destination, periodic).map_err(text)?,
+            _ if is_continuous => timeline::read(&destination, periodic)?,
             None if holds(PAGES) || holds(LOG) => return Err(no_bases(location)),
             _ if singles.is_some() => periodic.to_vec(),
-            Some(error) => return Err(text(error)),
+            Some(error) => return Err(error.into()),
             None => {
                 let nothing = single::nothing_at(location, &*destination.storage);
-                return Err(nothing + &unasked.unwrap_or_default());
+                return Err(Failed(nothing + &unasked.unwrap_or_default()));
             }
         };
         let mut forks = BTreeMap::new();
         for (cluster, backups) in &catalog.clusters {
-            forks.insert(*cluster, forks::find(&destination, *cluster, backups).map_err(text)?);
+            forks.insert(*cluster, forks::find(&destination, *cluster, backups)?);
         }
-        Ok(Inventory {
-            location: location.clone(),
-            destination,
-            catalog,
-            singles,
-            timelines,
-            forks,
-        })
+        let location = location.clone();
+        Ok(Inventory { location, destination, catalog, singles, timelines, forks })
     }
 
     /// # Errors
     /// There is none with this id.
-    pub fn history(&self, id: &str) -> Result<Picked<'_>, String> {
+    pub fn history(&self, id: &str) -> Result<Picked<'_>, BackupError> {
         let continuous = self.forks.iter().find_map(|(cluster, forks)| {
             Some(Picked::Continuous(*cluster, forks.iter().find(|it| it.summary.id == id)?))
         });
@@ -122,21 +114,21 @@ impl Inventory {
         });
         continuous.or(periodic).ok_or_else(|| {
             let known: String = self.fork_lists().map(|list| format!("\n{list}")).collect();
-            format!("there is no history {id:?} at {}{known}", self.location)
+            Failed(format!("there is no history {id:?} at {}{known}", self.location))
         })
     }
 
     /// The histories of a cluster, if it has several.
-    fn fork_list(&self, cluster: &str) -> Option<String> {
+    fn fork_list(&self, cluster: &str) -> Option<Forked> {
         let forks = parse_cluster(cluster).and_then(|cluster| self.forks.get(&cluster));
         let branches = self.singles.iter().flat_map(|it| it.survey.branches_of(cluster));
         let summaries = forks.into_iter().flatten().map(|it| it.summary.clone());
-        let all: Vec<Summary> = summaries.chain(branches.map(|it| it.summary.clone())).collect();
-        (!all.is_empty()).then(|| history::choices(cluster, &all))
+        let histories: Vec<_> = summaries.chain(branches.map(|it| it.summary.clone())).collect();
+        (!histories.is_empty()).then(|| Forked { cluster: cluster.to_owned(), histories })
     }
 
     /// One for each cluster that has several histories.
-    pub fn fork_lists(&self) -> impl Iterator<Item = String> {
+    pub fn fork_lists(&self) -> impl Iterator<Item = Forked> {
         self.timelines.iter().filter_map(|it| self.fork_list(&it.cluster))
     }
 
@@ -161,7 +153,7 @@ impl Inventory {
 
     /// # Errors
     /// There is no such backup, or the operator must choose among those that the text lists.
-    pub fn choose(&self, wanted: &Wanted) -> Result<Choice<'_>, String> {
+    pub fn choose(&self, wanted: &Wanted) -> Result<Choice<'_>, BackupError> {
         let Some(id) = &wanted.history else { return self.choose_cluster(wanted) };
         match self.history(id)? {
             Picked::Continuous(cluster, fork) => {
@@ -174,7 +166,7 @@ impl Inventory {
         }
     }
 
-    fn choose_cluster(&self, wanted: &Wanted) -> Result<Choice<'_>, String> {
+    fn choose_cluster(&self, wanted: &Wanted) -> Result<Choice<'_>, BackupError> {
         let survey = self.singles.as_ref().map(|singles| &singles.survey);
         let (continuous, single) = match (&wanted.backup, wanted.cluster, survey) {
             (Some(name), ..) => (None, survey.and_then(|survey| survey.named(name))),
@@ -185,7 +177,7 @@ impl Inventory {
                 let cluster = named.map_or_else(|| self.cluster_at(wanted.moment), Ok)?;
                 self.fork_list(&cluster.to_string()).map_or(Ok(()), Err)?;
                 if named.is_none() && wanted.moment == Moment::Newest {
-                    self.refuse_unplaced(cluster)?;
+                    self.refuse_unordered(cluster)?;
                 }
                 (Some(cluster), survey.and_then(|it| it.newest_of(&cluster.to_string())))
             }
@@ -208,26 +200,28 @@ impl Inventory {
             (None, Some(cluster)) => format!("there is no complete backup of cluster {cluster}. Name another one with -cluster"),
             (None, None) => "there is no such backup among these".to_owned(),
         };
-        Err(format!("{why}:\n{}", self.table()))
+        Err(Failed(format!("{why}:\n{}", self.table())))
     }
 
     /// A periodic backup without metadata, such as a copied one, has no position in the log. If it
     /// was made after the last backup of `cluster`, the operator must choose.
-    fn refuse_unplaced(&self, cluster: ClusterId) -> Result<(), String> {
+    fn refuse_unordered(&self, cluster: ClusterId) -> Result<(), BackupError> {
         let last = self.singles.as_ref().and_then(|singles| singles.survey.backups.last());
         let own = self.timelines.iter().find(|it| it.cluster == cluster.to_string());
         match last.filter(|last| last.id.is_none()).zip(own) {
-            Some((last, own)) if last.made_us() > own.began_us.max(own.ended_us) => Err(format!(
-                "{AMBIGUOUS}. Choose one with ferrolite restore:\n  -cluster {cluster}\n  -backup {}\n{}",
-                last.entry.name,
-                self.table()
-            )),
+            Some((last, own)) if last.made_us() > own.began_us.max(own.ended_us) => {
+                Err(Failed(format!(
+                    "{AMBIGUOUS}. Choose one with ferrolite restore:\n  -cluster {cluster}\n  -backup {}\n{}",
+                    last.entry.name,
+                    self.table()
+                )))
+            }
             _ => Ok(()),
         }
     }
 
     /// The newest of the clusters that had begun at this moment.
-    fn cluster_at(&self, moment: Moment) -> Result<ClusterId, String> {
+    fn cluster_at(&self, moment: Moment) -> Result<ClusterId, BackupError> {
         let mut begun = self.timelines.clone();
         let choices = match moment {
             Moment::Newest => lineage::heads(&begun),
@@ -249,12 +243,12 @@ impl Inventory {
                 let flags: String =
                     choices.iter().map(|it| format!("  -cluster {}\n", it.cluster)).collect();
                 let table = self.table();
-                return Err(format!(
+                return Err(Failed(format!(
                     "{why}, and there are backups of several clusters: name one of them with -cluster\n{flags}{table}"
-                ));
+                )));
             }
         };
-        cluster.ok_or_else(|| "there are no backups of that time".to_owned())
+        cluster.ok_or_else(|| Failed("there are no backups of that time".into()))
     }
 
     pub fn table(&self) -> String {
@@ -269,8 +263,8 @@ impl Inventory {
     }
 }
 
-fn no_bases(location: &Location) -> String {
-    format!(
-        "{location}: every description of a copy is missing, which should lie in {BASES}. Without one, nothing can be restored."
-    )
+fn no_bases(location: &Location) -> BackupError {
+    Failed(format!(
+        "{location}: every description of a base backup is missing, which should lie in {BASES}. Without one, nothing can be restored."
+    ))
 }

@@ -2,16 +2,16 @@
 
 use super::inventory::{Choice, Wanted};
 use super::restore::find;
+use crate::backup::error::BackupError;
 use crate::config::command_line::say;
 
-pub fn list(source: &str) -> Result<(), String> {
+pub fn list(source: &str) -> Result<(), BackupError> {
     let inventory = find(source)?;
     say(inventory.table());
     let has_singles = inventory.singles.is_some();
-    let forks: Vec<_> = inventory.fork_lists().collect();
-    forks.iter().for_each(say);
+    inventory.fork_lists().for_each(say);
     match (inventory.choose(&Wanted::NEWEST), inventory.catalog.clusters.len()) {
-        (Err(why), _) if forks.contains(&why) => {}
+        (Err(BackupError::Forked(_)), _) => {}
         (Err(_), _) => {
             say("It is not clear which is the newest: a restore needs -cluster or -backup.")
         }

@@ -9,7 +9,7 @@
 //! Reading order: `name` (what lies at the destination), `segment` and `base` (the objects),
 //! `archiver` (how they get there), `audit` (whether they stay), `inventory` and `timeline` (which
 //! backup a restore takes), `catalog` (which objects a moment needs), `recovery`, `replay` and
-//! `restored` (the way back). `fingerprint` says which build has applied an entry. `forks`,
+//! `data_dir` (the way back). `fingerprint` says which build has applied an entry. `forks`,
 //! `fork_detection` and `move_history` find a second history of a cluster, raise the alarm, and
 //! move it away.
 
@@ -22,6 +22,7 @@ mod calls;
 pub mod catalog;
 mod checks;
 mod clock_regression;
+mod data_dir;
 pub(crate) mod destination;
 pub(crate) mod fingerprint;
 mod fork_detection;
@@ -30,13 +31,12 @@ mod inventory;
 mod list;
 mod move_history;
 mod name;
-mod output;
+mod progress;
 mod recovery;
 pub mod replay;
 mod report;
 mod restore;
 pub(crate) mod restore_test;
-mod restored;
 mod retention;
 mod segment;
 mod settings;
@@ -53,18 +53,18 @@ use crate::node::applier_thread::now_us;
 
 pub use archiver::{Archive, Archiving};
 pub(crate) use auto_restore::{auto_restore, last_index, restorable};
+pub use data_dir::refusal;
 pub use fingerprint::History;
 pub(crate) use inventory::Wanted;
 pub(crate) use list::list;
 pub(crate) use move_history::set_aside;
 pub(crate) use name::parse_cluster;
 pub(crate) use restore::{RestoreOptions, restore};
-pub use restored::refusal;
 pub(crate) use settings::Settings;
 pub(crate) use verify::verify;
 
 #[doc(hidden)]
-pub use crate::released::continuous::*;
+pub use crate::released::backup::continuous::*;
 
 /// Clocks differ by less.
 const CLOCK_ERROR_MAX_US: i64 = 600 * 1_000_000;

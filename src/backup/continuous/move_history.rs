@@ -7,15 +7,16 @@ use super::name::BaseName;
 use super::restore::find;
 use super::single::{READ_TIME_MAX, Singles};
 use super::timeline;
-use crate::backup::history::aside_prefix;
+use crate::backup::error::BackupError;
+use crate::backup::history::set_aside_prefix;
 use crate::backup::periodic::forks::Branch;
 use crate::backup::periodic::objects::ASK_TIME_MAX;
 use crate::backup::storage::{Error, Metadata, Storage};
 use crate::config::command_line::say;
 use raft::ClusterId;
 
-pub fn set_aside(location: &str, id: &str) -> Result<(), String> {
-    let (inventory, prefix) = (find(location)?, aside_prefix(id));
+pub fn set_aside(location: &str, id: &str) -> Result<(), BackupError> {
+    let (inventory, prefix) = (find(location)?, set_aside_prefix(id));
     let moved = match inventory.history(id)? {
         Picked::Continuous(cluster, fork) => {
             move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)
@@ -24,8 +25,7 @@ pub fn set_aside(location: &str, id: &str) -> Result<(), String> {
         Picked::Periodic(singles, branch) => move_periodic(singles, branch, &prefix)
             .and_then(|()| inventory.location.directory_and_name())
             .map(|(directory, name)| format!("{directory}/{prefix}{name}")),
-    };
-    let moved = moved.map_err(|error| error.to_string())?;
+    }?;
     say(format_args!("History {id} is now at {moved}, from where it can be restored."));
     say("If a node of that history still backs up here, the history comes back.");
     Ok(())

@@ -2,18 +2,18 @@
 //! change of leaders, without reading any object.
 //!
 //! ```text
-//! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.json                       a base backup, ready
-//! bases/CLUSTER/INDEX-TERM-TIME-RULES-ID.passed                     empty: restore test passed
+//! bases/CLUSTER/INDEX-TERM-TIME-FINGERPRINT-ID.json                 a base backup, ready
+//! bases/CLUSTER/INDEX-TERM-TIME-FINGERPRINT-ID.passed               empty: restore test passed
 //! bases/CLUSTER/INDEX.rival-ID                                      empty: see `BaseName::rival`
 //! pages/CLUSTER/INDEX-ID/NUMBER                                     its parts
-//! log/CLUSTER/CHAPTER/FIRST-LAST-BEFORE-TERM-FROM-TO-RULES-HASH     entries of the log
+//! log/CLUSTER/CHAIN/FIRST-LAST-BEFORE-TERM-FROM-TO-FINGERPRINT-HASH entries of the log
 //! ```
 //!
 //! All indexes have 16 digits, so that names sort like the log. Two writers never spoil each
 //! other's objects: a base has a random id, and two objects of the log with one name hold the same
 //! entries.
 
-use super::fingerprint::RulesDigest;
+use super::fingerprint::FingerprintDigest;
 use crate::backup::history::Mark;
 pub use crate::backup::history::{EntryHash, kind_byte};
 use raft::{ClusterId, Index, LogId, Term};
@@ -30,7 +30,7 @@ pub struct BaseName {
     pub applied: LogId,
     /// The highest time of the entries in it, microseconds since the Unix epoch.
     pub time_us: i64,
-    pub rules: RulesDigest,
+    pub rules: FingerprintDigest,
     pub id: u64,
 }
 
@@ -67,7 +67,7 @@ impl BaseName {
             cluster: parse_cluster(cluster)?,
             applied: LogId { index: Index(number(fields[0])?), term: Term(number(fields[1])?) },
             time_us: fields[2].parse().ok()?,
-            rules: RulesDigest::parse(fields[3])?,
+            rules: FingerprintDigest::parse(fields[3])?,
             id: u64::from_str_radix(fields[4], 16).ok()?,
         })
     }
@@ -101,8 +101,8 @@ pub fn base_of_page(name: &str) -> Option<(Index, u64)> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentName {
     pub cluster: ClusterId,
-    /// The newest base when it was written, also if that was never completed. It only groups the
-    /// objects.
+    /// Its log chain: the newest base when it was written, also if that was never completed. It
+    /// only groups the objects.
     pub chapter: Index,
     /// The entry before the first one.
     pub before: LogId,
@@ -111,7 +111,7 @@ pub struct SegmentName {
     pub from_us: i64,
     pub to_us: i64,
     /// The fingerprint with which the entries were applied.
-    pub rules: RulesDigest,
+    pub rules: FingerprintDigest,
     /// Of the last entry.
     pub hash: EntryHash,
 }
@@ -165,7 +165,7 @@ impl SegmentName {
             last: LogId { index: Index(last), term: Term(number(fields[3])?) },
             from_us: fields[4].parse().ok()?,
             to_us: fields[5].parse().ok()?,
-            rules: RulesDigest::parse(fields[6])?,
+            rules: FingerprintDigest::parse(fields[6])?,
             hash: EntryHash(u64::from_str_radix(fields[7], 16).ok()?),
         })
     }
@@ -199,7 +199,7 @@ mod tests {
             cluster: ClusterId(7),
             applied: id(1234, 5),
             time_us: 1_700_000_000_000_001,
-            rules: RulesDigest(0xab),
+            rules: FingerprintDigest(0xab),
             id: u64::MAX,
         };
         assert_eq!(BaseName::parse(&base.text()), Some(base.clone()));
@@ -211,7 +211,7 @@ mod tests {
             last: id(last, 6),
             from_us: 0,
             to_us: 1_700_000_000_000_001,
-            rules: RulesDigest(1),
+            rules: FingerprintDigest(1),
             hash: EntryHash(3),
         };
         for (first, last) in [(1, 1), (9, 10), (99, 1_000_000)] {

@@ -3,13 +3,17 @@
 use super::base::{DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{Backups, BadObjects, Catalog, Moment, NoPlan, Plan, Point, Reason};
 use super::clock_regression::{self, Found};
+use super::data_dir::of_file;
 use super::destination::{Destination, RestoreError};
 use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
-use super::output::Meter;
+use super::progress::Meter;
 use super::replay::{self, Replay};
-use super::restored::of_file;
 use super::single::READ_TIME_MAX;
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::backup::storage::Storage;
 use crate::db::LogicalHash;
 use crate::db::load::unpacked_stream;
@@ -24,7 +28,7 @@ use std::io;
 use std::path::Path;
 
 /// Takes lines for the operator.
-type Tell<'a> = &'a dyn Fn(&str);
+type Reporter<'a> = &'a dyn Fn(&str);
 
 pub struct Recovered {
     pub database: Database,
@@ -40,18 +44,18 @@ pub fn of_choice(
     choice: &Choice<'_>,
     moment: Moment,
     dir: &Path,
-    tell: Tell<'_>,
-) -> Result<Recovered, String> {
+    report: Reporter<'_>,
+) -> Result<Recovered, BackupError> {
     match *choice {
         Choice::Single(storage, single) => {
             let name = &single.entry.name;
-            tell(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
-            let file = unpack(storage, name, dir).map_err(|error| format!("{name}: {error}"))?;
-            let database = of_file(file, dir).map_err(|error| error.to_string())?;
+            report(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
+            let file = unpack(storage, name, dir).context(name)?;
+            let database = of_file(file, dir)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
         }
         Choice::Continuous(cluster, history) => {
-            let replay = recover(inventory, cluster, history, moment, dir, tell)?;
+            let replay = recover(inventory, cluster, history, moment, dir, report)?;
             let written = match replay.time_us {
                 0 => "before the first write".to_owned(),
                 time_us => format!("last write at {}", time::utc_us(time_us)),
@@ -80,49 +84,47 @@ pub fn recover(
     history: Option<&Backups>,
     moment: Moment,
     dir: &Path,
-    tell: Tell<'_>,
-) -> Result<Replay, String> {
-    let (destination, gone) = (&inventory.destination, "there are no backups of this cluster");
-    let mut backups = history.or(inventory.catalog.clusters.get(&cluster)).ok_or(gone)?;
+    report: Reporter<'_>,
+) -> Result<Replay, BackupError> {
+    let destination = &inventory.destination;
+    let gone = || Failed("there are no backups of this cluster".into());
+    let mut backups = history.or(inventory.catalog.clusters.get(&cluster)).ok_or_else(gone)?;
     let mut renewed = None;
-    let moment = past_clock_steps(destination, backups, moment, tell)?;
+    let moment = past_clock_steps(destination, backups, moment, report)?;
     let mut bad = BadObjects::new();
     loop {
         let plan = backups.plan(moment, &backups.fingerprints(), &bad);
-        let plan = plan.map_err(|no_plan| explain(&no_plan, moment, &bad))?;
+        let plan = plan.map_err(|no_plan| Failed(explain(&no_plan, moment, &bad)))?;
         let (bytes, count) = (plan_bytes(&plan), plan.segments.len());
-        let copied = match plan.base.name.time_us {
-            0 => "the copy from before the first write".to_owned(),
-            time_us => format!("the copy of {}", time::utc_us(time_us)),
+        let base = match plan.base.name.time_us {
+            0 => "the base backup from before the first write".to_owned(),
+            time_us => format!("the base backup of {}", time::utc_us(time_us)),
         };
-        tell(&format!(
-            "Restoring cluster {cluster}: {copied}, and {count} objects of the log ({})",
+        report(&format!(
+            "Restoring cluster {cluster}: {base}, and {count} objects of the log ({})",
             friendly(bytes)
         ));
         let (mut meter, hashes) = (Meter::new(bytes), passed_hashes(destination, &bad));
         let restored =
-            replay::restore_and_compare(destination, &plan, moment, hashes, dir, &mut |bytes| {
-                meter.add(bytes)
-            });
+            replay::run(destination, &plan, moment, hashes, dir, &mut |bytes| meter.add(bytes));
         drop(meter);
         match restored {
             Ok(replay) => {
-                replay.checks.summary().iter().for_each(|line| tell(line));
-                tell_what_may_miss(moment, backups, replay.time_us, tell);
+                replay.checks.summary().iter().for_each(|line| report(line));
+                warn_of_missing_writes(moment, backups, replay.time_us, report);
                 return Ok(replay);
             }
             Err(RestoreError::Bad { name, text }) => {
-                tell(&format!("{name}: {text}"));
+                report(&format!("{name}: {text}"));
                 bad.insert(if name.starts_with(PAGES) { plan.base.name.text() } else { name });
                 // A node that runs may just have replaced it by another one.
                 if history.is_none() {
-                    let mut catalog =
-                        Catalog::read(&*destination.storage).map_err(|error| error.to_string())?;
-                    backups = renewed.insert(catalog.clusters.remove(&cluster).ok_or(gone)?);
+                    let mut catalog = Catalog::read(&*destination.storage)?;
+                    backups = renewed.insert(catalog.clusters.remove(&cluster).ok_or_else(gone)?);
                 }
-                remove_files(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+                remove_files(dir).context(dir.display())?;
             }
-            Err(RestoreError::Failed(text)) => return Err(text),
+            Err(error) => return Err(error.into()),
         }
     }
 }
@@ -153,24 +155,22 @@ fn past_clock_steps(
     destination: &Destination,
     backups: &Backups,
     moment: Moment,
-    tell: Tell<'_>,
-) -> Result<Moment, String> {
+    report: Reporter<'_>,
+) -> Result<Moment, BackupError> {
     let Moment::Time(time_us) = moment else { return Ok(moment) };
-    match clock_regression::find(destination, backups, time_us)
-        .map_err(|error| error.to_string())?
-    {
+    match clock_regression::find(destination, backups, time_us)? {
         Found::ByTime => Ok(moment),
         Found::At(index) => {
-            tell(
-                "Attention: a clock was set back. Writes with a wrong time count by their place in the log.",
+            report(
+                "Attention: a clock was set back. Writes with a wrong time count by their position in the log.",
             );
             Ok(Moment::Index(index))
         }
         Found::Among(points) => {
             let offers: String = points.iter().map(offer).collect();
-            Err(format!(
+            Err(Failed(format!(
                 "A clock was set back, so this time does not name one state. Choose:{offers}\nNothing was restored."
-            ))
+            )))
         }
     }
 }
@@ -189,17 +189,17 @@ fn plan_bytes(plan: &Plan) -> u64 {
 
 /// The backups may end before the wanted time, because the last writes had not been sent. Or a
 /// write with a wrong time hides what follows it.
-fn tell_what_may_miss(moment: Moment, backups: &Backups, time_us: i64, tell: Tell<'_>) {
+fn warn_of_missing_writes(moment: Moment, backups: &Backups, time_us: i64, report: Reporter<'_>) {
     let Moment::Time(wanted_us) = moment else { return };
     let newest = backups.segments.iter().map(|segment| segment.name.to_us);
     let newest = newest.chain(backups.bases.iter().map(|base| base.name.time_us)).max();
     if let Some(ahead_us) = newest.filter(|time_us| super::is_to_come(*time_us)) {
-        tell(&format!(
+        report(&format!(
             "Attention: a clock was ahead, and a write has the time {}. What follows that write can only be restored with -to-index.",
             time::utc_us(ahead_us)
         ));
     } else if wanted_us > time_us && newest == Some(time_us) {
-        tell(
+        report(
             "This is the newest write in the backups. If there were later ones, they had not been sent yet.",
         );
     }
@@ -208,7 +208,7 @@ fn tell_what_may_miss(moment: Moment, backups: &Backups, time_us: i64, tell: Tel
 fn explain(no_plan: &NoPlan, moment: Moment, bad: &BadObjects) -> String {
     let mut text = match &no_plan.why {
         Reason::TooOld if bad.is_empty() => "The backups begin later.".to_owned(),
-        Reason::TooOld => "There is no other copy of the database to begin with.".to_owned(),
+        Reason::TooOld => "There is no other base backup to begin with.".to_owned(),
         Reason::TooNew => "The backups do not reach that far.".to_owned(),
         Reason::Missing { first, last } if first == last => {
             format!("Entry {first} of the log is in no good object.")

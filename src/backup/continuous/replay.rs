@@ -7,19 +7,21 @@
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{Moment, Plan};
 use super::checks::{Checks, foreign_engine};
-use super::destination::{Destination, RestoreError};
+use super::destination::{Destination, RestoreError, fatal, on_disk};
 use super::name::EntryHash;
 use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
 use crate::command::{Action, Command, codec};
 use crate::db::applying::Applying;
-use crate::db::{Fatal, Item, LogicalHash, SnapshotWriter, Supervised, Writer, WriterOptions};
+use crate::db::{Item, LogicalHash, SnapshotWriter, Supervised, Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::open::DATABASE_FILE;
 use raft::{Entry, EntryKind, LogId};
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use crate::released::backup::continuous_replay::*;
 
 /// One transaction takes at most this many entries, and at most this many bytes.
 const BATCH_ENTRIES_MAX: usize = 1024;
@@ -41,30 +43,12 @@ pub struct Replay {
     batch_bytes: usize,
 }
 
-fn fatal(fatal: Fatal) -> RestoreError {
-    RestoreError::Failed(format!("{fatal}; {}", fatal.advice()))
-}
-
-fn on_disk(error: io::Error) -> RestoreError {
-    RestoreError::Failed(format!("the disk refuses: {error}"))
-}
-
 /// Restores a moment into the directory `dir`, as `db.sqlite`. It still belongs to the old cluster.
+/// `hashes`: the content after some entries, as it is known from elsewhere.
 ///
 /// # Errors
 /// An object is bad, or something else prevents it. What is in the directory then is useless.
-pub fn restore(
-    destination: &Destination,
-    plan: &Plan,
-    moment: Moment,
-    dir: &Path,
-    progress: Progress<'_>,
-) -> Result<Replay, RestoreError> {
-    restore_and_compare(destination, plan, moment, BTreeMap::new(), dir, progress)
-}
-
-/// Like [`restore`]. `hashes`: the content after some entries, as it is known from elsewhere.
-pub(super) fn restore_and_compare(
+pub(crate) fn run(
     destination: &Destination,
     plan: &Plan,
     moment: Moment,
@@ -76,34 +60,17 @@ pub(super) fn restore_and_compare(
     let applying = Arc::new(Applying::of_replay([]));
     let _supervised = Supervised::by(&applying);
     for segment in &plan.segments {
-        let name = segment.name.text();
-        let bad = |text: String| RestoreError::Bad { name: name.clone(), text };
-        let object = destination.read(&name, OBJECT_BYTES_MAX)?;
+        let object = destination.read(&segment.name.text(), OBJECT_BYTES_MAX)?;
         progress(object.len() as u64);
-        let segment = Segment::open(&segment.name, object).map_err(bad)?;
+        let segment = Segment::open(&segment.name, object)?;
         applying.decided(segment.head.cancelled.iter().copied());
         replay.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;
-        if replay.apply(&segment, moment, &hashes).map_err(|error| match error {
-            ApplyError::Bad(text) => bad(text),
-            ApplyError::Failed(error) => error,
-        })? {
+        if replay.apply(&segment, moment, &hashes)? {
             break;
         }
     }
     replay.flush()?;
     Ok(replay)
-}
-
-enum ApplyError {
-    /// The object is wrong.
-    Bad(String),
-    Failed(RestoreError),
-}
-
-impl From<RestoreError> for ApplyError {
-    fn from(error: RestoreError) -> ApplyError {
-        ApplyError::Failed(error)
-    }
 }
 
 impl Replay {
@@ -116,8 +83,7 @@ impl Replay {
     ) -> Result<Replay, RestoreError> {
         let name = &plan.base.name;
         let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
-        let description = Description::decode(name, &object)
-            .map_err(|text| RestoreError::Bad { name: name.text(), text })?;
+        let description = Description::decode(name, &object)?;
         let mut target =
             SnapshotWriter::create(dir, &description.meta).map_err(on_disk)?.without_pauses();
         let compressed = description.bytes();
@@ -133,7 +99,7 @@ impl Replay {
         })?;
         let incoming = target
             .finish(description.checksum)
-            .map_err(|text| RestoreError::Bad { name: name.text(), text })?;
+            .map_err(|error| RestoreError::bad(&name.text(), error))?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;
         let options = WriterOptions {
@@ -173,11 +139,12 @@ impl Replay {
         segment: &Segment,
         moment: Moment,
         hashes: &BTreeMap<LogId, LogicalHash>,
-    ) -> Result<bool, ApplyError> {
+    ) -> Result<bool, RestoreError> {
         let head = &segment.head;
         let foreign = foreign_engine(&head.fingerprint);
         let differs = |at: LogId| {
-            Err(ApplyError::Bad(format!("it does not continue the log after entry {at}")))
+            let text = format!("it does not continue the log after entry {at}");
+            Err(RestoreError::Bad { name: head.name.text(), text })
         };
         if head.name.before.index == self.at.index {
             let same = |before: EntryHash| self.hash.is_none_or(|hash| hash == before);
@@ -185,8 +152,8 @@ impl Replay {
                 return differs(self.at);
             }
         }
-        for entry in segment.entries().map_err(ApplyError::Bad)? {
-            let entry = entry.map_err(ApplyError::Bad)?;
+        for entry in segment.entries()? {
+            let entry = entry?;
             if entry.id.index <= self.at.index {
                 let hash = EntryHash::of(&entry);
                 if entry.id.index == self.at.index

@@ -1,9 +1,10 @@
 //! Makes a new data directory of a backup, for `ferrolite restore`. Runs on the main thread; no
 //! node runs in this process.
 
+use super::data_dir::Target;
 use super::inventory::{Inventory, Wanted};
 use super::recovery::{self, Recovered};
-use super::restored::Target;
+use crate::backup::error::{BackupError, Context};
 use crate::backup::storage::Location;
 use crate::backup::warnings;
 use crate::config::ExtensionsConfig;
@@ -20,8 +21,8 @@ pub struct RestoreOptions {
     pub extensions: ExtensionsConfig,
 }
 
-pub(super) fn find(source: &str) -> Result<Inventory, String> {
-    let location = Location::from_text(source)?;
+pub(super) fn find(source: &str) -> Result<Inventory, BackupError> {
+    let location = Location::from_text(source).map_err(BackupError::other)?;
     let warnings = match source.ends_with(".json") {
         true => warnings::of_destination(Path::new(source)),
         false => location.unused_credentials(),
@@ -32,30 +33,29 @@ pub(super) fn find(source: &str) -> Result<Inventory, String> {
     Ok(inventory)
 }
 
-pub fn restore(options: &RestoreOptions, path: &Path) -> Result<(), String> {
+pub fn restore(options: &RestoreOptions, path: &Path) -> Result<(), BackupError> {
     let inventory = find(&options.source)?;
-    let choice =
-        inventory.choose(&options.wanted).map_err(|why| why + "\nNothing was restored.")?;
-    let target = Target::create(path).map_err(|error| error.to_string())?;
+    let choice = inventory.choose(&options.wanted).advise("\nNothing was restored.")?;
+    let target = Target::create(path)?;
     keep_temporary_files_in(path);
     let dir = target.work_dir();
     load_extensions(options, &dir)?;
     let Recovered { database, what, difference } =
         recovery::of_choice(&inventory, &choice, options.wanted.moment, &dir, &|line| say(line))?;
-    target.finish(database, &inventory.origin()).map_err(|error| error.to_string())?;
+    target.finish(database, &inventory.origin())?;
     say(format_args!("Restored: {what}"));
     say(format_args!("Next: ferrolite serve {}", path.display()));
-    difference.map_or(Ok(()), Err)
+    difference.map(BackupError::Failed).map_or(Ok(()), Err)
 }
 
 /// The log may have used several versions of a library, all under the same name. So each path is
 /// taken for itself first.
-pub(super) fn load_extensions(options: &RestoreOptions, dir: &Path) -> Result<(), String> {
+pub(super) fn load_extensions(options: &RestoreOptions, dir: &Path) -> Result<(), BackupError> {
     let ExtensionsConfig { paths, trusted } = &options.extensions;
     let provide = |paths: &[PathBuf]| extensions::provide(dir, paths, trusted).map(drop);
     for path in paths.chunks(1) {
         // It may need symbols of another path. The last call reports what is wrong.
         let _ = provide(path);
     }
-    provide(paths)
+    provide(paths).map_err(BackupError::other)
 }

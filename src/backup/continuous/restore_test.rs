@@ -2,7 +2,7 @@
 //! the leader: only a restored backup is one.
 
 use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
-use super::destination::{Destination, RestoreError};
+use super::destination::{Destination, RestoreError, on_disk};
 use super::name::BaseName;
 use crate::db::{Fatal, HashSource, SnapshotWriter, check_integrity};
 use crate::sys::machine::disk;
@@ -86,20 +86,20 @@ pub fn clear(dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// [`RestoreError::Bad`]: this base backup must not be used. Otherwise it could not be tested now.
-pub fn try_out(
+pub fn run(
     destination: &Destination,
     name: &BaseName,
     dir: &Path,
     user: User,
 ) -> Result<u64, RestoreError> {
-    let on_disk = |error: io::Error| RestoreError::Failed(format!("the disk refuses: {error}"));
     let bad = |text: String| RestoreError::Bad { name: name.text(), text };
     let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
-    let description = Description::decode(name, &object).map_err(bad)?;
+    let description = Description::decode(name, &object)?;
     let needed = description.meta.bytes() + FREE_BYTES_MIN;
     if disk::free_bytes(dir).map_err(on_disk)? < needed {
         let (dir, needed) = (dir.display(), friendly(needed));
-        let text = format!("{dir} has no room to restore {}: it needs {needed}", name.text());
+        let text =
+            format!("{dir} lacks the free space to restore {}: it needs {needed}", name.text());
         return Err(RestoreError::Failed(text));
     }
     let work = WorkDir::create(dir).map_err(on_disk)?;

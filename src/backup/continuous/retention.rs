@@ -46,7 +46,7 @@ impl Old {
         Ok(true)
     }
 
-    /// Looks for what is older than `keep`. The base from which the oldest moment is restored
+    /// Finds what is older than `keep`. The base from which the oldest moment is restored
     /// stays, and all after it. Takes the others out of `bases`.
     ///
     /// # Errors
@@ -110,7 +110,7 @@ impl Old {
 mod tests {
     use super::*;
     use crate::backup::continuous::batch_size::BatchSize;
-    use crate::backup::continuous::fingerprint::RulesDigest;
+    use crate::backup::continuous::fingerprint::FingerprintDigest;
     use crate::backup::continuous::name::EntryHash;
     use crate::backup::continuous::report::Report;
     use crate::backup::continuous::testing::{Scratch, id};
@@ -149,7 +149,7 @@ mod tests {
                 cluster,
                 applied: *applied,
                 time_us,
-                rules: RulesDigest(1),
+                rules: FingerprintDigest(1),
                 id: 1,
             };
             for name in [base(CLUSTER), base(ClusterId(8))] {
@@ -190,7 +190,7 @@ mod tests {
             last,
             from_us: 0,
             to_us: 0,
-            rules: RulesDigest(1),
+            rules: FingerprintDigest(1),
             hash: EntryHash(1),
         };
         let given_up = segment(id(10, 1), id(100, 1)).text();

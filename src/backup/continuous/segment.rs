@@ -1,14 +1,14 @@
 //! An object with entries of the log.
 //!
 //! ```text
-//! head    = one line of JSON: the name, and what the name has no room for
+//! head    = one line of JSON: the name, and what does not fit into the name
 //! entries = compressed with zstd: term u64, kind u8, length u32, payload; for each entry in order
 //! check   = BLAKE3 of all before it, 32 bytes
 //! ```
 //!
 //! Integers are little-endian.
 
-use super::base::PART_BYTES;
+use super::base::{DAMAGED, NEWER_FORMAT, PART_BYTES};
 use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{EntryHash, SegmentName, kind_byte};
@@ -125,38 +125,38 @@ pub struct Segment {
 
 impl Segment {
     pub fn fetch(destination: &Destination, name: &SegmentName) -> Result<Segment, RestoreError> {
-        let object = destination.read(&name.text(), OBJECT_BYTES_MAX)?;
-        Segment::open(name, object).map_err(|text| RestoreError::Bad { name: name.text(), text })
+        Segment::open(name, destination.read(&name.text(), OBJECT_BYTES_MAX)?)
     }
 
     /// # Errors
     /// What is wrong with the object.
-    pub fn open(name: &SegmentName, object: Vec<u8>) -> Result<Segment, String> {
-        let Some((content, check)) = object.split_last_chunk::<CHECK_BYTES>() else {
-            return Err("it is cut off".to_owned());
-        };
+    pub fn open(name: &SegmentName, object: Vec<u8>) -> Result<Segment, RestoreError> {
+        let bad = |text: &str| RestoreError::bad(&name.text(), text);
+        let (content, check) =
+            object.split_last_chunk::<CHECK_BYTES>().ok_or_else(|| bad("it is cut off"))?;
         if blake3::hash(content).as_bytes() != check {
-            return Err("it is damaged or cut off: its checksum does not match".to_owned());
+            return Err(bad(DAMAGED));
         }
-        let end = memchr::memchr(b'\n', content).ok_or("it has no head")?;
-        let head = serde_json::from_slice(&content[..end]).ok();
-        let head: Value = head.ok_or("its head cannot be read")?;
-        if head.get("format").and_then(Value::as_u64) != Some(FORMAT) {
-            return Err("its format is not known: a newer version has written it".to_owned());
+        let end = memchr::memchr(b'\n', content).ok_or_else(|| bad("it has no head"))?;
+        let unreadable = || bad("its head cannot be read");
+        let head: Value = serde_json::from_slice(&content[..end]).map_err(|_| unreadable())?;
+        if head["format"] != FORMAT {
+            return Err(bad(NEWER_FORMAT));
         }
-        let head = parse_head(&head).ok_or("its head cannot be read")?;
+        let head = parse_head(&head).ok_or_else(unreadable)?;
         if head.name != *name {
-            return Err(format!("it was written as {}", head.name.text()));
+            return Err(bad(&format!("it was written as {}", head.name.text())));
         }
         Ok(Segment { head, object, entries_at: end + 1 })
     }
 
     /// The entries in order. The last item is an error if there are not exactly those that the head
     /// names.
-    pub fn entries(&self) -> Result<Entries<'_>, String> {
+    pub fn entries(&self) -> Result<Entries<'_>, RestoreError> {
         let end = self.object.len() - CHECK_BYTES;
         let compressed = &self.object[self.entries_at..end];
-        let input = zstd::Decoder::with_buffer(compressed).map_err(|error| error.to_string())?;
+        let input = zstd::Decoder::with_buffer(compressed)
+            .map_err(|error| RestoreError::bad(&self.head.name.text(), error))?;
         Ok(Entries { input, next: self.head.name.first(), name: &self.head.name, is_over: false })
     }
 }
@@ -223,18 +223,20 @@ impl Entries<'_> {
 }
 
 impl Iterator for Entries<'_> {
-    type Item = Result<Entry, String>;
+    type Item = Result<Entry, RestoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.is_over || self.next > self.name.last.index {
             return None;
         }
-        let entry = self.read().map_err(|error| format!("its entries cannot be read: {error}"));
+        let name = self.name;
+        let bad = |text: &str| RestoreError::bad(&name.text(), text);
+        let entry = self.read().map_err(|it| bad(&format!("its entries cannot be read: {it}")));
         let entry = entry.and_then(|entry| {
             let is_last = entry.id.index == self.name.last.index;
             let is_named = (entry.id, EntryHash::of(&entry)) == (self.name.last, self.name.hash);
             match is_last && !is_named {
-                true => Err("its last entry is not the one that its name tells".to_owned()),
+                true => Err(bad("its last entry is not the one that its name tells")),
                 false => Ok(entry),
             }
         });

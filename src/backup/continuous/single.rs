@@ -62,7 +62,7 @@ impl Singles {
             .then(|| format!("Attention: the backup that was made last, {last}, is missing."))
     }
 
-    /// A table of them. `verdicts`: one for each; `None`: nobody has looked.
+    /// A table of them. `verdicts`: one for each; `None`: they were not tested.
     pub fn table(&self, verdicts: Option<&[Verdict]>) -> String {
         let row = |(at, single): (usize, &Single)| {
             let verified = match verdicts.map(|verdicts| &verdicts[at]) {
@@ -86,7 +86,7 @@ impl Singles {
         let verify = |Single { entry, metadata, .. }: &Single| {
             let content = objects::content(metadata);
             let (dir, limit) = (std::env::temp_dir(), READ_TIME_MAX);
-            restore_test::try_out(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
+            restore_test::run(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
                 .map_err(|failure| failure.text)?;
             Ok(if content.is_some() { Verdict::Good } else { Verdict::Readable })
         };

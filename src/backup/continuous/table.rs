@@ -1,14 +1,14 @@
 //! What a destination holds, as a table for people.
 
 use super::catalog::{Backups, Point, Range};
-use super::fingerprint::{Fingerprint, RulesDigest};
+use super::fingerprint::{Fingerprint, FingerprintDigest};
 use crate::text::size::friendly;
 use crate::text::time;
 use raft::{ClusterId, Index};
 
 const COLUMNS: usize = 8;
 const HEAD: [&str; COLUMNS] =
-    ["from", "to", "from index", "to index", "copies", "size", "build", "verified"];
+    ["from", "to", "from index", "to index", "base backups", "size", "build", "verified"];
 
 /// Entries that a damaged object should hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,9 +47,7 @@ pub fn of_parts(parts: &[Part<'_>], damages: Option<&[Damage]>) -> String {
         let ranges = backups.ranges();
         let rows: Vec<_> = ranges.iter().map(|range| row(range, &own, verified(range))).collect();
         if rows.is_empty() {
-            lines.push(
-                "  nothing that can be restored: no copy of the database is complete".to_owned(),
-            );
+            lines.push("  nothing that can be restored: no base backup is complete".to_owned());
             continue;
         }
         lines.extend(aligned(HEAD, &rows));
@@ -63,7 +61,7 @@ pub fn of_singles(rows: &[[String; 4]]) -> String {
     aligned(["backup", "stored at", "size", "verified"], rows).join("\n")
 }
 
-fn row(range: &Range, own: &[Option<RulesDigest>], verified: &str) -> [String; COLUMNS] {
+fn row(range: &Range, own: &[Option<FingerprintDigest>], verified: &str) -> [String; COLUMNS] {
     let time = |point: Point| match point.time_us {
         0 => "-".to_owned(),
         time_us => time::utc_us(time_us),

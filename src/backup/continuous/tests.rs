@@ -6,7 +6,7 @@ mod rng;
 #[path = "../../../tests/support/script.rs"]
 mod script;
 
-use super::base::{Copying, DESCRIPTION_BYTES_MAX, Description};
+use super::base::{BaseSnapshot, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
 use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
@@ -46,7 +46,7 @@ fn fingerprint() -> Fingerprint {
     Fingerprint::now(false).expect("SQLite tells its options")
 }
 
-fn digests() -> [super::fingerprint::RulesDigest; 2] {
+fn digests() -> [super::fingerprint::FingerprintDigest; 2] {
     [fingerprint().digest(), Fingerprint::now(true).expect("options").digest()]
 }
 
@@ -195,10 +195,11 @@ fn send(
 }
 
 fn send_base(destination: &Destination, replica: &Replica) -> super::name::BaseName {
-    let copy = LocalSnapshot::of_file(&replica.path());
-    let copying =
-        Copying::begin(copy, &fingerprint()).expect("random numbers").expect("no half entry");
-    let mut sending = copying.run(replica.scratch.dir()).expect("the disk works");
+    let snapshot = LocalSnapshot::of_file(&replica.path());
+    let snapshot = BaseSnapshot::begin(snapshot, &fingerprint())
+        .expect("random numbers")
+        .expect("no half entry");
+    let mut sending = snapshot.run(replica.scratch.dir()).expect("the disk works");
     while let Some((name, part)) = sending.next(64 * 1024).expect("the disk works") {
         put(&destination.storage, &name, &part);
         sending.sent(&part);
@@ -473,7 +474,7 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
         }
         let dir = Scratch::new();
         let replay = restore(&destination, at(25), &BadObjects::from([base.text()]), dir.dir());
-        assert_eq!(replay.expect("the older copy").applied(), id(25, 1));
+        assert_eq!(replay.expect("the older base backup").applied(), id(25, 1));
         std::fs::remove_file(&path).expect("it is there");
         let dir = Scratch::new();
         match restore(&destination, at(25), &BadObjects::new(), dir.dir()) {
@@ -482,7 +483,7 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
             Ok(replay) => assert_eq!((replay.applied(), &name), (id(25, 1), &base.text())),
             Err(error) => panic!("{error}"),
         }
-        let other = plan(at(25), &BadObjects::from([base.text()])).expect("the older copy");
+        let other = plan(at(25), &BadObjects::from([base.text()])).expect("the older base backup");
         assert_eq!(other.base.name, first_base, "{name}");
         std::fs::write(&path, good).expect("it can be written");
     }
@@ -491,11 +492,11 @@ fn a_bad_object_is_named_and_the_nearest_moment_offered() {
     let too_new = plan(at(31), &BadObjects::new()).expect_err("too new");
     assert_eq!((too_new.why, too_new.before), (Reason::TooNew, point(30)));
     let catalog = Catalog::read(&*destination.storage).expect("the disk works");
-    let other = [super::fingerprint::RulesDigest(1)];
+    let other = [super::fingerprint::FingerprintDigest(1)];
     let no_plan = catalog.clusters[&CLUSTER].plan(at(25), &other, &BadObjects::new());
     let no_plan = no_plan.expect_err("another build has applied it");
     assert!(matches!(no_plan.why, Reason::OtherRules { from: Index(21), .. }), "{no_plan:?}");
-    assert_eq!(no_plan.before, point(20), "a copy needs no replay");
+    assert_eq!(no_plan.before, point(20), "a base backup needs no replay");
 }
 
 #[test]
@@ -506,8 +507,8 @@ fn only_a_whole_base_passes_its_restore_test() {
     let (scratch, dir) = (Scratch::new(), Scratch::new());
     let destination = destination(scratch.dir());
     let base = send_base(&destination, &replica);
-    let try_out = || restore_test::try_out(&destination, &base, dir.dir(), User::Node).map(drop);
-    assert_eq!(try_out(), Ok(()));
+    let test = || restore_test::run(&destination, &base, dir.dir(), User::Node).map(drop);
+    assert_eq!(test(), Ok(()));
     for name in [base.page(1), base.text()] {
         let path = scratch.dir().join(&name);
         let good = std::fs::read(&path).expect("it is there");
@@ -518,7 +519,7 @@ fn only_a_whole_base_passes_its_restore_test() {
                 Some(bytes) => std::fs::write(&path, bytes).expect("it can be written"),
                 None => std::fs::remove_file(&path).expect("it is there"),
             }
-            match try_out() {
+            match test() {
                 Err(RestoreError::Bad { name: bad, .. }) => assert_eq!(bad, name),
                 other => panic!("{name}: {other:?}"),
             }
@@ -526,7 +527,7 @@ fn only_a_whole_base_passes_its_restore_test() {
         std::fs::write(&path, good).expect("it can be written");
     }
     let left = std::fs::read_dir(dir.dir()).expect("a directory").count();
-    assert_eq!((try_out(), left), (Ok(()), 0), "nothing is left behind");
+    assert_eq!((test(), left), (Ok(()), 0), "nothing is left behind");
 }
 
 /// Every checksum fits, because the database was changed before they were computed.
@@ -545,11 +546,11 @@ fn a_base_that_was_changed_before_it_was_sent_is_found() {
         (name, description)
     };
     let ((_, right), (changed, description)) = (sent(1), sent(2));
-    let try_out = || restore_test::try_out(&destination, &changed, dir.dir(), User::Command);
-    assert_eq!(try_out(), Ok(description.bytes()));
+    let test = || restore_test::run(&destination, &changed, dir.dir(), User::Command);
+    assert_eq!(test(), Ok(description.bytes()));
     let description = Description { content: right.content, ..description };
     put(&destination.storage, &changed.text(), &description.encode());
-    match try_out() {
+    match test() {
         Err(RestoreError::Bad { name, text }) => {
             assert!(name == changed.text() && text.contains("entry 2"), "{name}: {text}");
         }

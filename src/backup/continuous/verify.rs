@@ -4,51 +4,56 @@ use super::catalog::{Backups, Catalog, Moment, Segment};
 use super::destination::{Destination, RestoreError};
 use super::inventory::{Inventory, Wanted};
 use super::name::SegmentName;
-use super::output::Meter;
+use super::progress::Meter;
 use super::recovery;
 use super::restore::{RestoreOptions, find, load_extensions};
 use super::restore_test::{self, User, WorkDir};
 use super::segment;
 use super::single::{Singles, Verdict};
 use super::table::{self, Damage};
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::config::command_line::say;
 use crate::text::size::friendly;
 
 /// Checks every object, and then restores the newest state into a temporary directory.
-pub fn verify(options: &RestoreOptions) -> Result<(), String> {
+pub fn verify(options: &RestoreOptions) -> Result<(), BackupError> {
     let temporary = std::env::temp_dir();
     // A file of somebody else may be in the way of this, but not of the check.
     let _ = restore_test::clear(&temporary);
-    let work = WorkDir::create(&temporary).map_err(|error| {
-        format!("{}: {error}: name a writable directory in TMPDIR", temporary.display())
-    })?;
+    let work = WorkDir::create(&temporary).context(temporary.display());
+    let work = work.advise(": name a writable directory in TMPDIR")?;
     load_extensions(options, &work.path)?;
     let inventory = find(&options.source)?;
     let (summary, choice) =
         (verify_objects(&inventory, &options.wanted), inventory.choose(&options.wanted));
-    inventory
-        .fork_lists()
-        .filter(|list| summary.is_err() || choice.as_ref().err() != Some(list))
-        .for_each(say);
+    // The error shows the histories of its own cluster.
+    let shown = match (&summary, &choice) {
+        (Ok(_), Err(BackupError::Forked(forked))) => Some(&forked.cluster),
+        _ => None,
+    };
+    inventory.fork_lists().filter(|it| Some(&it.cluster) != shown).for_each(say);
     let (summary, choice) = (summary?, choice?);
     let recovered =
         recovery::of_choice(&inventory, &choice, Moment::Newest, &work.path, &|line| say(line))?;
-    recovered.difference.map_or(Ok(()), Err)?;
+    recovered.difference.map(Failed).map_or(Ok(()), Err)?;
     summary.iter().for_each(say);
     Ok(())
 }
 
 /// Prints what it finds. If all is good, gives the lines that say so.
-fn verify_objects(inventory: &Inventory, wanted: &Wanted) -> Result<Vec<String>, String> {
+fn verify_objects(inventory: &Inventory, wanted: &Wanted) -> Result<Vec<String>, BackupError> {
     let Inventory { catalog, singles, .. } = inventory;
     let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(inventory, wanted));
     continuous.into_iter().chain(singles.as_ref().map(verify_singles)).collect()
 }
 
-fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, String> {
+fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, BackupError> {
     let Inventory { destination, catalog, .. } = inventory;
     let mut meter = Meter::new(catalog.clusters.values().map(Backups::bytes).sum());
-    let (mut objects, mut found) = (0, Vec::new());
+    let (mut objects, mut found, temporary) = (0, Vec::new(), std::env::temp_dir());
     // `listed`: the object that the catalog names. What is wrong may be a part of it.
     let mut note = |checked: Result<(), RestoreError>, listed: String, damage| {
         objects += 1;
@@ -58,13 +63,8 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, S
         let damage = |first, last| Damage { cluster: *cluster, first, last };
         for base in &backups.bases {
             let index = base.name.applied.index;
-            let checked = restore_test::try_out(
-                destination,
-                &base.name,
-                &std::env::temp_dir(),
-                User::Command,
-            )
-            .map(|bytes| meter.add(bytes));
+            let tested = restore_test::run(destination, &base.name, &temporary, User::Command);
+            let checked = tested.map(|bytes| meter.add(bytes));
             note(checked, base.name.text(), damage(index, index));
         }
         for Segment { name, bytes } in &backups.segments {
@@ -77,8 +77,7 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, S
     drop(meter);
     if !found.is_empty() {
         // A node that runs deletes objects when others have replaced them.
-        let names =
-            Catalog::read(&*destination.storage).map_err(|error| error.to_string())?.names();
+        let names = Catalog::read(&*destination.storage)?.names();
         found.retain(|(_, listed, _)| names.contains(listed));
     }
     let damages: Vec<Damage> = found.iter().map(|(_, _, damage)| *damage).collect();
@@ -97,12 +96,12 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, S
     }
     match (found.len(), gaps.len()) {
         (0, 0) => Ok(format!("Objects read: {objects}, with {}: all are good.", friendly(bytes))),
-        (0, _) => Err(format!("{objects} objects are good, but others are missing.")),
-        (count, _) => Err(format!("{count} of {objects} objects are not good.")),
+        (0, _) => Err(Failed(format!("{objects} objects are good, but others are missing."))),
+        (count, _) => Err(Failed(format!("{count} of {objects} objects are not good."))),
     }
 }
 
-fn verify_singles(singles: &Singles) -> Result<String, String> {
+fn verify_singles(singles: &Singles) -> Result<String, BackupError> {
     let verdicts = singles.verify();
     say(singles.table(Some(&verdicts)));
     let mut damaged = 0;
@@ -119,13 +118,10 @@ fn verify_singles(singles: &Singles) -> Result<String, String> {
     }
     match (verdicts.len(), damaged) {
         (all, 0) => Ok(format!("Backups restored: {all}, all are good.")),
-        (all, _) => Err(format!("{damaged} of {all} backups are not good.")),
+        (all, _) => Err(Failed(format!("{damaged} of {all} backups are not good."))),
     }
 }
 
 fn verify_segment(name: &SegmentName, destination: &Destination) -> Result<(), RestoreError> {
-    let bad = |text: String| RestoreError::Bad { name: name.text(), text };
-    let segment = segment::Segment::fetch(destination, name)?;
-    let mut entries = segment.entries().map_err(bad)?;
-    entries.try_for_each(|entry| entry.map(drop)).map_err(bad)
+    segment::Segment::fetch(destination, name)?.entries()?.try_for_each(|entry| entry.map(drop))
 }

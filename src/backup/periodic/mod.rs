@@ -26,4 +26,4 @@ pub use service::{Backups, Plan};
 pub use settings::{BackupSettings, Keep, RestoreSettings};
 
 #[doc(hidden)]
-pub use crate::released::periodic::*;
+pub use crate::released::backup::periodic::*;

@@ -6,17 +6,20 @@
 use super::settings::Keep;
 use super::survey::Survey;
 use crate::backup::age;
-use crate::backup::storage::{Entry, Error, ErrorKind, Kind, Metadata, Storage};
+use crate::backup::storage::{Entry, Error, Kind, Metadata, Storage};
 use crate::db::{LogicalHash, hash};
 use crate::text::time::{compact_utc, parse_utc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+#[doc(hidden)]
+pub use crate::released::backup::periodic_objects::*;
 
 /// For questions about objects, and for small ones.
 pub const ASK_TIME_MAX: Duration = Duration::from_secs(60);
 /// Digits of the time in a name.
 const STAMP_DIGITS: usize = 14;
 
-/// Own backups are not looked for behind so many others, which are usually older than this cluster.
+/// Retention stops after so many backups of others, which are usually older than this cluster.
 const FOREIGN_MAX: usize = 20;
 
 /// The metadata that tells of which cluster the backup is.
@@ -31,15 +34,6 @@ const CONTENT_FORMAT: &str = "ferrolite-content-format";
 pub struct Id {
     pub index: u64,
     pub cluster: String,
-}
-
-/// The newest backup that a node has made.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Newest {
-    pub name: String,
-    pub id: Id,
-    /// See [`content`].
-    pub content: Option<LogicalHash>,
 }
 
 /// The hash of what a backup must contain. `None` too if a newer release has computed it.
@@ -89,44 +83,10 @@ pub(crate) fn split_stamp(name: &str) -> Option<(i64, &str)> {
     Some((parse_utc(&time)? * 1_000_000, rest))
 }
 
-/// All backups with a time in their name, from the oldest to the newest.
-pub fn all_stamped(storage: &dyn Storage, name: &str) -> Result<Vec<Entry>, Error> {
-    let entries = Survey::take(storage, name)?.backups.into_iter().map(|backup| backup.entry);
-    Ok(entries.filter(|entry| entry.name != name).collect())
-}
-
-/// The newest among the object `name` and those that have a time before this name.
-pub fn named(storage: &dyn Storage, name: String) -> Result<String, Error> {
-    let survey = Survey::take(storage, &name)?;
-    let newest = survey.newest().map_err(|choices| Error::new(ErrorKind::Refused, choices))?;
-    Ok(newest.map_or(name, |newest| newest.entry.name.clone()))
-}
-
-/// What the newest backup is. `None`: there is none, or somebody else has made it.
-pub fn newest(storage: &dyn Storage, name: &str, timestamp: bool) -> Result<Option<Newest>, Error> {
-    let mut backups = Survey::take(storage, name)?.backups.into_iter();
-    let newest = backups.rfind(|backup| backup.stamp_us.is_some() == timestamp);
-    Ok(newest.and_then(|it| {
-        Some(Newest { name: it.entry.name, id: it.id?, content: content(&it.metadata) })
-    }))
-}
-
 /// Deletes the backups that need not be kept, and returns their number. Only those of `cluster` are
 /// ever deleted: what another cluster has left may be all that there is of it. `made`, the newest
 /// one, always stays.
-pub fn delete_old(
-    storage: &dyn Storage,
-    name: &str,
-    made: &str,
-    cluster: &str,
-    keep: Keep,
-    now: SystemTime,
-) -> Result<usize, Error> {
-    delete_among(&Survey::take(storage, name)?, storage, made, cluster, keep, now)
-}
-
-/// See [`delete_old`].
-pub(super) fn delete_among(
+pub(crate) fn delete_expired(
     survey: &Survey,
     storage: &dyn Storage,
     made: &str,
@@ -139,7 +99,7 @@ pub(super) fn delete_among(
         return Ok(0);
     }
     let mut stamped: Vec<_> = survey.backups.iter().filter(|it| it.stamp_us.is_some()).collect();
-    // The backups of others must not take the places of those that stay.
+    // The backups of others must not count among those that stay.
     stamped.retain(|it| it.id.is_none() || it.is_of(cluster));
     stamped.sort_by_key(|it| (it.entry.name == made, it.is_of(cluster)));
     let entries = stamped.into_iter().map(|it| it.entry.clone()).collect();
@@ -262,7 +222,7 @@ mod tests {
         let ahead = [("20990101000000_b", 0, 1), ("20990102000000_b", 1, 2)];
         let usual = [("20240103000000_b", 2, 3), ("20240104000000_b", 3, 4)];
         let behind = [("20010101000000_b", 4, 5)];
-        // Somebody has copied them in any order, to a place where they got new times.
+        // Somebody has copied them in any order, to a destination where they got new times.
         let copied = [
             ("20240102000000_b", 3002, 2),
             ("20240103000000_b", 3000, 3),

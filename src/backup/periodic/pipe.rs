@@ -105,12 +105,12 @@ mod tests {
     #[test]
     fn what_is_not_whole_is_an_error() {
         let (mut writer, mut reader) = pipe(|| false);
-        writer.write_all(b"some").expect("there is room");
+        writer.write_all(b"some").expect("it has capacity");
         writer.end(Err(io::Error::other("the disk is broken")));
         let error = reader.read_to_end(&mut Vec::new()).expect_err("it is not whole");
         assert_eq!(error.to_string(), "the disk is broken");
         let (mut writer, mut reader) = pipe(|| false);
-        writer.write_all(b"some").expect("there is room");
+        writer.write_all(b"some").expect("it has capacity");
         drop(writer);
         assert!(reader.read_to_end(&mut Vec::new()).is_err(), "the writer has died");
     }
@@ -123,7 +123,7 @@ mod tests {
         let must_end = AtomicBool::new(false);
         let (mut writer, _reader) = pipe(|| must_end.load(Ordering::Relaxed));
         for _ in 0..WRITES_MAX {
-            writer.write_all(b"some").expect("there is room");
+            writer.write_all(b"some").expect("it has capacity");
         }
         must_end.store(true, Ordering::Relaxed);
         assert!(writer.write_all(b"more").is_err());

@@ -1,14 +1,17 @@
 //! Loads a backup into a new cluster (`-auto-restore`).
 //!
-//! Up to the end, nobody else reaches the node: clients and other nodes are told that the store is
-//! not open. So nobody can write to the empty database, and a node that could not be restored never
-//! looks healthy. The node that leads loads the backup through the log, and the others wait for it.
+//! Up to the end, nobody else reaches the node: it answers clients and other nodes that the store
+//! is not open. So nobody can write to the empty database, and a node that could not be restored
+//! never looks healthy. The leader loads the backup through the log, and the others wait for it.
 //! After a crash, the next start begins again, unless the load was applied.
 
 use super::restore_test::{self, Fetched};
 use super::settings::RestoreSettings;
-use super::survey::Survey;
 use crate::auth::Callers;
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::backup::storage::{Location, Storage};
 use crate::coordinator::{
@@ -39,7 +42,7 @@ const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const DOWNLOADS_MAX: u32 = 3;
 
 /// Makes a database file in a directory of the newest state at a location.
-type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin), String>;
+type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin), BackupError>;
 
 /// The `-auto-restore` of a starting node.
 pub struct Restore {
@@ -49,22 +52,8 @@ pub struct Restore {
 
 impl Restore {
     /// Reads the configuration file. Nothing is asked over the network.
-    ///
-    /// # Errors
-    /// The text for the operator.
-    pub fn read(path: &Path) -> Result<Restore, String> {
-        Restore::read_with(path, |location, dir, cancel| {
-            let (storage, name) =
-                location.open_object(cancel).map_err(|error| error.to_string())?;
-            let survey = Survey::take(&*storage, &name).map_err(|error| error.to_string())?;
-            let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
-            Ok((fetch_single(&*storage, name, dir)?, Origin::of(&survey.timelines)))
-        })
-    }
-
-    /// Like [`Restore::read`], for a module that knows more kinds of backup.
-    pub(crate) fn read_with(path: &Path, fetch: Fetch) -> Result<Restore, String> {
-        Ok(Restore { settings: RestoreSettings::read(path)?, fetch })
+    pub(crate) fn new(path: &Path, fetch: Fetch) -> Result<Restore, BackupError> {
+        Ok(Restore { settings: RestoreSettings::read(path).map_err(BackupError::other)?, fetch })
     }
 
     /// Blocks until the cluster has its data, or does not need any. `dir` is the data directory.
@@ -112,7 +101,7 @@ impl Restore {
             }
             if leads {
                 let opened = self.settings.location.open_directory(cancel);
-                opened.map_err(|error| format!("failed to create storage client: {error}"))?;
+                opened.context("failed to create storage client")?;
                 match self.restore(dir, coordinator, node, cancel) {
                     Ok(true) => {
                         vars::store::NUM_AUTO_RESTORES.add(1);
@@ -127,7 +116,7 @@ impl Restore {
                     Err(error) => {
                         vars::store::NUM_AUTO_RESTORES_FAILED.add(1);
                         if !self.settings.continue_on_failure {
-                            return Err(error);
+                            return Err(error.into());
                         }
                         // An empty cluster replaces nothing.
                         durable::remove(dir, ORIGIN_FILE).map_err(|error| error.to_string())?;
@@ -151,15 +140,15 @@ impl Restore {
         coordinator: &Coordinator,
         node: &NodeHandle,
         cancel: &Cancel,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, BackupError> {
         let location = &self.settings.location;
         log::info!(target: "rqlited", "auto-restore requested, initiating download");
         let began = Instant::now();
         let fetch = |location: &Location, end: &Cancel| (self.fetch)(location, dir, end);
-        let (fetched, origin) = self.within(DOWNLOAD_TIME_MAX, cancel, fetch).map_err(|error| {
-            vars::downloader::NUM_DOWNLOADS_FAIL.add(1);
-            format!("failed to download auto-restore file: {error}")
-        })?;
+        let (fetched, origin) = self
+            .within(DOWNLOAD_TIME_MAX, cancel, fetch)
+            .inspect_err(|_| vars::downloader::NUM_DOWNLOADS_FAIL.add(1))
+            .context("failed to download auto-restore file")?;
         vars::downloader::NUM_DOWNLOADS_OK.add(1);
         vars::downloader::DOWNLOAD_BYTES.add(fetched.bytes);
         let took = duration::format(began.elapsed());
@@ -168,9 +157,9 @@ impl Restore {
         if fetched.file.read_exact_at(&mut start, 0).is_err()
             || !(has_magic(&start) || is_dump(&start))
         {
-            return Err(format!(
+            return Err(Failed(format!(
                 "failed to preload auto-restore data: file {location} is not a valid SQLite file"
-            ));
+            )));
         }
         // Another node may have led during the download, and served. After this check, nobody has
         // written as long as the term lasts, and the load ends with the term.
@@ -184,7 +173,7 @@ impl Restore {
         log::info!(target: "store", "this node is now leader, auto-restoring from {location}");
         note(&origin, dir, node)?;
         load(&loader, fetched, cancel)
-            .map_err(|error| format!("failed to auto-restore from {location}: {error}"))?;
+            .context(format_args!("failed to auto-restore from {location}"))?;
         log::info!(target: "store", "node auto-restored successfully from {location}");
         Ok(true)
     }
@@ -195,8 +184,8 @@ impl Restore {
         &self,
         limit: Duration,
         cancel: &Cancel,
-        ask: impl FnOnce(&Location, &Cancel) -> Result<T, String>,
-    ) -> Result<T, String> {
+        ask: impl FnOnce(&Location, &Cancel) -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
         let (timeout, end) = (self.settings.timeout.unwrap_or(limit).min(limit), Cancel::default());
         let watch = || {
             crossbeam_channel::select! {
@@ -207,16 +196,13 @@ impl Restore {
             end.cancel();
         };
         std::thread::scope(|scope| {
-            let watching = Builder::new().name("restore".into()).spawn_scoped(scope, watch);
-            watching.map_err(|error| error.to_string())?;
-            let fetched =
-                ask(&self.settings.location, &end).map_err(|error| match end.is_cancelled() {
-                    true => format!(
-                        "it is not done within the timeout of {}: {error}",
-                        duration::format(timeout)
-                    ),
-                    false => error,
-                });
+            Builder::new().name("restore".into()).spawn_scoped(scope, watch)?;
+            let mut fetched = ask(&self.settings.location, &end);
+            if end.is_cancelled() {
+                let timeout = duration::format(timeout);
+                fetched =
+                    fetched.context(format!("it is not done within the timeout of {timeout}"));
+            }
             end.cancel();
             fetched
         })
@@ -228,36 +214,35 @@ pub(crate) fn fetch_single(
     storage: &dyn Storage,
     name: &str,
     dir: &Path,
-) -> Result<Fetched, String> {
+) -> Result<Fetched, BackupError> {
     let mut attempt = 1;
     loop {
         match restore_test::fetch(storage, name, dir, DOWNLOAD_TIME_MAX) {
             Err(error) if error.may_pass() && attempt < DOWNLOADS_MAX => attempt += 1,
-            fetched => return fetched.map_err(|error| format!("{name}: {error}")),
+            fetched => return fetched.context(name),
         }
     }
 }
 
-fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), String> {
+fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), BackupError> {
     let written = origin.epoch(node.shared().facts.cluster, Cause::AutoRestore).write(dir);
-    written.map_err(|error| format!("{}: {error}", dir.join(ORIGIN_FILE).display()))
+    written.context(dir.join(ORIGIN_FILE).display())
 }
 
 /// Waits until this node has applied everything that any leader has committed.
 ///
 /// # Errors
 /// This node does not lead.
-fn apply_committed(node: &NodeHandle) -> Result<(), String> {
+fn apply_committed(node: &NodeHandle) -> Result<(), BackupError> {
     let (tx, rx) = bounded(1);
     node.apply_committed(Box::new(move |index| drop(tx.send(index))));
     match rx.recv_timeout(STEP_TIME_MAX) {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("no majority of the nodes answers".to_owned()),
+        Ok(applied) => applied.map(drop).map_err(BackupError::other),
+        Err(_) => Err(Failed("no majority of the nodes answers".into())),
     }
 }
 
-fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<(), String> {
+fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<(), BackupError> {
     let request = LoadRequest {
         source: LoadSource::File { file: fetched.file, bytes: fetched.bytes },
         redirect: false,
@@ -268,18 +253,14 @@ fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<
     };
     let (tx, rx) = bounded(1);
     coordinator.load_file(request, Box::new(move |start| drop(tx.send(start))));
-    let start = rx.recv().map_err(|error| error.to_string())?;
-    let start = start.map_err(|error| error.to_string())?;
+    let start = rx.recv().map_err(BackupError::other)?.map_err(BackupError::other)?;
     let (tx, rx) = bounded(1);
-    Builder::new()
-        .name("restore".into())
-        .spawn(move || drop(tx.send(start())))
-        .map_err(|error| error.to_string())?;
+    Builder::new().name("restore".into()).spawn(move || drop(tx.send(start())))?;
     loop {
         match rx.recv_timeout(POLL_INTERVAL) {
-            Ok(loaded) => return loaded.map(drop).map_err(|error| error.to_string()),
+            Ok(loaded) => return loaded.map(drop).map_err(BackupError::other),
             Err(RecvTimeoutError::Timeout) if !cancel.is_cancelled() => {}
-            Err(_) => return Err("it was interrupted".to_owned()),
+            Err(_) => return Err(Failed("it was interrupted".into())),
         }
     }
 }

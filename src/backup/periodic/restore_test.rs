@@ -39,16 +39,16 @@ pub fn fetch(
 ) -> Result<Fetched, Error> {
     let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
     let mut whole = unpacked_stream(storage.get(name, timeout)?).map_err(remote)?;
-    let mut copy = UnnamedFile::new(dir).map_err(local)?;
+    let mut output = UnnamedFile::new(dir).map_err(local)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         let count = match whole.read(&mut chunk) {
-            Ok(0) => return Ok(Fetched { file: copy.file, bytes: copy.bytes }),
+            Ok(0) => return Ok(Fetched { file: output.file, bytes: output.bytes }),
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(remote(error)),
         };
-        copy.write_all(&chunk[..count]).map_err(local)?;
+        output.write_all(&chunk[..count]).map_err(local)?;
     }
 }
 
@@ -72,7 +72,7 @@ fn remote(error: io::Error) -> Error {
 ///
 /// # Errors
 /// Why it did not pass.
-pub fn try_out(
+pub fn run(
     storage: &dyn Storage,
     name: &str,
     dir: &Path,
@@ -83,16 +83,17 @@ pub fn try_out(
     let Fetched { file, bytes } = fetch(storage, name, dir, timeout)
         .map_err(|error| Failure { is_final: !error.may_pass(), text: error.to_string() })?;
     let space = file.try_clone();
-    let tried = Upload::check(LoadSource::File { file, bytes }).and_then(|upload| match expected {
-        Some(expected) if upload.hash()? != *expected => {
-            Err("its content is not that of the database".to_owned())
-        }
-        _ => Ok(()),
-    });
+    let tested =
+        Upload::check(LoadSource::File { file, bytes }).and_then(|upload| match expected {
+            Some(expected) if upload.hash()? != *expected => {
+                Err("its content is not that of the database".to_owned())
+            }
+            _ => Ok(()),
+        });
     if let Ok(file) = space {
         free(&file, 0, bytes);
     }
-    tried.map_err(bad)
+    tested.map_err(bad)
 }
 
 #[cfg(test)]
@@ -125,7 +126,8 @@ mod tests {
 
     #[test]
     fn only_a_whole_backup_with_the_right_content_passes() {
-        let dir = std::env::temp_dir().join(format!("trial-{:x}", random::u64().expect("random")));
+        let dir =
+            std::env::temp_dir().join(format!("restore-test-{:x}", random::u64().expect("random")));
         std::fs::create_dir(&dir).expect("a directory");
         let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
         let storage = location.open_directory(&Cancel::default()).expect("it opens");
@@ -136,13 +138,13 @@ mod tests {
             upload.hash().expect("a hash")
         };
         let expected = hash(&good);
-        let try_out = |bytes: &[u8]| {
+        let test = |bytes: &[u8]| {
             let (mut content, none) = (bytes, Metadata::new());
             storage.put("b", &mut content, None, &none, LIMIT).expect("it is stored");
-            super::try_out(&*storage, "b", &dir, Some(&expected), LIMIT)
+            run(&*storage, "b", &dir, Some(&expected), LIMIT)
         };
-        assert_eq!(try_out(&good), Ok(()));
-        assert_eq!(try_out(&compressed(&good)), Ok(()));
+        assert_eq!(test(&good), Ok(()));
+        assert_eq!(test(&compressed(&good)), Ok(()));
         let other = database(&dir, &sql.replace("some", "same"));
         let packed = compressed(&good);
         let mut damaged = packed.clone();
@@ -156,11 +158,11 @@ mod tests {
             ("a damaged stream", &damaged),
             ("nothing", b""),
         ] {
-            let failure = try_out(bytes).expect_err(what);
+            let failure = test(bytes).expect_err(what);
             assert!(failure.is_final, "{what}: {failure:?}");
         }
         storage.delete("b", LIMIT).expect("it can go");
-        let missing = super::try_out(&*storage, "b", &dir, None, LIMIT);
+        let missing = run(&*storage, "b", &dir, None, LIMIT);
         assert!(missing.expect_err("there is none").is_final);
         std::fs::remove_dir_all(&dir).expect("only the test uses it");
     }

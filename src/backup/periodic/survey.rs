@@ -7,7 +7,8 @@
 use super::forks::{self, Branch, EXCLUDES};
 use super::objects::{ASK_TIME_MAX, Id, split_stamp};
 use crate::backup::age::unix_us;
-use crate::backup::history;
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Replaced, Timeline};
 use crate::backup::storage::{Entry, Error, Metadata, Storage};
 use crate::text::time::utc_us;
@@ -190,12 +191,13 @@ impl Survey {
     ///
     /// # Errors
     /// The choices, if there are several.
-    pub fn newest(&self) -> Result<Option<&Single>, String> {
+    pub fn newest(&self) -> Result<Option<&Single>, BackupError> {
         let heads = lineage::heads(&self.timelines);
         if let [Timeline { cluster, .. }] = heads[..] {
-            let all: Vec<_> = self.branches_of(cluster).map(|it| it.summary.clone()).collect();
-            if !all.is_empty() {
-                return Err(history::choices(cluster, &all));
+            let histories: Vec<_> =
+                self.branches_of(cluster).map(|it| it.summary.clone()).collect();
+            if !histories.is_empty() {
+                return Err(Forked { cluster: cluster.clone(), histories }.into());
             }
         }
         let choices = match &self.backups[..] {
@@ -215,7 +217,7 @@ impl Survey {
             )
         };
         let lines: String = choices.into_iter().map(line).collect();
-        Err(format!("{AMBIGUOUS}. Choose one with ferrolite restore:{lines}"))
+        Err(Failed(format!("{AMBIGUOUS}. Choose one with ferrolite restore:{lines}")))
     }
 
     /// Only the time of its file speaks for `last`, and copying files changes their times.

@@ -1,14 +1,18 @@
 //! What the data directory of an rqlite node holds. Nothing in it is ever opened for writing.
 //!
 //! The layouts, as far as they are known:
-//! - `db.sqlite` with its `-wal`: the live database. Version 7 kept it in memory unless told
-//!   otherwise, so that it may be missing there, or old.
+//! - `db.sqlite` with its `-wal`: the live database. Version 7 kept it in memory by
+//!   default, so that it may be missing there, or old.
 //! - version 10: `wsnapshots/<term>-<index>-<unix ms>/` with `data.db` (a full snapshot), `*.wal`
 //!   (what changed since the snapshot before it), or both, and a checksum beside each.
 //! - versions 8 and 9: `rsnapshots/<id>/`, and the database beside it as `rsnapshots/<id>.db`.
 //! - version 7: `snapshots/<id>/state.bin`, a compressed database behind two numbers.
 
 use super::wal_file::{End, WalFile};
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::db::sqlite::overlay::JOURNAL_BYTES;
 use crate::db::sqlite::{Access, Connection};
 use crate::text::time;
@@ -35,7 +39,7 @@ const SIDECAR_BYTES_MAX: u64 = 4096;
 pub struct DataDir {
     pub live: Option<Live>,
     /// `Err`: there are snapshots, and they do not fit together.
-    pub snapshot: Result<Option<Snapshot>, String>,
+    pub snapshot: Result<Option<Snapshot>, BackupError>,
     /// Keeps rqlite from starting meanwhile.
     _log: Option<File>,
 }
@@ -92,34 +96,31 @@ pub fn show(at: SystemTime) -> String {
 }
 
 impl DataDir {
-    /// Looks at the names and sizes of the files.
+    /// Reads only the names and sizes of the files.
     ///
     /// # Errors
     /// `dir` is no data directory of rqlite, or rqlite runs on it.
-    pub fn find(dir: &Path) -> Result<DataDir, String> {
-        let unread = |error| format!("{} cannot be read: {error}", dir.display());
-        std::fs::read_dir(dir).map_err(unread)?;
+    pub fn find(dir: &Path) -> Result<DataDir, BackupError> {
+        let unread = format!("{} cannot be read", dir.display());
+        std::fs::read_dir(dir).context(&unread)?;
         let is_known = [LOG, DATABASE].iter().chain(&STORES).any(|name| dir.join(name).exists());
         if dir.join(crate::node::open::WAL_DIR).exists() || !is_known {
-            return Err(format!(
+            return Err(Failed(format!(
                 "{} is not the data directory of an rqlite node: it would have {LOG} and {DATABASE}",
                 dir.display()
-            ));
+            )));
         }
-        let log = match File::open(dir.join(LOG)) {
-            Ok(log) => Some(log),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(format!("{LOG} cannot be opened: {error}")),
-        };
+        let log = if_found(File::open(dir.join(LOG)));
+        let log = log.context(format_args!("{LOG} cannot be opened"))?;
         // rqlite holds this lock as long as it runs.
         let is_held = |log: &File| {
             rustix::fs::flock(log, FlockOperation::NonBlockingLockShared)
                 == Err(rustix::io::Errno::WOULDBLOCK)
         };
         if log.as_ref().is_some_and(is_held) {
-            return Err(format!("rqlite is running on {}: stop it first", dir.display()));
+            return Err(Failed(format!("rqlite is running on {}: stop it first", dir.display())));
         }
-        let live = Live::find(dir).map_err(unread)?;
+        let live = Live::find(dir).context(unread)?;
         Ok(DataDir { live, snapshot: Snapshot::find(dir), _log: log })
     }
 }
@@ -128,12 +129,8 @@ impl Live {
     fn find(dir: &Path) -> io::Result<Option<Live>> {
         let beside = |suffix: &str| {
             let path = dir.join(format!("{DATABASE}{suffix}"));
-            match std::fs::metadata(&path) {
-                Ok(meta) if meta.len() > 0 => Ok(Some((path, meta.modified()?, meta.len()))),
-                Ok(_) => Ok(None),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(error),
-            }
+            let meta = if_found(std::fs::metadata(&path))?.filter(|meta| meta.len() > 0);
+            meta.map(|meta| io::Result::Ok((path, meta.modified()?, meta.len()))).transpose()
         };
         let (database, wal, journal) = (beside("")?, beside("-wal")?, beside("-journal")?);
         let found = [&database, &wal].into_iter().flatten();
@@ -155,23 +152,20 @@ impl Live {
     ///
     /// # Errors
     /// What is damaged, or the machine's failure.
-    pub fn assemble(&self, into: &Path) -> Result<Vec<String>, String> {
+    pub fn assemble(&self, into: &Path) -> Result<Vec<String>, BackupError> {
         let mut notes = Vec::new();
-        match File::open(&self.path) {
-            Ok(database) => copy(database, into)
-                .map_err(|error| format!("{DATABASE} cannot be copied: {error}"))?,
+        match if_found(File::open(&self.path))
+            .context(format_args!("{DATABASE} cannot be opened"))?
+        {
+            Some(file) => copy(file, into).context(format_args!("{DATABASE} cannot be copied"))?,
             // All of it is in the WAL.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                File::create(into).map(|_| 0).map_err(|error| error.to_string())?
-            }
-            Err(error) => return Err(format!("{DATABASE} cannot be opened: {error}")),
+            None => File::create(into).map(|_| 0)?,
         };
         if let Some(journal) = &self.journal {
-            roll_back(journal, into)
-                .map_err(|error| format!("{DATABASE}-journal cannot be used: {error}"))?;
+            roll_back(journal, into).context(format_args!("{DATABASE}-journal cannot be used"))?;
         }
         if let Some(wal) = &self.wal
-            && apply(wal, into).map_err(|error| format!("{DATABASE}-wal is damaged: {error}"))?
+            && apply(wal, into).context(format_args!("{DATABASE}-wal is damaged"))?
                 == End::Unfinished
         {
             notes.push(format!(
@@ -180,9 +174,7 @@ impl Live {
         }
         Ok(notes)
     }
-}
 
-impl Live {
     /// Is there anything that is not in the database file itself?
     pub fn has_wal(&self) -> bool {
         self.wal.is_some()
@@ -215,20 +207,16 @@ impl Live {
 }
 
 impl Snapshot {
-    fn find(dir: &Path) -> Result<Option<Snapshot>, String> {
+    fn find(dir: &Path) -> Result<Option<Snapshot>, BackupError> {
         let mut newest: Option<(PathBuf, Vec<Id>)> = None;
         for store in STORES.map(|name| dir.join(name)) {
+            let files = if_found(std::fs::read_dir(&store));
+            let files = files.context(format_args!("{} cannot be read", store.display()))?;
             let mut ids = Vec::new();
-            match std::fs::read_dir(&store) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(format!("{} cannot be read: {error}", store.display())),
-                Ok(files) => {
-                    for file in files.flatten() {
-                        // Unfinished ones end in `.tmp`, which is no part of an `Id`.
-                        let id = file.file_name().to_str().and_then(Id::parse);
-                        ids.extend(id.filter(|_| file.path().is_dir()));
-                    }
-                }
+            for file in files.into_iter().flatten().flatten() {
+                // Unfinished ones end in `.tmp`, which is no part of an `Id`.
+                let id = file.file_name().to_str().and_then(Id::parse);
+                ids.extend(id.filter(|_| file.path().is_dir()));
             }
             ids.sort_unstable_by_key(|id| Reverse(*id));
             // After an upgrade that was cut short the same snapshots are there in two formats.
@@ -240,13 +228,13 @@ impl Snapshot {
     }
 
     /// `ids`: all of the store, the newest first.
-    fn chain(store: &Path, ids: &[Id]) -> Result<Snapshot, String> {
+    fn chain(store: &Path, ids: &[Id]) -> Result<Snapshot, BackupError> {
         let mut wals = Vec::new();
         for id in ids {
             let own = store.join(id.to_string());
             let beside = |suffix: &str| store.join(format!("{id}{suffix}"));
             let mut own_wals: Vec<PathBuf> = std::fs::read_dir(&own)
-                .map_err(|error| format!("snapshot {id} cannot be read: {error}"))?
+                .context(format_args!("snapshot {id} cannot be read"))?
                 .flatten()
                 .map(|file| file.path())
                 .filter(|path| path.extension().is_some_and(|extension| extension == "wal"))
@@ -258,7 +246,7 @@ impl Snapshot {
                 .into_iter()
                 .find(|path| path.exists());
             if base.is_none() && own_wals.is_empty() {
-                return Err(format!("snapshot {id} is not whole: it holds no data"));
+                return Err(Failed(format!("snapshot {id} is not whole: it holds no data")));
             }
             own_wals.append(&mut wals);
             wals = own_wals;
@@ -268,7 +256,7 @@ impl Snapshot {
             let is_packed = base.ends_with("state.bin");
             return Ok(Snapshot { id: ids[0], base, is_packed, wals, bytes });
         }
-        Err("the full snapshot is missing to which the others belong".to_owned())
+        Err(Failed("the full snapshot is missing to which the others belong".into()))
     }
 
     /// How many files with changes belong to it.
@@ -280,27 +268,36 @@ impl Snapshot {
     ///
     /// # Errors
     /// What is damaged, or the machine's failure.
-    pub fn assemble(&self, into: &Path) -> Result<(), String> {
+    pub fn assemble(&self, into: &Path) -> Result<(), BackupError> {
         let name = |path: &Path| {
             let parts: Vec<_> = path.iter().rev().take(2).collect();
             parts.iter().rev().collect::<PathBuf>().display().to_string()
         };
-        let base = File::open(&self.base)
-            .map_err(|error| format!("{} cannot be opened: {error}", name(&self.base)))?;
+        let base_name = name(&self.base);
+        let base = File::open(&self.base).context(format_args!("{base_name} cannot be opened"))?;
         let copied = if self.is_packed { unpack(base, into) } else { copy(base, into) };
-        let sum = copied.map_err(|error| format!("{}: {error}", name(&self.base)))?;
+        let sum = copied.context(&base_name)?;
         if !self.is_packed {
-            check_sum(&self.base, sum).map_err(|error| format!("{}: {error}", name(&self.base)))?;
+            check_sum(&self.base, sum).context(base_name)?;
         }
         for wal in &self.wals {
-            let failed = |error| format!("{} is damaged: {error}", name(wal));
-            let sum = File::open(wal).and_then(|file| copy_to(file, &mut io::sink()));
-            check_sum(wal, sum.map_err(|error| failed(error.to_string()))?).map_err(failed)?;
-            if apply(wal, into).map_err(failed)? == End::Unfinished {
-                return Err(failed("it ends within a transaction".to_owned()));
-            }
+            let apply_whole = || {
+                check_sum(wal, copy_to(File::open(wal)?, &mut io::sink())?)?;
+                match apply(wal, into)? {
+                    End::Unfinished => Err(Failed("it ends within a transaction".into())),
+                    End::Clean => Ok(()),
+                }
+            };
+            apply_whole().context(format_args!("{} is damaged", name(wal)))?;
         }
         Ok(())
+    }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 
@@ -333,17 +330,14 @@ fn unpack(mut from: File, into: &Path) -> io::Result<u32> {
 }
 
 /// Compares with what stands in the file beside it, if there is one.
-fn check_sum(path: &Path, sum: u32) -> Result<(), String> {
+fn check_sum(path: &Path, sum: u32) -> Result<(), BackupError> {
     let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return Ok(()) };
     let dir = path.parent().unwrap_or(Path::new("."));
     let sidecar = format!("{name}.crc32");
-    let unread = |error: &dyn fmt::Display| format!("{sidecar} cannot be read: {error}");
-    let Some(text) = crate::sys::durable::read(dir, &sidecar, SIDECAR_BYTES_MAX)
-        .map_err(|error| unread(&error))?
-    else {
-        return Ok(());
-    };
-    let value: serde_json::Value = serde_json::from_str(&text).map_err(|error| unread(&error))?;
+    let unread = format!("{sidecar} cannot be read");
+    let text = crate::sys::durable::read(dir, &sidecar, SIDECAR_BYTES_MAX).context(&unread)?;
+    let Some(text) = text else { return Ok(()) };
+    let value: serde_json::Value = serde_json::from_str(&text).context(&unread)?;
     if value["disabled"] == true || value["type"] != "castagnoli" {
         return Ok(());
     }
@@ -351,17 +345,16 @@ fn check_sum(path: &Path, sum: u32) -> Result<(), String> {
     match recorded {
         Some(recorded) if recorded == sum => Ok(()),
         Some(recorded) => {
-            Err(format!("its checksum is {sum:08x}, and {sidecar} says {recorded:08x}"))
+            Err(Failed(format!("its checksum is {sum:08x}, and {sidecar} says {recorded:08x}")))
         }
-        None => Err(unread(&"it names no checksum")),
+        None => Err(Failed(format!("{unread}: it names no checksum"))),
     }
 }
 
-fn apply(wal: &Path, database: &Path) -> Result<End, String> {
-    let text = |error: io::Error| error.to_string();
-    let file = File::open(wal).map_err(text)?;
+fn apply(wal: &Path, database: &Path) -> Result<End, BackupError> {
+    let file = File::open(wal)?;
     let Some(found) = WalFile::check(&file)? else { return Ok(End::Clean) };
-    let database = OpenOptions::new().read(true).write(true).open(database).map_err(text)?;
+    let database = OpenOptions::new().read(true).write(true).open(database)?;
     let mut header = [0; 18];
     let has_pages = database.read_exact_at(&mut header, 0).is_ok();
     let page_bytes = match u16::from_be_bytes([header[16], header[17]]) {
@@ -369,23 +362,22 @@ fn apply(wal: &Path, database: &Path) -> Result<End, String> {
         page_bytes => u32::from(page_bytes),
     };
     if has_pages && page_bytes != found.page_bytes {
-        return Err(format!(
+        return Err(Failed(format!(
             "it has pages of {} bytes, and its database has pages of {page_bytes}",
             found.page_bytes
-        ));
+        )));
     }
-    found.apply(&file, &database).map_err(text)?;
+    found.apply(&file, &database)?;
     Ok(found.end)
 }
 
 /// SQLite undoes what a process had begun that was killed: on the copy.
-fn roll_back(journal: &Path, database: &Path) -> Result<(), String> {
+fn roll_back(journal: &Path, database: &Path) -> Result<(), BackupError> {
     let mut beside = database.as_os_str().to_owned();
     beside.push("-journal");
-    copy(File::open(journal).map_err(|error| error.to_string())?, Path::new(&beside))
-        .map_err(|error| error.to_string())?;
+    copy(File::open(journal)?, Path::new(&beside))?;
     let connection =
-        Connection::open(database, Access::ReadWrite, None).map_err(|error| error.text)?;
+        Connection::open(database, Access::ReadWrite, None).map_err(|error| Failed(error.text))?;
     let read = connection.query_integer("SELECT count(*) FROM sqlite_schema");
-    read.map(drop).map_err(|error| error.text)
+    read.map(drop).map_err(|error| Failed(error.text))
 }

@@ -3,6 +3,10 @@
 
 use super::data_dir::{DataDir, Live, Snapshot, show};
 use super::first_start::{DATABASE_FILE, WORK_DIR};
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::say;
 use crate::db::extensions;
@@ -12,7 +16,6 @@ use crate::db::sqlite::{Access, Connection};
 use crate::node::open::create_durably;
 use crate::sys::machine::disk;
 use crate::text::size::friendly;
-use std::fmt;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -31,7 +34,8 @@ What may be missing: writes that rqlite had in its log (raft.db) but had not yet
 applied when it ended. After a regular stop there are none. After a crash, start
 rqlite once more, wait until its /readyz answers 200, stop it, and import again.";
 
-const REBUILT: &str = "If it is damaged: rqlite makes it anew from its log when it is started.";
+const REBUILT: &str = ". If it is damaged: rqlite makes it anew from its log when it is started.";
+const NAME_EXTENSION: &str = ". If rqlite had an extension for it, name it with -extensions-path";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
@@ -48,15 +52,15 @@ pub struct ImportOptions {
     pub target: PathBuf,
 }
 
-pub fn import(options: &ImportOptions) -> Result<(), String> {
+pub fn import(options: &ImportOptions) -> Result<(), BackupError> {
     let source = DataDir::find(&options.source)?;
     say(format_args!("Found in {}:", options.source.display()));
     report(&source);
     let target = Target::make(&options.target, &options.source)?;
     let ExtensionsConfig { paths, trusted } = &options.extensions;
-    extensions::provide(&target.dir.join(WORK_DIR), paths, trusted)?;
-    let taken = take(&source, options.from, &target)?;
-    let counted = target.finish()?;
+    extensions::provide(&target.dir.join(WORK_DIR), paths, trusted).map_err(BackupError::other)?;
+    let taken = take(options.from, source.live.as_ref(), source.snapshot, &target)?;
+    let counted = target.finish().context("The new database cannot be kept").advise(".")?;
     say(format_args!("Taken over: {}, {counted}. It is sound.", taken.what));
     say(if taken.is_live { NOT_APPLIED } else { NEWER_IN_LOG });
     say(format_args!("Next: ferrolite serve {}", options.target.display()));
@@ -81,7 +85,7 @@ fn report(source: &DataDir) {
             snapshot.increments()
         )),
         Ok(None) => say("  snapshot: none"),
-        Err(text) => say(format_args!("  snapshot: damaged: {text}")),
+        Err(error) => say(format_args!("  snapshot: damaged: {error}")),
     }
 }
 
@@ -92,43 +96,44 @@ struct Taken {
 }
 
 /// Puts the wanted state together as the new database, and checks it.
-fn take(source: &DataDir, from: Choice, target: &Target) -> Result<Taken, String> {
-    let snapshot = source.snapshot.as_ref().map_err(Clone::clone).map(Option::as_ref);
-    match (from, &source.live, snapshot) {
-        (Choice::Database, Some(live), _) => take_live(live, None, target),
-        (Choice::Database, None, _) => Err("There is no database on disk.".to_owned()),
-        (Choice::Snapshot, _, Ok(Some(snapshot))) => take_snapshot(snapshot, target),
-        (Choice::Snapshot, _, Ok(None)) => Err("There is no snapshot.".to_owned()),
-        (Choice::Snapshot, _, Err(text)) => Err(format!("The newest snapshot is damaged: {text}.")),
-        (Choice::Newest, None, Ok(None)) => Err(
+fn take(
+    from: Choice,
+    live: Option<&Live>,
+    snapshot: Result<Option<Snapshot>, BackupError>,
+    target: &Target,
+) -> Result<Taken, BackupError> {
+    let snapshot = snapshot.context("The newest snapshot is damaged").advise(".");
+    match (from, live, snapshot) {
+        (Choice::Database, Some(live), _) | (Choice::Newest, Some(live), Ok(None)) => take_live(live, None, target),
+        (Choice::Database, None, _) => Err(Failed("There is no database on disk.".into())),
+        (Choice::Newest, Some(live), Ok(Some(snapshot))) => newest(live, &snapshot, target),
+        (_, _, Ok(Some(snapshot))) => take_snapshot(&snapshot, target),
+        (Choice::Snapshot, _, Ok(None)) => Err(Failed("There is no snapshot.".into())),
+        (Choice::Newest, None, Ok(None)) => Err(Failed(
             "All data are in the log of rqlite (raft.db), which is not read. Start rqlite once more, save a backup (curl \
              'localhost:4001/db/backup' -o backup.sqlite), and load it into a new node (curl 'localhost:4001/db/load' --data-binary \
              @backup.sqlite)."
                 .to_owned(),
-        ),
-        (Choice::Newest, Some(live), Ok(None)) => take_live(live, None, target),
-        (Choice::Newest, None, Ok(Some(snapshot))) => take_snapshot(snapshot, target),
-        (Choice::Newest, None, Err(text)) => Err(format!("The newest snapshot is damaged: {text}.")),
-        (Choice::Newest, Some(_), Err(text)) => Err(format!(
-            "The newest snapshot is damaged: {text}. So it is not certain that the database on disk is as new. -from database takes that one."
         )),
-        (Choice::Newest, Some(live), Ok(Some(snapshot))) => newest(live, snapshot, target),
+        (Choice::Newest, Some(_), Err(error)) => Err(error).advise(
+            " So it is not certain that the database on disk is as new. -from database takes that one.",
+        ),
+        (_, _, Err(error)) => Err(error),
     }
 }
 
 /// rqlite takes a snapshot right after it has moved the WAL into the database, and also when it
 /// stops. So the database is then a little older than its snapshot, and the same. Only if they
 /// differ, the date decides.
-fn newest(live: &Live, snapshot: &Snapshot, target: &Target) -> Result<Taken, String> {
+fn newest(live: &Live, snapshot: &Snapshot, target: &Target) -> Result<Taken, BackupError> {
     if live.written >= snapshot.id.taken() {
         return take_live(live, Some(snapshot), target)
-            .map_err(|text| format!("{text} -from snapshot takes the older snapshot."));
+            .advise(" -from snapshot takes the older snapshot.");
     }
     let taken = take_snapshot(snapshot, target)
-        .map_err(|text| format!("{text} -from database takes the database on disk, which was last written before that snapshot was taken."))?;
-    let is_same = live
-        .is_based_on(&target.database())
-        .map_err(|error| format!("The database on disk cannot be read: {error}."))?;
+        .advise(" -from database takes the database on disk, which was last written before that snapshot was taken.")?;
+    let is_same = live.is_based_on(&target.database());
+    let is_same = is_same.context("The database on disk cannot be read").advise(".")?;
     if !is_same {
         say("The database on disk is older than the snapshot. -from database would take it.");
         return Ok(taken);
@@ -139,12 +144,17 @@ fn newest(live: &Live, snapshot: &Snapshot, target: &Target) -> Result<Taken, St
     }
 }
 
-fn take_live(live: &Live, snapshot: Option<&Snapshot>, target: &Target) -> Result<Taken, String> {
+fn take_live(
+    live: &Live,
+    snapshot: Option<&Snapshot>,
+    target: &Target,
+) -> Result<Taken, BackupError> {
     target.check_free_space(live.bytes)?;
     let notes = live
         .assemble(&target.database())
         .and_then(|notes| target.check().map(|()| notes))
-        .map_err(|text| format!("The database on disk cannot be taken: {text}. {REBUILT}"))?;
+        .context("The database on disk cannot be taken")
+        .advise(REBUILT)?;
     notes.iter().for_each(say);
     let since = snapshot.map_or_else(String::new, |snapshot| {
         format!(" (after index {} of the log)", snapshot.id.index)
@@ -153,12 +163,10 @@ fn take_live(live: &Live, snapshot: Option<&Snapshot>, target: &Target) -> Resul
     Ok(Taken { is_live: true, what })
 }
 
-fn take_snapshot(snapshot: &Snapshot, target: &Target) -> Result<Taken, String> {
+fn take_snapshot(snapshot: &Snapshot, target: &Target) -> Result<Taken, BackupError> {
     target.check_free_space(snapshot.bytes)?;
-    snapshot
-        .assemble(&target.database())
-        .and_then(|()| target.check())
-        .map_err(|text| format!("The newest snapshot cannot be taken: {text}."))?;
+    let checked = snapshot.assemble(&target.database()).and_then(|()| target.check());
+    checked.context("The newest snapshot cannot be taken").advise(".")?;
     let id = snapshot.id;
     let what = format!("the snapshot of {}, up to index {} of the log", show(id.taken()), id.index);
     Ok(Taken { is_live: false, what })
@@ -172,29 +180,29 @@ struct Target {
 }
 
 impl Target {
-    fn make(dir: &Path, source: &Path) -> Result<Target, String> {
-        let failed = |error: std::io::Error| format!("{} cannot be made: {error}", dir.display());
+    fn make(dir: &Path, source: &Path) -> Result<Target, BackupError> {
+        let failed = &format!("{} cannot be made", dir.display());
         let existed = dir.exists();
         if existed {
-            for file in std::fs::read_dir(dir).map_err(failed)? {
+            for file in std::fs::read_dir(dir).context(failed)? {
                 // An import that was killed leaves this.
-                if file.map_err(failed)?.file_name() != WORK_DIR {
-                    return Err(format!("{} is not empty.", dir.display()));
+                if file.context(failed)?.file_name() != WORK_DIR {
+                    return Err(Failed(format!("{} is not empty.", dir.display())));
                 }
             }
         }
-        let source = source.canonicalize().map_err(failed)?;
+        let source = source.canonicalize().context(failed)?;
         let outermost = dir.ancestors().find_map(|dir| match dir.as_os_str().is_empty() {
             true => Path::new(".").canonicalize().ok(),
             false => dir.canonicalize().ok(),
         });
         if outermost.is_some_and(|dir| dir.starts_with(&source)) {
-            return Err(format!("{} lies in the directory of rqlite.", dir.display()));
+            return Err(Failed(format!("{} lies in the directory of rqlite.", dir.display())));
         }
-        create_durably(dir).map_err(failed)?;
+        create_durably(dir).context(failed)?;
         let target = Target { dir: dir.to_owned(), existed, is_done: false };
         target.clear();
-        std::fs::create_dir(target.dir.join(WORK_DIR)).map_err(failed)?;
+        std::fs::create_dir(target.dir.join(WORK_DIR)).context(failed)?;
         Ok(target)
     }
 
@@ -202,17 +210,18 @@ impl Target {
         let _ = std::fs::remove_dir_all(self.dir.join(WORK_DIR));
     }
 
-    fn check_free_space(&self, bytes: u64) -> Result<(), String> {
+    fn check_free_space(&self, bytes: u64) -> Result<(), BackupError> {
         let free_bytes = disk::free_bytes(&self.dir)
-            .map_err(|error| format!("The disk cannot be asked for its room: {error}."))?;
+            .context("The free space of the disk cannot be read")
+            .advise(".")?;
         let needed_bytes = bytes.saturating_add(FREE_BYTES_MIN);
         match free_bytes < needed_bytes {
-            true => Err(format!(
+            true => Err(Failed(format!(
                 "{} needs {} on its disk, {} are free.",
                 self.dir.display(),
                 friendly(needed_bytes),
                 friendly(free_bytes)
-            )),
+            ))),
             false => Ok(()),
         }
     }
@@ -223,37 +232,29 @@ impl Target {
     }
 
     /// Checks that a node can load it, with all that holds for files that clients send.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), BackupError> {
         let path = self.database();
-        let text = |error: std::io::Error| error.to_string();
-        let file = File::options().read(true).write(true).open(&path).map_err(text)?;
-        let bytes = file.metadata().map_err(text)?.len();
+        let file = File::options().read(true).write(true).open(&path)?;
+        let bytes = file.metadata()?.len();
         if bytes == 0 {
-            return Err("it is empty".to_owned());
+            return Err(Failed("it is empty".into()));
         }
         // All of its WAL is in it, and SQLite must not look for one.
-        file.write_all_at(&NO_WAL, JOURNAL_BYTES.start as u64).map_err(text)?;
-        let checked = Upload::check(LoadSource::File { file, bytes }).map_err(|text| {
-            let unknown = ["no such function: ", "no such module: ", "no such collation"];
-            let advice = "If rqlite had an extension for it, name it with -extensions-path";
-            let is_unknown = unknown.iter().any(|unknown| text.contains(unknown));
-            if is_unknown { format!("{text}. {advice}") } else { text }
-        });
-        checked?.check_free_space(&self.dir)
+        file.write_all_at(&NO_WAL, JOURNAL_BYTES.start as u64)?;
+        let checked = match Upload::check(LoadSource::File { file, bytes }) {
+            Err(error) if lacks_extension(&error) => Err(error).advise(NAME_EXTENSION),
+            checked => checked.map_err(BackupError::other),
+        };
+        checked?.check_free_space(&self.dir).map_err(BackupError::other)
     }
 
     /// Makes the database durable under its name. Gives what it holds.
-    fn finish(mut self) -> Result<String, String> {
-        let failed =
-            |error: &dyn fmt::Display| format!("The new database cannot be kept: {error}.");
+    fn finish(mut self) -> Result<String, BackupError> {
         let path = self.database();
-        let counted = count(&path).map_err(|error| failed(&error))?;
-        let keep = || {
-            File::open(&path)?.sync_all()?;
-            std::fs::rename(&path, self.dir.join(DATABASE_FILE))?;
-            File::open(&self.dir)?.sync_all()
-        };
-        keep().map_err(|error| failed(&error))?;
+        let counted = count(&path).map_err(BackupError::other)?;
+        File::open(&path)?.sync_all()?;
+        std::fs::rename(&path, self.dir.join(DATABASE_FILE))?;
+        File::open(&self.dir)?.sync_all()?;
         self.is_done = true;
         Ok(counted)
     }
@@ -266,6 +267,13 @@ impl Drop for Target {
             let _ = std::fs::remove_dir(&self.dir);
         }
     }
+}
+
+/// SQLite has no error code for these, only its text.
+fn lacks_extension(text: &str) -> bool {
+    ["no such function: ", "no such module: ", "no such collation"]
+        .iter()
+        .any(|it| text.contains(it))
 }
 
 /// Tables and rows, for people.
@@ -281,4 +289,19 @@ fn count(path: &Path) -> Result<String, crate::db::sqlite::SqliteError> {
         rows += connection.query_integer(&counting).ok().flatten().unwrap_or(0);
     }
     Ok(format!("tables: {}, rows: {rows}", tables.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_extension_would_provide_is_recognised_in_the_errors_of_sqlite() {
+        let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();
+        let lacks = |sql| lacks_extension(&connection.execute(sql).unwrap_err().text);
+        assert!(lacks("SELECT f()"));
+        assert!(lacks("CREATE VIRTUAL TABLE v USING m"));
+        assert!(lacks("CREATE TABLE t(x COLLATE c)"));
+        assert!(!lacks("SELECT * FROM t"));
+    }
 }

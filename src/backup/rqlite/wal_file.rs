@@ -4,6 +4,10 @@
 //! SQLite ends its own recovery in silence at the first frame that it cannot use. Here damage must
 //! be distinguished from the normal end, so that nobody loses data without a word.
 
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
@@ -13,6 +17,7 @@ const FRAME_HEADER_BYTES: usize = 24;
 /// Without the last bit, which says in which byte order the checksums are computed.
 const MAGIC: u32 = 0x377f_0682;
 const BUFFER_BYTES: usize = 1024 * 1024;
+const UNREAD: &str = "it cannot be read";
 
 /// What a WAL holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,11 +74,10 @@ impl WalFile {
     ///
     /// # Errors
     /// The file cannot be read, or is damaged: a transaction ends behind a frame that is not whole.
-    pub fn check(file: &File) -> Result<Option<WalFile>, String> {
-        let unread = |error: io::Error| format!("it cannot be read: {error}");
-        let mut reader = at_start(file).map_err(unread)?;
+    pub fn check(file: &File) -> Result<Option<WalFile>, BackupError> {
+        let mut reader = at_start(file).context(UNREAD)?;
         let mut header = [0; HEADER_BYTES];
-        if !fill(&mut reader, &mut header).map_err(unread)? {
+        if !fill(&mut reader, &mut header).context(UNREAD)? {
             return Ok(None);
         }
         let magic = u32_at(&header, 0);
@@ -85,18 +89,20 @@ impl WalFile {
             && (512..=65_536).contains(&page_bytes)
             && sum.is_at(&header, 24);
         if !is_sound {
-            return Err("its header is damaged".to_owned());
+            return Err(Failed("its header is damaged".into()));
         }
         let mut found = WalFile { page_bytes, committed: 0, pages: 0, end: End::Clean };
         let mut frame = vec![0; FRAME_HEADER_BYTES + page_bytes as usize];
         let (mut number, mut broken) = (0, None);
-        while fill(&mut reader, &mut frame).map_err(unread)? {
+        while fill(&mut reader, &mut frame).context(UNREAD)? {
             number += 1;
             let is_of_this_generation = frame[8..16] == header[16..24];
             let pages = u32_at(&frame, 4);
             match broken {
                 Some(first) if is_of_this_generation && pages > 0 => {
-                    return Err(format!("frame {first} is damaged, and transactions follow it"));
+                    return Err(Failed(format!(
+                        "frame {first} is damaged, and transactions follow it"
+                    )));
                 }
                 // Within a large transaction SQLite writes pages again, and mends the checksums
                 // behind them only at its end.
@@ -117,7 +123,7 @@ impl WalFile {
                 found = WalFile { committed: number, pages, end: End::Clean, ..found };
             }
         }
-        let frames_bytes = file.metadata().map_err(unread)?.len() - HEADER_BYTES as u64;
+        let frames_bytes = file.metadata().context(UNREAD)?.len() - HEADER_BYTES as u64;
         if broken.is_none() && !frames_bytes.is_multiple_of(frame.len() as u64) {
             found.end = End::Unfinished;
         }
@@ -215,7 +221,7 @@ mod tests {
         let whole = std::fs::read(dir.0.join("wal")).unwrap();
         let check = |bytes: &[u8]| {
             std::fs::write(dir.0.join("wal"), bytes).unwrap();
-            WalFile::check(&open(dir.0.join("wal")))
+            WalFile::check(&open(dir.0.join("wal"))).map_err(String::from)
         };
         assert_eq!(check(&[]), Ok(None));
         assert_eq!(check(&whole[..31]), Ok(None));

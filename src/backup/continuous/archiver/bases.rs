@@ -3,14 +3,15 @@
 //! goes on.
 
 use super::segments::Small;
-use super::{Archiver, Failure, Known, Position, RETRY_MIN, failure};
+use super::{Archiver, Known, Position, RETRY_MIN};
 use crate::backup::age;
-use crate::backup::continuous::base::{Copying, Sending};
+use crate::backup::continuous::base::{BaseSnapshot, Sending};
 use crate::backup::continuous::destination::RestoreError;
 use crate::backup::continuous::name::{BaseName, SegmentName};
 use crate::backup::continuous::report::RestoreTest;
 use crate::backup::continuous::restore_test::{self, User};
 use crate::backup::continuous::timeline;
+use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use crate::backup::lineage::Origin;
 use crate::backup::schedule::{Wait, backoff};
@@ -22,8 +23,7 @@ use std::sync::atomic::Ordering;
 use std::thread::Builder as ThreadBuilder;
 use std::time::{Duration, Instant};
 
-/// When the database could not be copied, or the base backup could not be tested: the first and the
-/// longest pause.
+/// The first and the longest pause after a base backup could not be made or tested.
 const BASE_RETRY_MIN: Duration = Duration::from_secs(5);
 const BASE_RETRY_MAX: Duration = Duration::from_secs(300);
 /// A new base backup is due when this much of the log was sent since the last one, and
@@ -32,39 +32,40 @@ const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 pub(super) enum BaseWork {
     None,
-    /// The thread `archive-base` copies the database. It holds a snapshot, for whose end others may
-    /// have to wait, so it never waits for the destination.
-    Copying(Receiver<Result<Sending, String>>),
+    /// The thread `archive-base` writes the pages to a file. It holds a snapshot, for whose end
+    /// others may have to wait, so it never waits for the destination.
+    Compressing(Receiver<Result<Sending, BackupError>>),
     Sending(Box<Sending>),
-    /// The thread `archive-trial` tests the newest base.
-    Trying(Receiver<Result<(), RestoreError>>),
+    /// The thread `archive-test` tests the newest base.
+    Testing(Receiver<Result<(), RestoreError>>),
 }
 
 impl Archiver {
     /// Takes one step with a base, if one is under way or due. Returns whether there may be more to
     /// do at once.
-    pub(super) fn work_on_base(&mut self, known: &mut Known) -> Result<bool, Failure> {
+    pub(super) fn work_on_base(&mut self, known: &mut Known) -> Result<bool, BackupError> {
         match std::mem::replace(&mut known.work, BaseWork::None) {
             BaseWork::None => self.begin_work(known),
-            BaseWork::Copying(copied_rx) => match copied_rx.try_recv() {
+            BaseWork::Compressing(compressed_rx) => match compressed_rx.try_recv() {
                 Ok(Ok(sending)) => {
-                    known.uncopied = None;
+                    known.base_problem = None;
                     known.work = BaseWork::Sending(Box::new(sending));
                     Ok(true)
                 }
                 Err(TryRecvError::Empty) => {
-                    known.work = BaseWork::Copying(copied_rx);
+                    known.work = BaseWork::Compressing(compressed_rx);
                     Ok(false)
                 }
                 failed => {
-                    let why = failed.ok().and_then(Result::err).unwrap_or_default();
+                    let why =
+                        failed.ok().and_then(Result::err).map(String::from).unwrap_or_default();
                     let pause = known.base_retry();
                     log::warn!(
                         target: "archive",
-                        "the database could not be copied for continuous backups, next attempt in {pause:?}: {why}"
+                        "no base backup could be made for continuous backups, next attempt in {pause:?}: {why}"
                     );
                     counters::NUM_FAILURES.add(1);
-                    known.uncopied = Some(format!("no base backup can be made: {why}"));
+                    known.base_problem = Some(format!("no base backup can be made: {why}"));
                     known.next_base = Instant::now() + pause;
                     Ok(false)
                 }
@@ -76,13 +77,13 @@ impl Archiver {
                 }
                 sent.map(|_| true)
             }
-            BaseWork::Trying(tried_rx) => {
-                match tried_rx.try_recv() {
-                    Err(TryRecvError::Empty) => known.work = BaseWork::Trying(tried_rx),
-                    tried => {
+            BaseWork::Testing(tested_rx) => {
+                match tested_rx.try_recv() {
+                    Err(TryRecvError::Empty) => known.work = BaseWork::Testing(tested_rx),
+                    tested => {
                         let died =
-                            || Err(RestoreError::Failed("the trial was interrupted".to_owned()));
-                        self.end_restore_test(known, tried.unwrap_or_else(|_| died()));
+                            || Err(RestoreError::Failed("the restore test was interrupted".into()));
+                        self.end_restore_test(known, tested.unwrap_or_else(|_| died()));
                     }
                 }
                 Ok(false)
@@ -93,9 +94,9 @@ impl Archiver {
     /// Begins a base or a restore test, if one is due. A restore test comes before a base that only
     /// renews a usable one. Otherwise, where bases take longer than their interval, none would ever
     /// be tested, and so no old one deleted.
-    fn begin_work(&self, known: &mut Known) -> Result<bool, Failure> {
+    fn begin_work(&self, known: &mut Known) -> Result<bool, BackupError> {
         let now = Instant::now();
-        let restore_test = known.untried.clone().filter(|_| now >= known.next_restore_test);
+        let restore_test = known.untested.clone().filter(|_| now >= known.next_restore_test);
         let fingerprint = self.history.now().digest();
         let usable =
             known.bases.last().filter(|base| !known.is_broken && base.rules == fingerprint);
@@ -106,7 +107,7 @@ impl Archiver {
             return self.begin_base(known);
         }
         if let Some(name) = restore_test {
-            known.work = BaseWork::Trying(self.begin_restore_test(name)?);
+            known.work = BaseWork::Testing(self.begin_restore_test(name)?);
         }
         Ok(false)
     }
@@ -119,33 +120,33 @@ impl Archiver {
         changed > newest.applied.index.0 && (is_old || is_far)
     }
 
-    fn begin_base(&self, known: &mut Known) -> Result<bool, Failure> {
+    fn begin_base(&self, known: &mut Known) -> Result<bool, BackupError> {
         let node = &self.node;
-        let copy = node.open_snapshot().map_err(failure)?;
-        let begun = Copying::begin(copy, self.history.now()).map_err(failure)?;
-        let Some(mut copying) = begun else { return Ok(false) };
-        let BaseName { applied, time_us, .. } = copying.name;
+        let snapshot = node.open_snapshot().map_err(BackupError::other)?;
+        let begun = BaseSnapshot::begin(snapshot, self.history.now())?;
+        let Some(mut base) = begun else { return Ok(false) };
+        let BaseName { applied, time_us, .. } = base.name;
         let hash = history::own_mark(node, applied.index).and_then(|mark| mark.hash);
-        (copying.entry, copying.writer) = (hash, Some(history::writer(node, &self.dir)));
+        (base.entry, base.writer) = (hash, Some(history::writer(node, &self.dir)));
         if known.position.is_none() {
             known.position =
                 Some(Position { log_chain: applied.index, last: applied, hash, time_us });
             node.keep_log_after(Some(applied.index));
         }
-        let (copied_tx, copied_rx) = bounded(1);
+        let (compressed_tx, compressed_rx) = bounded(1);
         let dir = self.dir.clone();
-        let copy = move || {
+        let compress = move || {
             work_in_background();
-            let _ = copied_tx.send(copying.run(&dir));
+            let _ = compressed_tx.send(base.run(&dir));
         };
-        ThreadBuilder::new().name("archive-base".into()).spawn(copy).map_err(failure)?;
-        known.work = BaseWork::Copying(copied_rx);
+        ThreadBuilder::new().name("archive-base".into()).spawn(compress)?;
+        known.work = BaseWork::Compressing(compressed_rx);
         Ok(false)
     }
 
     /// Sends the next part. `false`: the base is complete.
-    fn send_base(&mut self, known: &mut Known, sending: &mut Sending) -> Result<bool, Failure> {
-        if let Some((name, part)) = sending.next(self.calls.batch_size.bytes()).map_err(failure)? {
+    fn send_base(&mut self, known: &mut Known, sending: &mut Sending) -> Result<bool, BackupError> {
+        if let Some((name, part)) = sending.next(self.calls.batch_size.bytes())? {
             self.calls.put(&name, &part)?;
             sending.sent(&part);
             return Ok(true);
@@ -162,7 +163,7 @@ impl Archiver {
         let applied = sending.name.applied;
         log::info!(
             target: "archive",
-            "a copy of the database up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes()
+            "a base backup up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes()
         );
         known.bases.push(sending.name.clone());
         known.base_wait = Wait::new(self.base_rest(&sending.name));
@@ -178,7 +179,7 @@ impl Archiver {
             known.small = Small::default();
         }
         if self.archive.settings.verify {
-            known.untried = Some(sending.name.clone());
+            known.untested = Some(sending.name.clone());
         } else {
             known.base_failures = 0;
             known.old.is_search_due = true;
@@ -187,7 +188,7 @@ impl Archiver {
     }
 
     /// An old copy of a data directory must not pass for an ancestor of what the destination holds.
-    fn send_rival(&mut self, base: &BaseName) -> Result<(), Failure> {
+    fn send_rival(&mut self, base: &BaseName) -> Result<(), BackupError> {
         let found = self.calls.list(&BaseName::prefix(base.cluster))?;
         let newest = found.iter().filter_map(|it| BaseName::parse(&it.name));
         let rival = newest.max_by_key(|it| it.applied).filter(|it| {
@@ -199,7 +200,7 @@ impl Archiver {
 
     /// Comes before the description, so that no base backup is ever without its ancestry.
     /// True: the record is pending, and must be sent again after the description.
-    fn send_timeline(&mut self, base: &BaseName) -> Result<bool, Failure> {
+    fn send_timeline(&mut self, base: &BaseName) -> Result<bool, BackupError> {
         let (destination, origin) =
             (self.archive.destination(), Origin::read(&self.dir, base.cluster));
         let is_empty = self.node.shared().applier.changed_index.load(Ordering::Acquire) == 0;
@@ -222,37 +223,37 @@ impl Archiver {
     fn begin_restore_test(
         &self,
         name: BaseName,
-    ) -> Result<Receiver<Result<(), RestoreError>>, Failure> {
-        let (tried_tx, tried_rx) = bounded(1);
+    ) -> Result<Receiver<Result<(), RestoreError>>, BackupError> {
+        let (tested_tx, tested_rx) = bounded(1);
         let (destination, dir) = (self.archive.destination(), self.dir.clone());
-        let try_out = move || {
+        let test = move || {
             work_in_background();
-            let _ = tried_tx
-                .send(restore_test::try_out(&destination, &name, &dir, User::Node).map(drop));
+            let tested = restore_test::run(&destination, &name, &dir, User::Node);
+            let _ = tested_tx.send(tested.map(drop));
         };
-        ThreadBuilder::new().name("archive-trial".into()).spawn(try_out).map_err(failure)?;
-        Ok(tried_rx)
+        ThreadBuilder::new().name("archive-test".into()).spawn(test)?;
+        Ok(tested_rx)
     }
 
-    fn end_restore_test(&mut self, known: &mut Known, tried: Result<(), RestoreError>) {
-        let Some(name) = known.untried.take() else { return };
+    fn end_restore_test(&mut self, known: &mut Known, tested: Result<(), RestoreError>) {
+        let Some(name) = known.untested.take() else { return };
         let index = name.applied.index;
-        let problem = tried.as_ref().err().map(RestoreError::to_string);
+        let problem = tested.as_ref().err().map(RestoreError::to_string);
         match &problem {
             None => {
                 counters::NUM_VERIFIES_OK.add(1);
                 known.base_failures = 0;
                 // If this fails, the next leader tests it once more.
                 let _ = self.calls.put(&name.passed(), b"");
-                log::info!(target: "archive", "the copy up to entry {index} was restored and is good");
+                log::info!(target: "archive", "the base backup up to entry {index} was restored and is good");
                 // Older ones stay as long as no newer one is known to be good.
                 known.old.is_search_due = true;
             }
             Some(problem) => {
                 counters::NUM_VERIFIES_FAIL.add(1);
-                log::error!(target: "archive", "the copy up to entry {index} did not pass its trial: {problem}");
+                log::error!(target: "archive", "the base backup up to entry {index} did not pass its restore test: {problem}");
                 let next = Instant::now() + known.base_retry();
-                if matches!(tried, Err(RestoreError::Bad { .. })) {
+                if matches!(tested, Err(RestoreError::Bad { .. })) {
                     // A destination that spoils everything must not be flooded with base backups.
                     known.next_base = next;
                     known.bases.retain(|base| *base != name);
@@ -261,7 +262,7 @@ impl Archiver {
                     known.old.names.push_back(name.text());
                 } else {
                     known.next_restore_test = next;
-                    known.untried = Some(name);
+                    known.untested = Some(name);
                 }
             }
         }

@@ -3,12 +3,13 @@
 
 use super::bases::BaseWork;
 use super::segments::Small;
-use super::{Archiver, Failure, Known, failure, retry_pause};
+use super::{Archiver, Known, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::destination::RestoreError;
 use crate::backup::continuous::fork_detection::{self, Dispute, Watch};
 use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::Old;
+use crate::backup::error::BackupError;
 use crate::backup::history;
 use crate::backup::storage::Error;
 use crate::sys::machine::threads::work_in_background;
@@ -49,12 +50,12 @@ impl<T: Send + 'static> Chore<T> {
         &mut self,
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), BackupError> {
         let thread = Builder::new().name(name.into()).spawn(|| {
             work_in_background();
             work()
         });
-        (self.thread, self.next) = (Some(thread.map_err(failure)?), Some(Instant::now()));
+        (self.thread, self.next) = (Some(thread?), Some(Instant::now()));
         Ok(())
     }
 
@@ -105,9 +106,9 @@ impl Maintenance {
 }
 
 impl Archiver {
-    pub(super) fn delete_old(&self, known: &mut Known) -> Result<(), Failure> {
+    pub(super) fn delete_old(&self, known: &mut Known) -> Result<(), BackupError> {
         known.end_deleting();
-        let is_sound = !known.is_broken && known.untried.is_none();
+        let is_sound = !known.is_broken && known.untested.is_none();
         let keep = self.archive.settings.keep.filter(|_| known.old.is_search_due && is_sound);
         if !known.maintenance.deleting.is_due() || keep.is_none() && known.old.names.is_empty() {
             return Ok(());
@@ -139,7 +140,7 @@ impl Archiver {
         })
     }
 
-    pub(super) fn audit(&mut self, known: &mut Known) -> Result<(), Failure> {
+    pub(super) fn audit(&mut self, known: &mut Known) -> Result<(), BackupError> {
         if let Some((audit, base, result)) = known.maintenance.auditing.result() {
             if let (None, Some(rivalry)) = (&known.maintenance.rivalry, &audit.rivalry) {
                 log::warn!(target: "archive", "{rivalry}");
@@ -238,7 +239,7 @@ impl Archiver {
             known.old.names.extend(known.bases.pop().map(|base| base.text()));
         }
         // A base backup that is under way may have lost parts too.
-        (known.work, known.untried, known.small) = (BaseWork::None, None, Small::default());
+        (known.work, known.untested, known.small) = (BaseWork::None, None, Small::default());
         known.is_broken = true;
         known.maintenance.segments.clear();
     }

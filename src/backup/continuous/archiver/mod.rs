@@ -30,8 +30,9 @@ use crate::backup::continuous::report::{Report, RestoreTest, State};
 use crate::backup::continuous::restore_test;
 use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::settings::Settings;
+use crate::backup::error::BackupError;
 use crate::backup::schedule::{Wait, backoff, leading_term};
-use crate::backup::storage::{self, Deferred, Error, Storage};
+use crate::backup::storage::{self, Deferred, Storage};
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
@@ -45,7 +46,6 @@ use maintenance::Maintenance;
 use raft::{Index, LogId};
 use segments::Small;
 use std::collections::VecDeque;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,7 +56,7 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// So long after its start, a node with data polls more often: they may not be backed up yet.
 const EAGER_TIME: Duration = Duration::from_secs(10);
-/// The interval of the check whether the database is copied.
+/// The interval of the check whether a base backup is compressed.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses after failures: the first, and the longest.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -211,19 +211,6 @@ struct Position {
     time_us: i64,
 }
 
-/// Why nothing was sent.
-struct Failure(String);
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
-        Failure(error.to_string())
-    }
-}
-
-fn failure(error: impl fmt::Display) -> Failure {
-    Failure(error.to_string())
-}
-
 struct Archiver {
     archive: Archive,
     calls: Calls,
@@ -231,7 +218,7 @@ struct Archiver {
     /// The data directory.
     dir: PathBuf,
     history: History,
-    /// What this node has found out as the leader. `None`: it has not looked yet.
+    /// What this node has found out as the leader. `None`: it has not asked yet.
     known: Option<Known>,
     started: Instant,
     /// When it has not found an end of the log at the destination that it can continue.
@@ -254,7 +241,7 @@ struct Known {
     /// Until the next one is due.
     base_wait: Wait,
     /// Why the last one could not be made.
-    uncopied: Option<String>,
+    base_problem: Option<String>,
     /// Another history has left the destination, so all this must be looked up again.
     is_outdated: bool,
     maintenance: Maintenance,
@@ -262,7 +249,7 @@ struct Known {
     /// A base is needed although there is one.
     is_broken: bool,
     /// A complete base that must still be tested.
-    untried: Option<BaseName>,
+    untested: Option<BaseName>,
     next_log: Instant,
     next_base: Instant,
     next_restore_test: Instant,
@@ -305,8 +292,8 @@ impl Archiver {
                     }
                     continue;
                 }
-                Ok(false) => "there is no copy of the database yet to which they belong".to_owned(),
-                Err(Failure(text)) => text,
+                Ok(false) => "there is no base backup yet to which they belong".to_owned(),
+                Err(error) => error.to_string(),
             };
             log::warn!(
                 target: "archive",
@@ -317,7 +304,7 @@ impl Archiver {
     }
 
     /// Returns whether the last entry can be restored now. If not, the next call goes on.
-    fn send_all(&mut self) -> Result<bool, Failure> {
+    fn send_all(&mut self) -> Result<bool, BackupError> {
         if self.known.is_none() {
             self.begin()?;
         }
@@ -365,7 +352,7 @@ impl Archiver {
                 self.works_again();
                 wait.min(POLL_INTERVAL)
             }
-            Err(Failure(text)) => self.fails(text),
+            Err(error) => self.fails(error.to_string()),
         };
         self.show(true);
         wait
@@ -422,8 +409,8 @@ impl Archiver {
         let position = whole.and_then(|known| known.position);
         let restore_test =
             self.restore_test.as_ref().and_then(|restore_test| restore_test.problem.clone());
-        let restore_test =
-            restore_test.map(|why| format!("the last copy did not pass its trial: {why}"));
+        let restore_test = restore_test
+            .map(|why| format!("the last base backup did not pass its restore test: {why}"));
         let ahead = position
             .map(|position| position.time_us)
             .filter(|it| crate::backup::continuous::is_to_come(*it));
@@ -444,7 +431,7 @@ impl Archiver {
         };
     }
 
-    fn lead(&mut self, known: &mut Known) -> Result<Duration, Failure> {
+    fn lead(&mut self, known: &mut Known) -> Result<Duration, BackupError> {
         if Instant::now() >= known.next_log {
             let next_log = Instant::now() + self.archive.settings.lag;
             self.send_log(known)?;
@@ -459,7 +446,7 @@ impl Archiver {
         }
         let wait = known.next_log.saturating_duration_since(Instant::now());
         Ok(match known.work {
-            BaseWork::Copying(_) => wait.min(BUSY_POLL_INTERVAL),
+            BaseWork::Compressing(_) => wait.min(BUSY_POLL_INTERVAL),
             _ if known.maintenance.is_busy() => wait.min(BUSY_POLL_INTERVAL),
             _ => wait,
         })
@@ -468,7 +455,7 @@ impl Archiver {
 
 impl Known {
     fn alarms(&self) -> impl Iterator<Item = String> {
-        self.maintenance.alarms().chain(self.uncopied.clone())
+        self.maintenance.alarms().chain(self.base_problem.clone())
     }
 }
 
@@ -476,10 +463,10 @@ fn retry_pause(failures: u32) -> Duration {
     backoff(failures, RETRY_MIN, RETRY_MAX)
 }
 
-fn tell_break(why: &str) {
+fn report_gap(why: &str) {
     counters::NUM_BREAKS.add(1);
     log::warn!(
         target: "archive",
-        "the continuous backups have a gap and begin again with a new copy of the database: {why}"
+        "the continuous backups have a gap and begin again with a new base backup: {why}"
     );
 }

@@ -3,13 +3,14 @@
 use super::bases::BaseWork;
 use super::maintenance::Maintenance;
 use super::segments::Small;
-use super::{Archiver, Failure, Known, Position, failure, tell_break};
+use super::{Archiver, Known, Position, report_gap};
 use crate::backup::age::unix_us;
 use crate::backup::continuous::catalog::{self, Backups, Segment};
 use crate::backup::continuous::forks;
 use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
 use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::timeline;
+use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use crate::backup::schedule::{Wait, rest_of};
 use crate::node::applier_thread::now_us;
@@ -22,7 +23,7 @@ const LIST_LAG: Duration = Duration::from_secs(5);
 
 impl Archiver {
     /// Finds out where to go on.
-    pub(super) fn begin(&mut self) -> Result<Duration, Failure> {
+    pub(super) fn begin(&mut self) -> Result<Duration, BackupError> {
         if let Some(since) = self.doubtful
             && since.elapsed() < LIST_LAG
         {
@@ -37,7 +38,7 @@ impl Archiver {
         match known.position {
             Some(position) => self.node.keep_log_after(Some(position.last.index)),
             None if known.bases.is_empty() => {}
-            None => tell_break("its last entry there is not in the log of this node any more"),
+            None => report_gap("its last entry there is not in the log of this node any more"),
         }
         self.known = Some(known);
         self.doubtful = None;
@@ -46,12 +47,12 @@ impl Archiver {
     }
 
     /// Whether this cluster has stored anything. If not, its first writes must not wait.
-    fn has_begun(&self, known: &Known) -> Result<bool, Failure> {
+    fn has_begun(&self, known: &Known) -> Result<bool, BackupError> {
         Ok(!known.bases.is_empty()
             || self.calls.has(&timeline::name(self.node.shared().facts.cluster))?)
     }
 
-    fn look_up(&self) -> Result<Known, Failure> {
+    fn look_up(&self) -> Result<Known, BackupError> {
         let cluster = self.node.shared().facts.cluster;
         let found = self.calls.list(&BaseName::prefix(cluster))?;
         let mut bases: Vec<_> =
@@ -68,17 +69,17 @@ impl Archiver {
             base_bytes = Some(parts.iter().map(|part| part.bytes).sum());
         }
         let has_passed = |base: &&BaseName| found.iter().any(|it| it.name == base.passed());
-        let untried = bases.last().filter(|newest| !has_passed(newest));
+        let untested = bases.last().filter(|newest| !has_passed(newest));
         let now = Instant::now();
         let mut maintenance = Maintenance::default();
         maintenance.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
         Ok(Known {
             is_broken: position.is_none(),
             position,
-            untried: untried.filter(|_| self.archive.settings.verify).cloned(),
+            untested: untested.filter(|_| self.archive.settings.verify).cloned(),
             bases,
             base_wait: Wait::new(base_rest),
-            uncopied: None,
+            base_problem: None,
             is_outdated: false,
             maintenance,
             work: BaseWork::None,
@@ -99,7 +100,7 @@ impl Archiver {
     fn end_of_log(
         &self,
         bases: &mut Vec<BaseName>,
-    ) -> Result<(Option<Position>, Vec<Segment>), Failure> {
+    ) -> Result<(Option<Position>, Vec<Segment>), BackupError> {
         let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
         let (cluster, destination) = (newest.cluster, self.archive.destination());
         // What follows a base is usually in its log chain and in the one before. All log chains can
@@ -147,7 +148,7 @@ impl Archiver {
         &self,
         backups: &Backups,
         bases: &mut Vec<BaseName>,
-    ) -> Result<(Option<Position>, Vec<Segment>), Failure> {
+    ) -> Result<(Option<Position>, Vec<Segment>), BackupError> {
         for (at, base) in bases.iter().enumerate().rev() {
             let mut log = backups.log_after(base);
             loop {
@@ -164,7 +165,11 @@ impl Archiver {
     }
 
     /// As [`Position::after`], but also a base gives the hash of its last entry.
-    fn position_after(&self, base: &BaseName, last: Option<&Segment>) -> Result<Position, Failure> {
+    fn position_after(
+        &self,
+        base: &BaseName,
+        last: Option<&Segment>,
+    ) -> Result<Position, BackupError> {
         let mut position = Position::after(base, last);
         if last.is_none() {
             let description = || forks::description(&self.archive.destination(), base);
@@ -174,7 +179,7 @@ impl Archiver {
     }
 
     /// Whether the log of this node goes on from there.
-    fn check(&self, found: Position) -> Result<Option<Position>, Failure> {
+    fn check(&self, found: Position) -> Result<Option<Position>, BackupError> {
         let index = found.last.index;
         if index > self.node.applied() {
             return Ok(None);
@@ -188,7 +193,7 @@ impl Archiver {
                 Ok(is_same.then_some(Position { hash: Some(hash), ..found }))
             }
             Err(LogReadError::Dropped(first)) => Ok((first == found.last).then_some(found)),
-            Err(LogReadError::Stopped) => Err(failure("the node stops")),
+            Err(LogReadError::Stopped) => Err(BackupError::Failed("the node stops".into())),
         }
     }
 }

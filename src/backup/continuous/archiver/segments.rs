@@ -1,9 +1,10 @@
 //! The leader sends the log in objects, and joins small ones. Runs on the thread `archive`.
 
-use super::{Archiver, Failure, Known, Position, failure, tell_break};
+use super::{Archiver, Known, Position, report_gap};
 use crate::backup::continuous::base::PART_BYTES;
 use crate::backup::continuous::name::SegmentName;
 use crate::backup::continuous::segment::{Builder, Head, time_after};
+use crate::backup::error::BackupError;
 use crate::backup::history;
 use crate::node::log_read::LogReadError;
 use raft::{Index, LogId, LogRange};
@@ -38,18 +39,18 @@ struct Made {
 /// The log cannot go on. Tells why.
 struct Break(&'static str);
 
-fn unreadable(error: &LogReadError) -> Result<Result<Made, Break>, Failure> {
+fn unreadable(error: &LogReadError) -> Result<Result<Made, Break>, BackupError> {
     match error {
         LogReadError::Dropped(_) => Ok(Err(Break(
-            "the place was not available for too long, and the log had to be dropped",
+            "the destination was not available for too long, and the log had to be dropped",
         ))),
-        LogReadError::Stopped => Err(failure("the node stops")),
+        LogReadError::Stopped => Err(BackupError::Failed("the node stops".into())),
     }
 }
 
 impl Archiver {
     /// Sends everything that is applied now.
-    pub(super) fn send_log(&mut self, known: &mut Known) -> Result<(), Failure> {
+    pub(super) fn send_log(&mut self, known: &mut Known) -> Result<(), BackupError> {
         let upto = self.node.applied();
         while let Some(position) = known.position
             && position.last.index < upto
@@ -57,7 +58,7 @@ impl Archiver {
             let made = match self.make_segment(position, upto, self.calls.batch_size.bytes())? {
                 Ok(made) => made,
                 Err(Break(why)) => {
-                    tell_break(why);
+                    report_gap(why);
                     (known.position, known.is_broken) = (None, true);
                     known.small = Small::default();
                     return Ok(());
@@ -81,14 +82,14 @@ impl Archiver {
         position: Position,
         upto: Index,
         bytes_max: usize,
-    ) -> Result<Result<Made, Break>, Failure> {
+    ) -> Result<Result<Made, Break>, BackupError> {
         let node = &self.node;
         let first = position.last.index.next();
         let Some((fingerprint, fingerprint_upto)) = self.history.at(first) else {
             return Ok(Err(Break("it is not known which build has applied the next entries")));
         };
         let upto = upto.min(fingerprint_upto);
-        let mut builder = Builder::new(position.time_us).map_err(failure)?;
+        let mut builder = Builder::new(position.time_us)?;
         let mut next = first;
         'segment: while next <= upto && builder.bytes < bytes_max as u64 {
             let piece = match node.read_log(LogRange { first: next, last: upto }) {
@@ -104,7 +105,7 @@ impl Archiver {
                 if steps_back && next > first {
                     break 'segment;
                 }
-                builder.add(entry).map_err(failure)?;
+                builder.add(entry)?;
                 if steps_back {
                     break 'segment;
                 }
@@ -138,13 +139,13 @@ impl Archiver {
             cancelled,
             writer: Some(history::writer(node, &self.dir)),
         };
-        let object = builder.finish(&head).map_err(failure)?;
+        let object = builder.finish(&head)?;
         let position = Position { last, hash: Some(hash), time_us, ..position };
         Ok(Ok(Made { name: text, object, entry_bytes, position }))
     }
 
     /// Replaces many small objects of the log by one with the same entries.
-    pub(super) fn join_small(&mut self, known: &mut Known) -> Result<(), Failure> {
+    pub(super) fn join_small(&mut self, known: &mut Known) -> Result<(), BackupError> {
         let (Some(from), Some(end)) = (known.small.from, known.position) else { return Ok(()) };
         let (count, batch_size) = (known.small.objects.len(), self.calls.batch_size.bytes() as u64);
         let is_large =

@@ -12,7 +12,7 @@ use std::sync::Once;
 use std::time::SystemTime;
 
 impl Uploader {
-    /// Looks at what the destination holds now, and forgets a backup that it has lost.
+    /// Lists what the destination holds now, and forgets a backup that it has lost.
     pub(super) fn check_destination(&mut self) {
         let fork = self.renew_survey().map(|()| self.detect_fork());
         let doubt = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
@@ -118,20 +118,15 @@ impl Uploader {
         let Some(current) = &mut self.known.current else { return };
         let Some(hash) = current.untested else { return };
         let (name, index) = (&current.name, current.index);
-        let tried = restore_test::try_out(
-            &*self.plan.storage,
-            name,
-            &self.dir,
-            Some(&hash),
-            TRANSFER_TIME_MAX,
-        );
+        let storage = &*self.plan.storage;
+        let tested = restore_test::run(storage, name, &self.dir, Some(&hash), TRANSFER_TIME_MAX);
         if self.plan.cancel.is_cancelled() {
             return;
         }
-        let problem = tried.as_ref().err().map(|failure| failure.text.clone());
+        let problem = tested.as_ref().err().map(|failure| failure.text.clone());
         self.report.state.lock().restore_test =
             Some(RestoreTest { time: SystemTime::now(), index, problem });
-        match tried {
+        match tested {
             Ok(()) => {
                 vars::uploader::NUM_VERIFIES_OK.add(1);
                 log::info!(target: "uploader", "the backup {name} was restored and is whole");
@@ -161,7 +156,7 @@ impl Uploader {
             .filter(|it| it.has_older && it.untested.is_none() && it.stored.is_some());
         let Some((current, keep)) = good.zip(self.plan.settings.keep) else { return };
         let (storage, now) = (&*self.plan.storage, SystemTime::now());
-        let deleted = objects::delete_among(survey, storage, &current.name, &cluster, keep, now);
+        let deleted = objects::delete_expired(survey, storage, &current.name, &cluster, keep, now);
         match &deleted {
             Ok(0) => {}
             Ok(count) => log::info!(target: "uploader", "{count} old backups are deleted"),

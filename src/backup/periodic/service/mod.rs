@@ -328,7 +328,8 @@ impl Uploader {
             self.report.state.lock().problem = None;
             return;
         }
-        let problem = self.upload().err().filter(|_| !self.plan.cancel.is_cancelled());
+        let problem =
+            self.upload().err().map(String::from).filter(|_| !self.plan.cancel.is_cancelled());
         self.report.state.lock().problem.clone_from(&problem);
         match problem {
             None => self.check_destination(),

@@ -98,7 +98,7 @@ impl Service for Reporter {
         let restore_test =
             state.restore_test.as_ref().and_then(|restore_test| restore_test.problem.as_ref());
         let restore_test =
-            restore_test.map(|why| format!("the last backup did not pass its trial: {why}"));
+            restore_test.map(|why| format!("the last backup did not pass its restore test: {why}"));
         let upload = state.problem.as_ref().map(|why| format!("no backup: {why}"));
         let silence = state.silent_since.map(|since| since.elapsed());
         let silence = silence.filter(|silence| *silence > SILENCE_USUAL).map(|silence| {

@@ -2,6 +2,7 @@
 
 use super::report::{Reporter, Upload};
 use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history;
 use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
@@ -28,7 +29,7 @@ const SNAPSHOT_ATTEMPTS: u32 = 10;
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 
 impl Uploader {
-    pub(super) fn upload(&mut self) -> Result<(), String> {
+    pub(super) fn upload(&mut self) -> Result<(), BackupError> {
         let (began, time) = (Instant::now(), SystemTime::now());
         if self.known.dispute.is_open() {
             history::distinguish(&self.node);
@@ -48,7 +49,7 @@ impl Uploader {
             let made = stream(&mut writer);
             writer.end(made);
         };
-        Builder::new().name("backup-read".into()).spawn(make).map_err(|error| error.to_string())?;
+        Builder::new().name("backup-read".into()).spawn(make)?;
         let (Plan { settings, storage, .. }, name) = (&self.plan, self.next_name(time));
         let kind = settings.location.kind();
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
@@ -57,9 +58,7 @@ impl Uploader {
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.known.dispute.excluded, writer));
-        let bytes = storage
-            .put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX)
-            .map_err(|error| error.to_string());
+        let bytes = storage.put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX);
         self.report.state.lock().silent_since = None;
         let bytes = bytes?;
         if kind == Kind::File {
@@ -96,7 +95,7 @@ impl Uploader {
             .then(|| metadata_path(&Path::new(&location.to_string()).with_file_name(name), "meta"))
     }
 
-    fn snapshot(&self) -> Result<LeaderBackup, String> {
+    fn snapshot(&self) -> Result<LeaderBackup, BackupError> {
         let settings = &self.plan.settings;
         let format = if settings.vacuum { Format::Vacuumed } else { Format::Wal };
         let options = BackupOptions { format, compress: settings.compress };
@@ -104,11 +103,13 @@ impl Uploader {
         loop {
             match self.coordinator.backup_as_leader(&options, settings.verify) {
                 Ok(made) => return Ok(made),
-                Err(error) if attempt == SNAPSHOT_ATTEMPTS => return Err(error.to_string()),
+                Err(error) if attempt == SNAPSHOT_ATTEMPTS => {
+                    return Err(BackupError::other(error));
+                }
                 Err(_) => attempt += 1,
             }
             if self.plan.cancel.sleep(SNAPSHOT_PAUSE) {
-                return Err("the node is stopping".to_owned());
+                return Err(Failed("the node is stopping".into()));
             }
         }
     }
@@ -121,7 +122,7 @@ impl Uploader {
         metadata: &Metadata,
         index: u64,
         time: SystemTime,
-    ) -> Result<(), String> {
+    ) -> Result<(), BackupError> {
         let location = self.plan.settings.location.to_string();
         let dir = Path::new(&location).parent().unwrap_or(Path::new("/"));
         let unix_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
@@ -129,15 +130,9 @@ impl Uploader {
             "id": index.to_string(), "timestamp": unix_ms, "name": dir.join(name).to_string_lossy(),
             "bytes": bytes, "metadata": metadata, "earlier": self.earlier(name),
         });
-        let text = text.to_string();
-        let put = self.plan.storage.put(
-            DESCRIPTION,
-            &mut text.as_bytes(),
-            None,
-            &Metadata::new(),
-            ASK_TIME_MAX,
-        );
-        put.map(drop).map_err(|error| error.to_string())
+        let (text, none) = (text.to_string(), Metadata::new());
+        self.plan.storage.put(DESCRIPTION, &mut text.as_bytes(), None, &none, ASK_TIME_MAX)?;
+        Ok(())
     }
 
     /// What ordering needs to know of older backups: the last of each other cluster or history,

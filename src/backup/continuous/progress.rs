@@ -1,4 +1,4 @@
-//! What the commands show while they work.
+//! The progress that the commands show while they work.
 
 use crate::text::size::friendly;
 use std::io::{self, IsTerminal, Write};

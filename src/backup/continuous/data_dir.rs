@@ -1,13 +1,17 @@
 //! Makes a data directory of a restored database, with which a new cluster begins.
 //!
-//! Everything is put together in a directory inside. It stays until the files are in their places.
+//! Everything is put together in a directory inside. It stays until the files have been moved up.
 //! So after a crash it tells that they must not be used.
 
-use super::destination::RestoreError;
+use super::destination::fatal;
+use crate::backup::error::{
+    BackupError::{self, Failed},
+    Context,
+};
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::Command;
 use crate::db::load::{LoadSource, Staging, Upload};
-use crate::db::{Fatal, Item, Writer, WriterOptions, extensions};
+use crate::db::{Item, Writer, WriterOptions, extensions};
 use crate::node::applier_thread::now_us;
 use crate::node::database::Database;
 use crate::node::open::{DATABASE_FILE, WAL_DIR, create_durably};
@@ -15,7 +19,6 @@ use crate::sys::random;
 use raft::disk::FsDisk;
 use raft::wal::{Batch, Wal, WalOptions};
 use raft::{ClusterId, HardState, Index, LogId, Term};
-use std::fmt;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,14 +37,6 @@ pub fn refusal(dir: &Path) -> Option<String> {
     })
 }
 
-fn failed(what: &str) -> impl Fn(io::Error) -> RestoreError + '_ {
-    move |error| RestoreError::Failed(format!("{what}: {error}"))
-}
-
-fn of_database(fatal: Fatal) -> RestoreError {
-    RestoreError::Failed(format!("{fatal}; {}", fatal.advice()))
-}
-
 /// The new data directory. What is unfinished in it is removed when this is dropped.
 pub struct Target {
     dir: PathBuf,
@@ -51,28 +46,27 @@ pub struct Target {
 impl Target {
     /// # Errors
     /// The directory holds something, or cannot be created.
-    pub fn create(dir: &Path) -> Result<Target, RestoreError> {
-        let text = format!("{} cannot be created", dir.display());
-        let failed = failed(&text);
+    pub fn create(dir: &Path) -> Result<Target, BackupError> {
+        let failed = &format!("{} cannot be created", dir.display());
         let existed = dir.exists();
         let is_ours = dir.join(WORK_DIR).exists();
         if existed {
-            for file in std::fs::read_dir(dir).map_err(&failed)? {
-                let name = file.map_err(&failed)?.file_name();
+            for file in std::fs::read_dir(dir).context(failed)? {
+                let name = file.context(failed)?.file_name();
                 // A restore that was killed leaves these.
                 let is_left = [WORK_DIR, DATABASE_FILE, WAL_DIR, ORIGIN_FILE]
                     .iter()
                     .any(|left| name == *left);
                 if !(is_ours && is_left) {
                     let text = format!("{} is not empty: name a new directory", dir.display());
-                    return Err(RestoreError::Failed(text));
+                    return Err(Failed(text));
                 }
             }
         }
-        create_durably(dir).map_err(&failed)?;
+        create_durably(dir).context(failed)?;
         let target = Target { dir: dir.to_owned(), existed };
-        target.clear().map_err(&failed)?;
-        std::fs::create_dir(target.work_dir()).map_err(&failed)?;
+        target.clear().context(failed)?;
+        std::fs::create_dir(target.work_dir()).context(failed)?;
         Ok(target)
     }
 
@@ -101,14 +95,15 @@ impl Target {
     ///
     /// # Errors
     /// The machine failed.
-    pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), RestoreError> {
-        let on_disk = failed("the restored files cannot be kept");
-        let cluster = ClusterId(random::u128().map_err(&on_disk)?);
-        let applied = database.begin_cluster(cluster).map_err(of_database)?;
-        database.checkpoint().map_err(of_database)?;
+    pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), BackupError> {
+        let on_disk = "the restored files cannot be kept";
+        let cluster = ClusterId(random::u128().context(on_disk)?);
+        let applied = database.begin_cluster(cluster).map_err(fatal)?;
+        database.checkpoint().map_err(fatal)?;
         drop(database);
         let work = self.work_dir();
-        create_log(&work.join(WAL_DIR), cluster, applied).map_err(RestoreError::Failed)?;
+        create_log(&work.join(WAL_DIR), cluster, applied)
+            .context("the raft log cannot be created")?;
         let keep = || {
             File::open(work.join(DATABASE_FILE))?.sync_all()?;
             origin.write(&work, cluster)?;
@@ -119,7 +114,7 @@ impl Target {
             std::fs::remove_dir_all(&work)?;
             File::open(&self.dir)?.sync_all()
         };
-        keep().map_err(on_disk)
+        keep().context(on_disk)
     }
 }
 
@@ -134,10 +129,9 @@ impl Drop for Target {
 }
 
 /// A log that begins after `applied`.
-fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), String> {
-    let text = |error: &dyn fmt::Display| format!("the raft log cannot be created: {error}");
-    let salt = random::u64().map_err(|error| text(&error))?;
-    let disk = Arc::new(FsDisk::open(dir).map_err(|error| text(&error))?);
+fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), BackupError> {
+    let salt = random::u64()?;
+    let disk = Arc::new(FsDisk::open(dir).map_err(BackupError::other)?);
     let create = || {
         let (mut wal, _) = Wal::create(disk, cluster, &WalOptions::new(None, salt))?;
         let hard_state = HardState { term: applied.term, voted_for: None };
@@ -146,7 +140,7 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Stri
         wal.reset_to(applied)?;
         wal.close()
     };
-    create().map_err(|error: raft::wal::WalError| text(&error))
+    create().map_err(BackupError::other)
 }
 
 /// Makes a database of a SQLite file or a dump, with the checks that hold for files of clients.
@@ -154,21 +148,21 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Stri
 ///
 /// # Errors
 /// The file is no sound database, or the machine failed.
-pub fn of_file(file: File, dir: &Path) -> Result<Database, RestoreError> {
-    let bytes = file.metadata().map_err(failed("the file cannot be read"))?.len();
+pub fn of_file(file: File, dir: &Path) -> Result<Database, BackupError> {
+    let bytes = file.metadata().context("the file cannot be read")?.len();
     let source = LoadSource::File { file, bytes }.into_database(dir, &extensions::offered());
-    let mut upload = source.and_then(Upload::check).map_err(RestoreError::Failed)?;
-    upload.check_free_space(dir).map_err(RestoreError::Failed)?;
+    let mut upload = source.and_then(Upload::check).map_err(BackupError::other)?;
+    upload.check_free_space(dir).map_err(BackupError::other)?;
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
-    let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(of_database)?;
+    let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(fatal)?;
     let mut database = Database::new(writer, options);
     let mut staging = Staging::new(1);
     let mut apply = |action| {
         let id = LogId { term: Term(1), index: database.applied().id.index.next() };
         let command = Command { unix_time_us: now_us(), seed: 0, action, request: None };
-        database.apply(id, Item::Command(command)).map_err(of_database)
+        database.apply(id, Item::Command(command)).map_err(fatal)
     };
-    while let Some(chunk) = upload.next_chunk().map_err(RestoreError::Failed)? {
+    while let Some(chunk) = upload.next_chunk().map_err(BackupError::other)? {
         apply(staging.chunk(chunk))?;
     }
     apply(staging.file())?;

@@ -1,0 +1,64 @@
+//! Why a backup, a restore or an import has failed.
+
+use super::continuous::destination::RestoreError;
+use super::history::Forked;
+use super::storage;
+use crate::db::Fatal;
+use std::{fmt, io};
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Storage(#[from] storage::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Database(#[from] Fatal),
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    #[error(transparent)]
+    Forked(#[from] Forked),
+    /// An error of the node, the cluster or the settings.
+    #[error(transparent)]
+    Other(Cause),
+    /// A reason that has no cause.
+    #[error("{0}")]
+    Failed(String),
+    /// `what` names the file, the object or the step.
+    #[error("{what}: {cause}")]
+    Context { what: String, cause: Cause },
+    /// `advice` begins with its separator.
+    #[error("{cause}{advice}")]
+    Advised { cause: Cause, advice: String },
+}
+
+impl BackupError {
+    pub fn other(cause: impl Into<Cause>) -> BackupError {
+        BackupError::Other(cause.into())
+    }
+}
+
+/// Released functions return the text.
+impl From<BackupError> for String {
+    fn from(error: BackupError) -> String {
+        error.to_string()
+    }
+}
+
+/// Puts words before or after an error, and keeps it as the cause.
+pub trait Context<T> {
+    fn context(self, what: impl fmt::Display) -> Result<T, BackupError>;
+    fn advise(self, advice: impl fmt::Display) -> Result<T, BackupError>;
+}
+
+impl<T, E: Into<Cause>> Context<T> for Result<T, E> {
+    fn context(self, what: impl fmt::Display) -> Result<T, BackupError> {
+        self.map_err(|cause| BackupError::Context { what: what.to_string(), cause: cause.into() })
+    }
+
+    fn advise(self, text: impl fmt::Display) -> Result<T, BackupError> {
+        self.map_err(|cause| BackupError::Advised { cause: cause.into(), advice: text.to_string() })
+    }
+}
