@@ -2,7 +2,7 @@
 //! serve whatever the destination says, and a follower must not find out only when it leads.
 
 use crate::backup::schedule::backoff;
-use crate::backup::storage::Storage;
+use crate::backup::storage::{self, Error, Storage};
 use crate::sys::cancel::Cancel;
 use parking_lot::Mutex;
 use std::io;
@@ -34,6 +34,18 @@ impl Access {
 
     pub fn alarm(&self) -> Option<String> {
         self.problem.lock().clone().filter(|_| !self.is_proven())
+    }
+
+    /// Probes the object `name` once, at a start. `Ok(Some(_))`: it may work later.
+    pub fn check(&self, storage: &Arc<dyn Storage>, name: &str) -> Result<Option<Error>, Error> {
+        match storage::probe_in_time(storage, name, PROBE_TIME_MAX) {
+            Ok(()) => self.prove(),
+            Err(error) if error.may_pass() => return Ok(Some(error)),
+            // The probe in the background logs it, and raises the alarm.
+            Err(error) if error.is_incomplete() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(None)
     }
 
     /// Probes the object `name` until access is proven.

@@ -3,6 +3,7 @@
 //! A clone or an old copy of a data directory keeps the cluster id, and may reach the same terms
 //! and indexes as its original. It shows itself by another entry at the same index.
 
+use super::error::BackupError;
 use super::lineage::AMBIGUOUS;
 use super::schedule::leading_term;
 use crate::command::Action;
@@ -97,10 +98,18 @@ fn term_start(node: &NodeHandle) -> Option<LogId> {
 /// The term in which a quorum confirms that this node leads. It has then applied all that is
 /// committed.
 fn confirm_leader(node: &NodeHandle) -> Option<Term> {
+    apply_committed(node).ok()?;
+    leading_term(node)
+}
+
+/// Waits until this node has applied everything that any leader has committed, if it leads.
+pub fn apply_committed(node: &NodeHandle) -> Result<(), BackupError> {
     let (done_tx, done_rx) = bounded(1);
     node.apply_committed(Box::new(move |index| drop(done_tx.send(index))));
-    done_rx.recv_timeout(QUORUM_TIME_MAX).ok()?.ok()?;
-    leading_term(node)
+    match done_rx.recv_timeout(QUORUM_TIME_MAX) {
+        Ok(applied) => applied.map(drop).map_err(BackupError::other),
+        Err(_) => Err(BackupError::Failed("no majority of the nodes answers".into())),
+    }
 }
 
 /// Appends an entry that changes nothing. Without it, an idle cluster would look like an ancestor

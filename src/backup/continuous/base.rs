@@ -73,8 +73,10 @@ impl Description {
         (json!({ "base": content, "hash": check.as_str() }).to_string() + "\n").into_bytes()
     }
 
-    /// # Errors
-    /// What is wrong with the object.
+    pub fn fetch(destination: &Destination, name: &BaseName) -> Result<Description, RestoreError> {
+        Description::decode(name, &destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?)
+    }
+
     pub fn decode(name: &BaseName, bytes: &[u8]) -> Result<Description, RestoreError> {
         let bad = |text| RestoreError::bad(&name.text(), text);
         let object: Value = serde_json::from_slice(bytes)
@@ -202,16 +204,13 @@ impl BaseSnapshot {
 pub struct Sending {
     pub name: BaseName,
     file: File,
-    bytes: u64,
+    pub bytes: u64,
     sent: u64,
     description: Description,
 }
 
 impl Sending {
     /// The name and the content of the next part, of `bytes_max` at most; `None`: all were sent.
-    ///
-    /// # Errors
-    /// The disk cannot read the file.
     pub fn next(&self, bytes_max: usize) -> io::Result<Option<(String, Vec<u8>)>> {
         let number = self.description.parts.len();
         let length = (self.bytes - self.sent).min(bytes_max as u64);
@@ -237,11 +236,6 @@ impl Sending {
     pub fn description(&self) -> Vec<u8> {
         self.description.encode()
     }
-
-    /// The size of the file.
-    pub fn bytes(&self) -> u64 {
-        self.bytes
-    }
 }
 
 /// Reads the pages of a base, and gives them to `take` in pieces.
@@ -254,19 +248,16 @@ pub fn read_pages(
     description: &Description,
     mut take: impl FnMut(&[u8]) -> Result<(), RestoreError>,
 ) -> Result<(), RestoreError> {
-    let parts =
-        Parts { destination, name, parts: &description.parts, number: 0, now: None, error: None };
-    let failed = |error: io::Error| RestoreError::bad(&name.text(), error);
+    let parts = Parts { destination, name, parts: &description.parts, number: 0, now: None };
+    let failed = |error: io::Error| {
+        error.downcast().unwrap_or_else(|error| RestoreError::bad(&name.text(), error))
+    };
     let mut input = zstd::Decoder::new(parts).map_err(failed)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        match input.read(&mut chunk) {
-            Ok(0) => return Ok(()),
-            Ok(count) => take(&chunk[..count])?,
-            Err(error) => {
-                let cause = input.get_mut().get_mut().error.take();
-                return Err(cause.unwrap_or_else(|| failed(error)));
-            }
+        match input.read(&mut chunk).map_err(failed)? {
+            0 => return Ok(()),
+            count => take(&chunk[..count])?,
         }
     }
 }
@@ -279,8 +270,6 @@ struct Parts<'a> {
     /// Of the part that is being read.
     number: usize,
     now: Option<io::Cursor<Vec<u8>>>,
-    /// The reason of the last error.
-    error: Option<RestoreError>,
 }
 
 impl Parts<'_> {
@@ -306,13 +295,7 @@ impl Read for Parts<'_> {
                 self.number += 1;
             }
             let Some(part) = self.parts.get(self.number) else { return Ok(0) };
-            match self.load(*part) {
-                Ok(part) => self.now = Some(io::Cursor::new(part)),
-                Err(error) => {
-                    self.error = Some(error);
-                    return Err(io::Error::other("a part cannot be read"));
-                }
-            }
+            self.now = Some(io::Cursor::new(self.load(*part).map_err(io::Error::other)?));
         }
     }
 }

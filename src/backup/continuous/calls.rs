@@ -55,8 +55,6 @@ impl Calls {
         Ok(())
     }
 
-    /// # Errors
-    /// The destination does not tell it.
     pub fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         counters::NUM_REQUESTS.add(1);
         self.report.watched(|| self.storage.list(prefix, LIST_TIME_MAX))

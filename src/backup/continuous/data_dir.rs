@@ -92,9 +92,6 @@ impl Target {
 
     /// Makes the database the beginning of a new cluster, whose only member is the node that is
     /// started here first. Durable on return.
-    ///
-    /// # Errors
-    /// The machine failed.
     pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), BackupError> {
         let on_disk = "the restored files cannot be kept";
         let cluster = ClusterId(random::u128().context(on_disk)?);

@@ -22,9 +22,6 @@ pub struct Dispute {
 }
 
 /// Lists all objects of the cluster.
-///
-/// # Errors
-/// The destination cannot be asked.
 pub fn examine(destination: &Destination, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
     let cluster = node.shared().facts.cluster;
     let backups = Backups::read(&*destination.storage, cluster)?;
@@ -50,9 +47,6 @@ pub struct Watch {
 impl Watch {
     /// Lists `prefixes`, and examines the destination if they hold a new base, or a segment that
     /// this node's log contradicts.
-    ///
-    /// # Errors
-    /// The destination cannot be asked.
     pub fn round(
         &mut self,
         calls: &Calls,

@@ -155,9 +155,6 @@ impl<'a> Line<'a> {
 }
 
 /// The histories in `backups`. Empty: there is only one.
-///
-/// # Errors
-/// The destination cannot be asked.
 pub fn find(
     destination: &Destination,
     cluster: ClusterId,
@@ -252,9 +249,6 @@ fn read(destination: &Destination, name: &str, bytes_max: u64) -> Result<Option<
 }
 
 /// `None`: it is missing, damaged, or may not be read.
-///
-/// # Errors
-/// The destination cannot be asked.
 pub fn description(
     destination: &Destination,
     name: &BaseName,

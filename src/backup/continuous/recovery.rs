@@ -1,6 +1,6 @@
 //! Makes the database of a chosen backup, around damaged objects if it can, or explains why not.
 
-use super::base::{DESCRIPTION_BYTES_MAX, Description};
+use super::base::Description;
 use super::catalog::{Backups, BadObjects, Catalog, Moment, NoPlan, Plan, Point, Reason};
 use super::clock_regression::{self, Found};
 use super::data_dir::of_file;
@@ -61,11 +61,8 @@ pub fn of_choice(
                 time_us => format!("last write at {}", time::utc_us(time_us)),
             };
             let what = format!("the state after entry {}, {written}", replay.applied().index);
-            Ok(Recovered {
-                difference: replay.checks.difference(),
-                database: replay.database,
-                what,
-            })
+            let difference = replay.checks.difference();
+            Ok(Recovered { database: replay.database, what, difference })
         }
     }
 }
@@ -133,8 +130,7 @@ pub fn recover(
 fn passed_hashes(destination: &Destination, bad: &BadObjects) -> BTreeMap<LogId, LogicalHash> {
     let hash = |text: &String| {
         let name = BaseName::parse(text)?;
-        let object = destination.read(text, DESCRIPTION_BYTES_MAX).ok()?;
-        Some((name.applied, Description::decode(&name, &object).ok()?.content))
+        Some((name.applied, Description::fetch(destination, &name).ok()?.content))
     };
     bad.iter().filter_map(hash).collect()
 }
@@ -225,10 +221,9 @@ fn explain(no_plan: &NoPlan, moment: Moment, bad: &BadObjects) -> String {
         text.push_str("\nThe nearest moments that can be restored:");
         text.push_str(&offers);
     }
-    if let Moment::Index(index) = moment {
-        text.insert_str(0, &format!("Entry {index} cannot be restored. "));
-    } else {
-        text.insert_str(0, "This moment cannot be restored. ");
-    }
-    text + "\nNothing was restored."
+    let wanted = match moment {
+        Moment::Index(index) => format!("Entry {index}"),
+        _ => "This moment".to_owned(),
+    };
+    format!("{wanted} cannot be restored. {text}\nNothing was restored.")
 }

@@ -4,7 +4,7 @@
 //! What is applied is checked twice: by the hashes of the objects, and by the position of each
 //! entry in the log (index, term, and the hash of the entry before it).
 
-use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
+use super::base::{self, Description};
 use super::catalog::{Moment, Plan};
 use super::checks::{Checks, foreign_engine};
 use super::destination::{Destination, RestoreError, fatal, on_disk};
@@ -82,8 +82,7 @@ impl Replay {
         progress: Progress<'_>,
     ) -> Result<Replay, RestoreError> {
         let name = &plan.base.name;
-        let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
-        let description = Description::decode(name, &object)?;
+        let description = Description::fetch(destination, name)?;
         let mut target =
             SnapshotWriter::create(dir, &description.meta).map_err(on_disk)?.without_pauses();
         let compressed = description.bytes();

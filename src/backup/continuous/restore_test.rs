@@ -1,7 +1,7 @@
 //! Fetches a base backup again, makes a database of it, and compares that with the one of
 //! the leader: only a restored backup is one.
 
-use super::base::{self, DESCRIPTION_BYTES_MAX, Description};
+use super::base::{self, Description};
 use super::destination::{Destination, RestoreError, on_disk};
 use super::name::BaseName;
 use crate::db::{Fatal, HashSource, SnapshotWriter, check_integrity};
@@ -93,8 +93,7 @@ pub fn run(
     user: User,
 ) -> Result<u64, RestoreError> {
     let bad = |text: String| RestoreError::Bad { name: name.text(), text };
-    let object = destination.read(&name.text(), DESCRIPTION_BYTES_MAX)?;
-    let description = Description::decode(name, &object)?;
+    let description = Description::fetch(destination, name)?;
     let needed = description.meta.bytes() + FREE_BYTES_MIN;
     if disk::free_bytes(dir).map_err(on_disk)? < needed {
         let (dir, needed) = (dir.display(), friendly(needed));

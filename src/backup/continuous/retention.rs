@@ -25,9 +25,6 @@ pub struct Old {
 
 impl Old {
     /// Deletes some of it. Returns whether there is more.
-    ///
-    /// # Errors
-    /// The destination does not work now.
     pub fn delete(&mut self, calls: &Calls) -> Result<bool, Error> {
         for _ in 0..DELETE_MAX {
             let Some(name) = self.names.front() else { return Ok(false) };
@@ -48,9 +45,6 @@ impl Old {
 
     /// Finds what is older than `keep`. The base from which the oldest moment is restored
     /// stays, and all after it. Takes the others out of `bases`.
-    ///
-    /// # Errors
-    /// The destination does not tell what it has.
     pub fn find(
         &mut self,
         calls: &Calls,

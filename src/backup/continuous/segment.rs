@@ -47,26 +47,16 @@ pub struct Builder {
     pub bytes: u64,
     /// The highest entry time so far.
     pub time_us: i64,
-    last: Option<(LogId, EntryHash)>,
+    pub last: Option<(LogId, EntryHash)>,
 }
 
 impl Builder {
     /// `time_us`: the highest entry time before the first entry.
-    ///
-    /// # Errors
-    /// No memory.
     pub fn new(time_us: i64) -> io::Result<Builder> {
         let encoder = zstd::Encoder::new(Vec::new(), LEVEL)?;
         Ok(Builder { encoder, bytes: 0, time_us, last: None })
     }
 
-    /// The last entry.
-    pub fn last(&self) -> Option<(LogId, EntryHash)> {
-        self.last
-    }
-
-    /// # Errors
-    /// No memory.
     pub fn add(&mut self, entry: &Entry) -> io::Result<()> {
         let length = u32::try_from(entry.payload.len()).expect("the log has no larger entry");
         self.encoder.write_all(&entry.id.term.0.to_le_bytes())?;
@@ -80,9 +70,6 @@ impl Builder {
     }
 
     /// The bytes of the object. `head` must describe the entries.
-    ///
-    /// # Errors
-    /// No memory.
     pub fn finish(self, head: &Head) -> io::Result<Vec<u8>> {
         let ids = |ids: &[LogId]| ids.iter().map(|id| json!([id.index.0, id.term.0])).collect();
         let cancelled =
@@ -128,8 +115,6 @@ impl Segment {
         Segment::open(name, destination.read(&name.text(), OBJECT_BYTES_MAX)?)
     }
 
-    /// # Errors
-    /// What is wrong with the object.
     pub fn open(name: &SegmentName, object: Vec<u8>) -> Result<Segment, RestoreError> {
         let bad = |text: &str| RestoreError::bad(&name.text(), text);
         let (content, check) =
@@ -261,7 +246,7 @@ mod tests {
         let fingerprint = Fingerprint { build: "b".to_owned(), foreign_keys: true };
         let mut builder = Builder::new(450).expect("memory");
         entries().iter().for_each(|entry| builder.add(entry).expect("memory"));
-        let (last, hash) = builder.last().expect("there are entries");
+        let (last, hash) = builder.last.expect("there are entries");
         assert_eq!(builder.time_us, 500, "a clock that was set back does not count");
         let name = SegmentName {
             cluster: ClusterId(1),

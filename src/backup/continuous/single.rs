@@ -35,8 +35,6 @@ pub struct Singles {
 }
 
 impl Singles {
-    /// # Errors
-    /// The destination cannot be asked.
     pub fn find(location: &Location, cancel: &Cancel) -> Result<Singles, Error> {
         let (storage, name) = location.open_object(cancel)?;
         Ok(Singles { survey: Survey::take(&*storage, &name)?, storage, name })

@@ -170,7 +170,7 @@ fn send(
     let entries = &replica.entries[before as usize..last as usize];
     entries.iter().for_each(|entry| builder.add(entry).expect("memory"));
     let earlier = before.checked_sub(1).map(|at| &replica.entries[at as usize]);
-    let (last, hash) = builder.last().expect("there are entries");
+    let (last, hash) = builder.last.expect("there are entries");
     let name = SegmentName {
         cluster: CLUSTER,
         chapter: Index(log_chain),

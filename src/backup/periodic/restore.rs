@@ -12,6 +12,7 @@ use crate::backup::error::{
     BackupError::{self, Failed},
     Context,
 };
+use crate::backup::history::apply_committed;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::backup::storage::{Location, Storage};
 use crate::coordinator::{
@@ -227,19 +228,6 @@ pub(crate) fn fetch_single(
 fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), BackupError> {
     let written = origin.epoch(node.shared().facts.cluster, Cause::AutoRestore).write(dir);
     written.context(dir.join(ORIGIN_FILE).display())
-}
-
-/// Waits until this node has applied everything that any leader has committed.
-///
-/// # Errors
-/// This node does not lead.
-fn apply_committed(node: &NodeHandle) -> Result<(), BackupError> {
-    let (tx, rx) = bounded(1);
-    node.apply_committed(Box::new(move |index| drop(tx.send(index))));
-    match rx.recv_timeout(STEP_TIME_MAX) {
-        Ok(applied) => applied.map(drop).map_err(BackupError::other),
-        Err(_) => Err(Failed("no majority of the nodes answers".into())),
-    }
 }
 
 fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<(), BackupError> {

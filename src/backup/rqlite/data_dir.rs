@@ -149,9 +149,6 @@ impl Live {
     }
 
     /// Makes the database at `into`, in one file. Gives what the user should know.
-    ///
-    /// # Errors
-    /// What is damaged, or the machine's failure.
     pub fn assemble(&self, into: &Path) -> Result<Vec<String>, BackupError> {
         let mut notes = Vec::new();
         match if_found(File::open(&self.path))
@@ -181,9 +178,6 @@ impl Live {
     }
 
     /// Is the database without its WAL the one at `other`, but for what its header says of the WAL?
-    ///
-    /// # Errors
-    /// The machine's.
     pub fn is_based_on(&self, other: &Path) -> io::Result<bool> {
         let (ours, other) = (File::open(&self.path)?, File::open(other)?);
         let bytes = ours.metadata()?.len();
@@ -265,9 +259,6 @@ impl Snapshot {
     }
 
     /// Makes the database at `into`, in one file.
-    ///
-    /// # Errors
-    /// What is damaged, or the machine's failure.
     pub fn assemble(&self, into: &Path) -> Result<(), BackupError> {
         let name = |path: &Path| {
             let parts: Vec<_> = path.iter().rev().take(2).collect();

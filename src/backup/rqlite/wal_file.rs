@@ -131,9 +131,6 @@ impl WalFile {
     }
 
     /// Writes the pages of all whole transactions to the database that the WAL belongs to.
-    ///
-    /// # Errors
-    /// The machine's.
     pub fn apply(&self, file: &File, database: &File) -> io::Result<()> {
         if self.committed == 0 {
             return Ok(());

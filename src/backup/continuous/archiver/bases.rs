@@ -163,7 +163,7 @@ impl Archiver {
         let applied = sending.name.applied;
         log::info!(
             target: "archive",
-            "a base backup up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes()
+            "a base backup up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes
         );
         known.bases.push(sending.name.clone());
         known.base_wait = Wait::new(self.base_rest(&sending.name));
@@ -173,7 +173,7 @@ impl Archiver {
             .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
         // If the log has broken off meanwhile, this base does not lead to what follows.
         known.is_broken = known.position.is_none();
-        (known.base_bytes, known.log_bytes) = (Some(sending.bytes()), 0);
+        (known.base_bytes, known.log_bytes) = (Some(sending.bytes), 0);
         if let Some(position) = &mut known.position {
             position.log_chain = applied.index;
             known.small = Small::default();

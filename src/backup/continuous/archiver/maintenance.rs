@@ -204,13 +204,11 @@ impl Archiver {
             Ok(()) => maintenance.loss = None,
             Err(RestoreError::Failed(why)) => {
                 counters::NUM_FAILURES.add(1);
-                let problem = maintenance
-                    .auditing
-                    .problem
-                    .insert(format!("the backups cannot be checked: {why}"));
+                let problem = format!("the backups cannot be checked: {why}");
                 if !was_failing {
                     log::warn!(target: "archive", "{problem}");
                 }
+                maintenance.auditing.problem = Some(problem);
             }
             // Meanwhile a newer base backup or a joined segment may have made it needless.
             Err(RestoreError::Bad { name, text }) => {

@@ -19,7 +19,6 @@ mod maintenance;
 mod resume;
 mod segments;
 
-use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::age;
 use crate::backup::continuous::batch_size::BatchSize;
 use crate::backup::continuous::calls::Calls;
@@ -30,9 +29,9 @@ use crate::backup::continuous::report::{Report, RestoreTest, State};
 use crate::backup::continuous::restore_test;
 use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::settings::Settings;
-use crate::backup::error::BackupError;
+use crate::backup::error::{BackupError, Context};
 use crate::backup::schedule::{Wait, backoff, leading_term};
-use crate::backup::storage::{self, Deferred, Storage};
+use crate::backup::storage::{Deferred, Storage};
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
@@ -111,19 +110,11 @@ impl Archive {
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
         let destination = &self.settings.location;
-        match storage::probe_in_time(&self.storage, &format!("{BASES}probe"), PROBE_TIME_MAX) {
-            Ok(()) => {
-                self.report.access.prove();
-                Ok(())
-            }
-            Err(error) if error.may_pass() => {
-                log::warn!(target: "archive", "{destination} cannot be reached now: {error}");
-                Ok(())
-            }
-            // The probe in the background logs it, and raises the alarm.
-            Err(error) if error.is_incomplete() => Ok(()),
-            Err(error) => Err(format!("failed to test writing to {destination}: {error}")),
+        let checked = self.report.access.check(&self.storage, &format!("{BASES}probe"));
+        if let Some(error) = checked.context(format!("failed to test writing to {destination}"))? {
+            log::warn!(target: "archive", "{destination} cannot be reached now: {error}");
         }
+        Ok(())
     }
 
     /// Starts the thread. `foreign_keys`: they are enforced (`-fk`).
@@ -141,7 +132,7 @@ impl Archive {
         let applied = node.shared().facts.applied_at_start;
         let history =
             restore_test::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
-        let history = history.map_err(|error| format!("{}: {error}", dir.display()))?;
+        let history = history.context(dir.display())?;
         let (send_tx, send_rx) = bounded(1);
         let (done_tx, done_rx) = bounded(1);
         let cancel = self.cancel.clone();
@@ -407,13 +398,10 @@ impl Archiver {
         // Without a base before it, nobody can restore what was sent.
         let whole = known.filter(|known| !known.is_broken);
         let position = whole.and_then(|known| known.position);
+        let problem = self.restore_test.as_ref().and_then(|test| test.problem.as_ref());
         let restore_test =
-            self.restore_test.as_ref().and_then(|restore_test| restore_test.problem.clone());
-        let restore_test = restore_test
-            .map(|why| format!("the last base backup did not pass its restore test: {why}"));
-        let ahead = position
-            .map(|position| position.time_us)
-            .filter(|it| crate::backup::continuous::is_to_come(*it));
+            problem.map(|why| format!("the last base backup did not pass its restore test: {why}"));
+        let ahead = position.map(|it| it.time_us).filter(|it| super::is_to_come(*it));
         let ahead = ahead.map(|time_us| {
             format!("a clock was ahead, and a write has the time {}: until then, restore with -to-index and not with -to-time", utc_us(time_us))
         });

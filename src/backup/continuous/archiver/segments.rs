@@ -112,7 +112,7 @@ impl Archiver {
                 next = entry.id.index.next();
             }
         }
-        let (last, hash) = builder.last().expect("there is at least one entry");
+        let (last, hash) = builder.last.expect("there is at least one entry");
         let (entry_bytes, time_us) = (builder.bytes, builder.time_us);
         let cancelled = match node.cancellations(LogRange { first, last: last.index }) {
             Ok(cancelled) => cancelled,

@@ -17,11 +17,12 @@ mod upload;
 use super::objects;
 use super::settings::BackupSettings;
 use super::survey::{Single, Survey};
-use crate::backup::access::{Access, PROBE_TIME_MAX};
+use crate::backup::access::Access;
 use crate::backup::age::{self, unix_us};
+use crate::backup::error::Context;
 use crate::backup::lineage::{Origin, Replaced};
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
-use crate::backup::storage::{self, Deferred, Kind, Storage};
+use crate::backup::storage::{Deferred, Kind, Storage};
 use crate::coordinator::Coordinator;
 use crate::db::LogicalHash;
 use crate::node::NodeHandle;
@@ -77,10 +78,8 @@ impl Plan {
     pub fn read(path: &Path) -> Result<Plan, String> {
         let settings = BackupSettings::read(path)?;
         let cancel = Cancel::default();
-        let (directory, name) = settings
-            .location
-            .directory_and_name()
-            .map_err(|error| format!("failed to create storage client: {error}"))?;
+        let (directory, name) =
+            settings.location.directory_and_name().context("failed to create storage client")?;
         let storage = Arc::new(Deferred::new(directory, &cancel));
         Ok(Plan { settings, storage, name, cancel, access: Arc::default() })
     }
@@ -92,25 +91,13 @@ impl Plan {
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
         let destination = self.settings.location.destination();
-        match storage::probe_in_time(&self.storage, &self.name, PROBE_TIME_MAX) {
-            Ok(()) => {
-                self.access.prove();
-                Ok(())
-            }
-            Err(error) if error.may_pass() => {
-                log::warn!(
-                    target: "uploader",
-                    "{destination} cannot be reached now, backups begin when it can: {error}"
-                );
-                Ok(())
-            }
-            // The probe in the background logs it, and raises the alarm.
-            Err(error) if error.is_incomplete() => Ok(()),
-            Err(error) => Err(match self.settings.location.kind() {
-                Kind::File => format!("failed to test writing to directory: {error}"),
-                _ => format!("failed to test writing to {destination}: {error}"),
-            }),
+        let checked = self.access.check(&self.storage, &self.name);
+        let is_directory = self.settings.location.kind() == Kind::File;
+        let what = if is_directory { "directory" } else { &destination };
+        if let Some(error) = checked.context(format_args!("failed to test writing to {what}"))? {
+            log::warn!(target: "uploader", "{destination} cannot be reached now, backups begin when it can: {error}");
         }
+        Ok(())
     }
 
     /// Starts the thread.

@@ -95,21 +95,15 @@ impl Service for Reporter {
 
     fn alarms(&self) -> Vec<String> {
         let state = self.state.lock();
-        let restore_test =
-            state.restore_test.as_ref().and_then(|restore_test| restore_test.problem.as_ref());
-        let restore_test =
-            restore_test.map(|why| format!("the last backup did not pass its restore test: {why}"));
+        let problem = state.restore_test.as_ref().and_then(|test| test.problem.as_ref());
+        let test =
+            problem.map(|why| format!("the last backup did not pass its restore test: {why}"));
         let upload = state.problem.as_ref().map(|why| format!("no backup: {why}"));
         let silence = state.silent_since.map(|since| since.elapsed());
         let silence = silence.filter(|silence| *silence > SILENCE_USUAL).map(|silence| {
             format!("no backup: the storage has not taken any data for {} s", silence.as_secs())
         });
-        upload
-            .into_iter()
-            .chain(silence)
-            .chain(restore_test)
-            .chain(state.findings())
-            .chain(self.access.alarm())
-            .collect()
+        let problems = [upload, silence, test].into_iter().flatten();
+        problems.chain(state.findings()).chain(self.access.alarm()).collect()
     }
 }
