@@ -2,7 +2,6 @@
 
 use super::restore::parse;
 use crate::backup::continuous::{list, set_aside};
-use anyhow::anyhow;
 
 const USAGE: &str = "\
 Lists what can be restored.
@@ -24,6 +23,6 @@ pub fn run(arguments: &[String]) -> i32 {
             None => list(&options.source),
         }
         .map(|()| 0)
-        .map_err(|error| anyhow!(error))
+        .map_err(Into::into)
     })
 }

@@ -6,7 +6,7 @@ use crate::config::ExtensionsConfig;
 use crate::config::command_line::{Arguments, say};
 use crate::sys::access;
 use crate::text::time;
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use raft::Index;
 use std::path::Path;
 
@@ -44,7 +44,7 @@ const FLAGS: &[&str] =
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, FLAGS, "restore needs a source and a new directory");
     super::run_command("restore", USAGE, options, |(options, [target])| {
-        restore(&options, Path::new(&target)).map_err(|error| anyhow!(error))?;
+        restore(&options, Path::new(&target))?;
         advise_on_owner(Path::new(&target));
         Ok(0)
     })

@@ -2,7 +2,6 @@
 
 use super::restore::parse;
 use crate::backup::continuous::verify;
-use anyhow::anyhow;
 
 const USAGE: &str = "\
 Reads backups completely, and reports every object that is damaged or missing.
@@ -29,6 +28,6 @@ const FLAGS: &[&str] = &["cluster", "backup", "history", "extensions-path", "ext
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, FLAGS, "verify needs a source");
     super::run_command("verify", USAGE, options, |(options, [])| {
-        verify(&options).map(|()| 0).map_err(|error| anyhow!(error))
+        verify(&options).map(|()| 0).map_err(Into::into)
     })
 }
