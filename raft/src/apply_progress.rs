@@ -95,7 +95,7 @@ impl ApplyProgress {
         assert!(index <= self.handed_over, "only what was handed over can be applied");
         self.applied = self.applied.max(index);
         while self.unapplied.front().is_some_and(|stretch| stretch.last <= self.applied) {
-            let stretch = self.unapplied.pop_front().expect("just looked at");
+            let stretch = self.unapplied.pop_front().expect("just checked");
             self.unapplied_bytes -= stretch.bytes;
         }
         assert!(

@@ -16,7 +16,7 @@ use crate::{Index, NodeId, Suffrage};
 /// A probe may be rejected or repeated, so it carries entries only up to this size. The first entry
 /// of a term fits.
 pub(crate) const PROBE_BYTES_MAX: u64 = 256;
-/// Appends that are under way to one peer. The queue of a transport must have room for them.
+/// Appends that are under way to one peer. The queue of a transport must be able to hold them.
 pub(crate) const APPENDS_MAX: usize = 512;
 /// Heartbeat intervals between the heartbeats of a pausing peer that is behind or owes an answer.
 const BUSY_INTERVALS: u64 = 5;
@@ -96,7 +96,7 @@ impl Replica {
         Some(Delivery { silent_ms: now_ms - since_ms, failures: peer.bandwidth.failures })
     }
 
-    /// The peer looks for a leader, or may be gone. Either must not wait for the end of a pause.
+    /// The peer is searching for a leader, or may be gone. Either must not wait for the end of a pause.
     pub(crate) fn interrupt_pause(&mut self, peer: &NodeId) {
         if let Some(peer) = self.progress_of(peer) {
             peer.bandwidth.last_heartbeat = None;

@@ -1,4 +1,4 @@
-//! The replica's time, as the caller told it, and its seeded random numbers.
+//! The replica's time, as the caller reported it, and its seeded random numbers.
 
 use crate::config::{Config, Timing};
 

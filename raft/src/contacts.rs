@@ -79,7 +79,7 @@ pub(crate) struct Contacts {
     /// The last configuration that was known to be the newest.
     present: Option<(Index, Arc<Membership>)>,
     standing: Standing,
-    /// What the caller was last told in `Effects::contacts`.
+    /// What was last reported in `Effects::contacts`.
     reported: Vec<Contact>,
     /// Something has changed since `reported` was made.
     is_stale: bool,
@@ -274,7 +274,7 @@ impl Replica {
     /// Whether to use the new address from which a node has spoken.
     ///
     /// The leader knows which entries the node has acknowledged. A process on an older copy of the
-    /// node's data directory lacks some of them and must not take the node's place. A follower
+    /// node's data directory lacks some of them and must not replace the node. A follower
     /// leaves the decision to its leader as long as it hears one.
     fn accepts_address(&self, sender: &PeerIdentity, log_end: Option<LogId>) -> bool {
         let Some(member) = self.memberships.current().and_then(|m| m.get(&sender.id)) else {

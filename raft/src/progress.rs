@@ -43,7 +43,7 @@ pub(crate) struct PeerProgress {
     pub(crate) answers: PeerAnswers,
     /// A `LogRead` for this peer is running.
     pub(crate) reading: bool,
-    /// The commit index that the peer was told, as far as its log reaches.
+    /// The commit index that was sent to the peer, as far as its log reaches.
     pub(crate) commit_sent: Index,
     pub(crate) catch_up: CatchUp,
     /// The peer was removed, but is kept until it knows that.
@@ -84,7 +84,7 @@ pub(crate) struct Removal {
     pub(crate) removed_at: Index,
     /// When it is forgotten at the latest.
     pub(crate) until_ms: u64,
-    /// When it was first told a commit index that includes its removal.
+    /// When it was first sent a commit index that includes its removal.
     pub(crate) notified_ms: Option<u64>,
 }
 

@@ -72,13 +72,13 @@ impl Votes {
 /// State of a leader. It starts empty in each term (paper, figure 2: volatile state on leaders).
 #[derive(Debug)]
 pub(crate) struct LeaderState {
-    /// All other members, and removed members that were not told of their removal yet.
+    /// All other members, and removed members that were not notified of their removal yet.
     pub(crate) peers: Vec<PeerProgress>,
     /// Index of the term's first entry. Until it is committed, the leader does not know the true
     /// commit index (paper, sections 5.4.2 and 8).
     pub(crate) term_start: Index,
     pub(crate) heartbeat_due_ms: u64,
-    /// When the commit index last rose. Idle followers are told `Timing::commit_notify_ms` later.
+    /// When the commit index last rose. Idle followers are notified `Timing::commit_notify_ms` later.
     pub(crate) commit_rose_ms: u64,
     pub(crate) reads: Reads,
     pub(crate) transfer: Option<Transfer>,

@@ -112,8 +112,8 @@ fn a_leader_records_a_new_address_when_the_node_answers_but_not_for_an_older_cop
 fn a_leader_corrects_its_own_address() {
     let config = Config { address: "moved:0".into(), ..config() };
     let mut n = Solo::with(config, &[1], 1, vec![member(0, 100, Suffrage::Voter)]);
-    n.turn();
-    n.turn();
+    n.drive();
+    n.drive();
     let (_, membership) = n.replica.membership().unwrap();
     assert_eq!(&*membership.get(&node_id(0)).unwrap().address, "moved:0");
 }
@@ -138,6 +138,6 @@ fn a_member_that_is_added_again_is_reached_at_its_new_address() {
     n.hear_at(3, "before:3", pre_vote(3, id(1, 1)));
     assert_eq!(n.contacts, ["n1 n1:4002", "n2 n2:4002", "n3 before:3"]);
     n.replica.change_membership(Change::Add(member(3, 103, Suffrage::Voter))).unwrap();
-    n.turn();
+    n.drive();
     assert_eq!(n.contacts, ["n1 n1:4002", "n2 n2:4002", "n3 n3:4002"]);
 }

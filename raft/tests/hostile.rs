@@ -119,7 +119,7 @@ impl Victim {
         }
     }
 
-    fn turn(&mut self) {
+    fn drive(&mut self) {
         let effects = self.replica.take_effects();
         if let Some(append) = effects.append
             && self.random.percent(80)
@@ -171,7 +171,7 @@ fn no_message_makes_a_replica_panic() {
                 }
                 _ => {}
             }
-            v.turn();
+            v.drive();
             roles.insert(format!("{:?}", v.replica.role()));
         }
     }

@@ -91,7 +91,7 @@ fn two_incarnations_never_count_together_in_one_term() {
     );
     let term = Term(2);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     for from in [1, 2] {
         n.hear(from, Message::PreVoteReply { term, granted: true });
     }
@@ -165,7 +165,7 @@ fn a_recovered_node_answers_until_another_incarnation_is_filled_in() {
 fn a_leader_fills_in_its_own_incarnation_and_the_next_leader_continues() {
     // A copy of the database from another recovered node does not know this node's incarnation.
     let mut n = Solo::of(&[1], 1, vec![by_hand(0)]);
-    n.turn();
+    n.drive();
     assert!(n.replica.is_leader(), "a sole voter leads at once");
     next_heartbeat(&mut n);
     assert_eq!(incarnations(&n), [100]);
@@ -186,7 +186,7 @@ fn learners_and_non_voters_are_filled_in_too() {
         member(2, 0, Suffrage::Learner),
     ];
     let mut n = Solo::of(&[1], 1, members);
-    n.turn();
+    n.drive();
     assert!(n.replica.is_leader());
     let term = n.replica.term();
     for from in [1, 2] {

@@ -48,7 +48,7 @@ fn leader() -> Replica {
     replica
 }
 
-fn turn(replica: &mut Replica) -> usize {
+fn drive(replica: &mut Replica) -> usize {
     let mut effects = replica.take_effects();
     if let Some(append) = effects.append.take() {
         replica.durable(append.seq, append.last);

@@ -103,7 +103,7 @@ fn an_acknowledgement_waits_for_the_disk() {
     );
     assert!(!n.committed.contains(&id(1, 2)), "nor is it applied before");
     n.sync();
-    assert_eq!(only(n.turn()), Message::AppendReply { term: Term(1), matched: Index(2) });
+    assert_eq!(only(n.drive()), Message::AppendReply { term: Term(1), matched: Index(2) });
     assert!(n.committed.contains(&id(1, 2)));
 }
 
@@ -173,7 +173,7 @@ fn a_vote_leaves_only_when_it_is_on_disk() {
     n.disk_works = false;
     assert!(n.hear(1, vote(2, id(1, 1))).is_empty());
     n.sync();
-    assert_eq!(only(n.turn()), Message::VoteReply { term: Term(2), granted: true });
+    assert_eq!(only(n.drive()), Message::VoteReply { term: Term(2), granted: true });
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn all_servers_follow_a_higher_term() {
     assert_eq!(n.hard, HardState { term, voted_for: None });
     n.disk_works = false;
     n.replica.step(envelope(1, append(12, id(1, 1), Vec::new(), 0))).unwrap();
-    assert!(n.turn().is_empty(), "nothing leaves in a term that is not on disk");
+    assert!(n.drive().is_empty(), "nothing leaves in a term that is not on disk");
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_split_vote_is_repeated_soon() {
     let timeout_ms = config().timing.election_timeout_ms;
     let mut n = Solo::new(&[1], 1);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     n.hear(1, Message::PreVoteReply { term: Term(2), granted: true });
     assert!(n.replica.next_deadline_ms() >= 1000 + timeout_ms);
     let reply = only(n.hear(2, vote(2, id(1, 1))));
@@ -245,7 +245,7 @@ fn a_split_vote_is_repeated_soon() {
 fn candidates_ask_all_voters_and_lead_with_a_majority() {
     let mut n = Solo::new(&[1], 1);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     let sent = n.hear(2, Message::PreVoteReply { term: Term(2), granted: true });
     assert_eq!(names(&sent), [("n1", "Vote"), ("n2", "Vote")]);
     assert_eq!(n.hard, HardState { term: Term(2), voted_for: Some(node_id(0)) });
@@ -260,7 +260,7 @@ fn candidates_count_each_voter_once_and_non_members_never() {
     let members = (0..5).map(|at| member(at, 100 + at as u64, Suffrage::Voter)).collect();
     let mut n = Solo::of(&[1], 1, members);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     for from in [1, 2] {
         n.hear(from, Message::PreVoteReply { term: Term(2), granted: true });
     }
@@ -285,7 +285,7 @@ fn candidates_do_not_count_votes_of_an_older_term() {
     let mut n = Solo::new(&[1], 1);
     for _ in 0..2 {
         n.replica.campaign();
-        n.turn();
+        n.drive();
         let term = Term(n.replica.term().0 + 1);
         n.hear(1, Message::PreVoteReply { term, granted: true });
     }
@@ -298,7 +298,7 @@ fn candidates_do_not_count_votes_of_an_older_term() {
 fn candidates_follow_the_leader_of_their_term() {
     let mut n = Solo::new(&[1], 1);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     n.hear(1, Message::PreVoteReply { term: Term(2), granted: true });
     n.hear(2, append(2, id(1, 1), vec![entry(2, 2)], 0));
     assert_eq!(n.replica.leader(), Some(&node_id(2)));
@@ -355,7 +355,7 @@ fn leaders_pipeline_within_bounded_bytes() {
         n.replica.propose(payload("some payload or other")).unwrap();
     }
     let sent: Vec<usize> = n
-        .turn()
+        .drive()
         .into_iter()
         .filter(|e| e.to == node_id(1))
         .map(|e| if let Message::Append { entries, .. } = e.message { entries.len() } else { 0 })
@@ -372,7 +372,7 @@ fn a_second_leader_in_a_term_raises_an_alarm() {
     let mut n = Solo::new(&[1], 1);
     n.lead();
     assert!(n.replica.step(envelope(2, append(2, id(1, 1), Vec::new(), 0))).is_err());
-    n.turn();
+    n.drive();
     assert_eq!(n.alarms, [Alarm::TwoLeaders { term: Term(2), other: node_id(2) }]);
 }
 
@@ -413,7 +413,7 @@ fn a_new_incarnation_does_not_answer_for_the_old_one() {
     let mut misdirected = envelope(1, vote(5, id(9, 9)));
     misdirected.to = node_id(2);
     assert_eq!(n.replica.step(misdirected), Err(StepError::Misdirected));
-    assert!(n.turn().is_empty());
+    assert!(n.drive().is_empty());
 }
 
 #[test]
@@ -435,7 +435,7 @@ fn a_non_voter_without_a_leader_announces_itself_but_starts_no_election() {
         let mut n =
             Solo::of(&[1], 1, vec![member(0, 100, suffrage), member(1, 101, Suffrage::Voter)]);
         n.replica.campaign();
-        assert!(n.turn().is_empty());
+        assert!(n.drive().is_empty());
         assert_eq!(names(&n.tick_to(9000)), [("n1", "PreVote")]);
         assert!(n.hear(1, Message::PreVoteReply { term: Term(2), granted: true }).is_empty());
         assert_eq!((n.replica.term(), n.replica.role()), (Term(1), RoleKind::Follower));
@@ -448,7 +448,7 @@ fn many_late_rejections_are_not_taken_for_lost_entries() {
     n.lead();
     n.acknowledge(1, 2);
     n.replica.propose(payload("x")).unwrap();
-    n.turn();
+    n.drive();
     let term = n.replica.term();
     let denial = Message::AppendReject { term, prev: id(term.0, 2), hint: id(1, 1) };
     for _ in 0..9 {
@@ -473,7 +473,7 @@ fn a_denied_entry_that_is_found_again_raises_no_alarm() {
     n.lead();
     n.acknowledge(1, 2);
     n.replica.propose(payload("x")).unwrap();
-    n.turn();
+    n.drive();
     let term = n.replica.term();
     let found = Message::HeartbeatReply { term, round: 0, accepted: Index(2), matched: Index(2) };
     for now_ms in [1070, 1140, 1210, 1280, 1350, 1420] {
@@ -519,7 +519,7 @@ fn a_leader_whose_disk_hangs_steps_down_and_does_not_return() {
     n.acknowledge(1, 2);
     n.disk_works = false;
     n.replica.propose(payload("x")).unwrap();
-    n.turn();
+    n.drive();
     let mut steps = 0;
     while n.replica.is_leader() {
         steps += 10;
@@ -542,12 +542,12 @@ fn a_leader_whose_disk_hangs_steps_down_and_does_not_return() {
 fn a_single_voter_adds_no_second_voter_while_its_disk_hangs() {
     let mut n = Solo::of(&[1], 1, vec![member(0, 100, Suffrage::Voter)]);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     n.replica.change_membership(Change::Add(member(1, 101, Suffrage::Voter))).unwrap();
-    n.turn();
+    n.drive();
     n.disk_works = false;
     n.replica.propose(payload("x")).unwrap();
-    n.turn();
+    n.drive();
     let suffrage = |n: &Solo| n.replica.membership().unwrap().1.get(&node_id(1)).unwrap().suffrage;
     n.tick_to(2500);
     n.acknowledge(1, 4);
@@ -571,7 +571,7 @@ fn heartbeats_go_on_while_the_disk_is_slow() {
     n.lead();
     n.disk_works = false;
     n.replica.propose(payload("x")).unwrap();
-    n.turn();
+    n.drive();
     assert_eq!(names(&n.tick_to(1050)), [("n1", "Heartbeat"), ("n2", "Heartbeat")]);
 }
 
@@ -582,11 +582,11 @@ fn reads_wait_for_a_round_that_began_after_them() {
     let mut n = Solo::new(&[1], 1);
     n.lead();
     n.replica.read_index(ReadToken(1)).unwrap();
-    assert!(n.turn().is_empty(), "the term has committed nothing, so nothing can be known");
+    assert!(n.drive().is_empty(), "the term has committed nothing, so nothing can be known");
     let sent = n.acknowledge(1, 2);
     assert!(matches!(sent[0].message, Message::Heartbeat { round: 1, .. }));
     n.replica.read_index(ReadToken(2)).unwrap();
-    n.turn();
+    n.drive();
     let reply = |round| Message::HeartbeatReply {
         term: Term(2),
         round,
@@ -611,9 +611,9 @@ fn reads_share_a_round_and_a_later_answer_serves_earlier_rounds() {
     for token in 0..100 {
         n.replica.read_index(ReadToken(token)).unwrap();
     }
-    assert_eq!(n.turn().len(), 2);
+    assert_eq!(n.drive().len(), 2);
     n.replica.read_index(ReadToken(100)).unwrap();
-    n.turn();
+    n.drive();
     n.hear(
         1,
         Message::HeartbeatReply { term: Term(2), round: 2, accepted: Index(2), matched: Index(2) },
@@ -648,7 +648,7 @@ fn a_transfer_brings_the_target_up_to_date_and_then_tells_it() {
     assert_eq!(n.replica.transfer(Some(&node_id(9))), Err(TransferError::NotVoter));
     n.replica.transfer(Some(&node_id(2))).unwrap();
     assert!(matches!(n.replica.propose(payload("x")), Err(ProposeError::Transferring { .. })));
-    assert!(n.turn().iter().all(|e| e.message.name() != "TimeoutNow"));
+    assert!(n.drive().iter().all(|e| e.message.name() != "TimeoutNow"));
     let sent = n.acknowledge(2, 2);
     assert!(names(&sent).contains(&("n2", "TimeoutNow")));
     n.tick_to(1060);
@@ -678,7 +678,7 @@ fn a_change_waits_for_the_term_and_for_the_change_before() {
     n.acknowledge(1, 2);
     n.replica.change_membership(add(3)).unwrap();
     assert_eq!(n.replica.change_membership(add(4)), Err(ChangeError::NotReady));
-    n.turn();
+    n.drive();
     n.acknowledge(1, 3);
     n.replica.change_membership(add(4)).unwrap();
     assert_eq!(n.replica.change_membership(add(4)), Err(ChangeError::NotReady));
@@ -690,7 +690,7 @@ fn a_voter_joins_as_a_learner_and_votes_when_it_has_caught_up() {
     n.lead();
     n.acknowledge(1, 2);
     n.replica.change_membership(Change::Add(member(3, 103, Suffrage::Voter))).unwrap();
-    n.turn();
+    n.drive();
     let suffrage = |n: &Solo| n.replica.membership().unwrap().1.get(&node_id(3)).unwrap().suffrage;
     assert_eq!(suffrage(&n), Suffrage::Learner);
     // It does not count yet: n0 and n3 are no majority of three voters.
@@ -712,7 +712,7 @@ fn a_learner_that_was_slow_to_connect_becomes_a_voter_though_nothing_more_is_wri
     n.lead();
     n.acknowledge(1, 2);
     n.replica.change_membership(Change::Add(member(3, 103, Suffrage::Voter))).unwrap();
-    n.turn();
+    n.drive();
     n.acknowledge(1, 3);
     n.acknowledge(2, 3);
     let suffrage = |n: &Solo| n.replica.membership().unwrap().1.get(&node_id(3)).unwrap().suffrage;
@@ -753,7 +753,7 @@ fn a_removed_leader_serves_until_its_removal_is_committed() {
     n.lead();
     n.acknowledge(1, 2);
     n.replica.change_membership(Change::Remove(node_id(0))).unwrap();
-    n.turn();
+    n.drive();
     n.acknowledge(1, 3);
     assert!(n.replica.is_leader(), "its own copy does not count towards two of n1 and n2");
     let sent = n.acknowledge(2, 3);
@@ -773,7 +773,7 @@ fn a_node_may_start_elections_until_its_removal_is_committed() {
     n.lead();
     n.acknowledge(1, 2);
     n.replica.change_membership(Change::Remove(node_id(0))).unwrap();
-    n.turn();
+    n.drive();
     n.tick_to(1200);
     assert!(!n.replica.is_leader(), "the other was not heard for too long");
     assert_eq!(names(&n.tick_to(3000)), [("n1", "PreVote")]);
@@ -799,7 +799,7 @@ fn a_member_that_is_added_again_does_not_count_as_silent() {
     n.tick_to(1050);
     n.acknowledge(1, 2);
     n.replica.change_membership(Change::Remove(node_id(2))).unwrap();
-    n.turn();
+    n.drive();
     n.acknowledge(1, 3);
     n.replica.change_membership(Change::Add(member(2, 102, Suffrage::Voter))).unwrap();
     let contact_ms = n
@@ -817,7 +817,7 @@ fn the_last_voter_cannot_be_removed() {
     let members = vec![member(0, 100, Suffrage::Voter), member(1, 101, Suffrage::NonVoter)];
     let mut n = Solo::of(&[1], 1, members);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     assert_eq!(
         n.replica.change_membership(Change::Remove(node_id(0))),
         Err(ChangeError::LastVoter)
@@ -828,7 +828,7 @@ fn the_last_voter_cannot_be_removed() {
     );
     n.acknowledge(1, 2);
     n.replica.change_membership(Change::Remove(node_id(1))).unwrap();
-    let sent = n.turn();
+    let sent = n.drive();
     assert!(names(&sent).contains(&("n1", "Append")), "who is removed is told");
 }
 
@@ -879,7 +879,7 @@ fn a_distrusted_state_machine_gets_no_entries_until_a_snapshot_replaces_it() {
     assert_eq!(n.replica.offer_snapshot(&copy(2)), Err(SnapshotError::Stale), "it never goes back");
     assert_eq!(n.replica.offer_snapshot(&copy(3)), Ok(()));
     n.replica.snapshot_installed(copy(3));
-    n.turn();
+    n.drive();
     assert_eq!(n.replica.handed_over(), Index(4), "and goes on from there");
 }
 
@@ -889,7 +889,7 @@ fn late_votes_do_not_elect_a_node_that_installs_a_snapshot() {
     let (index, membership) =
         n.replica.membership().map(|(index, m)| (index, (**m).clone())).unwrap();
     n.replica.campaign();
-    n.turn();
+    n.drive();
     n.hear(1, Message::PreVoteReply { term: Term(2), granted: true });
     // The node asked for votes, was cut off, and the others went on without it.
     let copy = SnapshotMeta { last: id(1, 5), membership_index: index, membership };
@@ -897,11 +897,11 @@ fn late_votes_do_not_elect_a_node_that_installs_a_snapshot() {
     n.hear(1, Message::VoteReply { term: Term(2), granted: true });
     assert!(!n.replica.is_leader(), "its log is about to be replaced");
     n.replica.snapshot_installed(copy);
-    n.turn();
+    n.drive();
     assert_eq!(n.replica.handed_over(), Index(5));
     let mut n = Solo::new(&[1], 1);
     n.replica.campaign();
-    n.turn();
+    n.drive();
     n.hear(1, Message::PreVoteReply { term: Term(2), granted: true });
     n.replica.distrust_state_machine();
     n.hear(1, Message::VoteReply { term: Term(2), granted: true });
@@ -950,6 +950,6 @@ fn withheld_entries_stop_neither_votes_nor_replication() {
     assert_eq!((n.replica.commit(), n.replica.status().handed_over), (Index(5), Index(2)));
     assert!(n.replica.propose(payload("it says what becomes of entry 3")).is_ok());
     n.replica.withhold_from(None);
-    n.turn();
+    n.drive();
     assert_eq!(n.replica.status().handed_over, Index(5));
 }

@@ -68,7 +68,7 @@ fn payload(text: &str) -> Arc<[u8]> {
 }
 
 /// Takes the effects and queues the append. Returns the other effects.
-fn turn(replica: &mut Replica, disk: &mut Disk) -> Effects {
+fn drive(replica: &mut Replica, disk: &mut Disk) -> Effects {
     let mut effects = replica.take_effects();
     disk.waiting.extend(effects.append.take());
     assert!(effects.messages.is_empty(), "a single node talks to nobody");

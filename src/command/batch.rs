@@ -200,7 +200,7 @@ impl Batch {
     }
 }
 
-/// What the client of an interactive transaction was told. The transaction commits only if its
+/// What the client of an interactive transaction has observed. The transaction commits only if its
 /// steps give the same results again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
@@ -213,7 +213,7 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// In the place of a digest: every result is accepted.
+    /// Instead of a digest: every result is accepted.
     pub const ANY: u128 = 0;
 }
 

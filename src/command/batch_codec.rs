@@ -1,8 +1,8 @@
 //! The bytes of a [`Batch`] in a log entry, and of a [`BatchResult`] in an outcome. Pure functions.
 //!
 //! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `outcome`):
-//! - batch: told u8 (1: seed u64 and time i64 follow), state 21 bytes, vm_steps_max u64, steps len,
-//!   each: condition, statement, and if told a digest u128
+//! - batch: observed u8 (1: seed u64 and time i64 follow), state 21 bytes, vm_steps_max u64, steps len,
+//!   each: condition, statement, and if observed a digest u128
 //! - condition: tag u8 (0 none, 1 ok, 2 error, 3 not, 4 and, 5 or, 6 is autocommit), then a step
 //!   u32, a condition, or len and conditions
 //! - result: state 21 bytes, steps len, each by its tag: 0 skipped; 1 error: code i32, text;
@@ -27,9 +27,9 @@ const WITH_ROWID: u8 = 8;
 impl Batch {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.push(self.told.is_some().into());
-        if let Some(told) = &self.told {
-            out.extend_from_slice(&told.seed.to_le_bytes());
-            out.extend_from_slice(&told.time_us.to_le_bytes());
+        if let Some(observed) = &self.told {
+            out.extend_from_slice(&observed.seed.to_le_bytes());
+            out.extend_from_slice(&observed.time_us.to_le_bytes());
         }
         out.extend_from_slice(&self.state.encode());
         out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
@@ -40,28 +40,28 @@ impl Batch {
                 None => out.push(0),
             }
             encode_statement(out, &step.statement);
-            if let Some(told) = &self.told {
-                out.extend_from_slice(&told.digests[number].to_le_bytes());
+            if let Some(observed) = &self.told {
+                out.extend_from_slice(&observed.digests[number].to_le_bytes());
             }
         }
     }
 
     pub(super) fn decode(input: &mut Input<'_>) -> Result<Batch, DecodeError> {
-        let mut told =
+        let mut observed =
             Batch::decode_seed(input)?.map(|seed| Observed { seed, ..Observed::default() });
-        if let Some(told) = &mut told {
-            told.time_us = input.i64()?;
+        if let Some(observed) = &mut observed {
+            observed.time_us = input.i64()?;
         }
         let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
         let mut steps = Vec::new();
         for _ in 0..input.count(STEP_BYTES_MIN)? {
             let condition = decode_condition(input, Condition::DEPTH_MAX)?;
             steps.push(Step { condition, statement: decode_statement(input)? });
-            if let Some(told) = &mut told {
-                told.digests.push(u128::from_le_bytes(input.array()?));
+            if let Some(observed) = &mut observed {
+                observed.digests.push(u128::from_le_bytes(input.array()?));
             }
         }
-        Ok(Batch { steps, state, vm_steps_max, told })
+        Ok(Batch { steps, state, vm_steps_max, told: observed })
     }
 
     /// The beginning of a batch: the seed of an interactive transaction.

@@ -21,7 +21,7 @@
 //! - since feature level 4, commit: see `commit`; decide: see `decision`; load script: as load
 //!   commit, then vm_steps_max u64; reserve: see `reservation`
 //!
-//! Until the leader stamps a command, the place of its time holds how long it may wait for the
+//! Until the leader stamps a command, its time field holds how long it may wait for the
 //! write lock, in microseconds; 0: as long as the leader allows. That of its seed may hold a
 //! label, which only the leader's own process gives and reads.
 //!
@@ -82,7 +82,7 @@ pub enum DecodeError {
 }
 
 /// Writes time and seed into an encoded command. The leader sets them when it knows the command's
-/// place in the log, and the command is encoded before that.
+/// position in the log, and the command is encoded before that.
 ///
 /// # Panics
 /// `bytes` are too short for a command.

@@ -35,7 +35,7 @@ pub struct Commit {
     pub(crate) follows: Option<Index>,
     /// An earlier attempt may be in the log.
     pub(crate) is_resent: bool,
-    /// It has asked for the write lock, so it cannot be told to do that.
+    /// It has asked for the write lock, so it cannot be asked to do that.
     pub(crate) has_asked_for_lock: bool,
     /// All its writes have reserved rowids, so other reservations do not concern it.
     pub(crate) is_concurrent: bool,
@@ -46,7 +46,7 @@ pub struct Commit {
     pub(crate) steps: Vec<CommitStep>,
 }
 
-/// A statement of a transaction, and what its client was told.
+/// A statement of a transaction, and what its client has observed.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct CommitStep {
     pub statement: Statement,

@@ -135,7 +135,9 @@ impl Coordinator {
         check_script(source)?;
         let ReadOptions { callers, timeout, idempotency_key, .. } = options;
         let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX.max(*timeout))?;
-        source.check_space_for_sql(&self.settings.data_dir).map_err(Error::NoSpace)?;
+        source
+            .check_space_for_sql(&self.settings.data_dir)
+            .map_err(|error| Error::NoSpace(error.to_string()))?;
         let mut sections = Sections::new(source);
         while let Some(section) = sections.next_section().map_err(no_sql)? {
             for part in section.parts() {
@@ -164,10 +166,14 @@ impl Coordinator {
         let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX)?;
         let unfit = |text: String| Error::UnfitDatabase(text);
         let source = source.unpacked(&self.settings.data_dir).map_err(unfit)?;
-        let source = source.into_database(&self.settings.data_dir, &extensions).map_err(unfit)?;
+        let source = source
+            .into_database(&self.settings.data_dir, &extensions)
+            .map_err(|error| unfit(error.to_string()))?;
         let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
         let keys_bytes = self.node()?.shared().key_retention.lock().bytes;
-        upload.check_space_with(&self.settings.data_dir, keys_bytes).map_err(unfit)?;
+        upload
+            .check_free_space(&self.settings.data_dir, keys_bytes)
+            .map_err(|error| unfit(error.to_string()))?;
         let with_permit = |error| match error {
             Error::Request(text) if is_remote => {
                 Error::Request(format!("remote node failed to load: {text}"))

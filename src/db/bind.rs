@@ -22,13 +22,15 @@ pub enum BindError {
     Sqlite(SqliteError),
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("name {0:?} does not begin with a letter")]
+pub struct MalformedName(String);
+
 impl<'a> Binder<'a> {
-    /// # Errors
-    /// The text of the error when a name is malformed.
-    pub fn new(parameters: &'a [Parameter]) -> Result<Binder<'a>, String> {
+    pub fn new(parameters: &'a [Parameter]) -> Result<Binder<'a>, MalformedName> {
         for name in parameters.iter().filter_map(name_of) {
             if !name.chars().next().is_some_and(char::is_alphabetic) {
-                return Err(format!("name {name:?} does not begin with a letter"));
+                return Err(MalformedName(name.to_owned()));
             }
         }
         Ok(Binder { parameters, consumed: 0 })
@@ -125,7 +127,7 @@ mod tests {
     /// Runs every statement of `sql` and gives the values of all rows.
     fn run(sql: &str, parameters: &[Parameter]) -> Result<Vec<Option<i64>>, String> {
         let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();
-        let mut binder = Binder::new(parameters)?;
+        let mut binder = Binder::new(parameters).map_err(|error| error.to_string())?;
         let (mut rest, mut values) = (sql, Vec::new());
         while let (Some(mut statement), used) = connection.prepare(rest).unwrap() {
             binder.bind(&mut statement).map_err(|e| format!("{e:?}"))?;

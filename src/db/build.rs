@@ -3,7 +3,7 @@
 //! This is checked when a database is opened for writing, so that a wrong build never applies an
 //! entry. Fingerprints tell other nodes and backups which SQLite it is.
 
-use crate::db::sqlite::{Access, Connection};
+use crate::db::sqlite::{Access, Connection, SqliteError};
 use std::path::Path;
 
 /// The parts of the fingerprint of release 0.1.0. They never change.
@@ -60,9 +60,12 @@ pub fn check() -> Result<(), String> {
 /// # Errors
 /// SQLite cannot open a database in memory.
 pub fn compile_options() -> Result<Vec<String>, String> {
-    let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)
-        .map_err(|e| e.to_string())?;
-    connection.query_texts("PRAGMA compile_options").map_err(|e| e.to_string())
+    read_options().map_err(|error| error.to_string())
+}
+
+fn read_options() -> Result<Vec<String>, SqliteError> {
+    Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?
+        .query_texts("PRAGMA compile_options")
 }
 
 /// A line of text that is equal on two nodes only if they have the same SQLite with the same
@@ -71,15 +74,19 @@ pub fn compile_options() -> Result<Vec<String>, String> {
 /// # Errors
 /// The errors of [`compile_options`].
 pub fn fingerprint() -> Result<String, String> {
-    let mut options = compile_options()?;
+    describe_sqlite().map_err(|error| error.to_string())
+}
+
+fn describe_sqlite() -> Result<String, SqliteError> {
+    let mut options = read_options()?;
     options.retain(|o| !OPTIONS_OF_THE_TOOLCHAIN.iter().any(|t| o.starts_with(t)));
     Ok(format!("{} {}", rusqlite::version(), options.join(" ")))
 }
 
 /// What computes results besides our own code, which the feature level covers: SQLite with its
 /// options, and libm. Replicas with different engines are compared (`node::upgrade`).
-pub(crate) fn engine() -> Result<String, String> {
-    let digest = blake3::hash(fingerprint()?.as_bytes()).to_hex();
+pub(crate) fn engine() -> Result<String, SqliteError> {
+    let digest = blake3::hash(describe_sqlite()?.as_bytes()).to_hex();
     let libm = if LIBM == FIRST_LIBM { String::new() } else { format!(" libm {LIBM}") };
     Ok(format!("sqlite {} {} {}-bit{libm}", rusqlite::version(), &digest[..16], usize::BITS))
 }
@@ -101,7 +108,7 @@ pub(crate) fn fingerprint_for_peers() -> String {
 /// # Errors
 /// The errors of [`compile_options`].
 pub fn fingerprint_of_program() -> Result<String, String> {
-    Ok(format!("{FIRST_PROGRAM} {}", engine()?))
+    Ok(format!("{FIRST_PROGRAM} {}", engine().map_err(|error| error.to_string())?))
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub struct Kept {
     pub sent: Option<Index>,
 }
 
-/// The list has room for the entries below this index.
+/// The list can hold the entries below this index.
 pub(crate) const INDEX_END: u64 = 1 << 49;
 /// A bit in the index of the last entry that was sent. It also lets all changes be removed.
 const STOPPED: u64 = 1 << 63;
@@ -117,14 +117,18 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
     }))
 }
 
-/// Reads the changes behind `place`, until they have about `bytes_max` bytes.
+/// Reads the changes behind `cursor`, until they have about `bytes_max` bytes.
 ///
 /// # Errors
 /// The database cannot be read now.
-pub fn read(readers: &Readers, place: Cursor, bytes_max: usize) -> Result<ChangesFound, ReadError> {
+pub fn read(
+    readers: &Readers,
+    cursor: Cursor,
+    bytes_max: usize,
+) -> Result<ChangesFound, ReadError> {
     readers.ask(|connection| {
         connection.execute("BEGIN")?;
-        let found = find(connection, place, bytes_max);
+        let found = find(connection, cursor, bytes_max);
         connection.execute("COMMIT")?;
         found
     })
@@ -133,16 +137,16 @@ pub fn read(readers: &Readers, place: Cursor, bytes_max: usize) -> Result<Change
 /// As [`read`], in an open transaction.
 pub(super) fn find(
     connection: &Connection,
-    place: Cursor,
+    cursor: Cursor,
     bytes_max: usize,
 ) -> Result<ChangesFound, SqliteError> {
     let Some(setting) = Setting::read(connection)? else { return Ok(ChangesFound::Off) };
-    if place < Cursor::behind(setting.after) {
+    if cursor < Cursor::behind(setting.after) {
         return Ok(ChangesFound::Gone(setting.after));
     }
     let mut changes = Vec::new();
     let mut bytes = 0;
-    let mut chunks = Chunks::between(connection, row_of(place.index, 0), ROW_CHUNK_BEHIND)?;
+    let mut chunks = Chunks::between(connection, row_of(cursor.index, 0), ROW_CHUNK_BEHIND)?;
     while let Some((row, chunk)) = chunks.next()? {
         if bytes >= bytes_max {
             return Ok(ChangesFound::Next(changes, None));
@@ -152,7 +156,7 @@ pub(super) fn find(
         for (change, number) in Changes::new(records).zip(head.first..) {
             let change = change.map_err(|_| unreadable())?;
             let its_cursor = Cursor { index, number };
-            if its_cursor > place {
+            if its_cursor > cursor {
                 changes.push(ListedChange { place: its_cursor, time_us: head.time_us, change });
             }
         }

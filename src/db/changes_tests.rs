@@ -290,7 +290,7 @@ fn crashes_at(mut node: Node, statement: u64, action: &Action) -> Node {
 }
 
 #[test]
-fn old_changes_are_removed_and_readers_are_told() {
+fn old_changes_are_removed_and_readers_are_notified() {
     let mut node = Node::new();
     assert_eq!(changes_after(&node, Cursor::behind(Index(0))), ChangesFound::Off);
     node.execute(&["CREATE TABLE t(x)"]);

@@ -36,7 +36,7 @@
 //! schema finds the old one: this connection, the readers, and the node after a restart.
 
 use crate::db::sqlite::{
-    SqliteError, code, disk_failed, forget_disk_failure, memory, temporary_files_fill_disk,
+    Message, SqliteError, code, disk_failed, forget_disk_failure, memory, temporary_files_fill_disk,
 };
 use raft::Index;
 use std::path::Path;
@@ -124,14 +124,14 @@ impl Fatal {
                 .is_some_and(|code| CODES_OF_OTHER_PROCESSES.contains(&(code & 0xff)))
     }
 
-    /// Whether a disk had no room for a write. Call it on the thread that applied the entry.
+    /// Whether a disk had no space for a write. Call it on the thread that applied the entry.
     pub fn is_of_full_disk(&self) -> bool {
         // SQLite has the first code also for a table without free rowids.
         disk_failed()
             && matches!(self.sqlite_code, Some(code::SQLITE_FULL | code::SQLITE_IOERR_SHMSIZE))
     }
 
-    /// Whether a disk had no room for SQLite's temporary files. Call it on the thread that applied
+    /// Whether a disk had no space for SQLite's temporary files. Call it on the thread that applied
     /// the entry.
     pub fn is_of_temporary_files(&self) -> bool {
         temporary_files_fill_disk()
@@ -162,7 +162,7 @@ impl Fatal {
                 true,
             ),
             (_, Some(code::SQLITE_CORRUPT | code::SQLITE_NOTADB)) => {
-                ("the file is damaged: restore the whole data directory from a copy", false)
+                ("the file is damaged: restore the whole data directory from a backup", false)
             }
             (_, Some(code::SQLITE_BUSY)) => {
                 ("another process holds the file: end it, then start the node again", false)
@@ -180,7 +180,7 @@ impl Fatal {
                 true,
             ),
             (_, None) => (
-                "start the node again; if it ends the same way, restore the whole data directory from a copy",
+                "start the node again; if it ends the same way, restore the whole data directory from a backup",
                 true,
             ),
         };
@@ -222,9 +222,6 @@ const CODES_OF_THE_DISK: [i32; 6] = [
 /// cause that with SQL. It is the same on every node and does not mean that the file is damaged.
 const CORRUPT_BY_SQL: [i32; 2] = [code::SQLITE_CORRUPT | 1 << 8, code::SQLITE_CORRUPT | 2 << 8];
 
-/// SQLite's message for damaged pages. For a schema that it cannot read, the message is longer.
-const TEXT_DAMAGED: &str = "database disk image is malformed";
-
 /// Handles an error of internal SQL that clients' content may cause on every node alike. `Some`:
 /// the content is the cause, and this is SQLite's message.
 ///
@@ -257,7 +254,7 @@ pub(super) fn blame(error: &SqliteError) -> Blame {
     }
     match error.primary() {
         code::SQLITE_CORRUPT if CORRUPT_BY_SQL.contains(&error.code) => Blame::Statement,
-        code::SQLITE_CORRUPT if error.text == TEXT_DAMAGED => Blame::Machine,
+        code::SQLITE_CORRUPT if Message::of(&error.text) == Message::DamagedPages => Blame::Machine,
         primary if CODES_OF_OTHER_PROCESSES.contains(&primary) => Blame::Machine,
         code::SQLITE_CORRUPT
         | code::SQLITE_NOTADB

@@ -49,7 +49,7 @@ pub fn statements_may_grow(statements: &[Statement]) -> bool {
     statements.iter().any(|statement| split::statements(&statement.sql).into_iter().any(grows))
 }
 
-/// Looks at the word that says what a single statement does. It is the first one, or behind WITH
+/// Checks the word that says what a single statement does. It is the first one, or behind WITH
 /// the first outside of parentheses. What triggers do does not count: a full-text index is changed
 /// by triggers that insert, and its rows must be deletable.
 fn grows(statement: &str) -> bool {

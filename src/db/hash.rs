@@ -7,8 +7,8 @@
 //! The hash (BLAKE3) covers the schema in name order, and the rows of every table in key order with
 //! their exact types and values. This includes shadow tables of virtual tables, `sqlite_sequence`,
 //! planner statistics, and our own records of the applied entry and of request ids. It does not
-//! cover what may differ: the places of rows in the file, free pages, and what a node writes for
-//! itself in our own table (the membership, the mark of a copied database).
+//! cover what may differ: the positions of rows in the file, free pages, and what a node writes for
+//! itself in our own table (the membership, the mark of an installed snapshot).
 
 use crate::command::ValueRef;
 use crate::db::fatal::Fatal;

@@ -91,7 +91,7 @@ fn apply(node: &mut Node, log: &[Command], sizes: &[usize]) {
 }
 
 #[test]
-fn the_same_log_gives_the_same_hash_over_batches_restarts_and_copies() {
+fn the_same_log_gives_the_same_hash_over_batches_restarts_and_snapshots() {
     let log = log();
     let mut single = Node::new();
     apply(&mut single, &log, &[1]);

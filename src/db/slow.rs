@@ -1,6 +1,6 @@
 //! Notes SQL that takes long (`-slow-ms`), for `node::slow_log`.
 //!
-//! The threads that run SQL only look at an atomic number while this is off. They never wait: if
+//! The threads that run SQL only read an atomic number while this is off. They never wait: if
 //! more is slow than can be logged, the rest is counted.
 
 use super::read::pool::{ReadError, Readers};
@@ -120,7 +120,7 @@ impl Readers {
     }
 }
 
-/// The SQL in one line, without comments, with `?` in the place of every value. SQLite takes a text
+/// The SQL in one line, without comments, with `?` instead of every value. SQLite takes a text
 /// in double quotes for a value if no column has this name; so only those in `names` stay.
 pub fn without_values(sql: &str, names: &HashSet<String>) -> String {
     let mut out = String::with_capacity(sql.len());

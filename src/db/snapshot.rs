@@ -30,7 +30,7 @@ pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
     });
     let found = connection
         .query_texts("PRAGMA integrity_check(1)")
-        .map_err(|e| Fatal::sqlite("looking through it", &e))?;
+        .map_err(|e| Fatal::sqlite("checking it", &e))?;
     match found.as_slice() {
         [ok] if ok == "ok" => Ok(()),
         _ => Err(Fatal::damaged(&found.join("; ")).within(path)),

@@ -4,13 +4,14 @@
 //! It must never touch the node's database: the tables that a statement names need not exist.
 
 use crate::db::sqlite;
+use crate::db::sqlite::Message;
 use crate::db::sqlite::memory::Budget;
 use rusqlite::Connection;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 
-/// A syntax error and its place.
+/// A syntax error and its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{line}:{column}: {message}")]
 pub struct SyntaxError {
@@ -66,16 +67,13 @@ impl SyntaxChecker {
                 Err(rusqlite::Error::SqliteFailure(_, Some(message))) => (message, 0),
                 Err(_) => return Ok(()),
             };
-            return if is_syntax(&message) { Err(locate(sql, offset, message)) } else { Ok(()) };
+            return if Message::of(&message) == Message::Syntax {
+                Err(locate(sql, offset, message))
+            } else {
+                Ok(())
+            };
         }
     }
-}
-
-/// SQLite has one code for all errors in SQL. Only the text shows which one it is.
-fn is_syntax(message: &str) -> bool {
-    message.ends_with("syntax error")
-        || message.starts_with("unrecognized token")
-        || message == "incomplete input"
 }
 
 fn locate(sql: &str, offset: usize, message: String) -> SyntaxError {

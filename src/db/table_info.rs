@@ -15,7 +15,7 @@ pub struct Column {
     pub is_plain: bool,
     /// It is computed when it is read, and not stored.
     pub is_computed: bool,
-    /// Its place in the primary key, counted from 1. 0: it does not belong to the key.
+    /// Its position in the primary key, counted from 1. 0: it does not belong to the key.
     pub key: i64,
 }
 

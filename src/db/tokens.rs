@@ -147,7 +147,7 @@ pub enum Leading {
 
 const KEYWORD_CHARS_MAX: usize = 16;
 
-/// Looks at the first word of the first statement, after any blanks, comments and semicolons.
+/// Classifies the first word of the first statement, after any blanks, comments and semicolons.
 pub fn leading(sql: &str) -> Leading {
     let mut tokens = Tokens::new(sql);
     tokens.skip_blanks();

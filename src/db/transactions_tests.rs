@@ -391,7 +391,7 @@ const LONG: [&str; 24] = [
 ];
 
 #[test]
-fn a_crash_at_any_place_does_not_change_data_or_results() {
+fn a_crash_at_any_point_does_not_change_data_or_results() {
     let schema = [
         "CREATE TABLE t(id INTEGER PRIMARY KEY, v CHECK (v <> 'x'))",
         "CREATE TRIGGER tr AFTER INSERT ON t WHEN new.id BETWEEN 20 AND 25 BEGIN INSERT INTO t VALUES(new.id + 1, 0); END",

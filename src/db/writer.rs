@@ -133,7 +133,7 @@ impl Writer {
     }
 
     /// The entry up to which this database was copied from another node, if it was copied. While
-    /// that is still the applied entry, the log may end before it: the copy has replaced the
+    /// that is still the applied entry, the log may end before it: the snapshot has replaced the
     /// missing entries.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ impl Writer {
         self.commit_full()
     }
 
-    /// Makes this copy the beginning of a new cluster, durably. It has no members yet.
+    /// Makes this database the beginning of a new cluster, durably. It has no members yet.
     ///
     /// # Errors
     /// The machine failed; the process must stop.
@@ -270,7 +270,7 @@ impl Writer {
         self.lack.as_deref()
     }
 
-    /// This copy of the database is to be replaced, so it need not be right.
+    /// This replica is to be replaced, so it need not be right.
     pub fn ignore_lack(&mut self) {
         self.lack = None;
     }

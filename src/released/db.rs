@@ -26,6 +26,6 @@ impl Readers {
 #[doc(hidden)]
 impl Upload {
     pub fn check_room(&self, dir: &Path) -> Result<(), String> {
-        self.check_free_space(dir)
+        self.check_free_space(dir, 0).map_err(|error| error.to_string())
     }
 }

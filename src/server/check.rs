@@ -57,7 +57,7 @@ fn load_extensions(config: &Config) -> Result<(), String> {
     if wanted.paths.is_empty() {
         return Ok(());
     }
-    extensions::check_paths(&config.data_dir, &wanted.paths)?;
+    extensions::check_paths(&config.data_dir, &wanted.paths).map_err(|error| error.to_string())?;
     let temporary = std::env::temp_dir();
     let work = WorkDir::create(&temporary).map_err(super::context(&temporary.to_string_lossy()))?;
     extensions::offer(&work.path, wanted)

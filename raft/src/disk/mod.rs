@@ -4,7 +4,7 @@
 //! failed write or sync. `FsDisk` is a real directory; `SimDisk` is in memory and can crash.
 
 mod fs;
-mod sim;
+pub(crate) mod sim;
 
 use std::io;
 

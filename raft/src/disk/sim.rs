@@ -412,12 +412,16 @@ fn sectors(offset: usize, len: usize, sector_bytes: usize) -> impl Iterator<Item
     })
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("simulated power cut")]
+pub(crate) struct PowerCut;
+
 fn error_of(fault: Fault) -> io::Error {
     match fault {
         Fault::Full => io::Error::from(io::ErrorKind::StorageFull),
         Fault::Io => io::Error::other("simulated EIO"),
         Fault::Short => io::Error::new(io::ErrorKind::WriteZero, "simulated short write"),
-        Fault::PowerCut => io::Error::other("simulated power cut"),
+        Fault::PowerCut => io::Error::other(PowerCut),
     }
 }
 

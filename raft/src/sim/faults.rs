@@ -82,14 +82,14 @@ impl World {
                     self.push(down_ms * 1000, Event::Start { at });
                 }
             }
-            Action::Rot { who, place } => {
+            Action::Rot { who, seed } => {
                 if let Some(at) = self.find(who).filter(|at| self.may_lose(*at)) {
                     let synced = self.nodes[at]
                         .process
                         .as_ref()
                         .map_or((0, 0), |process| process.log.synced);
                     self.cut_power(at);
-                    self.rot(at, place, synced);
+                    self.rot(at, seed, synced);
                     self.push(50_000, Event::Start { at });
                 }
             }
@@ -112,12 +112,12 @@ impl World {
 
     /// Flips one bit in data that has been durable for a long time. The last batch is not changed,
     /// because the log cannot tell damage there from an unfinished write.
-    fn rot(&mut self, at: usize, place: u64, synced: (u64, u32)) {
+    fn rot(&mut self, at: usize, seed: u64, synced: (u64, u32)) {
         let node = &mut self.nodes[at];
         let Ok(names) = node.disk.list() else { return };
         let segments: Vec<&String> = names.iter().filter(|name| name.ends_with(".wal")).collect();
         let Some((newest, sealed)) = segments.split_last() else { return };
-        let mut choice = Chance::new(place);
+        let mut choice = Chance::new(seed);
         let early = **newest == format!("{:016x}.wal", synced.0) && synced.1 >= 3;
         let (name, from, to) = match sealed.first() {
             Some(name) if choice.percent(50) => (name.as_str(), 0, 12_000),

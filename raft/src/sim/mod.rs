@@ -66,7 +66,7 @@ fn silence_panics() {
         let usual = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if SILENT.get() {
-                PLACE.set(info.location().map_or(0, std::panic::Location::line));
+                PANIC_LINE.set(info.location().map_or(0, std::panic::Location::line));
             } else {
                 usual(info);
             }
@@ -76,7 +76,7 @@ fn silence_panics() {
 
 thread_local! {
     /// The line of the last failed assertion.
-    static PLACE: Cell<u32> = const { Cell::new(0) };
+    static PANIC_LINE: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Runs a plan to its end or to the first violation. With `print`, the trace goes to standard
@@ -102,7 +102,7 @@ fn guarded(world: &mut world::World, story: impl FnOnce(&mut world::World)) -> O
             let text = payload.downcast_ref::<String>().map(String::as_str);
             let what =
                 text.or(payload.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_string();
-            Violation { checker: "assertion", what: format!("{what} (line {})", PLACE.get()) }
+            Violation { checker: "assertion", what: format!("{what} (line {})", PANIC_LINE.get()) }
         }
     });
     Outcome { stats: world.stats, trace: world.trace.hash(), violation }

@@ -34,7 +34,7 @@ pub(super) enum Packet {
         token: u64,
         index: Option<(Term, Index)>,
     },
-    /// A copy of the state machine.
+    /// A snapshot of the state machine.
     Snapshot(Rc<State>),
     SnapshotDone {
         taken: Option<LogId>,

@@ -103,7 +103,7 @@ pub(super) struct Node {
     /// An operator has replaced the membership by hand, at this index.
     pub(super) reset_by_hand: Index,
     /// After a recovery by hand, another survivor had a longer log. This node starts no election
-    /// until it has a copy of that node's state.
+    /// until it has a snapshot of that node's state.
     pub(super) is_behind: bool,
     pub(super) machine: Machine,
     pub(super) clock: NodeClock,
@@ -274,8 +274,7 @@ impl World {
     /// Timeouts may come before or after the inputs.
     pub(super) fn iterate(&mut self, at: usize) {
         let local_ms = self.nodes[at].clock.local_us(self.now_us) / 1000;
-        let process =
-            self.nodes[at].process.as_mut().expect("a turn is taken by a process that lives");
+        let process = self.nodes[at].process.as_mut().expect("only a live process handles events");
         if process.iteration_us.is_none_or(|due_us| due_us > self.now_us) {
             return;
         }

@@ -77,7 +77,7 @@ pub(super) enum Action {
     /// Cuts the power, and damages a part of the log.
     Rot {
         who: Target,
-        place: u64,
+        seed: u64,
     },
     /// The node loses all its data and returns with a new incarnation.
     Wipe {
@@ -379,7 +379,7 @@ fn disk(nodes: u8, chance: &mut Chance) -> Action {
         6 | 7 => {
             Action::DiskSlow { who, sync_ms: chance.pick(&[30, 200, 900]), for_ms: for_ms * 2 }
         }
-        8 => Action::Rot { who, place: chance.below(1 << 32) },
+        8 => Action::Rot { who, seed: chance.below(1 << 32) },
         _ => Action::Wipe { who },
     }
 }

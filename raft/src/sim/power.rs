@@ -6,6 +6,7 @@ use super::log::LogThread;
 use super::node::{Condition, Input, Node, Process};
 use super::world::{Event, World};
 use crate::disk::Fault;
+use crate::disk::sim::PowerCut;
 use crate::wal::{self, Wal, WalError, WalOptions};
 use crate::{ClusterId, Incarnation, Index, Member, Membership, RecoveredState, Replica, Suffrage};
 use std::sync::Arc;
@@ -135,7 +136,7 @@ impl World {
         node.disk.crash(&mut |unit| match style {
             0 => false,
             1 => true,
-            // Keep the writes in order up to some place.
+            // Keep the writes in order up to some position.
             2 => unit.op() < first + cut,
             _ => chance.percent(share),
         });
@@ -160,7 +161,7 @@ impl World {
     /// The log has failed. The server's process ends, and its supervisor starts it again.
     pub(super) fn log_failed(&mut self, at: usize, error: &WalError) {
         self.trace.note(self.now_us, || format!("n{at} stops: {error}"));
-        let power = error.to_string().contains("power cut");
+        let power = matches!(error, WalError::Io { source, .. } if source.get_ref().is_some_and(|cause| cause.is::<PowerCut>()));
         self.end(at);
         if power {
             self.cut_power(at)

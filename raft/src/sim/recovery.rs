@@ -3,7 +3,7 @@
 //!
 //! This works as in the server. On the node with the longest log, everything in the log counts as
 //! committed, and the log is reset after it. The other nodes take over the new membership. They
-//! vote, but start no election until they have a copy of that node's database.
+//! vote, but start no election until they have a snapshot of that node's database.
 
 use super::check::history::Fingerprint;
 use super::node::{Condition, Input, first_incarnation};
@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    /// Sends a snapshot to the nodes that wait for a copy of the database. In the server, these
+    /// Sends a snapshot to the nodes that wait for one. In the server, these
     /// nodes ask the leader for it.
     pub(super) fn send_missing_snapshots(&mut self) {
         let Some(leader) = self.leader() else { return };

@@ -95,7 +95,7 @@ actions! {
     "disk_full" DiskFull { who, for_ms }
     "disk_hang" DiskHang { who, for_ms }
     "disk_slow" DiskSlow { who, sync_ms, for_ms }
-    "rot" Rot { who, place }
+    "rot" Rot { who, seed }
     "wipe" Wipe { who }
     "partition" Partition { side, for_ms }
     "cut_out" CutOut { who, for_ms }

@@ -50,7 +50,7 @@ pub(super) struct SegmentHeader {
     pub base: LogId,
     /// Where the records of the previous segment end.
     pub prev_end: u32,
-    /// The chain value at that place.
+    /// The chain value at that position.
     pub prev_chain: u32,
     pub hard_state: HardState,
 }
@@ -143,7 +143,7 @@ pub(super) enum RecordKind {
     /// Removes all entries after `id`.
     Truncate,
     /// The log was opened again here. `id.term` has a new salt. It changes the chain value, so that
-    /// records behind this place, which a crash may have left, never continue the chain.
+    /// records behind this position, which a crash may have left, never continue the chain.
     Reopen,
     /// Says only that everything before it is durable (`synced_to`).
     Mark,

@@ -135,7 +135,7 @@ impl Pool {
         format!("{:016x}{SPARE_SUFFIX}", self.spare_next - 1)
     }
 
-    /// Creates a segment with this header and room for at least `records_bytes` bytes of records.
+    /// Creates a segment with this header and space for at least `records_bytes` bytes of records.
     /// On return, the file and its name are durable.
     pub fn create_segment(
         &mut self,

@@ -78,7 +78,7 @@ impl Wal {
         let name = segment_name(point.segment);
         let (mut offset, mut chain) = (point.offset, point.chain);
         // Continue where the last read stopped. But after a truncation the point lies behind that
-        // place, and then the point is right.
+        // position, and then the point is right.
         if let Some((last, stop_offset, stop_chain)) = reader.stop.take()
             && last.index.next() == start
             && stop_offset >= offset

@@ -241,7 +241,7 @@ fn check_newest(segment: &OpenSegment, state: &mut LogState) -> Result<Newest, W
         }
     };
     let end = scanner.offset;
-    // A valid record after the bad place proves what was durable when it was written. The records
+    // A valid record after the bad position proves what was durable when it was written. The records
     // since the last sync may reach the disk in any order, so a hole among them is an unfinished
     // write. But if `synced_to` of a later record lies after the hole, the hole was once filled and
     // durable: that is damage.

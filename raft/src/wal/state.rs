@@ -11,7 +11,7 @@ use crate::{HardState, Index, LogId, Term};
 /// There is one reading point for about this many bytes. A read skips at most this much.
 const POINT_BYTES: u64 = 64 * 1024;
 
-/// A place where reading can start. It serves the entries from its own first one up to the next
+/// A position where reading can start. It serves the entries from its own first one up to the next
 /// point. They are all in its segment, and none of them was truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Point {

@@ -32,7 +32,7 @@ pub(super) struct SegmentWriter {
     synced_to: u64,
 }
 
-/// A record without the fields that depend on its place.
+/// A record without the fields that depend on its position.
 pub(super) struct Record<'a> {
     pub kind: RecordKind,
     pub truncates: bool,
@@ -105,7 +105,7 @@ impl SegmentWriter {
         self.len_bytes - self.end()
     }
 
-    /// Adds a record to the buffer. Returns its header and place. Nothing is guaranteed to be
+    /// Adds a record to the buffer. Returns its header and position. Nothing is guaranteed to be
     /// written before `flush`.
     pub fn push(&mut self, record: &Record<'_>) -> Result<(RecordHeader, Location), WalError> {
         assert!(self.fits(record.payload.len() as u64), "the owner rolls before a segment is full");
@@ -135,7 +135,7 @@ impl SegmentWriter {
         assert_eq!(
             self.end(),
             offset + header.record_bytes(),
-            "a record takes the place that it was given"
+            "a record takes the position that it was given"
         );
         Ok((header, location))
     }

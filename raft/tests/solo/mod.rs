@@ -85,7 +85,7 @@ impl Solo {
     }
 
     /// Takes effects until there are none. Unless the disk hangs, appends are synced at once.
-    pub fn turn(&mut self) -> Vec<Envelope> {
+    pub fn drive(&mut self) -> Vec<Envelope> {
         loop {
             let effects = self.replica.take_effects();
             let idle = effects.is_empty();
@@ -124,13 +124,13 @@ impl Solo {
 
     pub fn hear(&mut self, from: usize, message: Message) -> Vec<Envelope> {
         self.replica.step(envelope(from, message)).unwrap();
-        self.turn()
+        self.drive()
     }
 
     /// As `hear`, but from an address that is not in the membership.
     pub fn hear_at(&mut self, from: usize, address: &str, message: Message) -> Vec<Envelope> {
         self.replica.step_from(&address.into(), envelope(from, message)).unwrap();
-        self.turn()
+        self.drive()
     }
 
     pub fn ids(&self) -> Vec<LogId> {
@@ -141,7 +141,7 @@ impl Solo {
     pub fn lead(&mut self) -> Vec<Envelope> {
         let term = Term(self.replica.term().0 + 1);
         self.replica.campaign();
-        self.turn();
+        self.drive();
         self.hear(1, Message::PreVoteReply { term, granted: true });
         let sent = self.hear(1, Message::VoteReply { term, granted: true });
         assert!(self.replica.is_leader());
@@ -155,7 +155,7 @@ impl Solo {
 
     pub fn tick_to(&mut self, now_ms: u64) -> Vec<Envelope> {
         self.replica.tick(now_ms);
-        self.turn()
+        self.drive()
     }
 }
 

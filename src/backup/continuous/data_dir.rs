@@ -148,8 +148,9 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Back
 pub fn of_file(file: File, dir: &Path) -> Result<Database, BackupError> {
     let bytes = file.metadata().context("the file cannot be read")?.len();
     let source = LoadSource::File { file, bytes }.into_database(dir, &extensions::offered());
-    let mut upload = source.and_then(Upload::check).map_err(BackupError::other)?;
-    upload.check_free_space(dir).map_err(BackupError::other)?;
+    let mut upload =
+        Upload::check(source.map_err(BackupError::other)?).map_err(BackupError::other)?;
+    upload.check_free_space(dir, 0).map_err(BackupError::other)?;
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(fatal)?;
     let mut database = Database::new(writer, options);

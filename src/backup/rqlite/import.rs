@@ -245,7 +245,7 @@ impl Target {
             Err(error) if lacks_extension(&error) => Err(error).advise(NAME_EXTENSION),
             checked => checked.map_err(BackupError::other),
         };
-        checked?.check_free_space(&self.dir).map_err(BackupError::other)
+        checked?.check_free_space(&self.dir, 0).map_err(BackupError::other)
     }
 
     /// Makes the database durable under its name. Gives what it holds.

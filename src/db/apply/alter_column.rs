@@ -17,7 +17,7 @@ use crate::db::policy::settings::PragmaSetting;
 use crate::db::policy::{authorizer, shadow};
 use crate::db::quote::{identifier, literal};
 use crate::db::sqlite::memory::Budget;
-use crate::db::sqlite::{Script, SqliteError, Step, code};
+use crate::db::sqlite::{Message, Script, SqliteError, Step, code};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Token, Tokens};
@@ -117,26 +117,26 @@ struct Plan {
 }
 
 impl Applier {
-    /// Runs the statement, or leaves nothing of it. The entry must be alone. The inner error is the
-    /// text for the client.
+    /// Runs the statement, or leaves nothing of it. The entry must be alone. `Some`: it has failed,
+    /// with this text as its result.
     pub fn alter_column(
         &mut self,
         run: &mut Run<'_>,
         alter: &AlterColumn<'_>,
-    ) -> Result<Result<(), String>, Fatal> {
+    ) -> Result<Option<String>, Fatal> {
         let random = Random::for_statement(run.entry.index, run.entry.seed, run.statements);
         context::with(|c| c.random.replace(random));
         run.statements += 1;
         if run.is_out_of_steps() {
-            return Ok(Err(TEXT_WRITE_TIMEOUT.to_owned()));
+            return Ok(Some(TEXT_WRITE_TIMEOUT.to_owned()));
         }
         let plan = match self.plan_column(run, alter) {
             Ok(plan) => plan,
-            Err(error) => return self.sql_error(run, error).map(Err),
+            Err(error) => return self.sql_error(run, error).map(Some),
         };
         // This also makes virtual tables write what they hold, before the schema is read again.
         if let Some(text) = self.try_set_savepoint()? {
-            return Ok(Err(text));
+            return Ok(Some(text));
         }
         let (counters, settings) = (self.save_counters(), self.pragmas.settings);
         self.observers.written.add(TableSet::ALL);
@@ -164,16 +164,16 @@ impl Applier {
                 self.roll_back_to_savepoint()?;
             }
             if let Some(text) = self.try_release_savepoint()? {
-                return Ok(Err(text));
+                return Ok(Some(text));
             }
         }
         match altered {
             Ok(is_converted) => {
                 let converted = is_converted.then_some(plan.table.as_str());
                 self.observers.changes.add_altered(alter.sql, converted);
-                self.observers.schema.follow_changes(&self.connection).map(Ok)
+                self.observers.schema.follow_changes(&self.connection).map(|()| None)
             }
-            Err(error) => self.sql_error(run, error).map(Err),
+            Err(error) => self.sql_error(run, error).map(Some),
         }
     }
 
@@ -291,9 +291,9 @@ impl Applier {
             Ok(())
         })?;
         let read = || self.connection.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1");
-        // The trial was a temporary table, which may call more functions than an ordinary one.
+        // The definition was checked on a temporary table, which may call more functions than an ordinary one.
         Ok(written.and_then(|()| read()).map_err(|cause| match cause.primary() {
-            code::SQLITE_CORRUPT if cause.text.starts_with("malformed database schema") => {
+            code::SQLITE_CORRUPT if Message::of(&cause.text) == Message::MalformedSchema => {
                 error(cause.text)
             }
             _ => cause,
@@ -325,7 +325,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Runs SQL by the rules and within the limits of the client, up to its first value.
+    /// Runs SQL under the policy and within the limits of the client, up to its first value.
     pub(super) fn run_part(
         &mut self,
         run: &mut Run<'_>,

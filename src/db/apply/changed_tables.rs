@@ -20,7 +20,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 const DOING: &str = "looking up what has changed";
-/// The longest description of a table. Each chunk has a copy, which must leave room for rows.
+/// The longest description of a table. Each chunk has a copy, which must leave space for rows.
 const TABLE_BYTES_MAX: usize = CHUNK_BYTES / 2;
 
 /// The tables that were described since the schema last changed, as records.

@@ -73,7 +73,7 @@ pub struct Checkpoints {
     /// Reads that are held off when the WAL gets large.
     readers: Option<Arc<Readers>>,
     attempts: Attempts,
-    /// A copy, a backup or a hash is running. Its read takes too long to wait for it.
+    /// A snapshot transfer, a backup or a hash is running. Its read takes too long to wait for it.
     is_pinned: bool,
     pub background: Checkpointer,
     /// When the WAL last reached `MOVE_PAGES`.
@@ -252,7 +252,7 @@ impl Checkpoints {
             log::warn!(
                 target: "store",
                 "the -wal file has {} MB and cannot be reused: a read holds it. The oldest read of this node runs for \
-                 {:.1} s; a copy for another node, or another process, may read too",
+                 {:.1} s; a snapshot for another node, or another process, may read too",
                 u64::from(pages) * PAGE_BYTES / 1_000_000,
                 oldest.as_secs_f64()
             );
@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_do_not_wait_for_a_copy_that_is_under_way() {
+    fn writes_do_not_wait_for_a_snapshot_that_is_under_way() {
         let mut checkpoints = Checkpoints::new(4096);
         assert_eq!(checkpoints.hold_time(Duration::ZERO), HOLD_TIME);
         checkpoints.attempts.failed();

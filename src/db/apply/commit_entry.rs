@@ -1,5 +1,5 @@
 //! Applies a [`Commit`]. The leader has decided that the transaction commits, so no result of a
-//! step changes that here. A write whose result is not the one that the client was told is noted as
+//! step changes that here. A write whose result is not the one that the client has observed is noted as
 //! a deviation, which raises an alarm.
 
 use crate::command::{Code, Commit, Outcome, SqlError};
@@ -15,7 +15,7 @@ use raft::Index;
 const TEXT_DEVIATES: &str = "outcome unknown: the transaction is in the log, but not all of its \
                              statements ended there as they had for this client. Read its data";
 
-/// How the steps of an entry compare with what the client was told.
+/// How the steps of an entry compare with what the client has observed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Agreement {
     Equal,
@@ -106,7 +106,7 @@ impl Applier {
 
 impl Writer {
     /// The last entry since the previous call in which a write of a transaction had another result
-    /// than its client was told.
+    /// than its client has observed.
     pub(crate) fn take_deviation(&mut self) -> Option<Index> {
         self.applier.deviation.take()
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub enum Item {
     Command(Command),
-    /// A command with SQL, still encoded. It is decoded when its turn comes and dropped before the
+    /// A command with SQL, still encoded. It is decoded just before it is applied, and dropped before the
     /// next one, so that all of them reuse the same memory.
     Encoded(Arc<[u8]>),
     /// A leader's first entry; only moves the applied index.
@@ -23,7 +23,7 @@ impl Item {
     /// What an entry of the log holds.
     ///
     /// # Errors
-    /// This build does not understand the command. It must not be skipped: this copy of the
+    /// This build does not understand the command. It must not be skipped: this replica of the
     /// database would differ from the others for good. A command with SQL is checked only when it
     /// is applied.
     pub fn decode(entry: &Entry) -> Result<Item, DecodeError> {

@@ -8,7 +8,7 @@
 use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
 use crate::db::quote::identifier;
 use crate::db::sqlite::memory::Budget;
-use crate::db::sqlite::{Connection, SqliteError, code};
+use crate::db::sqlite::{Connection, Message, SqliteError, code};
 use crate::db::table_info;
 use crate::db::tokens::{Token, Tokens};
 
@@ -45,8 +45,9 @@ pub fn check(connection: &Connection) -> Result<(), SqliteError> {
             c.noticed.set(Noticed::NOTHING);
         });
         let Err(error) = connection.prepare(&sql) else { continue };
-        // For a refused function, SQLite has its own text and no error code.
-        if error.primary() == code::SQLITE_AUTH || error.text.starts_with("not authorized") {
+        if error.primary() == code::SQLITE_AUTH
+            || Message::of(&error.text) == Message::NotAuthorized
+        {
             return Err(error);
         }
     }

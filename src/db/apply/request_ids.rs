@@ -147,7 +147,7 @@ impl Known {
     }
 
     fn pop_front(&mut self, class: Class) -> Kept {
-        let kept = self.kept[class as usize].pop_front().expect("the caller looked");
+        let kept = self.kept[class as usize].pop_front().expect("the caller has checked");
         self.remove(&kept);
         kept
     }

@@ -18,7 +18,7 @@ use crate::db::policy::authorizer;
 use crate::db::policy::context::{self, Authority, AuthorityGuard};
 use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::literal;
-use crate::db::sqlite::{Connection, Script, SqliteError};
+use crate::db::sqlite::{Connection, Script, SqliteError, code};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
 use crate::db::tokens::{Token, Tokens};
@@ -149,7 +149,7 @@ impl Applier {
             if exists(&self.connection, name)? {
                 return Ok(Some(format!("table {name} already exists")));
             }
-            if let Err(text) = check(&self.connection, name, sql) {
+            if let Err(SqliteError { text, .. }) = check(&self.connection, name, sql) {
                 return Ok(Some(format!("virtual table {name}: {text}")));
             }
             let (definition, name, sql) = (sql.clone(), literal(name), literal(sql));
@@ -194,30 +194,30 @@ fn exists(connection: &Connection, name: &str) -> Result<bool, Fatal> {
 
 /// Whether a client could have created this table with this definition, as far as SQLite can tell
 /// without creating it.
-fn check(connection: &Connection, name: &str, sql: &str) -> Result<(), String> {
+fn check(connection: &Connection, name: &str, sql: &str) -> Result<(), SqliteError> {
+    let refuse = |text: &str| Err(SqliteError { code: code::SQLITE_ERROR, text: text.to_owned() });
     let mut tokens = Tokens::new(sql);
     let is_named = are(&mut tokens, "create virtual table")
         && tokens.next().is_some_and(|token| token.name() == name);
     if !is_named || !is(&mut tokens, "using") {
-        return Err("it is defined as something else".to_owned());
+        return refuse("it is defined as something else");
     }
     if let Some(refusal) = authorizer::ddl_refusal(sql) {
-        return Err(refusal.to_owned());
+        return refuse(refusal);
     }
     let module = match tokens.next() {
         Some(Token::Word(module) | Token::Quoted(module)) => module,
         _ => "",
     };
-    if !table_info::is_module(connection, module).map_err(|error| error.text)? {
-        return Err(format!("no such module: {module}"));
+    if !table_info::is_module(connection, module)? {
+        return refuse(&format!("no such module: {module}"));
     }
     let _guard = AuthorityGuard::new(Authority::Client);
     context::with(|c| c.refusal.set(None));
-    let reported =
-        |error: SqliteError| context::with(|c| c.refusal.take()).map_or(error.text, str::to_owned);
-    match connection.prepare(sql).map_err(reported)? {
-        (Some(_), used) if used == sql.len() => Ok(()),
-        _ => Err("its definition has something behind it".to_owned()),
+    match connection.prepare(sql) {
+        Ok((Some(_), used)) if used == sql.len() => Ok(()),
+        Ok(_) => refuse("its definition has something behind it"),
+        Err(error) => context::with(|c| c.refusal.take()).map_or(Err(error), refuse),
     }
 }
 

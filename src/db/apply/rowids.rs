@@ -46,7 +46,7 @@ pub fn on_write(table: &str, rowid: i64) {
 pub struct FullTables(Vec<String>);
 
 impl FullTables {
-    /// Looks at all ordinary tables, with one seek for each.
+    /// Checks all ordinary tables, with one seek for each.
     pub fn open(connection: &Connection) -> Result<FullTables, Fatal> {
         let full = FullTables::among(connection, TableSet::ALL)?;
         full.0.iter().for_each(|table| SUSPECTS.lock().add(TableSet::of(table)));

@@ -84,7 +84,7 @@ impl Used {
 /// The string that runs.
 #[derive(Default)]
 pub struct StringRun {
-    /// Its place in the request.
+    /// Its position in the request.
     pub number: usize,
     /// How many results there were before its own.
     pub results_before: usize,
@@ -133,7 +133,7 @@ impl ClientState {
 }
 
 pub struct OpenTransaction {
-    /// The place of its first result.
+    /// The position of its first result.
     pub results: ResultPosition,
     /// A savepoint has begun it, and ends it when it is released.
     pub by_savepoint: bool,
@@ -148,7 +148,7 @@ pub struct ResultPosition {
     pub trail: usize,
 }
 
-/// Results from a place on that must become errors with this text.
+/// Results from a position on that must become errors with this text.
 pub struct UndoneResults {
     pub from: ResultPosition,
     pub text: &'static str,

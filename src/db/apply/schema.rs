@@ -47,7 +47,7 @@ pub fn may_fail_partly<'a>(
 }
 
 pub struct SchemaMemory {
-    /// The statements of requests, and those of sessions, which are compiled by other rules.
+    /// The statements of requests, and those of sessions, which are compiled under another policy.
     caches: [StatementCache<StatementInfo>; 2],
     /// The PRAGMAs with which those of sessions were compiled.
     session_settings: PragmaSettings,

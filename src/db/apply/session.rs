@@ -147,7 +147,8 @@ fn failed(code: Code, text: impl Into<String>) -> Stepped {
     Stepped::Done(Err(SqlError::new(code, text)))
 }
 
-/// The error of a statement that has failed with this text.
+/// The error of a statement that has failed with this text. Feature level 3 defines the code by
+/// the text, also if a trigger raises it, and outcomes store both.
 fn error_of(run: &Run<'_>, text: String) -> Stepped {
     let code = match text.as_str() {
         TEXT_FOREIGN_KEY => Code::FOREIGN_KEY,
@@ -169,7 +170,7 @@ fn as_read(cached: &Cached<StatementInfo>) -> Option<StatementInfo> {
     (cached.meta.readonly || cached.meta.leading == Leading::Pragma).then_some(read)
 }
 
-/// Makes the authorizer use the rules for sessions until it is dropped.
+/// Makes the authorizer use the policy for sessions until it is dropped.
 struct SessionPolicy;
 
 impl SessionPolicy {
@@ -435,8 +436,8 @@ impl Applier {
         supervision::show(&step.sql, session.statements);
         let mut run = session.run();
         let stepped = match self.alter_column(&mut run, alter)? {
-            Ok(()) => done(),
-            Err(text) => error_of(&run, text),
+            None => done(),
+            Some(text) => error_of(&run, text),
         };
         (session.statements, session.used) = (run.statements, run.used);
         Ok(stepped)

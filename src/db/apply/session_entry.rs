@@ -1,5 +1,5 @@
 //! Applies a [`Batch`]: steps that were sent together, or an interactive transaction of feature
-//! level 3, which commits only if its steps give the results that its client was told.
+//! level 3, which commits only if its steps give the results that its client has observed.
 
 use crate::command::{
     Batch, BatchResult, Code, Level, Observed, Outcome, SqlError, Statement, StatementResult,
@@ -52,10 +52,10 @@ impl Applier {
         let new =
             |index, seed| SessionRun::new(batch.state, index, seed, batch.vm_steps_max, is_alone);
         let result = match &batch.told {
-            Some(told) => {
-                let mut session = new(0, told.seed);
+            Some(observed) => {
+                let mut session = new(0, observed.seed);
                 self.enter_session(&session)?;
-                let result = self.validate(&mut session, batch, told)?;
+                let result = self.validate(&mut session, batch, observed)?;
                 self.leave_session(&session)?;
                 result.map(|result| BatchResult { steps: vec![Some(result)], state: session.state })
             }
@@ -70,7 +70,7 @@ impl Applier {
         &mut self,
         session: &mut SessionRun,
         batch: &Batch,
-        told: &Observed,
+        observed: &Observed,
     ) -> Result<Option<StepResult>, Fatal> {
         if batch.is_question() {
             return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));
@@ -79,8 +79,8 @@ impl Applier {
             // Its node had not heard of the new level yet, at which no replica decides.
             return Ok(Some(Err(conflict())));
         }
-        context::with(|c| c.now_us.set(Some(told.time_us)));
-        for (number, (step, digest)) in batch.steps.iter().zip(&told.digests).enumerate() {
+        context::with(|c| c.now_us.set(Some(observed.time_us)));
+        for (number, (step, digest)) in batch.steps.iter().zip(&observed.digests).enumerate() {
             let is_last = number + 1 == batch.steps.len();
             // An earlier COMMIT has failed for the client, and must not succeed now.
             session.may_commit = is_last;

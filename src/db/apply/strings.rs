@@ -42,7 +42,7 @@ impl Applier {
         let started = Instant::now();
         let mut binder = match Binder::new(&string.parameters) {
             Ok(binder) => binder,
-            Err(text) => return Ok(failed(text, false)),
+            Err(error) => return Ok(failed(error.to_string(), false)),
         };
         let mut script = Script::new(&string.sql);
         let mut any = false;

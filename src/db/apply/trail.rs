@@ -66,7 +66,7 @@ struct EntryTrail {
     is_written: bool,
 }
 
-/// A place between two statements of a string.
+/// A position between two statements of a string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// Bytes of the string.
@@ -132,7 +132,7 @@ impl Trail {
         self.of_entry.results.len()
     }
 
-    /// The gathered results from a place on, to correct them.
+    /// The gathered results from a position on, to correct them.
     pub fn results_from(&mut self, position: usize) -> impl Iterator<Item = &mut StatementResult> {
         self.of_entry.results.iter_mut().skip(position)
     }

@@ -1,7 +1,7 @@
 //! Backups: one state of the database as clients know it, written to a stream while writes
 //! continue.
 //!
-//! Runs on the thread that sends the backup. The snapshot is a read transaction, as for a copy
+//! Runs on the thread that sends the backup. The snapshot is a read transaction, as for a transfer
 //! (`super::transfer`). Memory use does not grow with the database. Only the vacuumed format needs
 //! a file, whose name is removed as soon as it is made.
 //!
@@ -71,7 +71,7 @@ impl Backup {
     /// file, which takes long.
     ///
     /// # Errors
-    /// The database cannot be read, or the disk has no room.
+    /// The database cannot be read, or the disk is full.
     pub fn open(path: &Path, options: &BackupOptions, may_go_on: MayGoOn) -> Result<Backup, Fatal> {
         let connection = pin(path, &may_go_on)?;
         let stripped = |connection| Stripped::new(connection, &may_go_on);

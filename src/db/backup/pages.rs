@@ -2,7 +2,7 @@
 //!
 //! SQLite drops the table in a layer of memory over the snapshot (`sqlite::overlay`). Only a few
 //! pages change, and the pages of the table become free and empty. All other pages are sent as they
-//! are, so rowids and the places of rows stay the same. Editing the B-trees ourselves would be
+//! are, so rowids and the positions of rows stay the same. Editing the B-trees ourselves would be
 //! faster, but it could easily go wrong.
 
 use super::{BUFFER_BYTES, MayGoOn};
@@ -13,6 +13,7 @@ use crate::db::hash::{self, LogicalHash};
 use crate::db::own_table;
 use crate::db::own_table::extensions::InForce;
 use crate::db::policy::authorizer::RESERVED_TABLE;
+use crate::db::quote::literal;
 use crate::db::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use crate::sys::random;
@@ -117,8 +118,7 @@ impl Stripped {
             path.to_str().ok_or_else(|| Fatal::new("the data directory's name is not UTF-8"))?;
         let connection = self.overlay.connect().map_err(failed)?;
         add_for_reads(&connection, &self.extensions).map_err(failed)?;
-        let sql =
-            format!("PRAGMA cache_size = -{CACHE_KIB}; VACUUM INTO '{}'", path.replace('\'', "''"));
+        let sql = format!("PRAGMA cache_size = -{CACHE_KIB}; VACUUM INTO {}", literal(path));
         connection.execute(&sql).map_err(failed)
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn vacuum(stripped: &Stripped, path: &Path) -> Result<File, Fatal> {
     let dir = dir_of(path);
     let on_disk = |error: io::Error| Fatal::new(format!("making a vacuumed copy: {error}"));
     disk::check_free_space(dir, stripped.bytes(), "for a vacuumed copy")
-        .map_err(|text| Fatal::new(format!("{text}; a backup without vacuum needs none")))?;
+        .map_err(|error| Fatal::new(format!("{error}; a backup without vacuum needs none")))?;
     let scratch =
         Scratch(dir.join(format!("{FILE_PREFIX}{}", MADE.fetch_add(1, Ordering::Relaxed))));
     stripped.vacuum_into(&scratch.0)?;

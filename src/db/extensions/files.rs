@@ -28,6 +28,28 @@ const KEPT_MAX: usize = 32;
 const MAGIC_ZIP: &[u8] = b"PK";
 const MAGIC_GZIP: &[u8] = &[0x1f, 0x8b];
 
+/// What is wrong with `-extensions-path` or `-extensions-trust`.
+#[derive(Debug, thiserror::Error)]
+pub enum ExtensionError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("it is no zip file: {0}")]
+    Zip(rawzip::Error),
+    /// `context` names the file or directory.
+    #[error("{context}: {cause}")]
+    Within { context: String, cause: Box<ExtensionError> },
+}
+
+pub fn invalid<T>(reason: impl Into<String>) -> Result<T, ExtensionError> {
+    Err(ExtensionError::Invalid(reason.into()))
+}
+
+fn within(context: impl Into<String>, cause: impl Into<ExtensionError>) -> ExtensionError {
+    ExtensionError::Within { context: context.into(), cause: Box::new(cause.into()) }
+}
+
 /// For each file, the path of the flag that it came from.
 #[derive(Default)]
 pub struct Origins(BTreeMap<String, PathBuf>);
@@ -45,9 +67,14 @@ impl Origins {
 ///
 /// # Errors
 /// What is wrong with which path.
-pub fn gather(data_dir: &Path, paths: &[PathBuf]) -> Result<(Vec<Extension>, Origins), String> {
+pub fn gather(
+    data_dir: &Path,
+    paths: &[PathBuf],
+) -> Result<(Vec<Extension>, Origins), ExtensionError> {
     let dir = data_dir.join(DIR);
-    let failed = |error| format!("failed to create extension store: {}: {error}", dir.display());
+    let failed = |error: io::Error| {
+        within(format!("failed to create extension store: {}", dir.display()), error)
+    };
     check_paths(data_dir, paths)?;
     match fs::remove_dir_all(&dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
@@ -62,15 +89,15 @@ pub fn gather(data_dir: &Path, paths: &[PathBuf]) -> Result<(Vec<Extension>, Ori
         let _ = fs::remove_dir_all(&dir);
     })?;
     let kept = data_dir.join(KEPT_DIR);
-    let failed = |error| format!("failed to keep extensions in {}: {error}", kept.display());
+    let failed = |error| within(format!("failed to keep extensions in {}", kept.display()), error);
     Ok((keep_all(&dir, &kept).map_err(failed)?, origins))
 }
 
 /// Refuses paths that [`gather`] would delete.
-pub(crate) fn check_paths(data_dir: &Path, paths: &[PathBuf]) -> Result<(), String> {
+pub(crate) fn check_paths(data_dir: &Path, paths: &[PathBuf]) -> Result<(), ExtensionError> {
     let dir = data_dir.join(DIR);
     paths.iter().find(|path| is_in(path, &dir)).map_or(Ok(()), |path| {
-        Err(format!(
+        invalid(format!(
             "-extensions-path names {}, but the server makes the directory {} anew at each start: move your files to another directory",
             path.display(),
             dir.display()
@@ -83,7 +110,7 @@ fn is_in(path: &Path, dir: &Path) -> bool {
     dir.is_ok_and(|dir| path.canonicalize().is_ok_and(|path| path.starts_with(dir)))
 }
 
-fn take_all(paths: &[PathBuf], dir: &Path) -> Result<Origins, String> {
+fn take_all(paths: &[PathBuf], dir: &Path) -> Result<Origins, ExtensionError> {
     let mut origins = Origins::default();
     for path in paths {
         let (kind, taken) = match Kind::of(path) {
@@ -91,10 +118,11 @@ fn take_all(paths: &[PathBuf], dir: &Path) -> Result<Origins, String> {
             Ok(Kind::Zip) => ("extensions from zip file", take_zip(path, dir)),
             Ok(Kind::TarGz) => ("extensions from tar.gz file", take_tar(path, dir)),
             Ok(Kind::Library) => ("extension from file", take_file(path, dir)),
-            Err(error) => ("extension from file", Err(error.to_string())),
+            Err(error) => ("extension from file", Err(error.into())),
         };
-        taken.map_err(|error| format!("failed to load {kind}: {}: {error}", path.display()))?;
-        for file in fs::read_dir(dir).map_err(|error| error.to_string())?.flatten() {
+        taken
+            .map_err(|error| within(format!("failed to load {kind}: {}", path.display()), error))?;
+        for file in fs::read_dir(dir)?.flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
             origins.0.entry(name).or_insert_with(|| path.clone());
         }
@@ -145,31 +173,33 @@ impl Taker<'_> {
     }
 
     /// `name` must be a plain name. What begins with a dot is left out.
-    fn take(&mut self, name: &str, content: impl Read) -> Result<(), String> {
+    fn take(&mut self, name: &str, content: impl Read) -> Result<(), ExtensionError> {
         if name.starts_with('.') {
             return Ok(());
         }
-        let failed = |error: io::Error| format!("{name}: {error}");
+        let failed = |error: io::Error| within(name, error);
         // A later file replaces an earlier one of the same name.
         let mut file = File::create(self.dir.join(name)).map_err(failed)?;
         let copied = io::copy(&mut content.take(self.capacity + 1), &mut file).map_err(failed)?;
         self.capacity = self.capacity.checked_sub(copied).ok_or_else(|| {
-            format!("its files have more than {BYTES_MAX} bytes, which no extension needs")
+            ExtensionError::Invalid(format!(
+                "its files have more than {BYTES_MAX} bytes, which no extension needs"
+            ))
         })?;
         Ok(())
     }
 }
 
-fn take_file(path: &Path, dir: &Path) -> Result<(), String> {
-    let name = path.file_name().and_then(|name| name.to_str()).ok_or("its name is not UTF-8")?;
-    let file = File::open(path).map_err(|error| error.to_string())?;
-    Taker::new(dir).take(name, file)
+fn take_file(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
+    match path.file_name().and_then(|name| name.to_str()) {
+        Some(name) => Taker::new(dir).take(name, File::open(path)?),
+        None => invalid("its name is not UTF-8"),
+    }
 }
 
-fn take_directory(path: &Path, dir: &Path) -> Result<(), String> {
-    let failed = |error: io::Error| error.to_string();
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
+fn take_directory(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
+    for entry in fs::read_dir(path)? {
+        let path = entry?.path();
         if path.is_file() {
             take_file(&path, dir)?;
         }
@@ -178,21 +208,22 @@ fn take_directory(path: &Path, dir: &Path) -> Result<(), String> {
 }
 
 /// The plain name of a file in an archive. `kind` is the kind of the archive.
-fn plain_name(name: &str, kind: &str) -> Result<String, String> {
+fn plain_name(name: &str, kind: &str) -> Result<String, ExtensionError> {
     let name = name.strip_prefix("./").unwrap_or(name);
     match name {
-        _ if name.contains(['/', '\\']) => Err(format!("{kind} file contains subdirectories")),
-        "" | "." | ".." => Err(format!("{kind} file contains a file with the name {name:?}")),
-        _ if name.contains('\0') => Err(format!("{kind} file contains a name with a zero byte")),
+        _ if name.contains(['/', '\\']) => invalid(format!("{kind} file contains subdirectories")),
+        "" | "." | ".." => invalid(format!("{kind} file contains a file with the name {name:?}")),
+        _ if name.contains('\0') => {
+            invalid(format!("{kind} file contains a name with a zero byte"))
+        }
         _ => Ok(name.to_owned()),
     }
 }
 
-fn take_zip(path: &Path, dir: &Path) -> Result<(), String> {
+fn take_zip(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
     let mut bytes = Vec::new();
-    let file = File::open(path).map_err(|error| error.to_string())?;
-    file.take(BYTES_MAX).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    let failed = |error: rawzip::Error| format!("it is no zip file: {error}");
+    File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    let failed = ExtensionError::Zip;
     let archive = ZipArchive::from_slice(&bytes).map_err(failed)?;
     let mut taker = Taker::new(dir);
     let mut entries = archive.entries();
@@ -200,7 +231,7 @@ fn take_zip(path: &Path, dir: &Path) -> Result<(), String> {
         let path = entry.file_path();
         let name = plain_name(&String::from_utf8_lossy(path.as_ref()), "zip")?;
         if entry.is_dir() || entry.mode().is_symlink() {
-            return Err(format!("zip file contains {name}, which is no file"));
+            return invalid(format!("zip file contains {name}, which is no file"));
         }
         let stored = archive.get_entry(entry.wayfinder()).map_err(failed)?;
         match entry.compression_method() {
@@ -211,14 +242,18 @@ fn take_zip(path: &Path, dir: &Path) -> Result<(), String> {
                 let unpacked = DeflateDecoder::new(stored.data());
                 taker.take(&name, stored.verifying_reader(unpacked))?;
             }
-            _ => return Err(format!("{name} is compressed in an unusual way: use zip's default")),
+            _ => {
+                return invalid(format!(
+                    "{name} is compressed in an unusual way: use zip's default"
+                ));
+            }
         }
     }
     Ok(())
 }
 
-fn take_tar(path: &Path, dir: &Path) -> Result<(), String> {
-    let failed = |error: io::Error| format!("it is no tar.gz file: {error}");
+fn take_tar(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
+    let failed = |error: io::Error| within("it is no tar.gz file", error);
     let file = File::open(path).map_err(failed)?;
     // A bomb may also lie between the files, where the reader looks for the next one.
     let unpacked = GzDecoder::new(file).take(2 * BYTES_MAX);
@@ -233,11 +268,11 @@ fn take_tar(path: &Path, dir: &Path) -> Result<(), String> {
             continue;
         }
         if kind.is_dir() {
-            return Err("tar.gz file contains subdirectories".to_owned());
+            return invalid("tar.gz file contains subdirectories");
         }
         let name = plain_name(&name, "tar.gz")?;
         if !kind.is_file() {
-            return Err(format!("tar.gz file contains {name}, which is no file"));
+            return invalid(format!("tar.gz file contains {name}, which is no file"));
         }
         taker.take(&name, entry)?;
     }
@@ -286,13 +321,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_has_only_so_much_room_for_all_its_files() {
+    fn the_files_of_an_archive_share_one_size_limit() {
         let dir = std::env::temp_dir().join(format!("ferrolite-taker-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let mut taker = Taker { dir: &dir, capacity: 10 };
-        assert_eq!(taker.take("a", &b"123456"[..]), Ok(()));
-        assert_eq!(taker.take(".hidden", io::repeat(0)), Ok(()));
-        let error = taker.take("b", io::repeat(0)).unwrap_err();
+        assert_eq!(taker.take("a", &b"123456"[..]).map_err(|error| error.to_string()), Ok(()));
+        assert_eq!(taker.take(".hidden", io::repeat(0)).map_err(|error| error.to_string()), Ok(()));
+        let error = taker.take("b", io::repeat(0)).unwrap_err().to_string();
         assert!(error.contains("no extension needs"), "{error}");
         assert_eq!(fs::metadata(dir.join("b")).unwrap().len(), 5, "the rest was not unpacked");
         assert!(!dir.join(".hidden").exists());
@@ -301,7 +336,10 @@ mod tests {
 
     #[test]
     fn only_plain_names_are_taken_from_archives() {
-        assert_eq!(plain_name("./a.so", "zip"), Ok("a.so".to_owned()));
+        assert_eq!(
+            plain_name("./a.so", "zip").map_err(|error| error.to_string()),
+            Ok("a.so".to_owned())
+        );
         for name in ["../a", "/a", "a/b", "a\\b", "././a", "..", ".", "", "./", "a\0"] {
             assert!(plain_name(name, "zip").is_err(), "{name:?}");
         }

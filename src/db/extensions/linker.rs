@@ -6,8 +6,8 @@
 //! that belong together.
 
 use crate::db::sqlite::Library;
-use std::fs;
 use std::path::Path;
+use std::{fs, io};
 
 // From the System V ABI.
 const ET_DYN: u16 = 3;
@@ -42,15 +42,15 @@ pub fn load_with(
     name: &str,
     copy: &Path,
     providers: &[&Path],
-) -> Result<Library, String> {
-    let bytes = fs::read(source).map_err(|error| error.to_string())?;
-    let header = bytes.first_chunk().ok_or("it is too short for a library")?;
+) -> io::Result<Library> {
+    let bytes = fs::read(source)?;
+    let header =
+        bytes.first_chunk().ok_or_else(|| io::Error::other("it is too short for a library"))?;
     let group = copy.with_extension("group");
     let loaded = fs::write(copy, &bytes)
         .and_then(|()| fs::write(&group, depending_on(*header, &[&[copy], providers].concat())))
-        .map_err(|error| error.to_string())
         .and_then(|()| Library::load_dependencies(&group))
-        .and_then(|()| Library::load(copy, name));
+        .and_then(|()| Library::load(copy, name).map_err(io::Error::other));
     let _ = (fs::remove_file(copy), fs::remove_file(&group));
     loaded
 }
@@ -85,9 +85,9 @@ fn depending_on(model: [u8; HEADER_BYTES], needed: &[&Path]) -> Vec<u8> {
         head.extend((size as u16).to_ne_bytes());
     }
     for (kind, at, bytes, alignment) in segments {
-        let (access, place) = (PF_READ_WRITE.to_ne_bytes(), words(&[at, at, at, bytes, bytes]));
+        let (access, extent) = (PF_READ_WRITE.to_ne_bytes(), words(&[at, at, at, bytes, bytes]));
         head.extend(kind.to_ne_bytes());
-        let fields: [&[u8]; 2] = if WORD == 8 { [&access, &place] } else { [&place, &access] };
+        let fields: [&[u8]; 2] = if WORD == 8 { [&access, &extent] } else { [&extent, &access] };
         head.extend(fields.concat());
         head.extend(alignment.to_ne_bytes());
     }

@@ -3,6 +3,7 @@
 use super::{files, linker};
 use crate::command::Extension;
 use crate::db::sqlite::Library;
+use std::io;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone)]
@@ -53,7 +54,7 @@ impl Loaded {
                         set.libraries.push((extension, instance.library));
                         instances.push(instance);
                     }
-                    Err(why) => set.failed.push((extension, why)),
+                    Err(why) => set.failed.push((extension, why.to_string())),
                 }
             }
             if set.failed.is_empty() {
@@ -71,7 +72,7 @@ impl Loaded {
         kept_dir: Option<&Path>,
         wanted: &Extension,
         providers: &[Instance],
-    ) -> Result<Instance, String> {
+    ) -> io::Result<Instance> {
         let key = providers
             .iter()
             .fold(wanted.hash, |key, provider| *blake3::keyed_hash(&key, &provider.key).as_bytes());
@@ -79,14 +80,14 @@ impl Loaded {
             return Ok(known.clone());
         }
         let source = kept_dir.and_then(|dir| files::kept(dir, &wanted.hash));
-        let source = source.ok_or("its copy is missing or damaged")?;
+        let source = source.ok_or_else(|| io::Error::other("its copy is missing or damaged"))?;
         // It runs code of the library. If that ends the process, this is the last line.
         log::info!(target: "store", "opening extension {}", wanted.name);
         log::logger().flush();
         let path = source.with_file_name(blake3::Hash::from_bytes(key).to_hex().as_str());
         let providers: Vec<&Path> = providers.iter().map(|provider| &*provider.path).collect();
         let library = match providers.is_empty() {
-            true => Library::load(&source, &wanted.name)?,
+            true => Library::load(&source, &wanted.name).map_err(io::Error::other)?,
             false => linker::load_with(&source, &wanted.name, &path, &providers)?,
         };
         let instance = Instance { key, path, library };

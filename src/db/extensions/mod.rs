@@ -24,13 +24,15 @@ mod loaded;
 use crate::command::{Extension, Extensions};
 use crate::config::ExtensionsConfig;
 use crate::db::builtins;
-use crate::db::sqlite::{Access, Connection, Function, Library, SqliteError, replaced_collations};
+use crate::db::sqlite::{
+    Access, Connection, Function, Library, Message, SqliteError, replaced_collations,
+};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use files::KEPT_DIR;
 pub(crate) use files::check_paths;
+use files::{ExtensionError, KEPT_DIR, invalid};
 use loaded::{Loaded, LoadedSet};
 
 /// The libraries of this process.
@@ -60,7 +62,7 @@ struct Brought {
 }
 
 impl Brought {
-    /// Looks at an empty database before and after the libraries are added.
+    /// Inspects an empty database before and after the libraries are added.
     fn by(libraries: &[Library]) -> Result<Brought, SqliteError> {
         let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?;
         let (functions, modules) = (connection.functions()?, connection.modules()?);
@@ -79,7 +81,9 @@ impl Brought {
         let is_table = |module: &String| {
             let query = format!("SELECT 1 FROM {}", crate::db::quote::identifier(module));
             // Another error comes from the module itself.
-            !connection.prepare(&query).is_err_and(|error| error.text.starts_with(UNKNOWN[1]))
+            !connection
+                .prepare(&query)
+                .is_err_and(|error| matches!(Message::of(&error.text), Message::UnknownTable(_)))
         };
         let mut tables = connection.modules()?;
         tables.retain(|module| !modules.contains(module) && is_table(module));
@@ -111,7 +115,8 @@ pub fn offer(data_dir: &Path, wanted: &ExtensionsConfig) -> Result<(), String> {
         return Ok(());
     }
     let brought = Brought::by(&libraries_of(&offered));
-    check(&brought.map_err(|error| cannot_load("together", &error.text))?, &offered)?;
+    let brought = brought.map_err(|error| cannot_load("together", &error.text))?;
+    check(&brought, &offered).map_err(|error| error.to_string())?;
     let names: Vec<_> = offered.libraries.iter().map(|library| &*library.name).collect();
     log::info!(target: "store", "loaded extensions: {}", names.join(", "));
     Ok(())
@@ -126,7 +131,7 @@ pub fn provide(
     paths: &[PathBuf],
     trusted: &[String],
 ) -> Result<Arc<Extensions>, String> {
-    let (found, origins) = files::gather(data_dir, paths)?;
+    let (found, origins) = files::gather(data_dir, paths).map_err(|error| error.to_string())?;
     let mut libraries = LIBRARIES.lock();
     libraries.kept_dir = Some(data_dir.join(KEPT_DIR));
     let set = libraries.find(&found);
@@ -157,11 +162,11 @@ fn cannot_load(name: &str, why: &str) -> String {
     format!("failed to load extension {name}: {why}")
 }
 
-fn check(brought: &Brought, offered: &Extensions) -> Result<(), String> {
+fn check(brought: &Brought, offered: &Extensions) -> Result<(), ExtensionError> {
     let replaced: Vec<_> =
         brought.replaced.iter().filter(|name| !offered.trusts(name)).map(|name| &**name).collect();
     if !replaced.is_empty() {
-        return Err(format!(
+        return invalid(format!(
             "the extensions replace functions or collations of SQLite: {}. Existing indexes could become wrong, and queries could \
              find other rows. If that is what you want, start all nodes with -extensions-trust {} (or name their files there)",
             replaced.join(", "),
@@ -173,7 +178,7 @@ fn check(brought: &Brought, offered: &Extensions) -> Result<(), String> {
     let is_there =
         |trusted: &&String| !names.clone().any(|name| name.eq_ignore_ascii_case(trusted));
     match offered.trusted.iter().find(is_there) {
-        Some(name) => Err(format!(
+        Some(name) => invalid(format!(
             "-extensions-trust names {name}, and no extension has such a function or file name"
         )),
         None => Ok(()),
@@ -267,24 +272,16 @@ pub fn add_for_writes(
     Ok(sorted(refused))
 }
 
-/// What SQLite says about something that it does not know.
-const UNKNOWN: [&str; 3] = ["no such function: ", "no such table: ", "unknown function: "];
-
 /// Replaces SQLite's text by the reason if the error is about one of the `refused` names.
 pub fn explain(text: String, refused: &[String]) -> String {
-    let unknown = UNKNOWN.iter().find_map(|start| text.strip_prefix(start));
-    let refused = unknown
-        .map(|name| {
-            name.rsplit('.')
-                .next()
-                .unwrap_or(name)
-                .trim_end_matches("()")
-                .trim_matches(['"', '`', '[', ']'])
-        })
-        .filter(|name| refused.iter().any(|refused| refused.eq_ignore_ascii_case(name)));
-    match refused {
-        None => text,
-        Some(name) => format!(
+    let (Message::UnknownTable(name) | Message::UnknownFunction(name)) = Message::of(&text) else {
+        return text;
+    };
+    let name = name.rsplit('.').next().unwrap_or(name);
+    let name = name.trim_end_matches("()").trim_matches(['"', '`', '[', ']']);
+    match refused.iter().any(|refused| refused.eq_ignore_ascii_case(name)) {
+        false => text,
+        true => format!(
             "{name} comes from an extension that does not mark it as deterministic, so it could give another result on each node. Use it \
              only in requests that read, and write its result as a value. If equal arguments always give the same result, start all \
              nodes with -extensions-trust {name}"

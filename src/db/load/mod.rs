@@ -6,13 +6,13 @@
 //!    the log.
 //! 2. The file goes through the log in parts ([`crate::command::LoadChunk`]). The applier of each
 //!    node keeps them as rows of the reserved table (`apply::load_parts`). So a crash, a restart, a
-//!    copy for another node and the divergence check need no special code for them.
+//!    snapshot for another node and the divergence check need no special code for them.
 //! 3. [`crate::command::LoadCommit`] makes a file of the parts beside the database and adds our own
-//!    table to it (`assemble`). Then the file replaces the database as any copy does
+//!    table to it (`assemble`). Then the file replaces the database as a snapshot does
 //!    (`transfer::swap`). Until the rename, the old database is in place, with all parts and
 //!    without the entry. After the rename, the new one is in place, with the entry applied.
 //!
-//! The results of 2 and 3 depend only on the log. What depends on the machine (above all room on
+//! The results of 2 and 3 depend only on the log. What depends on the machine (above all space on
 //! the disk) is checked in 1, or ends the process as for any other entry.
 //!
 //! Large SQL takes the same way in parts (`sections`), but its last entry runs it on the database
@@ -21,6 +21,7 @@
 
 mod assemble;
 mod dump_file;
+mod error;
 mod joined;
 mod schema;
 #[cfg(test)]

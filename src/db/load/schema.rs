@@ -1,12 +1,12 @@
 //! Checks the schema of a database that a client has sent. Clients must be able to create the same
 //! schema through the API.
 //!
-//! Everything in it is created again, in an empty database in memory, under the rules for clients'
+//! Everything in it is created again, in an empty database in memory, under the policy for clients'
 //! own statements: the authorizer, the limits, and the available modules and functions. What is
 //! refused there is refused here. A catalogue that does not match its definitions is refused too.
 //! Runs on the thread that checks the file.
 
-use super::upload::error_text;
+use super::error::{LoadError, invalid};
 use crate::command::Extensions;
 use crate::db::builtins;
 use crate::db::extensions;
@@ -44,7 +44,7 @@ struct Object {
 ///
 /// # Errors
 /// The schema cannot be read; something else has that name.
-pub(super) fn has_own_table(connection: &Connection) -> Result<bool, String> {
+pub(super) fn has_own_table(connection: &Connection) -> Result<bool, LoadError> {
     let objects = read(connection)?;
     let starts_like_ours = |name: &str| {
         name.get(..RESERVED_TABLE.len())
@@ -57,7 +57,7 @@ pub(super) fn has_own_table(connection: &Connection) -> Result<bool, String> {
     match ours.as_slice() {
         [] => Ok(false),
         [only] if only.kind == "table" && only.name == RESERVED_TABLE => Ok(true),
-        _ => Err(format!("names that begin with {RESERVED_TABLE} are reserved")),
+        _ => invalid(format!("names that begin with {RESERVED_TABLE} are reserved")),
     }
 }
 
@@ -65,11 +65,11 @@ pub(super) fn has_own_table(connection: &Connection) -> Result<bool, String> {
 ///
 /// # Errors
 /// What is wrong with it.
-pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<(), String> {
+pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<(), LoadError> {
     let objects = read(connection)?;
-    let names = Names::read(connection).map_err(|fatal| fatal.text)?;
-    if shadow::is_tampered(connection, &names).map_err(|fatal| fatal.text)? {
-        return Err(shadow::TEXT_SHADOW.to_owned());
+    let names = Names::read(connection)?;
+    if shadow::is_tampered(connection, &names)? {
+        return invalid(shadow::TEXT_SHADOW);
     }
     for object in &objects {
         let is_defined_so =
@@ -79,7 +79,7 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
                 && object.sql.is_none()
                 && object.name.starts_with(AUTOMATIC_INDEX);
         if is_of_sqlite(&object.name) && !is_known {
-            return Err(format!("the name {} is reserved", object.name));
+            return invalid(format!("the name {} is reserved", object.name));
         }
     }
     let wanted: Vec<_> = objects
@@ -106,11 +106,11 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
         made.into_iter().filter(|o| !is_of_sqlite(&o.name) && !names.is_shadow(&o.name)).collect();
     let (wanted, made) = (listed(wanted), listed(made));
     match wanted.iter().find(|object| !made.contains(object)) {
-        Some((kind, name, _)) => {
-            Err(format!("the catalogue is damaged: its {kind} {name} is defined as something else"))
-        }
+        Some((kind, name, _)) => invalid(format!(
+            "the catalogue is damaged: its {kind} {name} is defined as something else"
+        )),
         None if wanted.len() != made.len() => {
-            Err("the catalogue is damaged: something is missing in it".to_owned())
+            invalid("the catalogue is damaged: something is missing in it")
         }
         None => Ok(()),
     }
@@ -121,15 +121,15 @@ fn is_of_sqlite(name: &str) -> bool {
 }
 
 /// The catalogue in its own order.
-fn read(connection: &Connection) -> Result<Vec<Object>, String> {
+fn read(connection: &Connection) -> Result<Vec<Object>, LoadError> {
     let sql = "SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY rowid";
-    let (statement, _) = connection.prepare(sql).map_err(error_text)?;
+    let (statement, _) = connection.prepare(sql)?;
     let mut rows = statement.expect("a query of our own is not empty");
     let mut objects = Vec::new();
-    while rows.step().map_err(error_text)? == Step::Row {
+    while rows.step()? == Step::Row {
         let text = |column| match std::str::from_utf8(rows.column_bytes(column)) {
             Ok(text) => Ok(text.to_owned()),
-            Err(_) => Err("a name or a definition in the database is not UTF-8".to_owned()),
+            Err(_) => invalid("a name or a definition in the database is not UTF-8"),
         };
         let sql = text(3)?;
         objects.push(Object {
@@ -158,62 +158,65 @@ fn recreate(
     objects: &[Object],
     names: &Names,
     extensions: &Extensions,
-) -> Result<Vec<Object>, String> {
-    let empty =
-        Connection::open(Path::new(":memory:"), Access::ReadWrite, None).map_err(error_text)?;
+) -> Result<Vec<Object>, LoadError> {
+    let empty = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?;
     limits::set_all(&empty, 0);
-    empty.harden(false).map_err(error_text)?;
-    let refused = extensions::add_for_writes(&empty, extensions).map_err(error_text)?;
-    builtins::add_for_writes(&empty, extensions, &refused).map_err(error_text)?;
-    functions::install(&empty).map_err(error_text)?;
+    empty.harden(false)?;
+    let refused = extensions::add_for_writes(&empty, extensions)?;
+    builtins::add_for_writes(&empty, extensions, &refused)?;
+    functions::install(&empty)?;
     empty.set_authorizer(authorizer::authorize_write);
     let mut ordered: Vec<_> = objects.iter().collect();
     ordered.sort_by_key(|object| rank(object, names));
     for object in ordered {
         let Object { kind, name, sql, .. } = object;
         let Some(sql) = sql else {
-            return Err(format!("the catalogue is damaged: its {kind} {name} has no definition"));
+            return invalid(format!(
+                "the catalogue is damaged: its {kind} {name} has no definition"
+            ));
         };
         // A virtual table of an extension has made the tables for its data.
         if kind == "table" && names.has_prefix_of_virtual(name) && exists(&empty, name)? {
             continue;
         }
         make(&empty, sql)
-            .map_err(|text| extensions::explain(text, &refused))
-            .map_err(|text| format!("its {kind} {name}: {text}"))?;
+            .map_err(|error| extensions::explain(error.to_string(), &refused))
+            .or_else(|text| invalid(format!("its {kind} {name}: {text}")))?;
     }
     read(&empty)
 }
 
-fn exists(connection: &Connection, name: &str) -> Result<bool, String> {
+fn exists(connection: &Connection, name: &str) -> Result<bool, LoadError> {
     let sql = format!("SELECT 1 FROM sqlite_schema WHERE name = {}", literal(name));
-    connection.query_integer(&sql).map(|found| found.is_some()).map_err(error_text)
+    Ok(connection.query_integer(&sql)?.is_some())
 }
 
-fn make(empty: &Connection, sql: &str) -> Result<(), String> {
+fn make(empty: &Connection, sql: &str) -> Result<(), LoadError> {
     let begins = sql.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("create"));
     if !begins {
-        return Err("its definition makes nothing".to_owned());
+        return invalid("its definition makes nothing");
     }
     if let Some(refusal) = authorizer::ddl_refusal(sql) {
-        return Err(refusal.to_owned());
+        return invalid(refusal);
     }
     let _guard = AuthorityGuard::new(Authority::Client);
     context::with(|c| c.refusal.set(None));
     let (statement, used) = empty.prepare(sql).map_err(refused)?;
     if !sql[used..].bytes().all(|byte| byte == b';' || byte.is_ascii_whitespace()) {
-        return Err("its definition has something behind it".to_owned());
+        return invalid("its definition has something behind it");
     }
-    let Some(mut statement) = statement else { return Err("its definition is empty".to_owned()) };
+    let Some(mut statement) = statement else { return invalid("its definition is empty") };
     while statement.step().map_err(refused)? == Step::Row {}
     Ok(())
 }
 
 /// The authorizer's own text, if it has refused.
-fn refused(error: SqliteError) -> String {
+fn refused(error: SqliteError) -> LoadError {
     let refusal = context::with(|c| c.refusal.take());
     match refusal {
-        Some(refusal) if error.primary() == code::SQLITE_AUTH => refusal.to_owned(),
-        _ => error_text(error),
+        Some(refusal) if error.primary() == code::SQLITE_AUTH => {
+            LoadError::Invalid(refusal.to_owned())
+        }
+        _ => error.into(),
     }
 }

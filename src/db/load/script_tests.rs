@@ -180,7 +180,7 @@ fn only_a_whole_dump_becomes_a_database_file() {
     let made = |sql: &str| {
         LoadSource::Memory(sql.into()).into_database(scratch.dir(), &Extensions::default())
     };
-    let error = made(CASES[2].0).err().unwrap();
+    let error = made(CASES[2].0).err().unwrap().to_string();
     assert!(error.ends_with("ends with ROLLBACK (line 5; nothing was kept)"), "{error}");
     let source = made(&CASES[2].0.replace("ROLLBACK", "COMMIT")).unwrap();
     let mut bytes = vec![0; source.bytes() as usize];

@@ -252,7 +252,7 @@ fn assert_everything_but_the_data_survives(level: Level) {
 }
 
 #[test]
-fn nodes_that_apply_the_same_log_stay_equal_over_restarts_and_copies() {
+fn nodes_that_apply_the_same_log_stay_equal_over_restarts_and_snapshots() {
     let mut log = vec![execute(&["CREATE TABLE old(x)", "INSERT INTO old VALUES(1)"])];
     log.extend(entries_of(3, &file(LARGE)));
     log.insert(3, execute(&["INSERT INTO old VALUES(random())"]));
@@ -558,7 +558,7 @@ fn a_part_is_as_large_as_all_nodes_expect() {
             && last <= LOAD_CHUNK_BYTES
     );
     assert_eq!(upload.bytes(), (lengths.len() * LOAD_CHUNK_BYTES + last) as u64);
-    assert!(upload.check_free_space(Path::new("/")).is_ok());
+    assert!(upload.check_free_space(Path::new("/"), 0).is_ok());
 }
 
 mod script {

@@ -10,7 +10,7 @@ use std::io::{self, Cursor, Read, Seek};
 use std::path::Path;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// A file to load may have this many bytes, unpacked, and more if the disk has room for loading it.
+/// A file to load may have this many bytes, unpacked, and more if the disk has space for loading it.
 pub const UNPACKED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// So many bytes of a gzip stream are enough for [`START_BYTES`] bytes of its content.
 pub const PACKED_START_BYTES: usize = 1024;
@@ -53,7 +53,7 @@ impl LoadSource {
     /// Unpacks a gzip stream into a file in the directory `dir`. Everything else stays as it is.
     ///
     /// # Errors
-    /// The stream is damaged, its content is too large, or the disk has no room.
+    /// The stream is damaged, its content is too large, or the disk is full.
     pub fn unpacked(self, dir: &Path) -> Result<LoadSource, String> {
         let mut magic = [0; GZIP_MAGIC.len()];
         if self.read_at(0, &mut magic).is_err() || magic != GZIP_MAGIC {
@@ -65,7 +65,7 @@ impl LoadSource {
         file.rewind().map_err(|error| format!("the unpacked file cannot be read: {error}"))?;
         match bytes > bytes_max {
             true => Err(format!(
-                "no room to load the file: unpacked, it has more than {bytes_max} bytes, and the \
+                "not enough free space to load the file: unpacked, it has more than {bytes_max} bytes, and the \
                  disk needs {SPACE_FACTOR} times its size free"
             )),
             false => Ok(LoadSource::File { file, bytes }),

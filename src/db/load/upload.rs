@@ -5,10 +5,12 @@
 //! (`sqlite::overlay`), only on connections of this module. The bytes may be an attack: whatever is
 //! wrong with them must end in an error text for the client.
 
+use super::error::{LoadError, invalid};
 use super::joined::{ADVICE, is_joined_database};
 use super::schema;
 use crate::command::{Extensions, LOAD_CHUNK_BYTES};
 use crate::db::builtins::vector_index;
+use crate::db::disk::SpaceError;
 use crate::db::hash::{self, LogicalHash};
 use crate::db::own_table::record::Record;
 use crate::db::policy::functions;
@@ -37,7 +39,7 @@ const USABLE_BYTES_MIN: u32 = 480;
 
 /// Time limit for checking a database, and a second more for each of these bytes: an index of
 /// random keys is checked with a read from the disk for each row.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(900);
+pub(super) const CHECK_TIME_MAX: Duration = Duration::from_secs(900);
 const CHECKED_BYTES_PER_S_MIN: u64 = 100_000;
 /// VM steps between two checks of the clock.
 const STEPS_PER_CHECK: i32 = 10_000;
@@ -85,8 +87,8 @@ impl LoadSource {
         }
     }
 
-    /// Checks that the disk of the directory `dir` has room for running it as SQL.
-    pub(crate) fn check_space_for_sql(&self, dir: &Path) -> Result<(), String> {
+    /// Checks that the disk of the directory `dir` has space for running it as SQL.
+    pub(crate) fn check_space_for_sql(&self, dir: &Path) -> Result<(), SpaceError> {
         disk::check_free_space(dir, self.bytes().saturating_mul(SPACE_FACTOR), "to load the SQL")
     }
 
@@ -112,9 +114,9 @@ struct Geometry {
 
 impl Geometry {
     /// `bytes`: the size of the file.
-    fn of(header: &[u8; HEADER_BYTES], bytes: u64) -> Result<Geometry, String> {
+    fn of(header: &[u8; HEADER_BYTES], bytes: u64) -> Result<Geometry, LoadError> {
         if !has_magic(header) {
-            return Err("file is not a database".to_owned());
+            return invalid("file is not a database");
         }
         let u32_at =
             |at: usize| u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
@@ -123,14 +125,14 @@ impl Geometry {
             page_bytes => u32::from(page_bytes),
         };
         if !page_bytes.is_power_of_two() || page_bytes < PAGE_BYTES_MIN {
-            return Err(format!("file is not a database: it has pages of {page_bytes} bytes"));
+            return invalid(format!("file is not a database: it has pages of {page_bytes} bytes"));
         }
         let journal = &header[JOURNAL_BYTES];
         if !journal.iter().all(|kind| (1..=2).contains(kind)) {
-            return Err("file is not a database that this version of SQLite can write".to_owned());
+            return invalid("file is not a database that this version of SQLite can write");
         }
         if page_bytes - u32::from(header[20]) < USABLE_BYTES_MIN || header[21..24] != [64, 32, 32] {
-            return Err("file is not a database: its header is damaged".to_owned());
+            return invalid("file is not a database: its header is damaged");
         }
         let pages = bytes / u64::from(page_bytes);
         // The header holds the number of pages, unless the file was last written by a SQLite before
@@ -147,7 +149,7 @@ impl Geometry {
             }
             _ => {
                 let expected = if is_reported { format!("{counted}") } else { "whole".to_owned() };
-                return Err(format!(
+                return invalid(format!(
                     "the database is not whole: it has {bytes} bytes, and its header says {expected} pages of {page_bytes} \
                      bytes. Make a copy with VACUUM INTO, or with the command .backup of sqlite3, and send that"
                 ));
@@ -191,10 +193,10 @@ impl Upload {
         source
             .read_at(0, &mut header)
             .map_err(|_| "file is not a database: it is too short".to_owned())?;
-        let Geometry { page_bytes, pages } = Geometry::of(&header, bytes)?;
+        let Geometry { page_bytes, pages } = Geometry::of(&header, bytes).map_err(shown)?;
         let page_bytes = page_bytes as usize;
         let source = Arc::new(source);
-        let over_source = || {
+        let new_overlay = || {
             let source = Arc::clone(&source);
             let read = move |page: u32, out: &mut [u8]| {
                 let offset = u64::from(page - 1) * page_bytes as u64;
@@ -206,7 +208,7 @@ impl Upload {
             };
             Overlay::new(page_bytes, pages, Box::new(read))
         };
-        let (overlay, rehearsed) = (over_source(), over_source());
+        let (overlay, rehearsed) = (new_overlay(), new_overlay());
         let _budget = Budget::begin();
         let time_max = CHECK_TIME_MAX + Duration::from_secs(bytes / CHECKED_BYTES_PER_S_MIN);
         CHECK_ENDS.set(Some(Instant::now() + time_max));
@@ -217,7 +219,7 @@ impl Upload {
         match (checked, overlay.failure().or(rehearsed.failure())) {
             (Ok(()), _) => Ok(Upload { overlay, page_bytes, given: 0, extensions }),
             (Err(_), Some(failure)) => Err(failure.text),
-            (Err(text), None) => Err(text),
+            (Err(error), None) => Err(shown(error)),
         }
     }
 
@@ -231,20 +233,17 @@ impl Upload {
     /// # Errors
     /// The file cannot be read.
     pub fn hash(&self) -> Result<LogicalHash, String> {
-        let connection = connect(&self.overlay, &self.extensions).map_err(error_text)?;
-        hash::of_connection(&connection).map_err(|fatal| fatal.to_string())
+        let connection = connect(&self.overlay, &self.extensions).map_err(shown)?;
+        hash::of_connection(&connection).map_err(shown)
     }
 
-    /// Checks that the disk of the directory `dir` has room for loading it.
-    ///
-    /// # Errors
-    /// How much space is needed, or the free space cannot be determined.
-    pub(crate) fn check_free_space(&self, dir: &Path) -> Result<(), String> {
-        self.check_space_with(dir, 0)
-    }
-
-    /// The same, if so many bytes are carried over from the database that it replaces.
-    pub(crate) fn check_space_with(&self, dir: &Path, carried_bytes: u64) -> Result<(), String> {
+    /// Checks that the disk of `dir` has enough free space to load it, if `carried_bytes` are
+    /// carried over from the database that it replaces.
+    pub(crate) fn check_free_space(
+        &self,
+        dir: &Path,
+        carried_bytes: u64,
+    ) -> Result<(), SpaceError> {
         let bytes = self.bytes().saturating_mul(SPACE_FACTOR).saturating_add(carried_bytes);
         disk::check_free_space(dir, bytes, "to load the database")
     }
@@ -260,13 +259,18 @@ impl Upload {
         let mut chunk = vec![0; count as usize * self.page_bytes];
         for page in chunk.chunks_mut(self.page_bytes) {
             self.given += 1;
-            self.overlay.read_page(self.given, page).map_err(error_text)?;
+            self.overlay.read_page(self.given, page).map_err(shown)?;
         }
         Ok((count > 0).then_some(chunk))
     }
 }
 
 const _: () = assert!(LOAD_CHUNK_BYTES.is_multiple_of(PAGE_BYTES_MAX as usize));
+
+/// The public methods of [`Upload`] return an error as its message.
+fn shown(error: impl Into<LoadError>) -> String {
+    error.into().to_string()
+}
 
 /// A connection that cannot do harm.
 fn connect(overlay: &Overlay, extensions: &Extensions) -> Result<Connection, SqliteError> {
@@ -286,17 +290,17 @@ fn connect(overlay: &Overlay, extensions: &Extensions) -> Result<Connection, Sql
 
 /// Removes our own table from the overlay, and tells whether it was there. A copy of a node's
 /// database file has that table, but its content concerns only that node.
-fn check_schema(overlay: &Overlay, extensions: &Extensions) -> Result<bool, String> {
-    let connection = connect(overlay, extensions).map_err(error_text)?;
-    connection.harden(false).map_err(error_text)?;
+fn check_schema(overlay: &Overlay, extensions: &Extensions) -> Result<bool, LoadError> {
+    let connection = connect(overlay, extensions)?;
+    connection.harden(false)?;
     let has_own_table = schema::has_own_table(&connection)?;
     if !has_own_table {
         schema::check(&connection, extensions)?;
         return Ok(false);
     }
     drop(connection);
-    backup::drop_own_table(overlay).map_err(error_text)?;
-    schema::check(&connect(overlay, extensions).map_err(error_text)?, extensions)?;
+    backup::drop_own_table(overlay)?;
+    schema::check(&connect(overlay, extensions)?, extensions)?;
     Ok(true)
 }
 
@@ -312,41 +316,41 @@ fn check_pages_and_first_use(
     overlay: &Overlay,
     extensions: &Extensions,
     has_own_table: bool,
-) -> Result<(), String> {
+) -> Result<(), LoadError> {
     if has_own_table {
-        backup::drop_own_table(overlay).map_err(error_text)?;
+        backup::drop_own_table(overlay)?;
     }
-    let connection = connect(overlay, extensions).map_err(error_text)?;
+    let connection = connect(overlay, extensions)?;
     let leave_out = "PRAGMA writable_schema = ON; \
                      DELETE FROM sqlite_schema WHERE type IN ('view', 'trigger') OR type = 'table' AND rootpage = 0; \
                      PRAGMA writable_schema = RESET";
-    connection.execute(leave_out).map_err(error_text)?;
+    connection.execute(leave_out)?;
     check_integrity(&connection)?;
     let record = Record::new(ClusterId(0));
     record
         .create(&connection)
-        .map_err(|fatal| format!("the database cannot be written: {fatal}"))?;
+        .or_else(|fatal| invalid(format!("the database cannot be written: {fatal}")))?;
     let use_it = "CREATE TABLE rehearsed(x UNIQUE); DROP TABLE rehearsed";
     // The database may already have a table of that name, which is just as good.
     match connection.execute(use_it) {
         Err(error) if error.primary() != code::SQLITE_ERROR => {
-            Err(format!("the database cannot be written: {}", error_text(error)))
+            invalid(format!("the database cannot be written: {}", LoadError::from(error)))
         }
         _ => Ok(()),
     }
 }
 
 /// The full check: `quick_check` would not compare indexes with their tables.
-fn check_integrity(connection: &Connection) -> Result<(), String> {
-    let found = connection.query_texts("PRAGMA integrity_check(1)").map_err(error_text)?;
+fn check_integrity(connection: &Connection) -> Result<(), LoadError> {
+    let found = connection.query_texts("PRAGMA integrity_check(1)")?;
     match found.as_slice() {
         [ok] if ok == "ok" => Ok(()),
-        [_] if vector_index::is_of_libsql(connection).map_err(error_text)? => Err(format!(
+        [_] if vector_index::is_of_libsql(connection)? => invalid(format!(
             "the database is damaged, or has a vector index of libSQL ({}): load its dump, or drop \
              the vector indexes first",
             found.join("; ")
         )),
-        found => Err(format!(
+        found => invalid(format!(
             "the database is damaged: {}",
             found.join("; ").trim_start_matches("*** in database main ***\n")
         )),
@@ -356,15 +360,6 @@ fn check_integrity(connection: &Connection) -> Result<(), String> {
 /// The progress handler: true ends the statement.
 fn is_late(_depth: usize) -> bool {
     CHECK_ENDS.get().is_some_and(|ends| Instant::now() >= ends)
-}
-
-pub(super) fn error_text(error: SqliteError) -> String {
-    match error.primary() {
-        code::SQLITE_INTERRUPT => {
-            format!("checking the database took longer than {CHECK_TIME_MAX:?}")
-        }
-        _ => error.text,
-    }
 }
 
 #[cfg(test)]
@@ -384,11 +379,11 @@ mod tests {
 
     #[test]
     fn the_size_is_what_the_header_says() {
-        let of = |page_bytes, pages| Ok(Geometry { page_bytes, pages });
-        assert_eq!(Geometry::of(&header(512, 3, true), 1536), of(512, 3));
-        assert_eq!(Geometry::of(&header(1, 2, true), 131_072), of(65_536, 2));
+        let of = |page_bytes, pages| Some(Geometry { page_bytes, pages });
+        assert_eq!(Geometry::of(&header(512, 3, true), 1536).ok(), of(512, 3));
+        assert_eq!(Geometry::of(&header(1, 2, true), 131_072).ok(), of(65_536, 2));
         assert_eq!(
-            Geometry::of(&header(4096, 7, false), 8192),
+            Geometry::of(&header(4096, 7, false), 8192).ok(),
             of(4096, 2),
             "the number of pages is out of date"
         );

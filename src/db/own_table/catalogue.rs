@@ -1,4 +1,4 @@
-//! Hides our own table from clients that write. Its row in `sqlite_schema` has a fixed place, and
+//! Hides our own table from clients that write. Its row in `sqlite_schema` has a fixed position, and
 //! is removed while a statement could see it.
 //!
 //! Applier thread, or the thread that creates a database. The row comes before all others, so that

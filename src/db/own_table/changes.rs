@@ -13,7 +13,7 @@ use raft::Index;
 pub const ROW_SETTING: i64 = 8;
 const SETTING_BYTES: usize = 40;
 
-/// Chunks have the rowids from here on. An entry has room for `1 << CHUNK_BITS` of them. This is
+/// Chunks have the rowids from here on. An entry may have `1 << CHUNK_BITS` of them. This is
 /// enough for 2^49 entries.
 pub const ROW_CHUNK_FIRST: i64 = 1 << 61;
 /// The first rowid behind those of chunks.

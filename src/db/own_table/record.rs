@@ -301,11 +301,12 @@ pub fn write_membership(
 
 /// The entry up to which the database was copied from another node. `None`: it was not copied. If
 /// this is still the applied entry, a log that ends before it has lost nothing: it was meant to
-/// start again after the copy.
+/// start again after the snapshot.
 pub fn read_installed(connection: &Connection) -> Result<Option<LogId>, Fatal> {
     let Some(bytes) = read_row(connection, ROW_INSTALLED)? else { return Ok(None) };
-    let bytes: [u8; 16] =
-        bytes.try_into().map_err(|_| Fatal::new("the mark of the copy has an unknown size"))?;
+    let bytes: [u8; 16] = bytes
+        .try_into()
+        .map_err(|_| Fatal::new("the mark of the installed snapshot has an unknown size"))?;
     Ok(Some(decode_id(&bytes)))
 }
 

@@ -104,7 +104,7 @@ fn a_vacuum_gives_the_catalogue_the_same_rowids_as_in_sqlite() {
 }
 
 #[test]
-fn our_table_is_moved_to_its_place_when_a_database_is_opened() {
+fn our_table_is_moved_to_its_position_when_a_database_is_opened() {
     let sql = ["CREATE TABLE seen(a, b, c, d)", "CREATE TABLE t(x)"];
     let mut node = Node::new();
     node.execute(&sql);

@@ -102,11 +102,11 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         }
     }
     // The qualified form, `CREATE TABLE temp.t`, is reported as an ordinary action on this
-    // database. ALTER TABLE looks through the (empty) temporary schema for what mentions the table.
+    // database. ALTER TABLE searches the (empty) temporary schema for what mentions the table.
     if request.database == Some("temp") {
-        let looks = [code::SQLITE_READ, code::SQLITE_UPDATE].contains(&request.action)
+        let is_scan = [code::SQLITE_READ, code::SQLITE_UPDATE].contains(&request.action)
             && matches!(request.first, Some("sqlite_temp_master" | "sqlite_temp_schema"));
-        return if looks { Verdict::Allow } else { refuse_with_later_statements(c, TEXT_TEMP) };
+        return if is_scan { Verdict::Allow } else { refuse_with_later_statements(c, TEXT_TEMP) };
     }
     match request.action {
         code::SQLITE_READ | code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE => {

@@ -173,7 +173,7 @@ pub(crate) fn may_set_option(sql: &str) -> bool {
     })
 }
 
-/// Makes each FTS5 table notice that the database has changed below its connection. It looks when
+/// Makes each FTS5 table notice that the database has changed below its connection. It checks when
 /// a cursor is opened or a write begins, but not before `PRAGMA integrity_check`.
 pub(crate) fn refresh_full_text(connection: &Connection) -> Result<(), Fatal> {
     let failed = |error: SqliteError| Fatal::sqlite("looking for full-text tables", &error);

@@ -18,7 +18,7 @@ use crate::db::sqlite::{
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 
-/// Raw pages would show what the other rules hide. `dbstat`, which only counts pages, is allowed
+/// Raw pages would show what the rest of the policy hides. `dbstat`, which only counts pages, is allowed
 /// here as in rqlite: at worst it reads the whole file, and a read has a deadline. Through the log
 /// both are refused (`policy::authorizer`).
 const RAW_PAGES_TABLE: &str = "sqlite_dbpage";
@@ -37,7 +37,7 @@ thread_local! {
     /// The compiled SQL reads a table or pragma that lists our own table.
     static READS_CATALOGUE: Cell<bool> = const { Cell::new(false) };
     /// What the compiled SQL reads, if somebody wants to know.
-    static SOURCES: RefCell<Option<Sources>> = const { RefCell::new(None) };
+    static DEPENDENCIES: RefCell<Option<Dependencies>> = const { RefCell::new(None) };
     /// Set while a reader runs internal SQL.
     static IS_OURS: Cell<bool> = const { Cell::new(false) };
     /// This thread's random numbers; the seed comes from the operating system.
@@ -46,7 +46,7 @@ thread_local! {
 
 /// What a statement reads.
 #[derive(Default)]
-pub struct Sources {
+pub struct Dependencies {
     /// Tables, views and table-valued functions, and perhaps names of a WITH.
     pub tables: Vec<String>,
     /// It may also read what has no name in it.
@@ -54,31 +54,31 @@ pub struct Sources {
 }
 
 /// Runs `f`, and gives what the statements read that it has compiled.
-pub fn noting_sources<T>(f: impl FnOnce() -> T) -> (T, Sources) {
-    SOURCES.set(Some(Sources::default()));
+pub fn noting_dependencies<T>(f: impl FnOnce() -> T) -> (T, Dependencies) {
+    DEPENDENCIES.set(Some(Dependencies::default()));
     let result = f();
-    (result, SOURCES.take().unwrap_or_default())
+    (result, DEPENDENCIES.take().unwrap_or_default())
 }
 
-fn note_source(request: &AuthRequest<'_>) {
-    SOURCES.with_borrow_mut(|sources| {
-        let Some(sources) = sources else { return };
+fn note_dependency(request: &AuthRequest<'_>) {
+    DEPENDENCIES.with_borrow_mut(|dependencies| {
+        let Some(dependencies) = dependencies else { return };
         match (request.action, request.first) {
             (code::SQLITE_READ, Some(table))
-                if !sources.tables.iter().any(|known| known == table) =>
+                if !dependencies.tables.iter().any(|known| known == table) =>
             {
-                sources.tables.push(table.to_owned());
+                dependencies.tables.push(table.to_owned());
             }
-            (code::SQLITE_PRAGMA, _) => sources.is_unclear = true,
+            (code::SQLITE_PRAGMA, _) => dependencies.is_unclear = true,
             (code::SQLITE_FUNCTION, _) => {
-                sources.is_unclear |= callable::may_read_tables(request.second.unwrap_or(""));
+                dependencies.is_unclear |= callable::may_read_tables(request.second.unwrap_or(""));
             }
             _ => {}
         }
     });
 }
 
-/// Runs `f` without the rules for clients.
+/// Runs `f` without the policy for clients.
 pub fn without_client_policy<T>(f: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
@@ -135,7 +135,7 @@ fn refuse(text: &'static str) -> Verdict {
     Verdict::Deny
 }
 
-/// Installs the rules and functions on a new connection.
+/// Installs the policy and functions on a new connection.
 ///
 /// # Errors
 /// SQLite refuses to register a function.
@@ -150,7 +150,7 @@ fn authorize(request: &AuthRequest<'_>) -> Verdict {
     if IS_OURS.get() {
         return Verdict::Allow;
     }
-    note_source(request);
+    note_dependency(request);
     match request.action {
         code::SQLITE_READ => match request.first {
             Some(table) if is_reserved(table) => refuse(TEXT_RESERVED),
@@ -195,7 +195,7 @@ fn is(name: &str, other: &str) -> bool {
 const LISTING_TABLES: [&str; 4] = ["sqlite_master", "sqlite_schema", "pragma_table_list", "dbstat"];
 
 /// Pragmas that only read. Their argument selects what they read.
-const LOOKING: [&str; 10] = [
+const INSPECTING: [&str; 10] = [
     "table_info",
     "table_xinfo",
     "table_list",
@@ -242,7 +242,7 @@ fn judge_pragma(name: &str, argument: Option<&str>) -> Verdict {
         READS_JOURNAL_MODE.set(true);
     }
     let is_plain = !has_argument && !among(&ACTING) && rule(name) != Rule::Never;
-    if among(&WRITING) || among(&LOOKING) || is_plain {
+    if among(&WRITING) || among(&INSPECTING) || is_plain {
         return Verdict::Allow;
     }
     match rule(name) {

@@ -266,7 +266,7 @@ impl Readers {
     }
 
     /// Runs `open` when a read could begin, but without a connection. The database is not replaced
-    /// meanwhile. It is told whether foreign keys are usually enforced.
+    /// meanwhile. Its argument says whether foreign keys are usually enforced.
     pub(in crate::db) fn as_read<T>(&self, open: impl FnOnce(bool) -> T) -> Result<T, ReadError> {
         /// Also after a panic.
         struct Counted<'a>(&'a Readers);
@@ -281,14 +281,7 @@ impl Readers {
         }
         let deadline = self.deadline(None);
         let mut pool = self.pool.lock();
-        while !pool.is_closed && pool.must_wait() {
-            if self.freed.wait_until(&mut pool, deadline).timed_out() && pool.must_wait() {
-                return Err(ReadError::DeadlineExceeded);
-            }
-        }
-        if pool.is_closed {
-            return Err(ReadError::Closed);
-        }
+        self.await_admission(&mut pool, deadline)?;
         pool.opening_layers += 1;
         drop(pool);
         let _counted = Counted(self);
@@ -504,16 +497,12 @@ impl Readers {
         let mut pool = self.pool.lock();
         let (mut waiting_since, mut is_late) = (None, false);
         loop {
-            if pool.is_closed {
-                return Err(ReadError::Closed);
-            }
             if pool.must_wait() {
                 waiting_since.get_or_insert_with(Instant::now);
-                if self.freed.wait_until(&mut pool, deadline).timed_out() && pool.must_wait() {
-                    pool.count_wait(waiting_since);
-                    return Err(ReadError::DeadlineExceeded);
-                }
-                continue;
+            }
+            match self.await_admission(&mut pool, deadline) {
+                Err(ReadError::DeadlineExceeded) => break,
+                admitted => admitted?,
             }
             if let Some(idle) = pool.idle.pop_back() {
                 pool.lend(idle.id);
@@ -536,14 +525,29 @@ impl Readers {
                 return self.open_connection(id, cache_kib);
             }
             if is_late {
-                pool.count_wait(waiting_since);
-                return Err(ReadError::DeadlineExceeded);
+                break;
             }
             waiting_since.get_or_insert_with(Instant::now);
             // A thread may be woken at the very moment of its timeout. It must then take the
             // connection, because no other thread is woken for it.
             is_late = self.freed.wait_until(&mut pool, deadline).timed_out();
         }
+        pool.count_wait(waiting_since);
+        Err(ReadError::DeadlineExceeded)
+    }
+
+    /// Waits while new reads are held.
+    fn await_admission(
+        &self,
+        pool: &mut MutexGuard<'_, Pool>,
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        while !pool.is_closed && pool.must_wait() {
+            if self.freed.wait_until(pool, deadline).timed_out() && pool.must_wait() {
+                return Err(ReadError::DeadlineExceeded);
+            }
+        }
+        if pool.is_closed { Err(ReadError::Closed) } else { Ok(()) }
     }
 
     /// Whether the limits allow one more connection. If so, its descriptors are taken.

@@ -16,7 +16,7 @@ use crate::db::policy::work;
 use crate::db::read::pool::ReadError;
 use crate::db::read::step::StepSink;
 use crate::db::read::unlisted::Unlisted;
-use crate::db::read::{policy, sources};
+use crate::db::read::{dependencies, policy};
 use crate::db::session::statement as of_session;
 use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
@@ -235,7 +235,7 @@ impl Reader {
         self.connection.interrupter()
     }
 
-    /// Runs an internal query (`/status`), without the rules for clients.
+    /// Runs an internal query (`/status`), without the policy for clients.
     ///
     /// # Errors
     /// Those of `ask`.
@@ -392,7 +392,7 @@ impl Reader {
         let _budget = self.small_budget();
         let tables = self.begin().and_then(|()| {
             request.statements.iter().try_fold(TableSet::NONE, |mut all, statement| {
-                all.add(sources::tables_read(&self.connection, &statement.sql)?);
+                all.add(dependencies::tables_read(&self.connection, &statement.sql)?);
                 Ok(all)
             })
         });
@@ -558,7 +558,8 @@ impl Reader {
         if let (Form::Session, [part]) = (form, &mut *parts) {
             of_session::bind(&mut part.statement, parameters).map_err(Failure::Coded)?;
         } else {
-            let mut binder = Binder::new(parameters).map_err(Failure::Client)?;
+            let mut binder =
+                Binder::new(parameters).map_err(|error| Failure::Client(error.to_string()))?;
             for part in parts.iter_mut() {
                 binder.bind(&mut part.statement).map_err(|error| match error {
                     BindError::Client(text) => Failure::Client(text),
@@ -688,7 +689,7 @@ fn discard_rows(statement: &mut PreparedStatement) -> Result<(), Failure> {
 }
 
 /// Whether this error means that the file or the disk is damaged. Temporary files that cannot be
-/// written (a sort without enough room) only concern the statement.
+/// written (a sort without enough space) only concern the statement.
 fn is_damage(error: &SqliteError) -> bool {
     use rusqlite::ffi;
     match error.primary() {

@@ -1,7 +1,7 @@
 //! A private, writable view of a snapshot of the database.
 //!
 //! It is an applier of its own, on an overlay (`sqlite::overlay`). So statements run by the same
-//! code and the same rules as when their transaction is applied. One thread at a time.
+//! code and the same policy as when their transaction is applied. One thread at a time.
 
 use super::kind;
 use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
@@ -209,7 +209,7 @@ impl Layer {
             Stepped::NeedsAlone => unreachable!("a layer serves one transaction"),
         };
         match result {
-            // The applier would not reach these limits at the same place.
+            // The applier would not reach these limits at the same step.
             Err(error) if error.code == Code::INTERRUPT && self.session.is_out_of_steps() => {
                 let limit = "-write-steps-max, or the db_timeout of its first request";
                 let text =

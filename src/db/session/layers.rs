@@ -244,7 +244,7 @@ impl Layers {
     }
 
     /// Counts a new transaction, and gives it a spare layer if there is one. A validation has no
-    /// user, and always finds room.
+    /// user, and is always admitted.
     fn admit(
         &self,
         user: Option<&str>,

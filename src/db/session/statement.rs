@@ -114,7 +114,8 @@ pub fn bind_natively(
     parameters: &[Parameter],
 ) -> Result<(), SqlError> {
     let invalid = |text: String| SqlError::new(Code::ARGUMENTS, text);
-    Binder::new(parameters).map_err(invalid)?.bind(statement).map_err(|error| match error {
+    let mut binder = Binder::new(parameters).map_err(|error| invalid(error.to_string()))?;
+    binder.bind(statement).map_err(|error| match error {
         BindError::Client(text) => invalid(text),
         BindError::Sqlite(error) => error.into(),
     })
@@ -156,7 +157,7 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
     }
 }
 
-/// Whether a step has given the result that its client was told.
+/// Whether a step has given the result that its client has observed.
 pub fn matches_observed(sql: &str, result: &StepResult, observed: u128) -> bool {
     observed == Observed::ANY || observed == digest(sql, result)
 }

@@ -164,7 +164,7 @@ impl Leader {
 }
 
 #[test]
-fn every_winner_of_a_group_applies_as_its_client_was_told_however_replicas_batch_the_log() {
+fn every_winner_of_a_group_applies_as_its_client_has_observed_however_replicas_batch_the_log() {
     let (winners, losers, followers) = run_random_groups(false);
     assert!(winners > 200 && losers > 30 && followers > 80, "{winners} {losers} {followers}");
 }

@@ -2,7 +2,9 @@
 //!
 //! Used by one thread at a time; may be moved between threads together with its statements.
 
+use super::Message;
 use super::{PreparedStatement, SqliteError, Step, hooks};
+use crate::db::quote::identifier;
 use rusqlite::ffi;
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::path::Path;
@@ -425,9 +427,10 @@ impl Connection {
             )
         };
         self.configure(ffi::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-        let write = format!("DELETE FROM \"{}\" WHERE 0", table.replace('"', "\"\""));
-        let is_refused =
-            self.prepare(&write).is_err_and(|error| error.text.ends_with("may not be modified"));
+        let write = format!("DELETE FROM {} WHERE 0", identifier(table));
+        let is_refused = self
+            .prepare(&write)
+            .is_err_and(|error| Message::of(&error.text) == Message::ReadOnlyTable);
         self.configure(ffi::SQLITE_DBCONFIG_DEFENSIVE, was_on != 0)?;
         Ok(is_refused)
     }

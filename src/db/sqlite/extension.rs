@@ -8,6 +8,7 @@
 use super::{Access, Connection, PreparedStatement, SqliteError, Step};
 use rusqlite::ffi;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::io;
 use std::path::Path;
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering};
@@ -56,7 +57,7 @@ impl Library {
     /// # Errors
     /// It is no library for this machine, or no extension of SQLite.
     pub fn load(path: &Path, name: &str) -> Result<Library, String> {
-        let handle = open(path)?;
+        let handle = open(path).map_err(|error| error.to_string())?;
         let names = entry_points(name);
         let found = names.iter().find_map(|name| {
             // SAFETY: the library stays open, and the name ends with NUL.
@@ -76,18 +77,18 @@ impl Library {
     }
 
     /// Loads what the shared object at `path` depends on.
-    pub(crate) fn load_dependencies(path: &Path) -> Result<(), String> {
+    pub(crate) fn load_dependencies(path: &Path) -> io::Result<()> {
         open(path).map(drop)
     }
 }
 
-fn open(path: &Path) -> Result<*mut c_void, String> {
+fn open(path: &Path) -> io::Result<*mut c_void> {
     let file = CString::new(path.as_os_str().as_encoded_bytes())
-        .map_err(|_| "its name holds a NUL byte".to_owned())?;
+        .map_err(|_| io::Error::other("its name holds a NUL byte"))?;
     offer_mathematics();
     // SAFETY: the name ends with NUL. The result of `dlerror` is copied before another call.
     let handle = unsafe { libc::dlopen(file.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL) };
-    if handle.is_null() { Err(last_error()) } else { Ok(handle) }
+    if handle.is_null() { Err(io::Error::other(last_error())) } else { Ok(handle) }
 }
 
 /// Some extensions call functions such as `sqrtf` and do not say where these are: every other

@@ -98,7 +98,7 @@ impl<'a> RowAccess<'a> {
 /// A SQL function. It reads its arguments and sets its result.
 pub type ScalarFunction = fn(&Arguments<'_>);
 
-/// The arguments of one call, and the place for its result.
+/// The arguments of one call, and the destination of its result.
 pub struct Arguments<'a> {
     pub(super) context: *mut ffi::sqlite3_context,
     pub(super) values: &'a [*mut ffi::sqlite3_value],

@@ -154,7 +154,7 @@ pub fn disk_failed() -> bool {
     DISK_FAILED.get()
 }
 
-/// Whether the disk had no room for a temporary file of this thread since [`forget_disk_failure`].
+/// Whether the disk had no space for a temporary file of this thread since [`forget_disk_failure`].
 pub fn temporary_files_fill_disk() -> bool {
     TEMPORARY_FULL.get()
 }
@@ -253,7 +253,7 @@ unsafe extern "C" fn open(
         let rc = method(default, name, file, flags, flags_out);
         if let Some(methods) = (*file).pMethods.as_ref() {
             (*file).pMethods = &watched(methods).methods;
-            let room = file.cast::<u8>().add(written_at((*default).szOsFile)).cast::<Written>();
+            let storage = file.cast::<u8>().add(written_at((*default).szOsFile)).cast::<Written>();
             let is_database = flags & ffi::SQLITE_OPEN_MAIN_DB != 0;
             let mut written =
                 match rc == ffi::SQLITE_OK && (is_database || flags & ffi::SQLITE_OPEN_WAL != 0) {
@@ -264,7 +264,7 @@ unsafe extern "C" fn open(
             // SQLite names only the files that it will open again.
             written.is_temporary = name.is_null();
             written.is_subjournal = flags & ffi::SQLITE_OPEN_SUBJOURNAL != 0;
-            room.write(written);
+            storage.write(written);
         }
         record_failure(rc)
     }
@@ -458,8 +458,8 @@ mod tests {
         // needs. The file is closed at the end.
         unsafe {
             let vfs = ffi::sqlite3_vfs_find(super::super::vfs_name().as_ptr());
-            let mut room = vec![0u64; (*vfs).szOsFile as usize / 8 + 1];
-            let file = room.as_mut_ptr().cast::<ffi::sqlite3_file>();
+            let mut storage = vec![0u64; (*vfs).szOsFile as usize / 8 + 1];
+            let file = storage.as_mut_ptr().cast::<ffi::sqlite3_file>();
             let flags = ffi::SQLITE_OPEN_READWRITE | ffi::SQLITE_OPEN_TEMP_DB;
             assert_eq!(
                 (*vfs).xOpen.unwrap()(vfs, c"/dev/full".as_ptr(), file, flags, ptr::null_mut()),

@@ -142,7 +142,7 @@ impl<'a> Wal<'a> {
         Ok(Squashed { after: tail.after, pages, bytes, header })
     }
 
-    /// Puts it in the place of the tail. False: somebody reads or checkpoints the WAL, and nothing
+    /// Replaces the tail with it. False: somebody reads or checkpoints the WAL, and nothing
     /// was changed.
     ///
     /// # Errors

@@ -1,8 +1,8 @@
 //! Records how much of an incoming snapshot is safely on disk, for the next attempt after a crash
 //! or a broken connection.
 //!
-//! A small file with two places that are written in turn. Its size never changes. Replacing the
-//! file each time would free its blocks. If the disk is told of freed blocks (mount option
+//! A small file with two slots that are written alternately. Its size never changes. Replacing the
+//! file each time would free its blocks. If freed blocks are trimmed (mount option
 //! `discard`), every next sync on that disk waits for it.
 
 use crate::db::transfer::reader::{SnapshotChecksum, SnapshotHeader};
@@ -14,7 +14,7 @@ use std::path::Path;
 /// The name of the file, in the directory of the database.
 pub const PROGRESS_FILE: &str = "db.sqlite.incoming-state";
 const MAGIC: [u8; 8] = *b"ferrcpy2";
-/// Each place has a block of its own, so that an interrupted write cannot damage both.
+/// Each slot has a block of its own, so that an interrupted write cannot damage both.
 const SLOT_BYTES: usize = 4096;
 const SLOTS: usize = 2;
 /// Bytes received, running checksum, checksum of both.
@@ -120,8 +120,8 @@ mod tests {
     #[test]
     fn the_newest_complete_note_counts() {
         let scratch = Scratch::new();
-        let received = |copy_id| {
-            TransferProgress::resume(scratch.dir(), &meta(copy_id)).map(|(_, received, _)| received)
+        let received = |id| {
+            TransferProgress::resume(scratch.dir(), &meta(id)).map(|(_, received, _)| received)
         };
         assert_eq!(received(1), None);
         let mut progress = TransferProgress::create(scratch.dir()).unwrap();

@@ -1,4 +1,4 @@
-//! A consistent copy of the database, read page by page from one snapshot while writes continue.
+//! A snapshot of the database, read page by page while writes continue.
 //!
 //! Runs on the thread that sends it. Nothing is written to disk, and memory use does not grow with
 //! the database. While a snapshot exists, SQLite cannot reset the WAL. It must be dropped before
@@ -89,8 +89,7 @@ impl SnapshotHeader {
 }
 
 /// The checksum of a snapshot, computed while it is sent or received. It is a chain over pieces,
-/// `state
-/// = BLAKE3(state, piece)`, that begins with the description of the snapshot. Between two pieces,
+/// `state = BLAKE3(state, piece)`, that begins with the description of the snapshot. Between two pieces,
 /// its whole state is 32 bytes.
 #[derive(Clone)]
 pub struct SnapshotChecksum {
@@ -179,7 +178,7 @@ impl SnapshotReader {
         &self.meta
     }
 
-    /// The entry after the last one is half applied. The copy of it does not show a state that
+    /// The entry after the last one is half applied. Such a snapshot does not show a state that
     /// clients may see, but a node can go on with it.
     pub fn is_half_applied(&self) -> bool {
         self.is_half_applied

@@ -28,7 +28,7 @@ impl Writer {
     /// 4. Call [`crate::db::Readers::reopen`].
     ///
     /// # Errors
-    /// The old database could not be closed, or the new one could not be put in its place or
+    /// The old database could not be closed, or the new one could not be installed or
     /// opened. The process must stop. At its next start, one of them is there and complete.
     pub fn replace_with(
         self,
@@ -52,7 +52,7 @@ impl Writer {
         replace(self, &incoming, &path, closed).map_err(|fatal| fatal.within(&path))?;
         let mut writer = Writer::open(&path, options)?;
         if writer.applied().id != incoming.applied() {
-            return Err(Fatal::new("the copy changed while it was put in place").within(&path));
+            return Err(Fatal::new("the snapshot changed while it was installed").within(&path));
         }
         // The new WAL is empty.
         context::with(|c| c.wal_pages.set(0));
@@ -86,7 +86,7 @@ fn replace(
     let on_disk = |error: io::Error| Fatal::new(format!("replacing the database: {error}"));
     sync_dir(dir).map_err(on_disk)?;
     if filled_wal(path).is_none() {
-        return put_in_place(&incoming.path, path).map_err(on_disk);
+        return install(&incoming.path, path).map_err(on_disk);
     }
     log::warn!(target: "store", "another process reads the database that is being replaced: it sees the old data until it reopens the file");
     std::fs::rename(&incoming.path, with_suffix(path, NEXT_SUFFIX)).map_err(on_disk)?;
@@ -105,10 +105,10 @@ pub(crate) fn finish_interrupted(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     sync_dir(dir_of(path))?;
-    put_in_place(&with_suffix(path, NEXT_SUFFIX), path)
+    install(&with_suffix(path, NEXT_SUFFIX), path)
 }
 
-fn put_in_place(new: &Path, path: &Path) -> io::Result<()> {
+fn install(new: &Path, path: &Path) -> io::Result<()> {
     let dir = dir_of(path);
     for suffix in ["-wal", "-shm"] {
         remove_if_there(&with_suffix(path, suffix))?;

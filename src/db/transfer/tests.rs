@@ -93,7 +93,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_copy_has_the_state_of_the_database_at_its_start() {
+fn a_snapshot_has_the_state_of_the_database_at_its_start() {
     let mut node = filled(3000);
     let membership: std::sync::Arc<[u8]> = b"a,b,c".as_slice().into();
     let at = |index| LogId { term: Term(1), index: Index(index) };
@@ -141,7 +141,7 @@ fn a_copy_has_the_state_of_the_database_at_its_start() {
 }
 
 #[test]
-fn an_interrupted_copy_continues_after_the_last_sync() {
+fn an_interrupted_snapshot_continues_after_the_last_sync() {
     let node = filled(9500);
     let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
     let meta = source.meta().clone();
@@ -209,7 +209,7 @@ fn an_interrupted_copy_continues_after_the_last_sync() {
 }
 
 #[test]
-fn a_source_that_starts_in_the_middle_has_the_checksum_of_the_whole_copy() {
+fn a_source_that_starts_in_the_middle_has_the_checksum_of_the_whole_snapshot() {
     let node = filled(3000);
     let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
     let mut chunk = Vec::new();
@@ -232,7 +232,7 @@ fn a_source_that_starts_in_the_middle_has_the_checksum_of_the_whole_copy() {
 }
 
 #[test]
-fn a_damaged_or_short_copy_is_refused() {
+fn a_damaged_or_short_snapshot_is_refused() {
     let node = filled(100);
     let dir = Scratch::new();
     let mut source = SnapshotReader::open(&node.scratch.file()).unwrap();
@@ -282,7 +282,7 @@ fn a_damaged_or_short_copy_is_refused() {
 }
 
 #[test]
-fn a_copy_taken_within_an_entry_continues_the_entry() {
+fn a_snapshot_taken_within_an_entry_continues_the_entry() {
     let statements =
         ["CREATE VIRTUAL TABLE f USING fts5(x)", "INSERT INTO f VALUES(random())", "VACUUM"];
     let command = Command { unix_time_us: 1, seed: 9, action: execute(&statements), request: None };
@@ -433,7 +433,7 @@ fn a_database_that_others_read_is_replaced_with_a_crash_at_any_step() {
 }
 
 #[test]
-fn a_copy_contains_the_request_ids() {
+fn a_snapshot_contains_the_request_ids() {
     let mut node = Node::new();
     node.execute(&["CREATE TABLE t(x)"]);
     let action = execute(&["INSERT INTO t VALUES(1)"]);

@@ -115,7 +115,7 @@ impl SnapshotWriter {
         Ok(self.file.metadata()?.len() / u64::from(self.meta.page_bytes))
     }
 
-    /// Reads what the file holds in the place of a page. Returns whether there is something.
+    /// Reads what the file holds at the offset of a page. Returns whether there is something.
     pub(crate) fn leftover(&self, page: u64, out: &mut [u8]) -> bool {
         self.file.read_exact_at(out, page * u64::from(self.meta.page_bytes)).is_ok()
     }
@@ -160,7 +160,7 @@ impl SnapshotWriter {
     /// The disk refuses the write, or there are more bytes than the snapshot has.
     pub fn write(&mut self, mut chunk: &[u8]) -> io::Result<()> {
         if chunk.len() as u64 > self.meta.bytes() - self.received {
-            let text = format!("more than {} bytes were sent for the copy", self.meta.bytes());
+            let text = format!("more than {} bytes were sent for the snapshot", self.meta.bytes());
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         let portion = u64::from(PORTION_BYTES);
@@ -188,7 +188,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Verifies the whole copy, marks it as a copy, and makes it durable.
+    /// Verifies the whole snapshot, marks it as received, and makes it durable.
     ///
     /// # Errors
     /// What is wrong with the snapshot. It is then useless and is removed, unless only the disk has
@@ -197,13 +197,13 @@ impl SnapshotWriter {
         let SnapshotWriter { dir, meta, file, hash, received, .. } = self;
         let path = dir.join(INCOMING_FILE);
         if received != meta.bytes() {
-            return Err(format!("the copy is not whole: {received} of {} bytes", meta.bytes()));
+            return Err(format!("the snapshot is not whole: {received} of {} bytes", meta.bytes()));
         }
         if hash.checksum() != checksum {
             // Some of it was damaged on the way or on the disk, so no part of it can be trusted.
             drop(file);
             let _ = discard(&dir);
-            return Err("the checksum of the copy does not match".to_owned());
+            return Err("the checksum of the snapshot does not match".to_owned());
         }
         let on_disk = |error: io::Error| format!("{}: {error}", path.display());
         file.sync_all().map_err(on_disk)?;
@@ -235,38 +235,38 @@ fn reserve(file: &File, meta: &SnapshotHeader) -> io::Result<()> {
     }
 }
 
-/// Checks that the copy contains what its sender has described, and marks it as a copy.
+/// Checks that the snapshot contains what its sender has described, and marks it as received.
 fn mark(path: &Path, meta: &SnapshotHeader) -> Result<(), Fatal> {
-    let failed = |error| Fatal::sqlite("opening the copy", &error);
+    let failed = |error| Fatal::sqlite("opening the snapshot", &error);
     let connection = Connection::open(path, Access::ReadWrite, None).map_err(failed)?;
     // No other connection may open the file. Then the WAL also needs no index file. FULL syncs
     // before and after checkpoints.
     let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL; PRAGMA mmap_size = 0; \
                     PRAGMA cell_size_check = ON";
     connection.execute(settings).map_err(failed)?;
-    let record =
-        record::read(&connection)?.ok_or_else(|| Fatal::new("the copy holds no applied row"))?;
+    let record = record::read(&connection)?
+        .ok_or_else(|| Fatal::new("the snapshot holds no applied row"))?;
     if (record.cluster, record.applied) != (meta.cluster, meta.applied) {
         return Err(Fatal::new(format!(
-            "the copy holds entry {} and not {}",
+            "the snapshot holds entry {} and not {}",
             record.applied, meta.applied
         )));
     }
     if record::read_membership(&connection)? != meta.membership {
-        return Err(Fatal::new("the copy holds another membership"));
+        return Err(Fatal::new("the snapshot holds another membership"));
     }
     let pages = connection.query_integer("PRAGMA page_count").map_err(failed)?;
     if pages.and_then(|pages| u64::try_from(pages).ok()) != Some(meta.pages) {
-        return Err(Fatal::new("the copy holds another number of pages"));
+        return Err(Fatal::new("the snapshot holds another number of pages"));
     }
     if connection.query_texts("PRAGMA journal_mode = WAL").map_err(failed)? != ["wal"] {
-        return Err(Fatal::new("the copy cannot be put into WAL mode"));
+        return Err(Fatal::new("the snapshot cannot be put into WAL mode"));
     }
     connection.execute("BEGIN IMMEDIATE").map_err(failed)?;
     record::write_installed(&connection, meta.applied)?;
     connection.execute("COMMIT").map_err(failed)?;
     match connection.checkpoint_truncate().map_err(failed)? {
         true => Ok(()),
-        false => Err(Fatal::new("the copy is in use")),
+        false => Err(Fatal::new("the snapshot is in use")),
     }
 }

@@ -14,7 +14,7 @@ const CHECKER: &str = "linearizability";
 #[derive(Default)]
 pub(in crate::sim) struct Linear {
     lists: [List; KEYS],
-    /// Values of which a client was told that they will never be written.
+    /// Values of which a client has heard that they will never be written.
     refused: HashSet<u64>,
 }
 
@@ -38,7 +38,7 @@ impl Linear {
             violated(
                 CHECKER,
                 format!(
-                    "value {value} was written to place {position}, but {floor} were seen before"
+                    "value {value} was written to position {position}, but {floor} were seen before"
                 ),
             );
         }
@@ -79,7 +79,7 @@ impl Linear {
         match list.order[at] {
             Some(known) if known == value => {}
             Some(known) => {
-                violated(CHECKER, format!("place {at} of list {key} holds {known} and {value}"))
+                violated(CHECKER, format!("position {at} of list {key} holds {known} and {value}"))
             }
             None => {
                 list.order[at] = Some(value);

@@ -1,5 +1,5 @@
 //! After all faults are repaired, the cluster must recover in bounded time: one leader, all nodes
-//! agree with it, and writes succeed. Nothing that a client was told may be lost.
+//! agree with it, and writes succeed. Nothing that a client has observed may be lost.
 
 use super::super::world::World;
 use super::violated;

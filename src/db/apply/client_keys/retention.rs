@@ -1,4 +1,4 @@
-//! What operators are told about the keys of clients. Plain data; no write depends on it.
+//! What is reported to operators about the keys of clients. Plain data; no write depends on it.
 
 use crate::db::apply::request_ids::CLIENT_IDS_KEPT_US;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl KeyRetention {
         age.map_or(Self::PROMISED, |age| age.min(Self::PROMISED))
     }
 
-    /// Whether the budget shortens the retention. That ends as soon as it has room again.
+    /// Whether the budget shortens the retention. That ends as soon as it has capacity again.
     pub fn is_cut_short(&self, now_us: i64) -> bool {
         self.is_full && self.at(now_us) < Self::PROMISED
     }

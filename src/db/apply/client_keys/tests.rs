@@ -93,7 +93,7 @@ fn a_retry_is_answered_after_more_keys_than_level_3_keeps() {
 }
 
 #[test]
-fn the_budget_removes_the_oldest_keys_and_says_so_until_it_has_room() {
+fn the_budget_removes_the_oldest_keys_and_says_so_until_it_has_capacity() {
     let mut node = node_at(Level::FOURTH);
     apply(&mut node, [budget(1000)]);
     add_keys(&mut node, 0..1000, TIME_US);

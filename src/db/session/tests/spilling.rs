@@ -158,7 +158,7 @@ fn a_commit_that_the_disk_cannot_take_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn kept_steps_spill_and_large_commits_take_turns() {
+fn kept_steps_spill_and_large_commits_run_one_at_a_time() {
     let scratch = Scratch::new();
     let spill = Spill::new(MIB, scratch.dir(), 0);
     let step = |number: u32| {

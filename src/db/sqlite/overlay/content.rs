@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Where a database counts its changes, so that each connection notices changes of others. The
-/// second place tells for which count the header is valid.
+/// second field tells for which count the header is valid.
 const COUNTS: [Range<usize>; 2] = [24..28, 92..96];
 const TEMPORARY_BLOCK_BYTES: usize = 4096;
 

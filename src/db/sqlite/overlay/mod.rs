@@ -168,7 +168,7 @@ mod tests {
             .unwrap();
         assert_eq!(connection.query_integer("SELECT x FROM u").unwrap(), Some(7));
         drop(connection);
-        assert!(overlay.memory_bytes() <= 4 * PAGE_BYTES, "pages of zeros take no room");
+        assert!(overlay.memory_bytes() <= 4 * PAGE_BYTES, "pages of zeros take no memory");
         let mut bytes = vec![0; overlay.pages() as usize * PAGE_BYTES];
         for (at, page) in bytes.chunks_mut(PAGE_BYTES).enumerate() {
             overlay.read_page(at as u32 + 1, page).unwrap();

@@ -5,7 +5,7 @@
 
 use crate::db::policy::shadow;
 use crate::db::quote::literal;
-use crate::db::read::policy::{self, Sources};
+use crate::db::read::policy::{self, Dependencies};
 use crate::db::sqlite::{Connection, Script, SqliteError, StatementCache};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
@@ -17,7 +17,7 @@ use crate::db::tokens::{Token, Tokens};
 /// SQLite's message if it refuses the SQL.
 pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, SqliteError> {
     let mut script = Script::new(sql);
-    let (prepared, Sources { tables, is_unclear }) = policy::noting_sources(|| {
+    let (prepared, Dependencies { tables, is_unclear }) = policy::noting_dependencies(|| {
         // Without a cache, because the authorizer is asked only when a statement is compiled.
         while StatementCache::new(0).next(connection, &mut script, |_| ())?.is_some() {}
         Ok(())
