@@ -1,7 +1,7 @@
 //! Slows down whoever guesses passwords.
 //!
 //! Each address has some wrong guesses for free, and then one more in each [`INTERVAL`]. Until
-//! then, its further guesses are refused without a look at the password. Who is known to have the
+//! then, its further guesses are refused without checking the password. Who is known to have the
 //! right password is not asked here at all (`memory`), so that a guesser cannot lock out the other
 //! users behind the same address.
 //!
@@ -18,7 +18,7 @@ const FREE_MAX: u32 = 10;
 /// The time after which one more guess is free.
 const INTERVAL: Duration = Duration::from_secs(10);
 const GROUPS: u8 = 16;
-/// Number of accounts. Two that need the same place drive each other out, so that a flood from many
+/// Number of accounts. Two that need the same slot drive each other out, so that a flood from many
 /// addresses locks out nobody.
 const SLOTS: usize = 1024;
 
@@ -60,7 +60,7 @@ struct Account {
 }
 
 impl Attempts {
-    /// `key`: secret and random, so that nobody can choose his place.
+    /// `key`: secret and random, so that nobody can choose their slot.
     pub fn new(key: [u8; blake3::KEY_LEN], now: Instant) -> Attempts {
         Attempts { key, slots: Mutex::new(vec![Account { owner: 0, settled: now }; SLOTS]) }
     }

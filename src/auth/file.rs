@@ -12,13 +12,17 @@ use super::password::Password;
 use super::{ACTIVITY, CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, NAMES, Permissions};
 use crate::config::TransactionMode;
 use crate::text::file::read_text;
+use crate::text::json_config::{Case, SettingsError, Text, from_value};
 use crate::text::lint::{is_comment, is_padded, is_variable, repeated_keys};
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::collections::HashSet;
 use std::fmt;
 use std::io;
 use std::path::Path;
 
+const KEYS: [&str; 4] = ["username", "password", "perms", "transaction_mode"];
 const NOT_EXPANDED: &str = "variables of the environment are not expanded in this file";
 
 /// The content of the file.
@@ -92,11 +96,10 @@ impl CredentialFile {
             warnings: repeated_keys(bytes),
         };
         let mut seen = HashSet::new();
-        for (before, item) in items.into_iter().enumerate() {
-            let entry = EntryReader { number: before + 1, username: None }
-                .read(item, &mut file.warnings)?;
+        for (number, item) in (1..).zip(&items) {
+            let entry = read_entry(number, item, &mut file.warnings)?;
             if !seen.insert(entry.username.clone()) {
-                let here = location(before + 1, Some(&entry.username));
+                let here = location(number, Some(&entry.username));
                 file.warnings
                     .push(format!("{here}: an earlier entry has the same name and does not count"));
             }
@@ -152,120 +155,81 @@ fn lint_password(name: &str, password: Option<&str>) -> Option<&'static str> {
     })
 }
 
-/// Reads one entry. Its number and the user's name are for error texts.
-struct EntryReader {
-    number: usize,
-    username: Option<String>,
+/// Is read first, so that other errors can name the user.
+#[derive(Deserialize)]
+struct Name {
+    username: Text,
 }
 
-impl EntryReader {
-    fn read(mut self, item: Value, warnings: &mut Vec<String>) -> Result<Entry, FileError> {
-        let Value::Object(mut members) = item else {
-            return Err(self.error("not an object with username, password and perms"));
-        };
-        let username = self.text(&mut members, "username")?.filter(|username| !username.is_empty());
-        let username = username.ok_or_else(|| self.error(r#""username" is missing or empty"#))?;
-        self.username = Some(username.clone());
-        let password = self.text(&mut members, "password")?;
-        let names = self.names(&mut members, "perms")?;
-        let transaction_mode = self.transaction_mode(&mut members)?;
-        let mut warn = |mistake: &str| warnings.push(format!("{}: {mistake}", self.location()));
-        for key in members.keys().filter(|key| !is_comment(key)) {
+#[derive(Deserialize)]
+struct User {
+    password: Option<String>,
+    perms: Vec<String>,
+    transaction_mode: Option<String>,
+}
+
+fn read_entry(number: usize, item: &Value, warnings: &mut Vec<String>) -> Result<Entry, FileError> {
+    let error = |problem: String| FileError::Entry { number, username: None, problem };
+    let name: Name = read_keys(item, &KEYS[..1]).map_err(|cause| error(cause.into()))?;
+    let username = name.username.0.ok_or(error(r#""username" is missing or empty"#.into()))?;
+    let error = |problem| FileError::Entry { number, username: Some(username.clone()), problem };
+    let user: User = read_keys(item, &KEYS[1..]).map_err(|cause| error(cause.into()))?;
+    let transaction_mode = user.transaction_mode.map(|name| {
+        let names = TransactionMode::NAMES;
+        let unknown = || error(format!(r#""transaction_mode" must be {names}, not {name:?}"#));
+        TransactionMode::from_name(&name).ok_or_else(unknown)
+    });
+    let transaction_mode = transaction_mode.transpose()?;
+    let here = location(number, Some(&username));
+    let mut warn = |mistake: &str| warnings.push(format!("{here}: {mistake}"));
+    for (key, _) in item.as_object().into_iter().flatten() {
+        if !is_comment(key) && !KEYS.iter().any(|known| known.eq_ignore_ascii_case(key)) {
             let known = "username, password, perms and transaction_mode";
             warn(&format!("{key:?} is ignored; the keys are {known}"));
         }
-        let mistakes = [lint_name(&username), lint_password(&username, password.as_deref())];
-        mistakes.into_iter().flatten().for_each(&mut warn);
-        if names.is_empty() && password.is_some() {
-            warn(r#"no "perms", so that this user may do no more than everybody"#);
-        }
-        let password = password.map(Password::parse).transpose();
-        let password = password.map_err(|problem| self.error(problem))?;
-        let mut permissions = Permissions::default();
-        for name in names {
-            match Permissions::from_name(&name) {
-                Some(more) => permissions = permissions.with(more),
-                None => {
-                    let known = NAMES.map(|(name, _)| name).join(", ");
-                    warn(&format!(
-                        "there is no permission {name:?}; there are {known}, {ACTIVITY}"
-                    ));
-                }
+    }
+    let mistakes = [lint_name(&username), lint_password(&username, user.password.as_deref())];
+    mistakes.into_iter().flatten().for_each(&mut warn);
+    if user.perms.is_empty() && user.password.is_some() {
+        warn(r#"no "perms", so that this user may do no more than everybody"#);
+    }
+    let password = user.password.map(Password::parse).transpose();
+    let password = password.map_err(|cause| error(cause.to_string()))?;
+    let mut permissions = Permissions::default();
+    for name in user.perms {
+        match Permissions::from_name(&name) {
+            Some(more) => permissions = permissions.with(more),
+            None => {
+                let known = NAMES.map(|(name, _)| name).join(", ");
+                warn(&format!("there is no permission {name:?}; there are {known}, {ACTIVITY}"));
             }
         }
-        Ok(Entry { username, password, permissions, transaction_mode })
     }
+    Ok(Entry { username, password, permissions, transaction_mode })
+}
 
-    fn transaction_mode(
-        &self,
-        members: &mut Map<String, Value>,
-    ) -> Result<Option<TransactionMode>, FileError> {
-        let Some(name) = self.text(members, "transaction_mode")? else { return Ok(None) };
-        let names = TransactionMode::NAMES;
-        let unknown = || self.error(format!(r#""transaction_mode" must be {names}, not {name:?}"#));
-        TransactionMode::from_name(&name).map(Some).ok_or_else(unknown)
-    }
-
-    fn location(&self) -> String {
-        location(self.number, self.username.as_deref())
-    }
-
-    fn error(&self, problem: impl Into<String>) -> FileError {
-        FileError::Entry {
-            number: self.number,
-            username: self.username.clone(),
-            problem: problem.into(),
-        }
-    }
-
-    /// The value of a member; `None` if it is missing or null. Upper and lower case are the same.
-    fn member(
-        &self,
-        members: &mut Map<String, Value>,
-        name: &str,
-    ) -> Result<Option<Value>, FileError> {
-        let spelt: Vec<String> =
-            members.keys().filter(|key| key.eq_ignore_ascii_case(name)).cloned().collect();
-        match &spelt[..] {
-            [] => Ok(None),
-            [key] => Ok(members.remove(key).filter(|value| !value.is_null())),
+/// Reads the keys `names` of an entry, in upper or lower case.
+fn read_keys<T: DeserializeOwned>(item: &Value, names: &[&str]) -> Result<T, SettingsError> {
+    let not_object = SettingsError::invalid("not an object with username, password and perms");
+    let members = item.as_object().ok_or(not_object)?;
+    for name in names {
+        let mut spelt = members.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
+        return Err(SettingsError::Invalid(match (spelt.next(), spelt.next()) {
             // Another program could use the other one of the two.
-            [one, other, ..] => Err(self.error(format!("it has both {one:?} and {other:?}"))),
-        }
-    }
-
-    fn text(
-        &self,
-        members: &mut Map<String, Value>,
-        name: &str,
-    ) -> Result<Option<String>, FileError> {
-        match self.member(members, name)? {
-            None => Ok(None),
-            Some(Value::String(text)) if text.len() <= CREDENTIAL_BYTES_MAX => Ok(Some(text)),
-            Some(Value::String(_)) => {
-                Err(self.error(format!("{name:?} is longer than {CREDENTIAL_BYTES_MAX} bytes")))
+            (Some((one, _)), Some((other, _))) => format!("it has both {one:?} and {other:?}"),
+            (Some((_, Value::String(text))), _) if text.len() > CREDENTIAL_BYTES_MAX => {
+                format!("{name:?} is longer than {CREDENTIAL_BYTES_MAX} bytes")
             }
-            Some(_) => Err(self.error(format!("{name:?} is not a string"))),
+            _ => continue,
+        }));
+    }
+    from_value(item, Case::Any).map_err(|error| match error {
+        SettingsError::WrongType { key, .. } => {
+            let expected = if key == "perms" { "an array of strings" } else { "a string" };
+            SettingsError::Invalid(format!("{key:?} is not {expected}"))
         }
-    }
-
-    fn names(
-        &self,
-        members: &mut Map<String, Value>,
-        name: &str,
-    ) -> Result<Vec<String>, FileError> {
-        let not_names = || self.error(format!("{name:?} is not an array of strings"));
-        let items = match self.member(members, name)? {
-            None => return Ok(Vec::new()),
-            Some(Value::Array(items)) => items,
-            Some(_) => return Err(not_names()),
-        };
-        let name = |item| match item {
-            Value::String(name) => Ok(name),
-            _ => Err(not_names()),
-        };
-        items.into_iter().map(name).collect()
-    }
+        other => other,
+    })
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ impl Permissions {
 /// Most clients whose passwords wait to be checked against a slow hash. Each blocks a worker of the
 /// HTTP engine, which has 64 unless `-http-workers` says otherwise.
 const WAITING_MAX: usize = 48;
-/// When a client should ask again for which there is no room.
+/// When a client should retry if the queue is full.
 const BUSY_WAIT: Duration = Duration::from_secs(1);
 
 /// Whether a caller may do something.
@@ -362,7 +362,7 @@ impl Guard {
         wait.map_or(Ok(()), Err)
     }
 
-    /// Other nodes always find a place: they have one connection each.
+    /// Other nodes always get a slot: they have one connection each.
     fn waiting_slot(&self, origin: Option<Origin>) -> Result<WaitingSlot<'_>, Duration> {
         let slot = WaitingSlot(&self.waiting);
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);

@@ -49,20 +49,28 @@ pub struct PasswordHash {
     hash: Vec<u8>,
 }
 
+/// A password looks like a hash, but cannot be used as one.
+#[derive(Debug, thiserror::Error)]
+pub enum HashError {
+    #[error(
+        "the hash of its password is damaged: {0}; make a new one with ferrolite hash-password"
+    )]
+    Damaged(String),
+    #[error(
+        "its password is a hash of a kind that is not supported; make one with ferrolite hash-password"
+    )]
+    Unsupported,
+}
+
 impl Password {
     /// Reads the text in the file.
-    ///
-    /// # Errors
-    /// It looks like a hash, but cannot be used as one.
-    pub fn parse(text: String) -> Result<Password, String> {
+    pub fn parse(text: String) -> Result<Password, HashError> {
         if let Some(rest) = text.strip_prefix(PREFIX) {
-            return PasswordHash::parse(rest).map(Password::Hashed).map_err(|problem| {
-                format!("the hash of its password is damaged: {problem}; make a new one with ferrolite hash-password")
-            });
+            return PasswordHash::parse(rest).map(Password::Hashed);
         }
         let is_other = OTHER_KINDS.iter().any(|kind| text.starts_with(kind));
         if is_other && text.len() >= OTHER_KIND_BYTES_MIN {
-            return Err("its password is a hash of a kind that is not supported; make one with ferrolite hash-password".to_owned());
+            return Err(HashError::Unsupported);
         }
         Ok(Password::Plain(text))
     }
@@ -70,12 +78,13 @@ impl Password {
 
 impl PasswordHash {
     /// Reads what follows after `$argon2id$`.
-    fn parse(text: &str) -> Result<PasswordHash, String> {
+    fn parse(text: &str) -> Result<PasswordHash, HashError> {
+        let damaged = |reason: &str| HashError::Damaged(reason.to_owned());
         let parts: Vec<&str> = text.split('$').collect();
         let ["v=19", costs, salt, hash] = parts[..] else {
-            return Err(
-                "it must have the form $argon2id$v=19$m=...,t=...,p=...$salt$hash".to_owned()
-            );
+            return Err(damaged(
+                "it must have the form $argon2id$v=19$m=...,t=...,p=...$salt$hash",
+            ));
         };
         let cost = |name: &str, at: usize| {
             let value = costs.split(',').nth(at).and_then(|cost| cost.strip_prefix(name));
@@ -83,23 +92,23 @@ impl PasswordHash {
         };
         let costs = (cost("m=", 0), cost("t=", 1), cost("p=", 2), costs.split(',').count());
         let (Some(memory), Some(passes), Some(lanes), 3) = costs else {
-            return Err("it needs the parameters m, t and p".to_owned());
+            return Err(damaged("it needs the parameters m, t and p"));
         };
         if memory > MEMORY_KIB_MAX
             || u64::from(memory) * u64::from(passes) > MEMORY_KIB_TIMES_PASSES_MAX
             || lanes > LANES_MAX
         {
-            return Err(format!(
+            return Err(HashError::Damaged(format!(
                 "it costs too much: m may be {MEMORY_KIB_MAX}, m times t {MEMORY_KIB_TIMES_PASSES_MAX}, p {LANES_MAX}"
-            ));
+            )));
         }
-        let decode = |text| STANDARD_NO_PAD.decode(text).map_err(|_| "it is not base64".to_owned());
+        let decode = |text| STANDARD_NO_PAD.decode(text).map_err(|_| damaged("it is not base64"));
         let (salt, hash) = (decode(salt)?, decode(hash)?);
         if !(8..=SALT_BYTES_MAX).contains(&salt.len()) || !(16..=64).contains(&hash.len()) {
-            return Err("its salt or its hash has a wrong length".to_owned());
+            return Err(damaged("its salt or its hash has a wrong length"));
         }
         let cost = Params::new(memory, passes, lanes, Some(hash.len()));
-        let cost = cost.map_err(|error| error.to_string())?;
+        let cost = cost.map_err(|error| damaged(&error.to_string()))?;
         Ok(PasswordHash { cost, salt, hash })
     }
 
@@ -182,8 +191,9 @@ mod tests {
     fn a_damaged_or_greedy_hash_is_refused() {
         const SALT: &str = "c29tZXNhbHQ";
         const HASH: &str = "CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc";
-        let error =
-            |text: &str| Password::parse(text.to_owned()).err().unwrap_or_else(|| panic!("{text}"));
+        let error = |text: &str| {
+            Password::parse(text.to_owned()).err().unwrap_or_else(|| panic!("{text}")).to_string()
+        };
         for (costs, expected) in [
             ("m=65537,t=1,p=1", "costs too much"),
             ("m=65536,t=5,p=1", "costs too much"),

@@ -42,7 +42,7 @@ pub(crate) fn check(config: &Config) -> Findings {
 /// The likely mistakes that show without the network.
 pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let read = |flag, file: &Option<PathBuf>| {
-        settings::read(flag, file.as_ref()?, |text| Ok(text.to_owned())).ok()
+        settings::read_file(flag, file.as_ref()?, |text| Ok(text.to_owned())).ok()
     };
     let backup = read("auto-backup", &config.services.auto_backup);
     let restore = read("auto-restore", &config.services.auto_restore);

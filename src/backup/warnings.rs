@@ -1,13 +1,13 @@
 //! Finds settings of `-auto-backup` and `-auto-restore` that are valid, but hardly what was meant.
 
-use super::periodic::settings::{BASE_INTERVAL, Keep, flag, keep, object, time};
+use super::periodic::settings::{BASE_INTERVAL, Keep, Retention, parse_keys};
 use super::storage::{Kind, Location};
 use crate::text::duration::format;
 use crate::text::expand::{expand, expand_env};
 use crate::text::file::read_text;
-use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
-use serde_json::{Map, Value};
-use std::collections::BTreeSet;
+use crate::text::json_config::{Object, Time, get};
+use crate::text::lint::repeated;
+use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,12 +16,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// A day in seconds: so large a number of backups was meant as a time.
 const COUNT_MAX: usize = 86_400;
 
-type Keys = Map<String, Value>;
-
 /// `backup`, `restore`: the texts of the files, with variables replaced. What is invalid in them is
 /// reported where they are parsed.
 pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec<String> {
-    let (backup_keys, restore_keys) = (backup.map(object), restore.map(object));
+    let (backup_keys, restore_keys) = (backup.map(parse_keys), restore.map(parse_keys));
     let mut found = Vec::new();
     if let (Some(text), Some(Ok(keys))) = (backup, &backup_keys) {
         let mut warnings = of_any_file(text, keys);
@@ -44,14 +42,14 @@ pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec
 pub fn of_destination(file: &Path) -> Vec<String> {
     let text = read_text(file).unwrap_or_default();
     let mut warnings = omitted(&text, |name| std::env::var(name).ok());
-    let location = object(&expand_env(&text)).and_then(|keys| Location::from_json(&keys));
+    let location = parse_keys(&expand_env(&text)).and_then(|keys| Location::from_keys(&keys));
     warnings.extend(location.iter().flat_map(Location::unused_credentials));
     warnings
 }
 
 fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let kept = |name: &str| value_of(name).filter(|it| !it.is_empty()).or(Some(format!("${name}")));
-    let sub = |text: String| object(&text).ok()?.get("sub")?.as_object().cloned();
+    let sub = |text: String| parse_keys(&text).ok()?.get("sub")?.as_object().cloned();
     let Some((written, actual)) = sub(expand(text, kept)).zip(sub(expand(text, &value_of))) else {
         return Vec::new();
     };
@@ -70,11 +68,9 @@ fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String>
     written.iter().filter_map(warning).collect()
 }
 
-fn of_any_file(text: &str, keys: &Keys) -> Vec<String> {
-    let repeated = serde_json::Deserializer::from_str(text).deserialize_map(Repeated);
-    let repeated = repeated.unwrap_or_default().into_iter();
-    let mut warnings: Vec<_> =
-        repeated.map(|key| format!("{key:?} is given twice, and only the last counts")).collect();
+fn of_any_file(text: &str, keys: &Object) -> Vec<String> {
+    let twice = |key| format!("{key:?} is given twice, and only the last counts");
+    let mut warnings: Vec<_> = repeated(text.as_bytes()).iter().map(twice).collect();
     let times = ["interval", "lag", "base_interval", "timeout"];
     warnings.extend(times.iter().filter_map(|key| too_short(keys, key)));
     for (key, value) in keys.get("sub").and_then(Value::as_object).into_iter().flatten() {
@@ -85,8 +81,16 @@ fn of_any_file(text: &str, keys: &Keys) -> Vec<String> {
     warnings
 }
 
-fn too_short(keys: &Keys, key: &str) -> Option<String> {
-    let (value, time) = (keys.get(key)?, time(keys, key).ok()??);
+fn time(keys: &Object, key: &str) -> Option<Duration> {
+    get(keys, key).ok().map(|Time(time)| time)
+}
+
+fn is_set(keys: &Object, key: &str) -> bool {
+    keys.get(key) == Some(&Value::Bool(true))
+}
+
+fn too_short(keys: &Object, key: &str) -> Option<String> {
+    let (value, time) = (keys.get(key)?, time(keys, key)?);
     let shown = format(time);
     if value.is_number() && time < Duration::from_secs(1) {
         return Some(format!(
@@ -97,9 +101,9 @@ fn too_short(keys: &Keys, key: &str) -> Option<String> {
         .then(|| format!("{key:?} is only {shown}. Minutes are written \"m\", seconds \"s\""))
 }
 
-fn retention(keys: &Keys) -> Option<String> {
+fn retention(keys: &Object) -> Option<String> {
     let value = keys.get("keep")?;
-    let kept = match keep(keys).ok()?? {
+    let kept = match get::<Retention>(keys, "keep").ok()?.0 {
         Keep::Newest(count) if count >= COUNT_MAX => {
             return Some(format!(
                 "\"keep\": {value} counts backups. For seconds, write \"{value}s\""
@@ -108,10 +112,10 @@ fn retention(keys: &Keys) -> Option<String> {
         Keep::Newest(_) => return None,
         Keep::Younger(kept) => kept,
     };
-    let is_continuous = flag(keys, "continuous").ok()?;
+    let is_continuous = is_set(keys, "continuous");
     let (key, interval) = match is_continuous {
-        true => ("base_interval", time(keys, "base_interval").ok()?.unwrap_or(BASE_INTERVAL)),
-        false => ("interval", time(keys, "interval").ok()??),
+        true => ("base_interval", time(keys, "base_interval").unwrap_or(BASE_INTERVAL)),
+        false => ("interval", time(keys, "interval")?),
     };
     let minutes = value.as_str()?.strip_suffix('m').and_then(|it| it.parse::<u32>().ok());
     let (shown, every) = (format(kept), format(interval));
@@ -130,54 +134,22 @@ fn retention(keys: &Keys) -> Option<String> {
     })
 }
 
-fn in_data_directory(keys: &Keys, data_dir: &Path) -> Option<String> {
-    let location = Location::from_json(keys).ok().filter(|it| it.kind() == Kind::File)?;
+fn in_data_directory(keys: &Object, data_dir: &Path) -> Option<String> {
+    let location = Location::from_keys(keys).ok().filter(|it| it.kind() == Kind::File)?;
     Path::new(&location.to_string()).starts_with(std::path::absolute(data_dir).ok()?).then(|| {
         format!("{location} is inside the data directory, so the backups are lost with the node")
     })
 }
 
-fn overwritten_after_failure(backup: &Keys, restore: &Keys) -> Option<String> {
-    let is_set = |keys, key| flag(keys, key) == Ok(true);
+fn overwritten_after_failure(backup: &Object, restore: &Object) -> Option<String> {
     let overwrites = !is_set(backup, "timestamp") && !is_set(backup, "continuous");
-    let location = Location::from_json(backup).ok()?.to_string();
-    let is_same = location == Location::from_json(restore).ok()?.to_string();
+    let location = Location::from_keys(backup).ok()?.to_string();
+    let is_same = location == Location::from_keys(restore).ok()?.to_string();
     (overwrites && is_same && is_set(restore, "continue_on_failure")).then(|| {
         format!(
             "if -auto-restore fails, \"continue_on_failure\" starts an empty database, whose first backup overwrites {location}. Set \"timestamp\": true"
         )
     })
-}
-
-/// The keys that occur again in an object or in its `sub`.
-struct Repeated;
-
-impl<'de> Visitor<'de> for Repeated {
-    type Value = Vec<String>;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<String>, A::Error> {
-        let (mut seen, mut repeated) = (BTreeSet::new(), Vec::new());
-        while let Some(key) = map.next_key::<String>()? {
-            match key.as_str() {
-                "sub" => repeated.extend(map.next_value_seed(Repeated)?),
-                _ => drop(map.next_value::<IgnoredAny>()?),
-            }
-            repeated.extend(seen.replace(key));
-        }
-        Ok(repeated)
-    }
-}
-
-impl<'de> serde::de::DeserializeSeed<'de> for Repeated {
-    type Value = Vec<String>;
-
-    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Vec<String>, D::Error> {
-        input.deserialize_map(self)
-    }
 }
 
 #[cfg(test)]

@@ -131,7 +131,7 @@ impl Following {
 
 impl Follower {
     /// Everything up to here was seen.
-    pub fn place(&self) -> Cursor {
+    pub(crate) fn cursor(&self) -> Cursor {
         self.cursor
     }
 
@@ -240,7 +240,7 @@ impl Hub {
             .is_some_and(|node| node.readers().written().is_written_since(basis.tables, basis.time))
     }
 
-    /// What is in memory. `None`: this node's copy of the database is wrong, so that nobody may see
+    /// What is in memory. `None`: this node's replica has diverged, so that nobody may see
     /// its changes.
     fn recent(&self, node: &NodeHandle) -> Option<MutexGuard<'_, Recent>> {
         let mut recent = self.recent.lock();

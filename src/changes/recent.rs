@@ -19,7 +19,7 @@ pub struct Recent {
     range: Option<(Cursor, Cursor)>,
     changes: VecDeque<(Arc<ListedChange>, usize)>,
     bytes: usize,
-    /// The number of the copy of the database that the changes were read from.
+    /// Rises when a snapshot replaces the database that the changes were read from.
     generation: u64,
     /// Those who wait for the next change, by their numbers.
     pub followers: HashMap<u64, Wake>,
@@ -28,7 +28,7 @@ pub struct Recent {
 }
 
 impl Recent {
-    /// Forgets the changes of an earlier copy of the database, which was perhaps wrong. Who has
+    /// Forgets the changes of a database that was replaced and was perhaps wrong. Who has
     /// seen them goes on behind them.
     pub fn belongs_to(&mut self, generation: u64) {
         if self.generation != generation {
@@ -48,7 +48,7 @@ impl Recent {
         self.range.is_some_and(|(start, _)| start <= cursor)
     }
 
-    /// All changes up to this position were looked at.
+    /// All changes up to this position were read.
     pub fn end(&self) -> Cursor {
         self.range.map_or(Cursor::behind(Index(0)), |(_, end)| end)
     }
@@ -110,10 +110,10 @@ impl Recent {
 }
 
 /// About how much memory a change needs.
-fn bytes_of(placed: &ListedChange) -> usize {
+fn bytes_of(record: &ListedChange) -> usize {
     const FIXED_BYTES: usize = 128;
     FIXED_BYTES
-        + match &placed.change {
+        + match &record.change {
             Change::Row(row) => [&row.before, &row.after]
                 .into_iter()
                 .flatten()
@@ -150,7 +150,7 @@ mod tests {
         woken.into_iter().for_each(|wake| wake());
         assert_eq!((woken_rx.try_iter().count(), recent.end()), (1, behind(16)));
         let cursors: Vec<u64> =
-            recent.after(behind(13)).iter().map(|placed| placed.place.index.0).collect();
+            recent.after(behind(13)).iter().map(|record| record.place.index.0).collect();
         assert_eq!(cursors, [14, 15]);
         recent.belongs_to(1);
         assert!(!recent.reaches_back_to(behind(15)) && recent.reaches_back_to(behind(16)));

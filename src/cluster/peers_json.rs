@@ -7,7 +7,9 @@
 use crate::config::address::split_host_port;
 use crate::sys::durable;
 use crate::text::file::read_text;
+use crate::text::json_config::{Case, SettingsError, from_value};
 use raft::{Incarnation, Member, Membership, NodeId, Suffrage};
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -63,8 +65,8 @@ pub fn find(data_dir: &Path) -> Result<Option<Peers>, PeersError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error)),
     };
-    let members = parse(&text).map_err(PeersError::Read)?;
-    check(&members).map_err(PeersError::Recover)?;
+    let members = parse(&text).map_err(|error| PeersError::Read(error.into()))?;
+    check(&members)?;
     Ok(Some(Peers { path, members }))
 }
 
@@ -119,61 +121,58 @@ impl Peers {
     }
 }
 
-fn parse(text: &str) -> Result<Vec<Member>, String> {
-    let Value::Array(list) = serde_json::from_str(text).map_err(|error| error.to_string())? else {
-        return Err("the file must hold a list".into());
+/// Unknown keys are ignored.
+#[derive(Deserialize)]
+struct Peer {
+    id: String,
+    address: String,
+    non_voter: bool,
+}
+
+fn parse(text: &str) -> Result<Vec<Member>, SettingsError> {
+    let Value::Array(list) = serde_json::from_str(text)? else {
+        return Err(SettingsError::invalid("the file must hold a list"));
     };
     list.iter().map(member).collect()
 }
 
-/// Reads one member. Unknown keys are ignored, as this file format always did.
-fn member(value: &Value) -> Result<Member, String> {
-    let Value::Object(fields) = value else { return Err("every peer must be an object".into()) };
-    let text = |name: &str| match fields.get(name) {
-        None | Some(Value::Null) => Ok(""),
-        Some(Value::String(text)) => Ok(text.as_str()),
-        Some(_) => Err(format!("{name} must be a string")),
-    };
-    let suffrage = match fields.get("non_voter") {
-        None | Some(Value::Null | Value::Bool(false)) => Suffrage::Voter,
-        Some(Value::Bool(true)) => Suffrage::NonVoter,
-        Some(_) => return Err("non_voter must be true or false".into()),
-    };
-    Ok(Member {
-        id: NodeId(text("id")?.into()),
-        incarnation: Incarnation(0),
-        suffrage,
-        address: text("address")?.into(),
-    })
+fn member(value: &Value) -> Result<Member, SettingsError> {
+    let peer: Peer = from_value(value, Case::Exact).map_err(|error| {
+        let SettingsError::WrongType { key, expected } = error else { return error };
+        SettingsError::Invalid(match key.as_str() {
+            "" => format!("every peer must be {expected}"),
+            "non_voter" => format!("{key} must be {expected}"),
+            _ => format!("{key} must be a string"),
+        })
+    })?;
+    let suffrage = if peer.non_voter { Suffrage::NonVoter } else { Suffrage::Voter };
+    let (id, address) = (NodeId(peer.id.into()), peer.address.into());
+    Ok(Member { id, incarnation: Incarnation(0), suffrage, address })
 }
 
-fn check(members: &[Member]) -> Result<(), String> {
+fn check(members: &[Member]) -> Result<(), PeersError> {
     let (mut ids, mut addresses) = (HashSet::new(), HashSet::new());
-    for member in members {
-        let address = &*member.address;
-        if member.id.0.is_empty() {
-            return Err(format!("empty ID in configuration: {}", shown(members)));
-        }
-        if address.is_empty() {
-            return Err(format!("empty address in configuration: {}", shown(members)));
-        }
-        if address.contains("://") {
-            return Err(format!("protocol specified in address: {address}"));
-        }
-        if split_host_port(address).is_none() {
-            return Err(format!("invalid address in configuration: {address}"));
-        }
-        if !ids.insert(&member.id) {
-            return Err(format!("found duplicate ID in configuration: {}", member.id));
-        }
-        if !addresses.insert(address) {
-            return Err(format!("found duplicate address in configuration: {address}"));
-        }
+    for Member { id, address, .. } in members {
+        return Err(PeersError::Recover(match &**address {
+            _ if id.0.is_empty() => format!("empty ID in configuration: {}", shown(members)),
+            "" => format!("empty address in configuration: {}", shown(members)),
+            it if it.contains("://") => format!("protocol specified in address: {it}"),
+            it if split_host_port(it).is_none() => {
+                format!("invalid address in configuration: {it}")
+            }
+            _ if !ids.insert(id) => format!("found duplicate ID in configuration: {id}"),
+            it if !addresses.insert(it) => {
+                format!("found duplicate address in configuration: {it}")
+            }
+            _ => continue,
+        }));
     }
     if !members.iter().any(|member| member.suffrage == Suffrage::Voter) {
-        return Err(format!("need at least one voter in configuration: {}", shown(members)));
+        let reason = format!("need at least one voter in configuration: {}", shown(members));
+        return Err(PeersError::Recover(reason));
     }
-    Membership::new(members.to_vec()).map(drop).map_err(|error| format!("{error} in configuration"))
+    let invalid = |error| PeersError::Recover(format!("{error} in configuration"));
+    Membership::new(members.to_vec()).map(drop).map_err(invalid)
 }
 
 /// A membership as one text.

@@ -2,12 +2,14 @@
 //! that none is lost.
 
 pub(crate) mod backup;
+mod changes;
 pub(crate) mod cli;
 pub(crate) mod cluster;
 pub(crate) mod db;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod server;
+pub(crate) mod settings;
 pub(crate) mod sys;
 pub(crate) mod tls;
 

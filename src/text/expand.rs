@@ -1,5 +1,6 @@
 //! Puts the values of variables into the text of a configuration file.
 
+use super::json_config::SettingsError;
 use std::cell::RefCell;
 
 /// Replaces every `$NAME` and `${NAME}` by its value, and `$$` by one dollar sign. A name that
@@ -37,15 +38,22 @@ pub fn expand_env(text: &str) -> String {
 
 /// Like [`expand_env`], for a JSON document. A name without a value may only be a whole text, such
 /// as `"$KEY"`: that is a key that was not given. Elsewhere it is an error, because `"$DISK/app"`
-/// would send backups to another place.
+/// would send backups to another destination.
 ///
 /// # Errors
 /// The first name that has none, for the operator.
 pub fn expand_known(text: &str) -> Result<String, String> {
+    Ok(expand_strictly(text)?)
+}
+
+pub(crate) fn expand_strictly(text: &str) -> Result<String, SettingsError> {
     expand_all(text, |name| std::env::var(name).ok())
 }
 
-fn expand_all(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+fn expand_all(
+    text: &str,
+    value_of: impl Fn(&str) -> Option<String>,
+) -> Result<String, SettingsError> {
     let missing = RefCell::new(None);
     let expanded = expand(text, |name| {
         let value = value_of(name);
@@ -59,15 +67,19 @@ fn expand_all(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Result<S
     });
     match missing.into_inner() {
         None => Ok(expanded),
-        Some(name) => Err(format!(
+        Some(name) => Err(SettingsError::Invalid(format!(
             "the variable {name} is not set in the environment (write $$ for a dollar sign)"
-        )),
+        ))),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{expand, expand_all};
+    use super::expand;
+
+    fn expand_all(text: &str, value_of: fn(&str) -> Option<String>) -> Result<String, String> {
+        Ok(super::expand_all(text, value_of)?)
+    }
 
     #[test]
     fn variables_are_replaced() {

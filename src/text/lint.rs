@@ -26,12 +26,18 @@ pub(crate) fn is_comment(key: &str) -> bool {
         || ["comment", "description", "note"].iter().any(|word| key.eq_ignore_ascii_case(word))
 }
 
-/// A warning for each key that an object of a JSON document has twice.
-pub(crate) fn repeated_keys(json: &[u8]) -> Vec<String> {
+/// The keys that an object of a JSON document has twice.
+pub(crate) fn repeated(json: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
     // Whoever reads the document reports its errors.
     let _ = Repeats(&mut found).deserialize(&mut serde_json::Deserializer::from_slice(json));
     found
+}
+
+/// A warning for each of them.
+pub(crate) fn repeated_keys(json: &[u8]) -> Vec<String> {
+    let warning = |key| format!("an object has {key:?} twice, and only the last one counts");
+    repeated(json).iter().map(warning).collect()
 }
 
 struct Repeats<'a>(&'a mut Vec<String>);
@@ -70,9 +76,7 @@ impl<'de> Visitor<'de> for Repeats<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
         let mut seen = HashSet::new();
         while let Some(key) = members.next_key::<String>()? {
-            if !seen.insert(key.clone()) && !is_comment(&key) {
-                self.0.push(format!("an object has {key:?} twice, and only the last one counts"));
-            }
+            self.0.extend(seen.replace(key).filter(|key| !is_comment(key)));
             members.next_value_seed(Repeats(self.0))?;
         }
         Ok(())

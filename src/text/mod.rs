@@ -1,10 +1,11 @@
 //! Text in the forms that Go programs print and read. Clients and scripts of this API depend on
 //! these forms. All functions are pure, except that `time` reads the time zone of the machine and
-//! `expand` its environment. `file` is for what people write.
+//! `expand` its environment. `file`, `json_config` and `lint` are for what people write.
 
 pub mod duration;
 pub mod expand;
 pub mod file;
+pub(crate) mod json_config;
 pub(crate) mod lint;
 pub mod percent;
 pub(crate) mod script;

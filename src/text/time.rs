@@ -71,7 +71,7 @@ pub fn parse_us(text: &str) -> Option<i64> {
     let offset_s = match zone.as_bytes() {
         [] => {
             // The offset belongs to the real time, which is not known before it. Around a change of
-            // the clocks, the second look is right.
+            // the clocks, the second lookup is right.
             let guess = zone::offset_s(local_s);
             zone::offset_s(local_s - guess)
         }

@@ -1,9 +1,11 @@
 //! The settings of continuous backups, in the configuration file of `-auto-backup`.
 
 use crate::backup::periodic::settings::{
-    BASE_INTERVAL, CONTINUOUS_KEYS, Keep, check_keys, flag, keep, object, read, time,
+    BASE_INTERVAL, CONTINUOUS_KEYS, Keep, Retention, parse_keys, read_file, refuse_unknown,
 };
 use crate::backup::storage::Location;
+use crate::text::json_config::{SettingsError, Time, from_object, get};
+use serde::Deserialize;
 use std::path::Path;
 use std::time::Duration;
 
@@ -25,39 +27,41 @@ pub struct Settings {
     pub verify: bool,
 }
 
+#[derive(Deserialize)]
+struct Keys {
+    lag: Option<Time>,
+    base_interval: Option<Time>,
+    verify: bool,
+    keep: Option<Retention>,
+}
+
 impl Settings {
     /// Reads the file. `None`: it does not ask for continuous backups.
-    ///
-    /// # Errors
-    /// The text for the operator.
-    pub fn read(path: &Path) -> Result<Option<Settings>, String> {
-        read("auto-backup", path, Settings::parse)
+    pub(crate) fn read(path: &Path) -> Result<Option<Settings>, SettingsError> {
+        read_file("auto-backup", path, Settings::parse)
     }
 
-    fn parse(text: &str) -> Result<Option<Settings>, String> {
-        let keys = object(text)?;
-        if !flag(&keys, "continuous")? {
+    fn parse(text: &str) -> Result<Option<Settings>, SettingsError> {
+        let keys = parse_keys(text)?;
+        if !get::<bool>(&keys, "continuous")? {
             return Ok(None);
         }
-        check_keys(&keys, &CONTINUOUS_KEYS)?;
-        let lag = time(&keys, "lag")?.unwrap_or(LAG);
+        refuse_unknown(&keys, CONTINUOUS_KEYS.split(' '))?;
+        let Keys { lag, base_interval, verify, keep } = from_object(&keys)?;
+        let lag = lag.map_or(LAG, |time| time.0);
         if lag < LAG_MIN {
-            return Err(format!("\"lag\" must be at least {LAG_MIN:?}"));
+            return Err(SettingsError::Invalid(format!("\"lag\" must be at least {LAG_MIN:?}")));
         }
+        let keep = keep.map(|keep| match keep.0 {
+            Keep::Younger(time) => Ok(time),
+            Keep::Newest(_) => Err(r#"with "continuous", "keep" must be a time such as "30d""#),
+        });
         Ok(Some(Settings {
-            location: Location::from_json(&keys)?,
+            location: Location::from_keys(&keys)?,
             lag,
-            base_interval: time(&keys, "base_interval")?.unwrap_or(BASE_INTERVAL),
-            verify: !keys.contains_key("verify") || flag(&keys, "verify")?,
-            keep: match keep(&keys)? {
-                None => None,
-                Some(Keep::Younger(time)) => Some(time),
-                Some(Keep::Newest(_)) => {
-                    return Err(
-                        "with \"continuous\", \"keep\" must be a time such as \"30d\"".to_owned()
-                    );
-                }
-            },
+            base_interval: base_interval.map_or(BASE_INTERVAL, |time| time.0),
+            verify: verify || !keys.contains_key("verify"),
+            keep: keep.transpose().map_err(SettingsError::invalid)?,
         }))
     }
 }
@@ -67,7 +71,9 @@ mod tests {
     use super::*;
 
     fn parse(keys: &str) -> Result<Option<Settings>, String> {
-        Settings::parse(&format!("{{{keys}, \"type\": \"file\", \"sub\": {{\"dir\": \"/nas\"}}}}"))
+        Ok(Settings::parse(&format!(
+            "{{{keys}, \"type\": \"file\", \"sub\": {{\"dir\": \"/nas\"}}}}"
+        ))?)
     }
 
     #[test]

@@ -2,12 +2,17 @@
 //! the environment are replaced. The keys are those of rqlite, and `verify` and `keep`.
 
 use crate::backup::storage::Location;
-use crate::text::duration;
-use crate::text::expand::expand_known;
+use crate::text::expand::expand_strictly;
 use crate::text::file::read_text;
-use serde_json::{Map, Value};
+use crate::text::json_config::{Case, Object, SettingsError, Time};
+use crate::text::json_config::{from_object, from_value, parse_object};
+use serde::Deserialize;
+use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use crate::released::settings::*;
 
 /// The newest version of these files that is known.
 const VERSION_MAX: i64 = 1;
@@ -15,36 +20,12 @@ const VERSION_MAX: i64 = 1;
 /// The default of `base_interval`.
 pub(crate) const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// The keys of both flags: one file can serve for both.
-const KEYS: [&str; 12] = [
-    "version",
-    "type",
-    "interval",
-    "no_compress",
-    "vacuum",
-    "timestamp",
-    "verify",
-    "keep",
-    "timeout",
-    "continue_on_failure",
-    "sub",
-    // If it is true, `backup::continuous` takes the file.
-    "continuous",
-];
-
-/// The same for continuous backups.
-pub(crate) const CONTINUOUS_KEYS: [&str; 10] = [
-    "version",
-    "type",
-    "continuous",
-    "lag",
-    "base_interval",
-    "keep",
-    "verify",
-    "timeout",
-    "continue_on_failure",
-    "sub",
-];
+/// The keys of both flags: one file can serve for both. If `continuous` is true,
+/// `backup::continuous` takes the file.
+const KEYS: &str = "version type interval no_compress vacuum timestamp verify keep timeout \
+                    continue_on_failure sub continuous";
+pub(crate) const CONTINUOUS_KEYS: &str =
+    "version type continuous lag base_interval keep verify timeout continue_on_failure sub";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSettings {
@@ -52,7 +33,7 @@ pub struct BackupSettings {
     /// The interval of the check whether there is something new.
     pub interval: Duration,
     pub compress: bool,
-    /// SQLite rebuilds the copy, which makes it smaller and takes longer.
+    /// SQLite rebuilds the backup, which makes it smaller and takes longer.
     pub vacuum: bool,
     /// Each backup becomes an object of its own, with the time in its name.
     pub timestamp: bool,
@@ -80,48 +61,56 @@ pub struct RestoreSettings {
     pub continue_on_failure: bool,
 }
 
+#[derive(Deserialize)]
+struct BackupKeys {
+    interval: Option<Time>,
+    no_compress: bool,
+    vacuum: bool,
+    timestamp: bool,
+    verify: bool,
+    keep: Option<Retention>,
+}
+
+#[derive(Deserialize)]
+struct RestoreKeys {
+    continuous: bool,
+    continue_on_failure: bool,
+    timeout: Option<Time>,
+}
+
 /// Reads the file of the flag `-FLAG`, and puts the values of variables into its text.
-///
-/// # Errors
-/// The text for the operator.
-pub fn read<T>(
+pub(crate) fn read_file<T>(
     flag: &str,
     path: &Path,
-    parse: impl FnOnce(&str) -> Result<T, String>,
-) -> Result<T, String> {
-    let name = path.display();
-    let text =
-        read_text(path).map_err(|error| format!("failed to read {flag} file: {name}: {error}"))?;
-    expand_known(&text)
-        .and_then(|text| parse(&text))
-        .map_err(|error| format!("failed to parse {flag} file: {name}: {error}"))
+    parse: impl FnOnce(&str) -> Result<T, SettingsError>,
+) -> Result<T, SettingsError> {
+    let failed = |verb| format!("failed to {verb} {flag} file: {}", path.display());
+    let text = read_text(path).map_err(|error| SettingsError::within(failed("read"), error))?;
+    let parsed = expand_strictly(&text).and_then(|text| parse(&text));
+    parsed.map_err(|error| SettingsError::within(failed("parse"), error))
 }
 
 impl BackupSettings {
     /// # Errors
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<BackupSettings, String> {
-        read("auto-backup", path, BackupSettings::parse)
+        Ok(read_file("auto-backup", path, BackupSettings::parse)?)
     }
 
-    fn parse(text: &str) -> Result<BackupSettings, String> {
-        let keys = object(text)?;
-        check_keys(&keys, &KEYS)?;
-        let settings = BackupSettings {
-            interval: time(&keys, "interval")?
-                .ok_or("invalid interval: \"interval\" is missing")?,
-            compress: !flag(&keys, "no_compress")?,
-            vacuum: flag(&keys, "vacuum")?,
-            timestamp: flag(&keys, "timestamp")?,
-            verify: flag(&keys, "verify")?,
-            keep: keep(&keys)?,
-            location: Location::object_from_json(&keys)?,
-        };
-        if settings.keep.is_some() && !settings.timestamp {
-            return Err("\"keep\" needs \"timestamp\": true. Without it there is one backup, which the next one replaces"
-                .to_owned());
+    fn parse(text: &str) -> Result<BackupSettings, SettingsError> {
+        let keys = parse_keys(text)?;
+        refuse_unknown(&keys, KEYS.split(' '))?;
+        let BackupKeys { interval, no_compress, vacuum, timestamp, verify, keep } =
+            from_object(&keys)?;
+        let missing = SettingsError::invalid("invalid interval: \"interval\" is missing");
+        let (interval, keep) = (interval.ok_or(missing)?.0, keep.map(|keep| keep.0));
+        let (location, compress) = (Location::object_from_keys(&keys)?, !no_compress);
+        if keep.is_some() && !timestamp {
+            return Err(SettingsError::invalid(
+                "\"keep\" needs \"timestamp\": true. Without it there is one backup, which the next one replaces",
+            ));
         }
-        Ok(settings)
+        Ok(BackupSettings { location, interval, compress, vacuum, timestamp, verify, keep })
     }
 }
 
@@ -129,78 +118,62 @@ impl RestoreSettings {
     /// # Errors
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<RestoreSettings, String> {
-        read("auto-restore", path, RestoreSettings::parse)
+        Ok(read_file("auto-restore", path, RestoreSettings::parse)?)
     }
 
-    fn parse(text: &str) -> Result<RestoreSettings, String> {
-        let keys = object(text)?;
-        let continuous = flag(&keys, "continuous")?;
-        check_keys(&keys, if continuous { &CONTINUOUS_KEYS } else { &KEYS })?;
-        let continue_on_failure = flag(&keys, "continue_on_failure")?;
+    fn parse(text: &str) -> Result<RestoreSettings, SettingsError> {
+        let keys = parse_keys(text)?;
+        let RestoreKeys { continuous, continue_on_failure, timeout } = from_object(&keys)?;
+        refuse_unknown(&keys, if continuous { CONTINUOUS_KEYS } else { KEYS }.split(' '))?;
         // Continuous backups need no name. But a forgotten one must not start an empty database.
         let location = match continue_on_failure && !continuous {
-            true => Location::object_from_json(&keys)?,
-            false => Location::from_json(&keys)?,
+            true => Location::object_from_keys(&keys)?,
+            false => Location::from_keys(&keys)?,
         };
-        Ok(RestoreSettings { timeout: time(&keys, "timeout")?, continue_on_failure, location })
+        Ok(RestoreSettings { timeout: timeout.map(|time| time.0), continue_on_failure, location })
     }
 }
 
-pub fn object(text: &str) -> Result<Map<String, Value>, String> {
-    let keys: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+pub(crate) fn parse_keys(text: &str) -> Result<Object, SettingsError> {
+    let keys = parse_object(text)?;
     match keys.get("version").map_or(Some(0), Value::as_i64) {
         Some(..=VERSION_MAX) => Ok(keys),
-        _ => Err("invalid version".to_owned()),
+        _ => Err(SettingsError::invalid("invalid version")),
     }
 }
 
-/// A misspelt key would silently make other backups than the operator wants.
-pub fn check_keys(keys: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
-    match keys.keys().find(|key| !known.contains(&key.as_str())) {
-        None => Ok(()),
-        Some(key) => Err(format!("unknown key {key:?}: the keys are {}", known.join(", "))),
-    }
-}
-
-pub fn flag(keys: &Map<String, Value>, key: &str) -> Result<bool, String> {
-    match keys.get(key) {
-        None | Some(Value::Null) => Ok(false),
-        Some(value) => value.as_bool().ok_or_else(|| format!("{key:?} must be true or false")),
-    }
-}
-
-/// A duration as a text such as `1h30m`, or as a number of nanoseconds.
-pub fn time(keys: &Map<String, Value>, key: &str) -> Result<Option<Duration>, String> {
-    let ns = match keys.get(key) {
-        None | Some(Value::Null) => return Ok(None),
-        Some(Value::String(text)) => duration::parse_ns(text).ok(),
-        Some(Value::Number(ns)) => ns.as_i64(),
-        Some(_) => return Err("invalid duration".to_owned()),
-    };
-    match ns.and_then(|ns| u64::try_from(ns).ok()).filter(|ns| *ns > 0) {
-        Some(ns) => Ok(Some(Duration::from_nanos(ns))),
-        None => Err(format!("invalid {key}: it must be a time such as \"1h30m\"")),
-    }
+/// A misspelt key would silently make other backups than the operator wants. The derived readers
+/// cannot tell: each ignores the keys of the other flag.
+pub(crate) fn refuse_unknown<'a>(
+    keys: &Object,
+    known: impl Iterator<Item = &'a str>,
+) -> Result<(), SettingsError> {
+    let known: Vec<String> = known.map(str::to_owned).collect();
+    let unknown = keys.keys().find(|key| !known.contains(key)).cloned();
+    unknown.map_or(Ok(()), |key| Err(SettingsError::UnknownKey { key, known }))
 }
 
 /// A number of backups, or a duration as text. Days may be written as `30d`.
-pub fn keep(keys: &Map<String, Value>) -> Result<Option<Keep>, String> {
-    const DAY_S: u64 = 24 * 3600;
-    let wrong = || "\"keep\" must be a number of backups such as 14, or a time such as \"30d\"";
-    let keep = match keys.get("keep") {
-        None | Some(Value::Null) => return Ok(None),
-        Some(Value::Number(count)) => {
-            let count = count.as_u64().and_then(|count| usize::try_from(count).ok());
-            count.filter(|count| *count > 0).map(Keep::Newest)
-        }
-        Some(Value::String(text)) => match text.strip_suffix('d').map(str::parse::<u64>) {
-            Some(Ok(days)) if days > 0 => days.checked_mul(DAY_S).map(Duration::from_secs),
-            _ => time(keys, "keep").ok().flatten(),
-        }
-        .map(Keep::Younger),
-        Some(_) => None,
-    };
-    keep.map(Some).ok_or_else(|| wrong().to_owned())
+#[derive(Deserialize)]
+#[serde(try_from = "Value")]
+pub(crate) struct Retention(pub Keep);
+
+impl TryFrom<Value> for Retention {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Retention, &'static str> {
+        const DAY_S: u64 = 24 * 3600;
+        let keep = match &value {
+            Value::String(text) => match text.strip_suffix('d').map(str::parse::<u64>) {
+                Some(Ok(days @ 1..)) => days.checked_mul(DAY_S).map(Duration::from_secs),
+                _ => from_value(&value, Case::Exact).ok().map(|Time(time)| time),
+            }
+            .map(Keep::Younger),
+            count => usize::deserialize(count).ok().filter(|count| *count > 0).map(Keep::Newest),
+        };
+        keep.map(Retention)
+            .ok_or("\"keep\" must be a number of backups such as 14, or a time such as \"30d\"")
+    }
 }
 
 #[cfg(test)]
@@ -210,7 +183,7 @@ mod tests {
     const SUB: &str = r#""type": "file", "sub": {"dir": "/nas", "name": "db.gz"}"#;
 
     fn parse(keys: &str) -> Result<BackupSettings, String> {
-        BackupSettings::parse(&format!("{{{keys}, {SUB}}}"))
+        Ok(BackupSettings::parse(&format!("{{{keys}, {SUB}}}"))?)
     }
 
     #[test]
@@ -262,6 +235,6 @@ mod tests {
         let backup = BackupSettings::parse(&text).expect("it is valid");
         assert_eq!(backup.location, settings.location);
         let error = RestoreSettings::parse(&format!("{{\"timeot\": \"5m\", {SUB}}}"));
-        assert!(error.expect_err("it is misspelt").contains("unknown key \"timeot\""));
+        assert!(error.expect_err("it is misspelt").to_string().contains("unknown key \"timeot\""));
     }
 }

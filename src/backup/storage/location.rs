@@ -6,10 +6,13 @@ use super::gcs::{Gcs, GcsSettings};
 use super::s3::{self, S3, S3Settings};
 use super::{Error, ErrorKind, Storage};
 use crate::sys::cancel::Cancel;
-use crate::text::expand::expand_known;
+use crate::text::expand::expand_strictly;
 use crate::text::file::read_text;
+use crate::text::json_config::{Case, Object, SettingsError, Text, from_value, parse_object};
 use crate::text::percent;
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,34 +44,27 @@ pub enum Kind {
 
 impl Location {
     /// Reads the keys `type` and `sub` of a configuration file. Other keys are for the caller.
-    ///
-    /// # Errors
-    /// What is wrong, without any value that may be secret.
-    pub fn from_json(settings: &Map<String, Value>) -> Result<Location, String> {
-        let empty = Map::new();
-        let sub = settings.get("sub").and_then(Value::as_object).unwrap_or(&empty);
-        match settings.get("type").and_then(Value::as_str).unwrap_or_default() {
-            "file" => from_file_settings(sub),
-            "s3" => from_s3_settings(sub),
-            "gcs" => from_gcs_settings(sub),
-            kind => Err(format!(
+    pub(crate) fn from_keys(keys: &Object) -> Result<Location, SettingsError> {
+        let empty = json!({});
+        let sub = keys.get("sub").filter(|sub| sub.is_object()).unwrap_or(&empty);
+        match keys.get("type").and_then(Value::as_str).unwrap_or_default() {
+            "file" => from_file_keys(read_sub(sub)?),
+            "s3" => from_s3_keys(read_sub(sub)?),
+            "gcs" => from_gcs_keys(read_sub(sub)?),
+            kind => Err(SettingsError::Invalid(format!(
                 "unsupported storage type {kind:?}: \"type\" must be \"file\", \"s3\" or \"gcs\""
-            )),
+            ))),
         }
     }
 
-    /// Like [`Location::from_json`], for a single object, which must have a name.
-    ///
-    /// # Errors
-    /// What is wrong, without any value that may be secret.
-    pub fn object_from_json(settings: &Map<String, Value>) -> Result<Location, String> {
-        let location = Location::from_json(settings)?;
+    /// The same for a single object, which must have a name.
+    pub(crate) fn object_from_keys(keys: &Object) -> Result<Location, SettingsError> {
+        let location = Location::from_keys(keys)?;
         let key = if location.kind() == Kind::S3 { "path" } else { "name" };
-        let sub = settings.get("sub").and_then(Value::as_object);
-        match sub.and_then(|sub| text(sub, key)) {
-            Some(_) => Ok(location),
-            None => Err(format!("{key:?} is missing in \"sub\": it names the backup")),
+        if keys.get("sub").and_then(|sub| sub[key].as_str()).is_none_or(str::is_empty) {
+            return Err(SettingsError::within(missing(key), "it names the backup"));
         }
+        Ok(location)
     }
 
     /// Reads one of these:
@@ -82,23 +78,19 @@ impl Location {
     /// # Errors
     /// What is wrong, without any value that may be secret.
     pub fn from_text(text: &str) -> Result<Location, String> {
-        if let Some((scheme, rest)) = text.split_once("://") {
-            return match scheme {
-                "file" => from_path(rest),
-                "s3" | "gs" => from_url(scheme, rest),
-                _ => Err(format!("{scheme}:// is not a supported storage")),
-            };
-        }
-        if !text.ends_with(".json") || !Path::new(text).is_file() {
-            return from_path(text);
-        }
-        let read = || {
-            let content = read_text(text).map_err(|error| error.to_string())?;
-            let settings: Map<String, Value> = serde_json::from_str(&expand_known(&content)?)
-                .map_err(|error| error.to_string())?;
-            Location::from_json(&settings)
+        let from_file = || {
+            let content = read_text(text).map_err(|error| SettingsError::within(text, error))?;
+            let keys = expand_strictly(&content).and_then(|content| parse_object(&content));
+            let location = keys.and_then(|keys| Location::from_keys(&keys));
+            location.map_err(|error| SettingsError::within(text, error))
         };
-        read().map_err(|error| format!("{text}: {error}"))
+        Ok(match text.split_once("://") {
+            Some(("file", path)) => from_path(path)?,
+            Some((scheme @ ("s3" | "gs"), rest)) => from_url(scheme, rest)?,
+            Some((scheme, _)) => return Err(format!("{scheme}:// is not a supported storage")),
+            None if text.ends_with(".json") && Path::new(text).is_file() => from_file()?,
+            None => from_path(text)?,
+        })
     }
 
     pub fn kind(&self) -> Kind {
@@ -180,53 +172,71 @@ impl fmt::Display for Location {
     }
 }
 
-/// A key that nobody reads would send backups to another destination than the operator wants.
-fn check(sub: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
-    for (key, value) in sub {
-        if !known.contains(&key.as_str()) {
-            let known = known.join(", ");
-            return Err(format!("unknown key {key:?} in \"sub\": the keys are {known}"));
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FileKeys {
+    dir: Text,
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct S3Keys {
+    endpoint: Text,
+    region: Text,
+    bucket: Text,
+    path: String,
+    access_key_id: Text,
+    secret_access_key: Text,
+    force_path_style: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GcsKeys {
+    endpoint: Text,
+    #[serde(rename = "project_id")]
+    _project_id: Text,
+    bucket: Text,
+    name: String,
+    credentials_path: Text,
+}
+
+/// An unknown key is an error: it would send backups to another destination than was meant.
+fn read_sub<T: DeserializeOwned>(sub: &Value) -> Result<T, SettingsError> {
+    from_value(sub, Case::Exact).map_err(|error| match error {
+        SettingsError::UnknownKey { key, known } => SettingsError::Invalid(format!(
+            "unknown key {key:?} in \"sub\": the keys are {}",
+            known.join(", ")
+        )),
+        SettingsError::WrongType { key, expected } => {
+            SettingsError::Invalid(format!("{key:?} in \"sub\" must be {expected}"))
         }
-        let (is_right, wanted) = match key.as_str() {
-            "force_path_style" => (value.is_boolean(), "true or false"),
-            _ => (value.is_string(), "a text"),
-        };
-        if !is_right && !value.is_null() {
-            return Err(format!("{key:?} in \"sub\" must be {wanted}"));
-        }
-    }
-    Ok(())
+        other => other,
+    })
 }
 
-/// The text of a key; `None` if it is missing or empty.
-fn text(sub: &Map<String, Value>, key: &str) -> Option<String> {
-    let text = sub.get(key).and_then(Value::as_str);
-    text.filter(|text| !text.is_empty()).map(str::to_owned)
+fn missing(key: &str) -> SettingsError {
+    SettingsError::Invalid(format!("{key:?} is missing in \"sub\""))
 }
 
-fn demand(sub: &Map<String, Value>, key: &str) -> Result<String, String> {
-    text(sub, key).ok_or_else(|| format!("{key:?} is missing in \"sub\""))
-}
-
-/// `dir` and perhaps `name`.
-fn from_file_settings(sub: &Map<String, Value>) -> Result<Location, String> {
-    check(sub, &["dir", "name"])?;
-    let dir = demand(sub, "dir")?;
-    let name = text(sub, "name").unwrap_or_default();
+fn from_file_keys(FileKeys { dir, name }: FileKeys) -> Result<Location, SettingsError> {
+    let dir = dir.0.ok_or(missing("dir"))?;
     if !dir.starts_with('/') {
-        return Err(format!("directory path must be absolute: {dir}"));
+        return Err(SettingsError::Invalid(format!("directory path must be absolute: {dir}")));
     }
     if name.contains('/') || name.starts_with('.') {
-        return Err(format!(
+        return Err(SettingsError::Invalid(format!(
             "invalid file parameter: {name} (must be a simple filename without path separators)"
-        ));
+        )));
     }
     from_path(&format!("{dir}/{name}"))
 }
 
-fn from_path(path: &str) -> Result<Location, String> {
-    let path = std::path::absolute(path).map_err(|error| format!("{path:?}: {error}"))?;
-    let path = path.to_str().ok_or("the path is not UTF-8")?;
+fn from_path(path: &str) -> Result<Location, SettingsError> {
+    let failed = |error| SettingsError::within(format!("{path:?}"), error);
+    let path = std::path::absolute(path).map_err(failed)?;
+    let path = path.to_str().ok_or(SettingsError::invalid("the path is not UTF-8"))?;
     Ok(Location { service: Service::File, path: path.trim_matches('/').to_owned() })
 }
 
@@ -237,78 +247,55 @@ fn with_scheme(endpoint: String) -> String {
     }
 }
 
-fn from_s3_settings(sub: &Map<String, Value>) -> Result<Location, String> {
-    check(
-        sub,
-        &[
-            "endpoint",
-            "region",
-            "bucket",
-            "path",
-            "access_key_id",
-            "secret_access_key",
-            "force_path_style",
-        ],
-    )?;
+fn from_s3_keys(sub: S3Keys) -> Result<Location, SettingsError> {
     let settings = S3Settings {
-        endpoint: text(sub, "endpoint").map(with_scheme),
-        region: text(sub, "region"),
-        bucket: demand(sub, "bucket")?,
-        path_style: sub.get("force_path_style").and_then(Value::as_bool).unwrap_or(false),
-        keys: (text(sub, "access_key_id"), text(sub, "secret_access_key")),
+        endpoint: sub.endpoint.0.map(with_scheme),
+        region: sub.region.0,
+        bucket: sub.bucket.0.ok_or(missing("bucket"))?,
+        path_style: sub.force_path_style,
+        keys: (sub.access_key_id.0, sub.secret_access_key.0),
     };
-    let path = text(sub, "path").unwrap_or_default().trim_matches('/').to_owned();
-    Ok(Location { service: Service::S3(settings), path })
+    Ok(Location { service: Service::S3(settings), path: sub.path.trim_matches('/').to_owned() })
 }
 
-fn from_gcs_settings(sub: &Map<String, Value>) -> Result<Location, String> {
-    check(sub, &["endpoint", "project_id", "bucket", "name", "credentials_path"])?;
+fn from_gcs_keys(sub: GcsKeys) -> Result<Location, SettingsError> {
     let settings = GcsSettings {
-        endpoint: text(sub, "endpoint").map(with_scheme),
-        bucket: demand(sub, "bucket")?,
-        credentials_path: text(sub, "credentials_path"),
+        endpoint: sub.endpoint.0.map(with_scheme),
+        bucket: sub.bucket.0.ok_or(missing("bucket"))?,
+        credentials_path: sub.credentials_path.0,
     };
-    let path = text(sub, "name").unwrap_or_default().trim_matches('/').to_owned();
-    Ok(Location { service: Service::Gcs(settings), path })
+    Ok(Location { service: Service::Gcs(settings), path: sub.name.trim_matches('/').to_owned() })
 }
 
 /// `rest`: what follows `s3://` or `gs://`.
-fn from_url(scheme: &str, rest: &str) -> Result<Location, String> {
+fn from_url(scheme: &str, rest: &str) -> Result<Location, SettingsError> {
+    let invalid = |reason| Err(SettingsError::Invalid(reason));
     let (bucket_and_path, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (bucket, path) = bucket_and_path.split_once('/').unwrap_or((bucket_and_path, ""));
     if bucket.contains('@') || bucket.contains(':') && path.contains('@') {
-        return Err(format!("{scheme}:// takes no credentials before the bucket"));
+        return invalid(format!("{scheme}:// takes no credentials before the bucket"));
     }
-    let mut sub = Map::new();
     let path_key = if scheme == "s3" { "path" } else { "name" };
-    sub.insert("bucket".to_owned(), bucket.into());
-    sub.insert(path_key.to_owned(), path.into());
+    let mut sub = json!({"bucket": bucket, path_key: path});
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
         let value = percent::decode(value, false).ok();
-        let value = value.and_then(|value| String::from_utf8(value.into_owned()).ok());
-        let value = value.ok_or_else(|| format!("{name:?} is not percent-encoded"))?;
+        let Some(value) = value.and_then(|value| String::from_utf8(value.into_owned()).ok()) else {
+            return invalid(format!("{name:?} is not percent-encoded"));
+        };
         match (scheme, name) {
-            ("gs", "endpoint") => drop(sub.insert("endpoint".to_owned(), value.into())),
-            ("s3", "endpoint") => {
-                // Services that are not Amazon's rarely have a name for each bucket.
-                sub.entry("force_path_style").or_insert(true.into());
-                sub.insert("endpoint".to_owned(), value.into());
-            }
-            ("s3", "region") => drop(sub.insert("region".to_owned(), value.into())),
-            ("s3", "path_style") => {
-                sub.insert("force_path_style".to_owned(), (value != "false").into());
-            }
-            ("gs", "credentials") if value.is_empty() => {
-                return Err("\"credentials\" names no file".to_owned());
-            }
-            ("gs", "credentials") => {
-                sub.insert("credentials_path".to_owned(), value.into());
-            }
-            _ => return Err(format!("{scheme}:// knows no parameter {name:?}")),
+            (_, "endpoint") | ("s3", "region") => sub[name] = value.into(),
+            ("s3", "path_style") => sub["force_path_style"] = (value != "false").into(),
+            ("gs", "credentials") if !value.is_empty() => sub["credentials_path"] = value.into(),
+            ("gs", "credentials") => return invalid(format!("{name:?} names no file")),
+            _ => return invalid(format!("{scheme}:// knows no parameter {name:?}")),
         }
     }
-    if scheme == "s3" { from_s3_settings(&sub) } else { from_gcs_settings(&sub) }
+    // Services that are not Amazon's rarely have a name for each bucket.
+    if scheme == "s3" && sub["force_path_style"].is_null() {
+        sub["force_path_style"] = sub["endpoint"].is_string().into();
+    }
+    if scheme == "s3" { from_s3_keys(read_sub(&sub)?) } else { from_gcs_keys(read_sub(&sub)?) }
 }
 
 #[cfg(test)]

@@ -37,11 +37,11 @@ impl Group {
     }
 
     /// Adds a change of this entry, unless the receiver does not want it.
-    pub fn add(&mut self, placed: &ListedChange, settings: &CdcSettings) {
+    pub fn add(&mut self, record: &ListedChange, settings: &CdcSettings) {
         let wants = |table: &str| {
             settings.table_filter.as_ref().is_none_or(|filter| filter.is_match(table))
         };
-        if !placed.change.table().is_none_or(wants) {
+        if !record.change.table().is_none_or(wants) {
             return;
         }
         let length = self.events.len();
@@ -49,7 +49,7 @@ impl Group {
             self.events.push(b',');
         }
         let values = if settings.row_ids_only { Values::None } else { Values::Json };
-        if write_event(&mut self.events, &placed.change, values) {
+        if write_event(&mut self.events, &record.change, values) {
             self.count += 1;
         } else {
             self.events.truncate(length);

@@ -2,7 +2,7 @@
 
 use super::message::{self, Group};
 use super::settings::{CdcSettings, Endpoint};
-use super::webhook::Post;
+use super::webhook::{DeliveryError, Post};
 use crate::changes::{Follower, Hub, Next};
 use crate::client::{Client, ClientSettings};
 use crate::command::Action;
@@ -105,7 +105,7 @@ impl Cdc {
 }
 
 impl Sending {
-    /// Ends a message that is under way. The next leader sends it again.
+    /// Ends a message that is in flight. The next leader sends it again.
     pub fn stop(self) {
         self.cancel.cancel();
         let _ = self.wake_tx.try_send(());
@@ -192,8 +192,8 @@ struct Transmitter {
     wake_rx: Receiver<()>,
 }
 
-/// The changes on their way, while this node leads.
-struct Way {
+/// The changes that wait for delivery, while this node leads.
+struct Feed {
     term: Term,
     follower: Follower,
     /// The entries that have changes for the receiver, in their order.
@@ -201,16 +201,16 @@ struct Way {
     /// Everything up to this entry was sent, or is of no interest.
     done: Index,
     /// The other nodes do not know yet how far that is.
-    is_news: bool,
-    noted_at: Instant,
-    /// The last entry of the messages that were given up. The next message tells of the gap.
+    is_dirty: bool,
+    marked_at: Instant,
+    /// The last entry of the messages that were given up. The next message reports the gap.
     dropped: Option<Index>,
 }
 
-impl Way {
+impl Feed {
     /// The last entry of which all changes were read.
     fn complete(&self) -> Index {
-        let Cursor { index, number } = self.follower.place();
+        let Cursor { index, number } = self.follower.cursor();
         if number == u32::MAX { index } else { Index(index.0.saturating_sub(1)) }
     }
 }
@@ -218,12 +218,12 @@ impl Way {
 impl Transmitter {
     fn run(self) {
         log::info!(target: "cdc-service", "sending changes to {}", self.state.sink);
-        let mut way = None;
+        let mut feed = None;
         let mut pause = Duration::ZERO;
         while !self.cdc.cancel.is_cancelled() {
             let _ = self.wake_rx.recv_timeout(pause);
             if !self.node.is_leader() {
-                if way.take().is_some() {
+                if feed.take().is_some() {
                     log::info!(target: "cdc-service", "no longer leader, pausing CDC transmission");
                     *self.state.state.lock() = State::default();
                 }
@@ -231,20 +231,20 @@ impl Transmitter {
                 continue;
             }
             // A message that was interrupted in an earlier term must be read again.
-            if way.as_ref().is_none_or(|way: &Way| way.term != self.node.term()) {
-                way = self.begin();
+            if feed.as_ref().is_none_or(|feed: &Feed| feed.term != self.node.term()) {
+                feed = self.begin();
             }
-            pause = match &mut way {
-                Some(way) => self.step(way),
+            pause = match &mut feed {
+                Some(feed) => self.step(feed),
                 None => POLL_INTERVAL,
             };
         }
     }
 
     /// Finds where the leader before this one has stopped. `None`: that is not possible now.
-    fn begin(&self) -> Option<Way> {
+    fn begin(&self) -> Option<Feed> {
         let term = self.node.term();
-        // The last leader's final note may not be applied yet.
+        // The last leader's final watermark may not be applied yet.
         if self.node.applied() < self.node.leads_from() {
             return None;
         }
@@ -260,8 +260,8 @@ impl Transmitter {
         );
         self.state.state.lock().sent = sent.0;
         let follower = self.hub.follow(Some(Cursor::behind(sent)))?;
-        let (groups, noted_at) = (VecDeque::new(), Instant::now());
-        Some(Way { term, follower, groups, done: sent, is_news: false, noted_at, dropped: None })
+        let (groups, marked_at) = (VecDeque::new(), Instant::now());
+        Some(Feed { term, follower, groups, done: sent, is_dirty: false, marked_at, dropped: None })
     }
 
     /// Returns whether the action was applied.
@@ -280,65 +280,66 @@ impl Transmitter {
     }
 
     /// Reads what is new, sends it if it is time for that, and says how long to wait.
-    fn step(&self, way: &mut Way) -> Duration {
+    fn step(&self, feed: &mut Feed) -> Duration {
         let settings = &self.cdc.settings;
-        let is_all = self.read(way);
-        let complete = way.complete();
-        let ready = way.groups.iter().take_while(|group| group.index <= complete);
+        let is_all = self.read(feed);
+        let complete = feed.complete();
+        let ready = feed.groups.iter().take_while(|group| group.index <= complete);
         let ready = ready.take(settings.batch_max).count();
-        let age = way.groups.front().map_or(Duration::ZERO, |group| group.began.elapsed());
+        let age = feed.groups.front().map_or(Duration::ZERO, |group| group.began.elapsed());
         let is_full = ready == settings.batch_max || !is_all;
         let is_due = ready > 0 && (is_full || age >= settings.batch_delay);
         if is_due {
-            let gap = way.dropped.map(|index| Group::gap(index, now_us()));
-            let batch: Vec<Group> = gap.into_iter().chain(way.groups.drain(..ready)).collect();
+            let gap = feed.dropped.map(|index| Group::gap(index, now_us()));
+            let batch: Vec<Group> = gap.into_iter().chain(feed.groups.drain(..ready)).collect();
             let Some(is_delivered) = self.send(&batch) else { return Duration::ZERO };
-            way.done = batch.last().map_or(way.done, |last| last.index);
-            way.dropped = (!is_delivered).then_some(way.done);
-        } else if way.groups.is_empty() {
-            way.done = way.done.max(complete);
+            feed.done = batch.last().map_or(feed.done, |last| last.index);
+            feed.dropped = (!is_delivered).then_some(feed.done);
+        } else if feed.groups.is_empty() {
+            feed.done = feed.done.max(complete);
         }
-        self.show(way);
-        let since = way.noted_at.elapsed();
-        if way.is_news && since >= settings.note_interval {
-            way.is_news = !(self.propose(Action::ChangesSent(way.done)) && way.groups.is_empty());
-            way.noted_at = Instant::now();
+        self.show(feed);
+        let since = feed.marked_at.elapsed();
+        if feed.is_dirty && since >= settings.watermark_interval {
+            feed.is_dirty =
+                !(self.propose(Action::ChangesSent(feed.done)) && feed.groups.is_empty());
+            feed.marked_at = Instant::now();
         }
-        match way.groups.is_empty() {
+        match feed.groups.is_empty() {
             _ if is_due || !is_all => Duration::ZERO,
-            true if way.is_news => settings.note_interval.saturating_sub(since),
+            true if feed.is_dirty => settings.watermark_interval.saturating_sub(since),
             true => POLL_INTERVAL,
             false => pause_for_more(ready, age, settings.batch_delay),
         }
     }
 
-    fn show(&self, way: &Way) {
+    fn show(&self, feed: &Feed) {
         let mut state = self.state.state.lock();
-        (state.sent, state.waiting) = (way.done.0, way.groups.len());
+        (state.sent, state.waiting) = (feed.done.0, feed.groups.len());
         drop(state);
-        vars::FIFO_SIZE.set(way.groups.len() as u64);
+        vars::FIFO_SIZE.set(feed.groups.len() as u64);
     }
 
     /// Reads new changes, until there is enough for a message. Returns whether there are no others.
-    fn read(&self, way: &mut Way) -> bool {
+    fn read(&self, feed: &mut Feed) -> bool {
         let settings = &self.cdc.settings;
-        while !is_enough(&way.groups, settings.batch_max) {
+        while !is_enough(&feed.groups, settings.batch_max) {
             let wake_tx = self.wake_tx.clone();
             let wake = Box::new(move || {
                 let _ = wake_tx.try_send(());
             });
-            match way.follower.next(wake) {
+            match feed.follower.next(wake) {
                 Next::Changes(changes) => {
-                    way.is_news = true;
-                    for placed in &changes {
-                        if way.groups.back().is_none_or(|last| last.index != placed.place.index) {
-                            way.groups.push_back(Group::new(placed));
+                    feed.is_dirty = true;
+                    for record in &changes {
+                        if feed.groups.back().is_none_or(|last| last.index != record.place.index) {
+                            feed.groups.push_back(Group::new(record));
                         }
-                        let group = way.groups.back_mut().expect("it was just added");
-                        group.add(placed, settings);
+                        let group = feed.groups.back_mut().expect("it was just added");
+                        group.add(record, settings);
                     }
-                    let last = way.groups.back().map(|group| group.index);
-                    way.groups.retain(|group| group.count > 0 || Some(group.index) == last);
+                    let last = feed.groups.back().map(|group| group.index);
+                    feed.groups.retain(|group| group.count > 0 || Some(group.index) == last);
                 }
                 Next::Gone(after) => {
                     let lost = format!(
@@ -346,13 +347,13 @@ impl Transmitter {
                     );
                     log::error!(target: "cdc-service", "{lost}");
                     self.node.shared().alarms.raise(Alarm::ChangesLost, "", lost);
-                    way.groups.push_back(Group::gap(after, now_us()));
-                    way.is_news = true;
-                    way.follower.go_back_to(Cursor::behind(after));
+                    feed.groups.push_back(Group::gap(after, now_us()));
+                    feed.is_dirty = true;
+                    feed.follower.go_back_to(Cursor::behind(after));
                 }
                 Next::Nothing | Next::NotReady | Next::Off => {
-                    let complete = way.complete();
-                    way.groups.retain(|group| group.count > 0 || group.index > complete);
+                    let complete = feed.complete();
+                    feed.groups.retain(|group| group.count > 0 || group.index > complete);
                     return true;
                 }
             }
@@ -374,7 +375,7 @@ impl Transmitter {
                     self.state.state.lock().problem = None;
                     return Some(true);
                 }
-                Err(problem) => problem,
+                Err(problem) => problem.to_string(),
             };
             if self.cdc.cancel.is_cancelled() {
                 return None;
@@ -403,13 +404,13 @@ impl Transmitter {
         unreachable!("there are fewer attempts")
     }
 
-    fn transmit(&self, message: &[u8]) -> Result<(), String> {
+    fn transmit(&self, message: &[u8]) -> Result<(), DeliveryError> {
         let (Endpoint::Http { url, .. }, Some(client)) =
             (&self.cdc.settings.endpoint, &self.cdc.client)
         else {
             let mut out = io::stdout().lock();
             let written = out.write_all(message).and_then(|()| out.write_all(b"\n"));
-            return written.and_then(|()| out.flush()).map_err(|error| error.to_string());
+            return Ok(written.and_then(|()| out.flush())?);
         };
         let cluster = &self.node.shared().facts.cluster.to_string();
         Post { client, cluster, message, timeout: self.cdc.settings.timeout }.deliver(url)

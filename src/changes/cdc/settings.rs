@@ -1,30 +1,43 @@
 //! Reads `-cdc-config`: the word `stdout`, a URL, or a JSON file with rqlite's keys.
 
-use crate::backup::periodic::settings::{check_keys, flag, object, time};
 use crate::client::TlsSettings;
 use crate::text::file::read_text;
+use crate::text::json_config::{Object, SettingsError, Text, Time, from_object, parse_object};
 use crate::tls::CertificateFiles;
 use regex_lite::Regex;
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde_json::Value;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
-const KEYS: &[&str] = &[
-    "endpoint",
-    "service_id",
-    "row_ids_only",
-    "table_filter",
-    "tls",
-    "max_batch_size",
-    "max_batch_delay",
-    "high_watermark_interval",
-    "transmit_timeout",
-    "transmit_max_retries",
-    "transmit_retry_policy",
-    "transmit_min_backoff",
-    "transmit_max_backoff",
-];
-const TLS_KEYS: &[&str] =
-    &["ca_cert_file", "cert_file", "key_file", "insecure_skip_verify", "server_name"];
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Keys {
+    endpoint: String,
+    service_id: Text,
+    row_ids_only: bool,
+    table_filter: Option<String>,
+    /// Is read only if the endpoint is a URL.
+    tls: Option<Value>,
+    max_batch_size: Option<NonZeroUsize>,
+    max_batch_delay: Option<Time>,
+    high_watermark_interval: Option<Time>,
+    transmit_timeout: Option<Time>,
+    transmit_max_retries: Option<i64>,
+    transmit_retry_policy: Option<Value>,
+    transmit_min_backoff: Option<Time>,
+    transmit_max_backoff: Option<Time>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TlsKeys {
+    ca_cert_file: Text,
+    cert_file: Text,
+    key_file: Text,
+    insecure_skip_verify: bool,
+    server_name: Text,
+}
 
 /// Where the changes go, and how.
 #[derive(Clone, Debug)]
@@ -39,7 +52,7 @@ pub struct CdcSettings {
     pub batch_max: usize,
     pub batch_delay: Duration,
     /// How often the nodes agree on what was sent.
-    pub note_interval: Duration,
+    pub watermark_interval: Duration,
     pub timeout: Duration,
     /// Attempts to send a message; it is given up after that. `None`: no limit.
     pub attempts_max: Option<u32>,
@@ -72,111 +85,78 @@ impl Backoff {
 }
 
 impl CdcSettings {
-    /// # Errors
-    /// The text for the operator.
-    pub fn read(value: &str) -> Result<CdcSettings, String> {
-        let is_destination =
-            value == "stdout" || value.starts_with("http://") || value.starts_with("https://");
-        let keys = if is_destination {
-            Map::from_iter([("endpoint".to_owned(), Value::from(value))])
-        } else if let Some((scheme, _)) = value.split_once("://") {
-            return Err(format!("cdc: unsupported scheme {scheme:?}"));
-        } else {
-            let text = read_text(value).map_err(|error| format!("{value}: {error}"))?;
-            object(&text).map_err(|error| format!("{value}: {error}"))?
-        };
+    pub(super) fn read(value: &str) -> Result<CdcSettings, SettingsError> {
+        if value == "stdout" || value.contains("://") {
+            return CdcSettings::from_keys(&Object::from_iter([("endpoint".into(), value.into())]));
+        }
+        let text = read_text(value).map_err(|error| SettingsError::within(value, error))?;
+        let keys = parse_object(&text).map_err(|error| SettingsError::within(value, error))?;
         CdcSettings::from_keys(&keys)
     }
 
-    pub(super) fn from_keys(keys: &Map<String, Value>) -> Result<CdcSettings, String> {
-        check_keys(keys, KEYS)?;
-        let duration = |key, default| Ok::<_, String>(time(keys, key)?.unwrap_or(default));
-        let batch_max = match keys.get("max_batch_size") {
-            None | Some(Value::Null) => 10,
-            Some(size) => size.as_u64().filter(|size| *size > 0).ok_or("invalid max_batch_size")?,
-        };
-        let filter = text(keys, "table_filter")?.map(|filter| {
-            Regex::new(filter).map_err(|error| format!("invalid table_filter: {error}"))
-        });
-        let attempts_max = match keys.get("transmit_max_retries") {
-            None | Some(Value::Null) => None,
-            Some(count) => {
-                let count = count.as_i64().ok_or("invalid transmit_max_retries")?;
-                u32::try_from(count).ok().filter(|count| *count > 0)
-            }
-        };
+    pub(super) fn from_keys(keys: &Object) -> Result<CdcSettings, SettingsError> {
+        let keys: Keys = from_object(keys)?;
+        let or_ms = |time: Option<Time>, ms| time.map_or(Duration::from_millis(ms), |time| time.0);
+        let retries = keys.transmit_max_retries.and_then(|count| u32::try_from(count).ok());
+        let filter = keys.table_filter.as_deref().map(Regex::new).transpose();
         Ok(CdcSettings {
-            endpoint: endpoint(keys)?,
-            service_id: text(keys, "service_id")?.filter(|id| !id.is_empty()).map(str::to_owned),
-            row_ids_only: flag(keys, "row_ids_only")?,
-            table_filter: filter.transpose()?,
-            batch_max: usize::try_from(batch_max).unwrap_or(usize::MAX),
-            batch_delay: duration("max_batch_delay", Duration::from_millis(200))?,
-            note_interval: duration("high_watermark_interval", Duration::from_secs(1))?,
-            timeout: duration("transmit_timeout", Duration::from_secs(5))?,
-            attempts_max,
+            endpoint: endpoint(keys.endpoint, keys.tls)?,
+            service_id: keys.service_id.0,
+            row_ids_only: keys.row_ids_only,
+            table_filter: filter.map_err(|it| SettingsError::within("invalid table_filter", it))?,
+            batch_max: keys.max_batch_size.map_or(10, NonZeroUsize::get),
+            batch_delay: or_ms(keys.max_batch_delay, 200),
+            watermark_interval: or_ms(keys.high_watermark_interval, 1000),
+            timeout: or_ms(keys.transmit_timeout, 5000),
+            attempts_max: retries.filter(|count| *count > 0),
             backoff: Backoff {
-                min: duration("transmit_min_backoff", Duration::from_secs(1))?,
-                max: duration("transmit_max_backoff", Duration::from_secs(30))?,
-                doubles: doubles(keys.get("transmit_retry_policy"))?,
+                min: or_ms(keys.transmit_min_backoff, 1000),
+                max: or_ms(keys.transmit_max_backoff, 30_000),
+                doubles: keys.transmit_retry_policy.map_or(Ok(false), doubles)?,
             },
         })
     }
 }
 
-fn text<'a>(keys: &'a Map<String, Value>, key: &str) -> Result<Option<&'a str>, String> {
-    match keys.get(key) {
-        None | Some(Value::Null) => Ok(None),
-        Some(value) => value.as_str().map(Some).ok_or_else(|| format!("{key:?} must be a text")),
-    }
-}
-
-fn endpoint(keys: &Map<String, Value>) -> Result<Endpoint, String> {
-    let url = text(keys, "endpoint")?.unwrap_or_default();
-    if url.eq_ignore_ascii_case("stdout") {
-        return Ok(Endpoint::Stdout);
-    }
+fn endpoint(url: String, tls: Option<Value>) -> Result<Endpoint, SettingsError> {
+    let invalid = |reason: &str| Err(SettingsError::invalid(reason));
     match url.split_once("://") {
         Some(("http" | "https", _)) => {}
-        Some((scheme, _)) => return Err(format!("cdc: unsupported scheme {scheme:?}")),
-        None => return Err("\"endpoint\" must be stdout or a URL".to_owned()),
+        Some((scheme, _)) => return invalid(&format!("cdc: unsupported scheme {scheme:?}")),
+        None if url.eq_ignore_ascii_case("stdout") => return Ok(Endpoint::Stdout),
+        None => return invalid("\"endpoint\" must be stdout or a URL"),
     }
-    let none = Map::new();
-    let keys = match keys.get("tls") {
-        None | Some(Value::Null) => &none,
-        Some(keys) => keys.as_object().ok_or("\"tls\" must be an object")?,
+    let keys: TlsKeys = match tls.unwrap_or(Object::new().into()) {
+        Value::Object(keys) => from_object(&keys)?,
+        _ => return invalid("\"tls\" must be an object"),
     };
-    check_keys(keys, TLS_KEYS)?;
-    let given = |key| Ok::<_, String>(text(keys, key)?.filter(|text| !text.is_empty()));
-    let authorities = given("ca_cert_file")?
-        .map(|path| std::fs::read(path).map_err(|error| format!("{path}: {error}")));
-    let certificate = match (given("cert_file")?, given("key_file")?) {
+    let certificate = match (keys.cert_file.0, keys.key_file.0) {
         (None, None) => None,
         (Some(certificate), Some(key)) => {
             Some(CertificateFiles { certificate: certificate.into(), key: key.into() })
         }
-        _ => return Err("\"cert_file\" and \"key_file\" need each other".to_owned()),
+        _ => return invalid("\"cert_file\" and \"key_file\" need each other"),
     };
+    let read = |path| std::fs::read(&path).map_err(|error| SettingsError::within(path, error));
     let tls = TlsSettings {
-        authorities_pem: authorities.transpose()?,
+        authorities_pem: keys.ca_cert_file.0.map(read).transpose()?,
         certificate,
-        server_name: given("server_name")?.map(str::to_owned),
-        accepts_any: flag(keys, "insecure_skip_verify")?,
+        server_name: keys.server_name.0,
+        accepts_any: keys.insecure_skip_verify,
     };
-    Ok(Endpoint::Http { url: url.to_owned(), tls })
+    Ok(Endpoint::Http { url, tls })
 }
 
 /// The policy as text or as rqlite's number.
-fn doubles(policy: Option<&Value>) -> Result<bool, String> {
+fn doubles(policy: Value) -> Result<bool, SettingsError> {
     let policy = match policy {
-        None | Some(Value::Null) => return Ok(false),
-        Some(Value::String(name)) => name.to_ascii_lowercase().replace("retrypolicy", ""),
-        Some(other) => other.to_string(),
+        Value::String(name) => name.to_ascii_lowercase().replace("retrypolicy", ""),
+        other => other.to_string(),
     };
     match policy.as_str() {
         "linear" | "0" => Ok(false),
         "exponential" | "1" => Ok(true),
-        _ => Err("\"transmit_retry_policy\" must be linear or exponential".to_owned()),
+        _ => Err(SettingsError::invalid("\"transmit_retry_policy\" must be linear or exponential")),
     }
 }
 
@@ -185,7 +165,7 @@ mod tests {
     use super::*;
 
     fn read(keys: &str) -> Result<CdcSettings, String> {
-        CdcSettings::from_keys(&object(&format!("{{{keys}}}"))?)
+        Ok(CdcSettings::from_keys(&parse_object(&format!("{{{keys}}}"))?)?)
     }
 
     #[test]
@@ -207,7 +187,7 @@ mod tests {
             full.table_filter.is_some_and(|filter| filter.is_match("ab") && !filter.is_match("ba"))
         );
         assert_eq!((full.batch_max, full.attempts_max), (3, Some(4)));
-        assert_eq!(full.note_interval, Duration::from_secs(5));
+        assert_eq!(full.watermark_interval, Duration::from_secs(5));
         let pauses: Vec<_> = (1..=5).map(|n| full.backoff.pause(n).as_millis()).collect();
         assert_eq!(pauses, [200, 400, 800, 1000, 1000]);
         for policy in ["\"ExponentialRetryPolicy\"", "\"exponential\""] {

@@ -10,6 +10,23 @@ const REDIRECTS_MAX: usize = 10;
 /// A longer answer is not read to its end, which costs the connection.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
+/// Why the receiver may not have a message.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DeliveryError {
+    #[error(transparent)]
+    Request(#[from] Error),
+    #[error(transparent)]
+    Stdout(#[from] io::Error),
+    #[error("it answered with status {0}, not 200 or 202")]
+    Status(u16),
+    #[error(
+        "it redirects with status {0}, which turns a POST into a GET: name the new address in -cdc-config"
+    )]
+    RedirectToGet(u16),
+    #[error("it redirects more than {REDIRECTS_MAX} times")]
+    RedirectLoop,
+}
+
 /// One message for the receiver.
 pub(super) struct Post<'a> {
     pub client: &'a Client,
@@ -19,35 +36,24 @@ pub(super) struct Post<'a> {
 }
 
 impl Post<'_> {
-    /// # Errors
-    /// Why the receiver may not have the message.
-    pub fn deliver(&self, url: &str) -> Result<(), String> {
+    pub fn deliver(&self, url: &str) -> Result<(), DeliveryError> {
         let mut url = url.to_owned();
         for _ in 0..=REDIRECTS_MAX {
-            let answer = match self.send(&url) {
+            let mut answer = match self.send(&url) {
                 // The receiver may have closed the idle connection at this very moment.
                 Err(error) if error.kind() == ErrorKind::Broken => self.send(&url),
                 answer => answer,
-            };
-            let mut answer = answer.map_err(|error| error.to_string())?;
+            }?;
             // A connection is used again only if its answer was read.
             let _ = io::copy(&mut answer, &mut io::sink());
             url = match (answer.status(), answer.header("location")) {
                 (status, _) if STATUSES_OF_SUCCESS.contains(&status) => return Ok(()),
-                (307 | 308, Some(location)) => {
-                    redirected(&url, location).map_err(|error| error.to_string())?
-                }
-                (status @ 301..=303, _) => {
-                    return Err(format!(
-                        "it redirects with status {status}, which turns a POST into a GET: name the new address in -cdc-config"
-                    ));
-                }
-                (status, _) => {
-                    return Err(format!("it answered with status {status}, not 200 or 202"));
-                }
+                (307 | 308, Some(location)) => redirected(&url, location)?,
+                (status @ 301..=303, _) => return Err(DeliveryError::RedirectToGet(status)),
+                (status, _) => return Err(DeliveryError::Status(status)),
             };
         }
-        Err(format!("it redirects more than {REDIRECTS_MAX} times"))
+        Err(DeliveryError::RedirectLoop)
     }
 
     fn send(&self, url: &str) -> Result<Answer, Error> {

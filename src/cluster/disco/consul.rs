@@ -3,12 +3,14 @@
 
 use super::DiscoveryError;
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
-use super::settings::{Settings, Tls};
+use super::settings::{Settings, Tls, TlsKeys};
 use crate::client::{Client, ClientSettings, Request};
 use crate::text::file::read_text;
+use crate::text::json_config::{SettingsError, Text};
 use crate::text::percent::encode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -30,79 +32,83 @@ pub struct Consul {
     token_file: Option<PathBuf>,
 }
 
+#[derive(Deserialize)]
+struct Keys {
+    address: Text,
+    scheme: Text,
+    datacenter: Text,
+    namespace: Text,
+    partition: Text,
+    token: Text,
+    token_file: Text,
+    basic_auth: Option<BasicAuth>,
+    tls_config: Option<TlsKeys>,
+}
+
+#[derive(Deserialize)]
+struct BasicAuth {
+    username: String,
+    password: String,
+}
+
 impl Consul {
     /// `prefix` is `-disco-key`.
-    ///
-    /// # Errors
-    /// The text for the log.
-    pub fn new(prefix: &str, settings: &Settings) -> Result<Consul, String> {
-        Consul::with(prefix, settings, |name| std::env::var(name).ok())
-    }
-
-    fn with(
+    pub(super) fn new(
         prefix: &str,
         settings: &Settings,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Consul, String> {
-        let bad = |error: String| format!("create Consul config: {error}");
+    ) -> Result<Consul, SettingsError> {
+        let bad = |error| SettingsError::within("create Consul config", error);
+        let keys: Keys = settings.keys().map_err(bad)?;
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let text = |key: &str, name: &str| {
-            Ok::<_, String>(settings.text(key).map_err(bad)?.or_else(|| variable(name)))
-        };
-        let given = settings.text("address").map_err(bad)?;
-        if given.as_ref().is_some_and(|address| address.to_ascii_lowercase().starts_with("http")) {
-            return Err(bad("address should not contain HTTP or HTTPS".to_owned()));
+        let text = |given: Text, name: &str| given.0.or_else(|| variable(name));
+        if keys.address.0.as_ref().is_some_and(|it| it.to_ascii_lowercase().starts_with("http")) {
+            return Err(bad(SettingsError::invalid("address should not contain HTTP or HTTPS")));
         }
-        let address = given.or_else(|| variable("CONSUL_HTTP_ADDR"));
-        let address = address.unwrap_or_else(|| ADDRESS.to_owned());
+        let address = text(keys.address, "CONSUL_HTTP_ADDR").unwrap_or_else(|| ADDRESS.to_owned());
         let is_yes = |name: &str| {
             variable(name).map(|value| ["1", "t", "true"].contains(&&*value.to_ascii_lowercase()))
         };
         let (scheme, address) = match address.split_once("://") {
-            Some((scheme @ ("http" | "https"), address)) => (Some(scheme.to_owned()), address),
-            Some(_) => return Err(bad(format!("{address} is not supported: use host:port"))),
-            None => (None, address.as_str()),
-        };
-        let is_secret = is_yes("CONSUL_HTTP_SSL").unwrap_or(false);
-        let scheme = settings.text("scheme").map_err(bad)?.or(scheme);
-        let scheme = scheme.unwrap_or_else(|| if is_secret { "https" } else { "http" }.to_owned());
-
-        let user = match settings.section("basic_auth").map_err(bad)? {
-            Some(user) => {
-                let part = |key| Ok::<_, String>(user.text(key).map_err(bad)?.unwrap_or_default());
-                Some((part("username")?, part("password")?))
+            Some(parts @ ("http" | "https", _)) => parts,
+            Some(_) => {
+                let reason = format!("{address} is not supported: use host:port");
+                return Err(bad(SettingsError::Invalid(reason)));
             }
+            None if is_yes("CONSUL_HTTP_SSL") == Some(true) => ("https", address.as_str()),
+            None => ("http", address.as_str()),
+        };
+        let scheme = keys.scheme.0.as_deref().unwrap_or(scheme);
+        let user = match keys.basic_auth {
+            Some(user) => Some((user.username, user.password)),
             None => variable("CONSUL_HTTP_AUTH").map(|user| match user.split_once(':') {
                 Some((name, password)) => (name.to_owned(), password.to_owned()),
                 None => (user, String::new()),
             }),
         };
-        let mut scope = Vec::new();
-        for (parameter, key, name) in [
-            ("dc", "datacenter", "CONSUL_DATACENTER"),
-            ("ns", "namespace", "CONSUL_NAMESPACE"),
-            ("partition", "partition", "CONSUL_PARTITION"),
-        ] {
-            scope.extend(text(key, name)?.map(|value| (parameter, value)));
-        }
-        let section = settings.section("tls_config").map_err(bad)?.unwrap_or_default();
-        let tls = tls_of(section, variable, is_yes("CONSUL_HTTP_SSL_VERIFY")).map_err(bad)?;
+        let scope = [
+            ("dc", text(keys.datacenter, "CONSUL_DATACENTER")),
+            ("ns", text(keys.namespace, "CONSUL_NAMESPACE")),
+            ("partition", text(keys.partition, "CONSUL_PARTITION")),
+        ];
+        let tls =
+            tls_of(keys.tls_config, variable, is_yes("CONSUL_HTTP_SSL_VERIFY")).map_err(bad)?;
         // A token in the configuration outranks a file that only the environment names.
-        let token_file = match settings.text("token").map_err(bad)? {
-            Some(_) => settings.text("token_file").map_err(bad)?,
-            None => text("token_file", "CONSUL_HTTP_TOKEN_FILE")?,
+        let token_file = match keys.token.0 {
+            Some(_) => keys.token_file.0,
+            None => text(keys.token_file, "CONSUL_HTTP_TOKEN_FILE"),
         };
         let address = address.trim_end_matches('/');
         let client =
             Client::new(ClientSettings { tls: tls.settings.clone(), ..ClientSettings::default() })
-                .map_err(|error| format!("create Consul client: {error}"))?;
+                .map_err(|error| SettingsError::within("create Consul client", error))?;
         let key = format!("{prefix}/leader");
         Ok(Consul {
             client,
             url: format!("{scheme}://{address}/v1/kv/{}", encode(key.trim_start_matches('/'), "/")),
-            scope,
+            scope: scope.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
             user,
-            token: text("token", "CONSUL_HTTP_TOKEN")?,
+            token: text(keys.token, "CONSUL_HTTP_TOKEN"),
             token_file: token_file.map(PathBuf::from),
         })
     }
@@ -130,25 +136,23 @@ impl Consul {
 
 /// What the section `tls_config` leaves open comes from variables.
 fn tls_of(
-    mut section: Settings,
+    keys: Option<TlsKeys>,
     variable: impl Fn(&str) -> Option<String>,
     verifies: Option<bool>,
-) -> Result<Tls, String> {
-    for (keys, name) in [
-        (&["address"][..], "CONSUL_TLS_SERVER_NAME"),
-        (&["ca_file", "ca_path", "ca_pem"], "CONSUL_CACERT"),
-        (&["ca_path", "ca_pem"], "CONSUL_CAPATH"),
-        (&["cert_file", "cert_pem"], "CONSUL_CLIENT_CERT"),
-        (&["key_file", "key_pem"], "CONSUL_CLIENT_KEY"),
-    ] {
-        if keys.iter().all(|key| section.text(key) == Ok(None)) {
-            section.set(keys[0], variable(name));
+) -> Result<Tls, SettingsError> {
+    let mut keys = keys.unwrap_or_default();
+    let fill = |key: &mut Text, alternatives: &[&Text], name| {
+        if key.0.is_none() && alternatives.iter().all(|other| other.0.is_none()) {
+            key.0 = variable(name);
         }
-    }
-    if section.get("insecure_skip_verify").is_none() {
-        section.set("insecure_skip_verify", verifies == Some(false));
-    }
-    section.tls()
+    };
+    fill(&mut keys.address, &[], "CONSUL_TLS_SERVER_NAME");
+    fill(&mut keys.ca_file, &[&keys.ca_path, &keys.ca_pem], "CONSUL_CACERT");
+    fill(&mut keys.ca_path, &[&keys.ca_pem], "CONSUL_CAPATH");
+    fill(&mut keys.cert_file, &[&keys.cert_pem], "CONSUL_CLIENT_CERT");
+    fill(&mut keys.key_file, &[&keys.key_pem], "CONSUL_CLIENT_KEY");
+    keys.insecure_skip_verify.get_or_insert(verifies == Some(false));
+    keys.load()
 }
 
 impl Key for Consul {
@@ -189,7 +193,7 @@ mod tests {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         };
-        Consul::with("my db", &Settings::parse(text).expect("valid JSON"), variable)
+        Ok(Consul::new("my db", &Settings::parse(text).expect("valid JSON"), variable)?)
     }
 
     #[test]
@@ -230,7 +234,7 @@ mod tests {
         assert_eq!((found.token.as_deref(), found.token_file), (Some("s"), None));
         let section = Settings::parse(r#"{"address":"c:8501"}"#).expect("valid JSON");
         let variable = |name: &str| (!name.starts_with("CONSUL_CA")).then(|| name.to_owned());
-        let tls = tls_of(section, variable, None).expect("valid").settings;
+        let tls = tls_of(section.keys().expect("valid"), variable, None).expect("valid").settings;
         assert_eq!(tls.server_name.as_deref(), Some("c"));
         assert_eq!(tls.certificate.expect("it has one").key, PathBuf::from("CONSUL_CLIENT_KEY"));
     }

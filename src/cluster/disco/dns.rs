@@ -8,8 +8,10 @@ use super::{Discovery, DiscoveryError, list};
 use crate::config::DiscoMode;
 use crate::config::address::split_host_port;
 use crate::sys::cancel::Cancel;
+use crate::text::json_config::Text;
 use crate::text::time::{Digits, rfc3339_local};
 use parking_lot::Mutex;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::net::ToSocketAddrs;
 use std::time::{Duration, SystemTime};
@@ -43,25 +45,35 @@ struct Last {
     addresses: Vec<String>,
 }
 
+#[derive(Deserialize)]
+struct Keys {
+    name: Text,
+    port: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct SrvKeys {
+    service: Text,
+}
+
 impl Dns {
     /// `own` is the Raft address of this node. The other nodes use the same port, if no other one
     /// is given.
     ///
     /// # Errors
     /// A value is wrong.
-    pub fn new(mode: DiscoMode, settings: &Settings, own: &str) -> Result<Dns, String> {
-        let text = |key: &str| {
-            Ok::<_, String>(settings.text(key)?.unwrap_or_else(|| DEFAULT_NAME.to_owned()))
-        };
-        let name = text("name")?;
+    pub(super) fn new(mode: DiscoMode, settings: &Settings, own: &str) -> Result<Dns, String> {
+        let or_default = |text: Text| text.0.unwrap_or_else(|| DEFAULT_NAME.to_owned());
+        let Keys { name, port } = settings.keys()?;
+        let name = or_default(name);
         let question = match mode {
-            DiscoMode::DnsSrv => Question::Services { name, service: text("service")? },
+            DiscoMode::DnsSrv => Question::Services {
+                name,
+                service: or_default(settings.keys::<SrvKeys>()?.service),
+            },
             _ => {
                 let own = split_host_port(own).and_then(|(_, port)| port.parse().ok());
-                let port = match settings.get("port") {
-                    None => own,
-                    Some(port) => port.as_u64().and_then(|port| u16::try_from(port).ok()),
-                };
+                let port = port.map_or(own, |port| u16::deserialize(&port).ok());
                 let port = port.filter(|port| *port > 0).ok_or("\"port\" must be a port number")?;
                 Question::Addresses { name, port }
             }

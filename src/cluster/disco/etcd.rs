@@ -2,11 +2,13 @@
 //! first that answers counts.
 
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
-use super::settings::{Settings, Tls};
+use super::settings::{Settings, TlsKeys};
 use crate::client::{self, Client, ClientSettings, ErrorKind};
+use crate::text::json_config::{SettingsError, Text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -43,16 +45,23 @@ pub struct Etcd {
     token: Mutex<Option<String>>,
 }
 
+#[derive(Deserialize)]
+struct Keys {
+    endpoints: Vec<String>,
+    username: Text,
+    password: String,
+    #[serde(rename = "dial-timeout")]
+    dial_timeout: Option<Value>,
+    tls_config: Option<TlsKeys>,
+}
+
 impl Etcd {
     /// `prefix` is `-disco-key`.
-    ///
-    /// # Errors
-    /// The text for the log.
-    pub fn new(prefix: &str, settings: &Settings) -> Result<Etcd, String> {
-        let bad = |error: String| format!("create etcd config: {error}");
-        let section = settings.section("tls_config").map_err(bad)?;
-        let scheme = if section.is_some() { "https" } else { "http" };
-        let mut endpoints = settings.list("endpoints").map_err(bad)?;
+    pub(super) fn new(prefix: &str, settings: &Settings) -> Result<Etcd, SettingsError> {
+        let bad = |error| SettingsError::within("create etcd config", error);
+        let Keys { mut endpoints, username, password, dial_timeout, tls_config } =
+            settings.keys().map_err(bad)?;
+        let scheme = if tls_config.is_some() { "https" } else { "http" };
         if endpoints.is_empty() {
             endpoints.push(ENDPOINT.to_owned());
         }
@@ -62,25 +71,18 @@ impl Etcd {
             }
             endpoint.truncate(endpoint.trim_end_matches('/').len());
         }
-        let tls = match &section {
-            Some(section) => section.tls().map_err(bad)?,
-            None => Tls::default(),
-        };
+        let tls = tls_config.unwrap_or_default().load().map_err(bad)?;
         let mut client = ClientSettings { tls: tls.settings.clone(), ..ClientSettings::default() };
-        if let Some(timeout) = settings.get("dial-timeout") {
-            let ns = timeout.as_u64().ok_or("\"dial-timeout\" must be a number of nanoseconds");
-            let ns = ns.map_err(|error| bad(error.to_owned()))?;
-            if ns > 0 {
-                client.connect_timeout = Duration::from_nanos(ns).max(DIAL_TIME_MIN);
-            }
+        let wrong = SettingsError::invalid("\"dial-timeout\" must be a number of nanoseconds");
+        if let ns @ 1.. = dial_timeout.map_or(Some(0), |ns| ns.as_u64()).ok_or(bad(wrong))? {
+            client.connect_timeout = Duration::from_nanos(ns).max(DIAL_TIME_MIN);
         }
-        let user = settings.text("username").map_err(bad)?;
-        let password = settings.text("password").map_err(bad)?.unwrap_or_default();
         Ok(Etcd {
-            client: Client::new(client).map_err(|error| format!("create etcd client: {error}"))?,
+            client: Client::new(client)
+                .map_err(|it| SettingsError::within("create etcd client", it))?,
             endpoints: Mutex::new(endpoints),
             key: STANDARD.encode(format!("/{}/leader", prefix.trim_start_matches('/'))),
-            user: user.map(|user| (user, password)),
+            user: username.0.map(|user| (user, password)),
             token: Mutex::default(),
         })
     }
@@ -228,7 +230,7 @@ mod tests {
     use super::*;
 
     fn etcd(text: &str) -> Result<Etcd, String> {
-        Etcd::new("db", &Settings::parse(text).expect("valid JSON"))
+        Ok(Etcd::new("db", &Settings::parse(text).expect("valid JSON"))?)
     }
 
     #[test]

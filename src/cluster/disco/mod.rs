@@ -52,7 +52,7 @@ pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Discovery>, 
         DiscoMode::Dns | DiscoMode::DnsSrv => {
             let bad =
                 |error| format!("clustering failure: error reading DNS configuration: {error}");
-            let settings = Settings::read(disco).map_err(bad)?;
+            let settings = Settings::read(disco).map_err(String::from).map_err(bad)?;
             Ok(Arc::new(dns::Dns::new(disco.mode, &settings, &config.raft.addr).map_err(bad)?))
         }
         DiscoMode::Lan => {

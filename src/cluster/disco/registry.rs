@@ -52,7 +52,7 @@ pub(super) fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, String> {
     let settings =
         &Settings::read(disco).map_err(|error| format!("create {service} config: {error}"))?;
     Ok(match is_consul {
-        true => Arc::new(consul::Consul::new(&disco.key, settings)?),
+        true => Arc::new(consul::Consul::new(&disco.key, settings, |it| std::env::var(it).ok())?),
         false => Arc::new(etcd::Etcd::new(&disco.key, settings)?),
     })
 }

@@ -6,149 +6,114 @@ use crate::config::DiscoConfig;
 use crate::config::address::split_host_port;
 use crate::text::expand::expand_env;
 use crate::text::file::read_text;
+use crate::text::json_config::{Case, SettingsError, Text, from_value, parse_object};
 use crate::tls::CertificateFiles;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustix::fs::{MemfdFlags, memfd_create};
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-/// A JSON object. Errors name the key, never the value, which may be secret. Keys that nobody asks
-/// for are ignored, because a configuration may be made for another version.
-#[derive(Default)]
-pub struct Settings(Map<String, Value>);
+/// A JSON object, which each mode reads in its own way.
+pub(super) struct Settings(Value);
 
 impl Settings {
-    /// # Errors
-    /// There is no such file, or it is no JSON object.
-    pub fn read(disco: &DiscoConfig) -> Result<Settings, String> {
-        text_of(disco)?.map_or(Ok(Settings::default()), |text| Settings::parse(&expand_env(&text)))
+    pub fn read(disco: &DiscoConfig) -> Result<Settings, SettingsError> {
+        Settings::parse(&expand_env(text_of(disco)?.as_deref().unwrap_or("{}")))
     }
 
-    /// # Errors
-    /// The text is no JSON object.
-    pub fn parse(text: &str) -> Result<Settings, String> {
-        match serde_json::from_str(text) {
-            Ok(Value::Object(settings)) => Ok(Settings(settings)),
-            Ok(_) => Err("the configuration must be a JSON object".to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+    pub fn parse(text: &str) -> Result<Settings, SettingsError> {
+        Ok(Settings(parse_object(text)?.into()))
     }
 
-    /// The value of a key, unless it is missing or null. As in Go, its case does not matter.
-    pub fn get(&self, key: &str) -> Option<&Value> {
-        let similar = || Some(self.0.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1);
-        self.0.get(key).or_else(similar).filter(|value| !value.is_null())
+    /// As in Go, the case of keys does not matter. Unknown keys are ignored, because a
+    /// configuration may be made for another version.
+    pub fn keys<T: DeserializeOwned>(&self) -> Result<T, SettingsError> {
+        from_value(&self.0, Case::Any)
     }
+}
 
-    pub fn set(&mut self, key: &str, value: impl Into<Value>) {
-        self.0.insert(key.to_owned(), value.into());
-    }
+/// The keys of Consul's `tls_config`. Those that end in `_pem` are base64 of a PEM text.
+#[derive(Default, Deserialize)]
+pub(super) struct TlsKeys {
+    pub ca_file: Text,
+    pub ca_path: Text,
+    pub ca_pem: Text,
+    pub cert_file: Text,
+    pub cert_pem: Text,
+    pub key_file: Text,
+    pub key_pem: Text,
+    pub address: Text,
+    pub insecure_skip_verify: Option<bool>,
+}
 
-    fn typed<'a, T>(
-        &'a self,
-        key: &str,
-        kind: &str,
-        convert: impl Fn(&'a Value) -> Option<T>,
-    ) -> Result<Option<T>, String> {
-        let convert = |value| convert(value).ok_or_else(|| format!("{key:?} must be {kind}"));
-        self.get(key).map(convert).transpose()
-    }
-
-    /// An empty text counts as missing.
-    ///
-    /// # Errors
-    /// The value is no text.
-    pub fn text(&self, key: &str) -> Result<Option<String>, String> {
-        let text = self.typed(key, "a text", Value::as_str)?;
-        Ok(text.filter(|text| !text.is_empty()).map(str::to_owned))
-    }
-
-    /// # Errors
-    /// The value is neither true nor false.
-    pub fn bool(&self, key: &str) -> Result<Option<bool>, String> {
-        self.typed(key, "true or false", Value::as_bool)
-    }
-
-    /// # Errors
-    /// The value is no list of texts.
-    pub fn list(&self, key: &str) -> Result<Vec<String>, String> {
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        let list = |value: &Value| value.as_array()?.iter().map(text).collect();
-        Ok(self.typed(key, "a list of texts", list)?.unwrap_or_default())
-    }
-
-    /// # Errors
-    /// The value is no object.
-    pub fn section(&self, key: &str) -> Result<Option<Settings>, String> {
-        let section = self.typed(key, "an object", Value::as_object)?;
-        Ok(section.cloned().map(Settings))
-    }
-
-    /// Reads the keys of Consul's `tls_config`. Those that end in `_pem` are base64 of a PEM text.
-    ///
-    /// # Errors
-    /// A value is wrong, or a file cannot be read.
-    pub fn tls(&self) -> Result<Tls, String> {
+impl TlsKeys {
+    pub fn load(self) -> Result<Tls, SettingsError> {
         let mut authorities = Vec::new();
-        if let Some(file) = self.text("ca_file")? {
+        if let Some(file) = self.ca_file.0 {
             authorities.extend(read_file(Path::new(&file))?);
         }
-        if let Some(dir) = self.text("ca_path")? {
-            authorities.extend(read_directory(Path::new(&dir))?);
-        }
-        authorities.extend(self.pem("ca_pem")?.unwrap_or_default());
-        let mut in_memory = Vec::new();
-        let mut path_of = |file: &str, pem: &str| match (self.text(file)?, self.pem(pem)?) {
-            (Some(path), _) => Ok(Some(PathBuf::from(path))),
-            (None, None) => Ok(None),
-            (None, Some(text)) => {
-                let (path, file) =
-                    memory_file(&text).map_err(|error| format!("{pem:?}: {error}"))?;
-                in_memory.push(file);
-                Ok::<_, String>(Some(path))
+        if let Some(dir) = self.ca_path.0 {
+            let files = std::fs::read_dir(&dir).map_err(|it| SettingsError::within(&dir, it))?;
+            for file in files.flatten().filter(|entry| entry.path().is_file()) {
+                authorities.extend(read_file(&file.path())?);
             }
+        }
+        authorities.extend(decode("ca_pem", self.ca_pem)?.unwrap_or_default());
+        let mut in_memory = Vec::new();
+        let mut path_of = |file: Text, key: &str, pem: Text| match (file.0, decode(key, pem)?) {
+            (None, Some(text)) => {
+                let failed = |error| SettingsError::within(format!("{key:?}"), error);
+                let (path, file) = memory_file(&text).map_err(failed)?;
+                in_memory.push(file);
+                Ok::<_, SettingsError>(Some(path))
+            }
+            (path, _) => Ok(path.map(PathBuf::from)),
         };
-        let certificate = path_of("cert_file", "cert_pem")?;
-        let certificate = match (certificate, path_of("key_file", "key_pem")?) {
+        let certificate = path_of(self.cert_file, "cert_pem", self.cert_pem)?;
+        let certificate = match (certificate, path_of(self.key_file, "key_pem", self.key_pem)?) {
             (None, None) => None,
             (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
-            _ => return Err("a certificate needs its key, and a key its certificate".to_owned()),
+            _ => {
+                let reason = "a certificate needs its key, and a key its certificate";
+                return Err(SettingsError::invalid(reason));
+            }
         };
         let host =
             |name: String| split_host_port(&name).map_or(&*name, |(host, _)| host).to_owned();
         let settings = TlsSettings {
             authorities_pem: (!authorities.is_empty()).then_some(authorities),
             certificate,
-            server_name: self.text("address")?.map(host),
-            accepts_any: self.bool("insecure_skip_verify")?.unwrap_or(false),
+            server_name: self.address.0.map(host),
+            accepts_any: self.insecure_skip_verify == Some(true),
         };
         Ok(Tls { settings, _in_memory: in_memory })
     }
+}
 
-    fn pem(&self, key: &str) -> Result<Option<Vec<u8>>, String> {
-        let decode =
-            |text: String| STANDARD.decode(text).map_err(|_| format!("{key:?} is not base64"));
-        self.text(key)?.map(decode).transpose()
-    }
+fn decode(key: &str, pem: Text) -> Result<Option<Vec<u8>>, SettingsError> {
+    let bytes = pem.0.map(|text| STANDARD.decode(text)).transpose();
+    bytes.map_err(|_| SettingsError::Invalid(format!("{key:?} is not base64")))
 }
 
 /// The JSON text, with its variables still in it. `None`: the flag is empty.
-pub(super) fn text_of(disco: &DiscoConfig) -> Result<Option<String>, String> {
+pub(super) fn text_of(disco: &DiscoConfig) -> Result<Option<String>, SettingsError> {
     let given = disco.config.trim();
     match read_text(given) {
         _ if given.is_empty() => Ok(None),
         Ok(text) => Ok(Some(text)),
         Err(_) if given.starts_with('{') => Ok(Some(given.to_owned())),
-        Err(error) => Err(format!("{given}: {error}")),
+        Err(error) => Err(SettingsError::within(given, error)),
     }
 }
 
 /// How to speak TLS with a service. To be kept until the client is made, which reads the files.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Tls {
     pub settings: TlsSettings,
     _in_memory: Vec<File>,
@@ -162,30 +127,35 @@ fn memory_file(text: &[u8]) -> io::Result<(PathBuf, File)> {
     Ok((PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())), file))
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, String> {
-    let mut text = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+fn read_file(path: &Path) -> Result<Vec<u8>, SettingsError> {
+    let mut text = std::fs::read(path).map_err(|it| SettingsError::within(path.display(), it))?;
     text.push(b'\n');
     Ok(text)
-}
-
-/// All files of a directory, one after the other.
-fn read_directory(dir: &Path) -> Result<Vec<u8>, String> {
-    let entries = std::fs::read_dir(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-    let mut all = Vec::new();
-    for entry in entries.flatten().filter(|entry| entry.path().is_file()) {
-        all.extend(read_file(&entry.path())?);
-    }
-    Ok(all)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::DiscoMode;
+    use crate::text::json_config::get;
+
+    impl Settings {
+        fn get(&self, key: &str) -> Option<&Value> {
+            self.0.get(key)
+        }
+
+        fn text(&self, key: &str) -> Result<Option<String>, String> {
+            Ok(get::<Text>(self.0.as_object().expect("an object"), key)?.0)
+        }
+
+        fn bool(&self, key: &str) -> Result<Option<bool>, String> {
+            Ok(get(self.0.as_object().expect("an object"), key)?)
+        }
+    }
 
     fn read(config: &str) -> Result<Settings, String> {
         let (key, config) = (String::new(), config.to_owned());
-        Settings::read(&DiscoConfig { mode: DiscoMode::ConsulKv, key, config })
+        Ok(Settings::read(&DiscoConfig { mode: DiscoMode::ConsulKv, key, config })?)
     }
 
     #[test]
@@ -207,7 +177,8 @@ mod tests {
 
     #[test]
     fn tls_settings_are_checked() {
-        let tls = |text: &str| Settings::parse(text).expect("valid JSON").tls();
+        let tls =
+            |text: &str| Settings::parse(text).expect("valid JSON").keys().and_then(TlsKeys::load);
         let found = tls(r#"{"ca_pem":"YQ==","address":"c","insecure_skip_verify":true}"#);
         let found = found.expect("valid").settings;
         assert_eq!(found.authorities_pem.as_deref(), Some(&b"a"[..]));

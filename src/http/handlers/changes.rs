@@ -194,7 +194,7 @@ struct Changes {
 impl Changes {
     /// Looks into the list once, so that a client learns with the status that it cannot follow.
     fn of(call: ApiCall, mut follower: Follower, is_new: bool) -> Result<Box<dyn Feed>, Response> {
-        let cursor = follower.place();
+        let cursor = follower.cursor();
         // The leader begins the list when it has the flag and everything else runs.
         let is_list_coming = change_list::wanted(&call.api.config).is_some();
         match follower.next(Box::new(|| {})) {
@@ -258,7 +258,7 @@ impl Feed for Changes {
                 self.is_new = false;
                 let silent = self.heard.map_or(HEARTBEAT, |heard| now.duration_since(heard));
                 if silent >= HEARTBEAT || !self.knows_cursor {
-                    write_cursor(out, self.follower.place());
+                    write_cursor(out, self.follower.cursor());
                     out.push(b'\n');
                     (self.heard, self.knows_cursor) = (Some(now), true);
                     return FeedStep::Wait(HEARTBEAT);
