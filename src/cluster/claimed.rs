@@ -17,10 +17,10 @@ use super::neighbours::{Neighbour, Question};
 use super::state::ClusterState;
 use super::step::{Context, Step};
 use crate::net::Claimant;
-use crate::node::epoch::Epoch;
+use crate::node::epoch::{Epoch, parse_cluster};
 use crate::sys::durable;
 use crate::text::duration;
-use raft::{ClusterId, NodeId};
+use raft::NodeId;
 use serde_json::{Value, json};
 use std::io;
 use std::path::Path;
@@ -44,12 +44,8 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Claimant>> {
     let value: Value = serde_json::from_str(&text)?;
     let field = |name: &str| value[name].as_str();
     let claim = || {
-        let cluster = ClusterId(u128::from_str_radix(field("cluster")?, 16).ok()?);
-        Some(Claimant {
-            cluster,
-            by: NodeId(field("node")?.into()),
-            address: field("address")?.to_owned(),
-        })
+        let (by, address) = (NodeId(field("node")?.into()), field("address")?.to_owned());
+        Some(Claimant { cluster: parse_cluster(&value["cluster"])?, by, address })
     };
     claim().map(Some).ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidData, "the file names no cluster, node and address")
@@ -148,6 +144,7 @@ mod tests {
     use super::super::testing::{Doors, FakeNode, TempDir, cluster_among};
     use super::*;
     use crate::net::call::NodeInfo;
+    use raft::ClusterId;
     use std::sync::Arc;
     use std::sync::atomic::AtomicUsize;
 

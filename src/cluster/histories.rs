@@ -8,6 +8,7 @@
 
 use super::ClusterSettings;
 use super::neighbours::Neighbour;
+use super::survivors::voters;
 use crate::node::epoch::Epoch;
 use raft::{ClusterId, Index, Member, Suffrage};
 
@@ -37,7 +38,7 @@ impl Own {
     }
 
     fn only_voter(&self) -> Option<&Member> {
-        let mut voters = self.members.iter().filter(|member| member.suffrage == Suffrage::Voter);
+        let mut voters = voters(&self.members);
         voters.next().filter(|_| voters.next().is_none())
     }
 

@@ -3,8 +3,9 @@
 
 use super::ask::RequestError;
 use super::step::{Answer, Context, Step, pause, transfer};
+use super::survivors::voters;
 use crate::net::call::{Call, CallAnswer};
-use raft::{Member, Suffrage};
+use raft::Member;
 use std::time::{Duration, Instant};
 
 /// The number of attempts to leave, the pause between two, and the time for all of them.
@@ -60,8 +61,7 @@ impl Context<'_> {
     }
 
     fn is_last_voter(&self) -> bool {
-        let mut voters = self.members().into_iter().filter(|it| it.suffrage == Suffrage::Voter);
-        voters.next().is_some_and(|voter| voter.id == self.settings.node) && voters.next().is_none()
+        voters(&self.members()).map(|voter| &voter.id).eq([&self.settings.node])
     }
 
     fn try_to_leave(&self, deadline: Instant) -> Step<Left> {

@@ -8,14 +8,14 @@ use super::open::{Opened, Opener, StartError, StoreError};
 use super::peers_json::Peers;
 use super::step::{Context, Step, check, random};
 use super::superseded::Superseded;
-use super::survivors::{Epochs, NO_DATA, Survey, SurvivorStanding};
+use super::survivors::{Epochs, NO_DATA, Survey, SurvivorStanding, voters};
 use super::{claimed, identity};
 use crate::node::Store;
 use crate::node::epoch::{Cause, Epoch};
 use crate::node::holdings::Holdings;
 use crate::node::quarantine::Quarantine;
 use crate::telemetry::vars;
-use raft::{ClusterId, Index, LogId, Member, Suffrage};
+use raft::{ClusterId, Index, LogId, Member};
 
 /// The mark of a recovered node begins with this text if another node's log is longer.
 const BEHIND: &str = "recovered by hand, and missing what is only in the log of node ";
@@ -119,10 +119,6 @@ fn shared_id(old: ClusterId, members: &[Member]) -> Option<ClusterId> {
     let hash = blake3::hash(serde_json::json!([old.to_string(), ids]).to_string().as_bytes());
     let bytes = *hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
     (ids.len() > 1).then_some(ClusterId(u128::from_le_bytes(bytes)))
-}
-
-fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
-    members.iter().filter(|member| member.suffrage == Suffrage::Voter)
 }
 
 /// Continues with the members that the operator has named.

@@ -148,7 +148,7 @@ impl Known {
 
 impl Context<'_> {
     fn other_voters(&self, members: &[Member]) -> Vec<Member> {
-        members.iter().filter(|it| is_voter(it) && it.id != self.settings.node).cloned().collect()
+        voters(members).filter(|it| it.id != self.settings.node).cloned().collect()
     }
 
     /// What those of `others` that answer say about themselves.
@@ -203,7 +203,7 @@ impl Context<'_> {
         is_blank: bool,
     ) -> Step<Result<Survey, FormError>> {
         let others = self.other_voters(members);
-        let voters = members.iter().filter(|member| is_voter(member)).count();
+        let voters = voters(members).count();
         let comparison = Comparison {
             epochs,
             own,
@@ -308,8 +308,8 @@ impl Comparison {
     }
 }
 
-fn is_voter(member: &Member) -> bool {
-    member.suffrage == Suffrage::Voter
+pub(super) fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
+    members.iter().filter(|member| member.suffrage == Suffrage::Voter)
 }
 
 #[cfg(test)]

@@ -56,10 +56,7 @@ impl<T> BatchQueue<T> {
         if state.is_closed {
             return Ok(());
         }
-        let is_alone = state.items.is_empty();
-        if !is_alone
-            && (state.items.len() >= self.items_max || state.bytes + bytes > self.bytes_max)
-        {
+        if self.is_full(&state, bytes) {
             state.dropped += 1;
             return Err(Full);
         }
@@ -73,14 +70,17 @@ impl<T> BatchQueue<T> {
         if state.is_closed {
             return;
         }
-        while !state.items.is_empty()
-            && (state.items.len() >= self.items_max || state.bytes + bytes > self.bytes_max)
-        {
+        while self.is_full(&state, bytes) {
             let (_, bytes) = state.items.pop_front().expect("it is not empty");
             state.bytes -= bytes;
             state.dropped += 1;
         }
         self.put(&mut state, item, bytes);
+    }
+
+    fn is_full(&self, state: &State<T>, bytes: usize) -> bool {
+        let count = state.items.len();
+        count > 0 && (count >= self.items_max || state.bytes + bytes > self.bytes_max)
     }
 
     fn put(&self, state: &mut State<T>, item: T, bytes: usize) {

@@ -101,12 +101,8 @@ impl BulkReceiver {
             shared.clock.notice(Instant::now() + PARTIAL_AGE_MAX);
             self.large = Some((key, head));
             if frame.tag != 0 {
-                transfer::send(
-                    stream,
-                    cluster,
-                    (FrameKind::SnapshotResume, here, &[]),
-                    WRITE_STALL_MAX,
-                )?;
+                let resume = (FrameKind::SnapshotResume, here, &[][..]);
+                transfer::send(stream, cluster, resume, WRITE_STALL_MAX)?;
             }
             return Ok(Vec::new());
         }

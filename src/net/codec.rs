@@ -115,16 +115,14 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
     match call {
         Call::Meta => out.push(1),
         Call::Join(JoinRequest { id, address, voter, incarnation, has_log }) => {
-            out.push(2);
-            put_text(out, id)?;
+            put_text(tagged(out, 2), id)?;
             put_text(out, address)?;
             out.push(u8::from(*voter));
             put_u64(out, incarnation.0);
             out.push(u8::from(*has_log));
         }
         Call::Notify(Candidate { id, address, incarnation, refused }) => {
-            out.push(3);
-            put_text(out, id)?;
+            put_text(tagged(out, 3), id)?;
             put_text(out, address)?;
             put_u64(out, incarnation.0);
             let count =
@@ -133,29 +131,21 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
             refused.iter().for_each(|cluster| put_cluster(out, *cluster));
         }
         Call::Promise { founder, cluster, membership } => {
-            out.push(4);
-            put_text(out, &founder.0)?;
+            put_text(tagged(out, 4), &founder.0)?;
             put_cluster(out, *cluster);
             put_bytes(out, &membership.encode());
         }
         Call::Formed { cluster, membership } => {
-            out.push(5);
-            put_cluster(out, *cluster);
+            put_cluster(tagged(out, 5), *cluster);
             put_bytes(out, &membership.encode());
         }
-        Call::Remove { id } => {
-            out.push(6);
-            put_text(out, id)?;
-        }
+        Call::Remove { id } => put_text(tagged(out, 6), id)?,
         Call::StepDown { target, wait } => {
             out.push(7);
-            put_option(out, target.as_ref(), |out, target| put_text(out, target))?;
+            put_presence(out, target).map_or(Ok(()), |target| put_text(out, target))?;
             out.push(u8::from(*wait));
         }
-        Call::Write(WriteCall { payload }) => {
-            out.push(8);
-            put_bytes(out, payload);
-        }
+        Call::Write(WriteCall { payload }) => put_bytes(tagged(out, 8), payload),
         Call::ReadIndex { level, purpose } => {
             out.push(9);
             out.push(match level {
@@ -169,60 +159,30 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
                 ReadPurpose::Backup => 3,
             });
         }
-        Call::Hash { index } => {
-            out.push(10);
-            put_u64(out, index.0);
-        }
-        Call::SendCopy { id } => {
-            out.push(11);
-            put_text(out, id)?;
-        }
-        Call::Verify { timeout } => {
-            out.push(12);
-            put_millis(out, *timeout);
-        }
-        Call::Fate { entry } => {
-            out.push(13);
-            put_u64(out, entry.0);
-        }
-        Call::Remind { entry } => {
-            out.push(24);
-            put_u64(out, entry.0);
-        }
+        Call::Hash { index } => put_u64(tagged(out, 10), index.0),
+        Call::SendCopy { id } => put_text(tagged(out, 11), id)?,
+        Call::Verify { timeout } => put_millis(tagged(out, 12), *timeout),
+        Call::Fate { entry } => put_u64(tagged(out, 13), entry.0),
+        Call::Remind { entry } => put_u64(tagged(out, 24), entry.0),
         Call::ShortOfSpace => out.push(15),
         Call::Extensions => out.push(16),
         Call::Turn { id, step } => {
-            out.push(17);
-            put_u64(out, *id);
+            put_u64(tagged(out, 17), *id);
             out.push(*step as u8);
         }
-        Call::HoldWriteLock { id } => {
-            out.push(29);
-            put_u64(out, *id);
-        }
-        Call::History(text) => {
-            out.push(18);
-            put_text(out, text)?;
-        }
-        Call::Activity(text) => {
-            out.push(19);
-            put_text(out, text)?;
-        }
+        Call::HoldWriteLock { id } => put_u64(tagged(out, 29), *id),
+        Call::History(text) => put_text(tagged(out, 18), text)?,
+        Call::Activity(text) => put_text(tagged(out, 19), text)?,
         Call::Read(ReadCall { index, is_step, timeout, key, request }) => {
-            out.push(20);
-            put_u64(out, index.0);
+            put_u64(tagged(out, 20), index.0);
             out.push(u8::from(*is_step));
             put_millis(out, *timeout);
             put_bytes(out, key);
             put_bytes(out, request);
         }
-        Call::Stream(request) => {
-            out.push(32);
-            put_bytes(out, request);
-        }
+        Call::Stream(request) => put_bytes(tagged(out, 32), request),
         Call::Readmit(Readmission { id, cluster, incarnation, removed }) => {
-            out.push(14);
-            put_text(out, &id.0)?;
+            put_text(tagged(out, 14), &id.0)?;
             put_cluster(out, *cluster);
             put_u64(out, incarnation.0);
             out.push(u8::from(*removed));
@@ -250,47 +210,30 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
             term,
             log_end,
         }) => {
-            out.push(2);
-            put_text(out, id)?;
+            put_text(tagged(out, 2), id)?;
             put_text(out, api_url)?;
             put_text(out, version)?;
             put_u64(out, commit_index.0);
             out.push(u8::from(*is_leader));
-            put_option(out, cluster.as_ref(), |out, cluster| {
-                put_cluster(out, *cluster);
-                Ok(())
-            })?;
-            put_option(out, recovering.as_ref(), |out, cluster| {
-                put_cluster(out, *cluster);
-                Ok(())
-            })?;
+            for cluster in [cluster, recovering] {
+                put_presence(out, cluster).inspect(|cluster| put_cluster(out, **cluster));
+            }
             put_u64(out, term.0);
             put_log_id(out, *log_end);
         }
-        CallAnswer::Joined { cluster } => {
-            out.push(3);
-            put_cluster(out, *cluster);
-        }
+        CallAnswer::Joined { cluster } => put_cluster(tagged(out, 3), *cluster),
         CallAnswer::Written { id, outcome } => {
-            out.push(4);
-            put_log_id(out, *id);
+            put_log_id(tagged(out, 4), *id);
             put_bytes(out, outcome);
         }
         CallAnswer::Readable { term, index, logged } => {
-            out.push(5);
-            put_u64(out, term.0);
+            put_u64(tagged(out, 5), term.0);
             put_u64(out, index.0);
-            put_option(out, logged.as_ref(), |out, index| {
-                put_u64(out, index.0);
-                Ok(())
-            })?;
+            put_presence(out, logged).inspect(|index| put_u64(out, index.0));
         }
         CallAnswer::Hash(hash) => {
             out.push(6);
-            put_option(out, hash.as_ref(), |out, hash| {
-                out.extend_from_slice(hash);
-                Ok(())
-            })?;
+            put_presence(out, hash).inspect(|hash| out.extend_from_slice(*hash));
         }
         CallAnswer::Fate(fate) => out.extend_from_slice(&[
             10,
@@ -300,36 +243,18 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
                 Fate::Withheld => 3,
             },
         ]),
-        CallAnswer::Readmissible { running } => {
-            out.push(11);
-            put_millis(out, *running);
-        }
-        CallAnswer::Extensions(extensions) => {
-            out.push(12);
-            put_bytes(out, &extensions.encode());
-        }
-        CallAnswer::WritesWait { left } => {
-            out.push(13);
-            put_u64(out, u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-        }
-        CallAnswer::History(text) => {
-            out.push(14);
-            put_text(out, text)?;
-        }
-        CallAnswer::Stream(answer) => {
-            out.push(32);
-            put_bytes(out, answer);
-        }
-        CallAnswer::Verified { report } => {
-            out.push(9);
-            put_bytes(out, report.as_bytes());
-        }
+        CallAnswer::Readmissible { running } => put_millis(tagged(out, 11), *running),
+        CallAnswer::Extensions(extensions) => put_bytes(tagged(out, 12), &extensions.encode()),
+        CallAnswer::WritesWait { left } => put_millis(tagged(out, 13), *left),
+        CallAnswer::History(text) => put_text(tagged(out, 14), text)?,
+        CallAnswer::Stream(answer) => put_bytes(tagged(out, 32), answer),
+        CallAnswer::Verified { report } => put_bytes(tagged(out, 9), report.as_bytes()),
         CallAnswer::NotLeader { leader } => {
             out.push(7);
-            put_option(out, leader.as_ref(), |out, LeaderHint { id, address }| {
+            if let Some(LeaderHint { id, address }) = put_presence(out, leader) {
                 put_text(out, id)?;
-                put_text(out, address)
-            })?;
+                put_text(out, address)?;
+            }
         }
         CallAnswer::Failed(CallFailure { kind, text }) => {
             out.push(8);
@@ -369,11 +294,13 @@ pub fn decode_fetch(bytes: &[u8]) -> Result<(Callers, &[u8]), CodecError> {
 
 /// The start of `text`: at most `bytes_max` bytes, without cutting a character.
 pub fn cut(text: &str, bytes_max: usize) -> &str {
-    let mut end = text.len().min(bytes_max);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(bytes_max)]
+}
+
+/// Appends the kind of a call or answer. Its body follows.
+fn tagged(out: &mut Vec<u8>, kind: u8) -> &mut Vec<u8> {
+    out.push(kind);
+    out
 }
 
 fn put_u64(out: &mut Vec<u8>, value: u64) {
@@ -418,13 +345,10 @@ fn put_callers(out: &mut Vec<u8>, callers: &Callers) -> Result<(), CodecError> {
     Ok(())
 }
 
-fn put_option<T>(
-    out: &mut Vec<u8>,
-    value: Option<&T>,
-    put: impl FnOnce(&mut Vec<u8>, &T) -> Result<(), CodecError>,
-) -> Result<(), CodecError> {
+/// Appends whether an optional value follows, and returns it.
+fn put_presence<'a, T>(out: &mut Vec<u8>, value: &'a Option<T>) -> Option<&'a T> {
     out.push(u8::from(value.is_some()));
-    value.map_or(Ok(()), |value| put(out, value))
+    value.as_ref()
 }
 
 /// Decodes one call.

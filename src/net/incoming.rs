@@ -243,13 +243,10 @@ impl Connection {
             Lane::Bulk => self.messages(&hello, BULK_FRAME_BYTES_MAX),
             Lane::Calls => self.calls(&hello),
             Lane::Probe => Ok(()),
-            Lane::Snapshot => {
-                let (shared, service) = (&*self.shared, &*self.service);
-                snapshot_in::serve(shared, service, from.clone(), &self.stream, &mut self.reader)
-            }
-            Lane::Fetch => {
-                let (shared, service) = (&*self.shared, &*self.service);
-                fetch_in::serve(shared, service, from.clone(), &self.stream, &mut self.reader)
+            Lane::Snapshot | Lane::Fetch => {
+                let serve =
+                    if hello.lane == Lane::Fetch { fetch_in::serve } else { snapshot_in::serve };
+                serve(&self.shared, &*self.service, from.clone(), &self.stream, &mut self.reader)
             }
         };
         if hello.lane == Lane::Control && !self.shared.is_stopping() && self.was_last_of(&from) {

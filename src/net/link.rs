@@ -354,7 +354,7 @@ impl Link {
                 // A call that has arrived meanwhile gets its own attempt.
                 Err(DialError::Cancelled) => return None,
                 Err(error) => {
-                    self.fail_queued(&error.text());
+                    self.fail_queued(&error.to_string());
                     return None;
                 }
             };

@@ -26,23 +26,16 @@ pub struct Connected {
     pub round_trip: Duration,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// There is no node, or it does not answer.
+    #[error("{0}")]
     Unreachable(String),
     /// The other node has refused the connection, or it is not the expected one.
+    #[error("{0}")]
     Refused(String),
-    /// The caller no longer needs the connection.
+    #[error("the connection is no longer wanted")]
     Cancelled,
-}
-
-impl DialError {
-    pub fn text(self) -> String {
-        match self {
-            DialError::Unreachable(text) | DialError::Refused(text) => text,
-            DialError::Cancelled => "the connection is no longer wanted".to_owned(),
-        }
-    }
 }
 
 /// Connects to `address` for `lane`. If `expected` is given, only that node is accepted.
@@ -113,14 +106,9 @@ pub fn connect(
     if lane.is_for_members() && frame.cluster != cluster {
         return refused("it belongs to another cluster".to_owned());
     }
-    let run = welcome.run;
-    if lane != Lane::Probe
-        && shared.is_clone_of_this_node(
-            cluster == frame.cluster,
-            &welcome.node_id,
-            welcome.incarnation,
-            run,
-        )
+    let Welcome { node_id, incarnation, run, .. } = &welcome;
+    let (same_cluster, incarnation, run) = (cluster == frame.cluster, *incarnation, *run);
+    if lane != Lane::Probe && shared.is_clone_of_this_node(same_cluster, node_id, incarnation, run)
     {
         let text = clone_text(&welcome.node_id, &shared.own.address, address);
         shared.problems.error(&welcome.node_id.0, &text);
@@ -135,7 +123,7 @@ pub fn connect(
     }
     features::agree(shared, &stream, lane, &welcome.node_id, welcome.features, frame.tag == port);
     let round_trip = greeted.elapsed();
-    Ok(Connected { stream, reader, run, round_trip, incarnation: welcome.incarnation })
+    Ok(Connected { stream, reader, run, round_trip, incarnation })
 }
 
 /// The nodes are not set up to talk to each other, or something else is wrong.

@@ -441,7 +441,7 @@ impl Sender<'_> {
             Err(DialError::Cancelled) => false,
             Err(error) => {
                 let is_refusal = matches!(error, DialError::Refused(_));
-                let text = error.text();
+                let text = error.to_string();
                 self.shared.problems.warn(&lane.id.0, &text);
                 lane.status.lock().last_error = Some(text);
                 let pause = if is_refusal { REFUSED_PAUSE } else { self.pause };

@@ -6,9 +6,10 @@
 
 use super::frame::MAGIC;
 use super::limits::{IO_TICK, REFUSAL_LINGER_MAX};
+use super::stream::wait;
 use crate::tls::{NodeTls, Session};
 use parking_lot::Mutex;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::PollFlags;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use std::io::{self, Write};
@@ -171,7 +172,7 @@ impl Secure {
             match recv(&self.socket, &mut buffer, RecvFlags::DONTWAIT) {
                 Ok((_, 0)) => return,
                 Ok(_) | Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => wait(&self.socket, PollFlags::IN, left),
+                Err(Errno::AGAIN) => _ = wait(&self.socket, PollFlags::IN, left),
                 Err(_) => return,
             }
         }
@@ -284,15 +285,4 @@ impl Secure {
         }
         Ok(())
     }
-}
-
-/// Waits until the socket is ready, has an error or is closed, for at most `timeout`. May return
-/// earlier.
-fn wait(socket: &TcpStream, wanted: PollFlags, timeout: Duration) {
-    let timeout = Timespec {
-        tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
-        tv_nsec: i64::from(timeout.subsec_nanos()),
-    };
-    // A signal may end the call early, and then the caller polls again.
-    let _ = poll(&mut [PollFd::new(socket, wanted)], Some(&timeout));
 }

@@ -79,16 +79,9 @@ pub fn open(
         chunks,
     };
     sender.write(FrameKind::SnapshotOpen, header)?;
-    loop {
-        match sender.listen()? {
-            ReceiverFrame::Resume(from) => {
-                sender.resume_from = from;
-                return Ok(sender);
-            }
-            ReceiverFrame::Progress => {}
-            ReceiverFrame::Reply(_) | ReceiverFrame::Done(_) => return Err(unexpected_frame()),
-        }
-    }
+    let ReceiverFrame::Resume(from) = sender.next_result()? else { return Err(unexpected_frame()) };
+    sender.resume_from = from;
+    Ok(sender)
 }
 
 fn unexpected_frame() -> NetError {
@@ -131,13 +124,10 @@ impl SnapshotSender {
     /// `SNAPSHOT_SILENCE_MAX`.
     pub fn finish(mut self) -> Result<Vec<u8>, NetError> {
         self.write(FrameKind::SnapshotEnd, &[])?;
-        loop {
-            match self.listen()? {
-                ReceiverFrame::Done(answer) => return Ok(answer),
-                ReceiverFrame::Progress => {}
-                _ => return Err(unexpected_frame()),
-            }
-        }
+        let ReceiverFrame::Done(answer) = self.next_result()? else {
+            return Err(unexpected_frame());
+        };
+        Ok(answer)
     }
 
     /// Whether the receiver tells which pages it needs.
@@ -147,11 +137,18 @@ impl SnapshotSender {
 
     /// Waits for what the receiver passes to `SnapshotSource::reply`.
     pub(crate) fn reply(&mut self) -> Result<Vec<u8>, NetError> {
+        let ReceiverFrame::Reply(bytes) = self.next_result()? else {
+            return Err(unexpected_frame());
+        };
+        Ok(bytes)
+    }
+
+    /// Skips the frames that only show progress.
+    fn next_result(&mut self) -> Result<ReceiverFrame, NetError> {
         loop {
             match self.listen()? {
-                ReceiverFrame::Reply(bytes) => return Ok(bytes),
                 ReceiverFrame::Progress => {}
-                _ => return Err(unexpected_frame()),
+                frame => return Ok(frame),
             }
         }
     }

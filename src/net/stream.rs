@@ -24,7 +24,7 @@ use rustix::net::{
 use std::collections::HashMap;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -223,10 +223,7 @@ fn connect_one(
             if is_cancelled() {
                 return Err(io::Error::other("the connection is no longer wanted"));
             }
-            let step = left.min(CONNECT_POLL_INTERVAL);
-            let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(step.subsec_nanos()) };
-            let mut fds = [PollFd::new(&socket, PollFlags::OUT)];
-            if poll(&mut fds, Some(&timeout)).is_ok_and(|ready| ready > 0) {
+            if wait(&socket, PollFlags::OUT, left.min(CONNECT_POLL_INTERVAL)) {
                 sockopt::socket_error(&socket)??;
                 break;
             }
@@ -351,8 +348,7 @@ impl Stream {
 
     /// Whether a read would find something, or the end.
     pub(super) fn is_readable(&self) -> bool {
-        let mut fds = [PollFd::new(self.socket(), PollFlags::IN)];
-        poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+        wait(self.socket(), PollFlags::IN, Duration::ZERO)
     }
 
     /// Ends the handshake. All bytes of the connection count for `traffic`.
@@ -473,13 +469,19 @@ impl Stream {
 /// Whether the other end has closed its writing direction, also if unread data comes before it.
 #[cfg(target_os = "linux")]
 fn is_hung_up(socket: &TcpStream) -> bool {
-    let mut fds = [PollFd::new(socket, PollFlags::RDHUP)];
-    poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+    wait(socket, PollFlags::RDHUP, Duration::ZERO)
 }
 
 #[cfg(not(target_os = "linux"))]
 fn is_hung_up(_socket: &TcpStream) -> bool {
     false
+}
+
+/// Whether the socket becomes ready, has an error or is closed within `timeout`. A signal may end
+/// the wait early.
+pub(super) fn wait(socket: &impl AsFd, wanted: PollFlags, timeout: Duration) -> bool {
+    let timeout = Timespec::try_from(timeout).ok();
+    poll(&mut [PollFd::new(socket, wanted)], timeout.as_ref()).is_ok_and(|ready| ready > 0)
 }
 
 fn write_plain(

@@ -35,7 +35,7 @@ pub fn dial(
     let connected = connect(shared, address, lane, expected, deadline, &|| shared.is_stopping());
     let connected = connected.map_err(|error| match error {
         DialError::Refused(text) => NetError::Refused(text),
-        error => NetError::Lost(error.text()),
+        error => NetError::Lost(error.to_string()),
     })?;
     Ok((connected, cluster))
 }
