@@ -34,7 +34,7 @@ pub(crate) fn run(config: &Config) {
             super::warn_of_openness(config);
         }
     }));
-    report(disco::check(config));
+    report(disco::check(config).map_err(Into::into));
     if let Some(value) = services.cdc.as_deref().filter(|value| *value != CDC_OFF) {
         report(super::read_cdc(value).map(drop));
     }

@@ -8,7 +8,7 @@ use super::{Discovery, DiscoveryError, list};
 use crate::config::DiscoMode;
 use crate::config::address::split_host_port;
 use crate::sys::cancel::Cancel;
-use crate::text::json_config::Text;
+use crate::text::json_config::{SettingsError, Text};
 use crate::text::time::{Digits, rfc3339_local};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -59,10 +59,11 @@ struct SrvKeys {
 impl Dns {
     /// `own` is the Raft address of this node. The other nodes use the same port, if no other one
     /// is given.
-    ///
-    /// # Errors
-    /// A value is wrong.
-    pub(super) fn new(mode: DiscoMode, settings: &Settings, own: &str) -> Result<Dns, String> {
+    pub(super) fn new(
+        mode: DiscoMode,
+        settings: &Settings,
+        own: &str,
+    ) -> Result<Dns, SettingsError> {
         let or_default = |text: Text| text.0.unwrap_or_else(|| DEFAULT_NAME.to_owned());
         let Keys { name, port } = settings.keys()?;
         let name = or_default(name);
@@ -74,15 +75,12 @@ impl Dns {
             _ => {
                 let own = split_host_port(own).and_then(|(_, port)| port.parse().ok());
                 let port = port.map_or(own, |port| u16::deserialize(&port).ok());
-                let port = port.filter(|port| *port > 0).ok_or("\"port\" must be a port number")?;
-                Question::Addresses { name, port }
+                let wrong = || SettingsError::invalid("\"port\" must be a port number");
+                Question::Addresses { name, port: port.filter(|port| *port > 0).ok_or_else(wrong)? }
             }
         };
-        Dns::asking(question)
-    }
-
-    fn asking(question: Question) -> Result<Dns, String> {
-        let lookup_thread = LookupThread::start().map_err(|error| error.to_string())?;
+        let lookup_thread =
+            LookupThread::start().map_err(|it| SettingsError::invalid(it.to_string()))?;
         Ok(Dns { question, lookup_thread, last: Mutex::default() })
     }
 
@@ -208,7 +206,7 @@ fn addresses_of(services: &[Service]) -> Result<Vec<String>, DiscoveryError> {
 mod tests {
     use super::*;
 
-    fn dns(mode: DiscoMode, text: &str) -> Result<Dns, String> {
+    fn dns(mode: DiscoMode, text: &str) -> Result<Dns, SettingsError> {
         Dns::new(mode, &Settings::parse(text).expect("valid JSON"), "0.0.0.0:4012")
     }
 

@@ -22,9 +22,10 @@ pub(crate) use discovery::{Discovery, DiscoveryError};
 #[doc(hidden)]
 pub use crate::released::cluster::disco::*;
 
-use crate::config::{Config, DiscoMode, NodeProtection};
+use crate::config::{Config, DiscoConfig, DiscoMode, NodeProtection};
 use crate::sys::cancel::Cancel;
 use crate::sys::reload::Reloader;
+use crate::text::json_config::SettingsError;
 use crate::tls::{ClusterKey, ClusterKeys};
 use registry::Registry;
 use settings::Settings;
@@ -49,19 +50,14 @@ pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Discovery>, 
         return Ok(Arc::new(Fixed(config.cluster.join.clone())));
     };
     match disco.mode {
-        DiscoMode::Dns | DiscoMode::DnsSrv => {
-            let bad =
-                |error| format!("clustering failure: error reading DNS configuration: {error}");
-            let settings = Settings::read(disco).map_err(String::from).map_err(bad)?;
-            Ok(Arc::new(dns::Dns::new(disco.mode, &settings, &config.raft.addr).map_err(bad)?))
-        }
+        DiscoMode::Dns | DiscoMode::DnsSrv => Ok(Arc::new(open_dns(config, disco)?)),
         DiscoMode::Lan => {
             let NodeProtection::Key(file) = &config.cluster.protection else {
                 return Err("-disco-mode lan requires -cluster-key".to_owned());
             };
             let names = |file: &Path| {
-                let keys = ClusterKeys::load(file)?;
-                Ok::<_, String>(keys.all().iter().map(ClusterKey::name).collect())
+                ClusterKeys::load(file)
+                    .map(|keys| keys.all().iter().map(ClusterKey::name).collect())
             };
             let lan = Arc::new(lan::Lan::start(&config.raft.adv_addr, names(file)?)?);
             // New nodes may have only the newest key.
@@ -78,11 +74,19 @@ pub fn open(config: &Config, reloader: &Reloader) -> Result<Arc<dyn Discovery>, 
     }
 }
 
+fn open_dns(config: &Config, disco: &DiscoConfig) -> Result<dns::Dns, SettingsError> {
+    let dns =
+        Settings::read(disco).and_then(|it| dns::Dns::new(disco.mode, &it, &config.raft.addr));
+    dns.map_err(|it| {
+        SettingsError::within("clustering failure: error reading DNS configuration", it)
+    })
+}
+
 /// Reads the configuration as [`open`] does, but announces nothing.
-pub(crate) fn check(config: &Config) -> Result<(), String> {
+pub(crate) fn check(config: &Config) -> Result<(), SettingsError> {
     let Some(disco) = &config.cluster.disco else { return Ok(()) };
     match disco.mode {
-        DiscoMode::Dns | DiscoMode::DnsSrv => open(config, &Reloader::default()).map(drop),
+        DiscoMode::Dns | DiscoMode::DnsSrv => open_dns(config, disco).map(drop),
         DiscoMode::ConsulKv | DiscoMode::EtcdKv => registry::open_key(disco).map(drop),
         DiscoMode::Lan => Ok(()),
     }

@@ -12,6 +12,7 @@ use super::{Discovery, DiscoveryError, consul, etcd};
 use crate::config::{Config, DiscoConfig, DiscoMode};
 use crate::node::Node;
 use crate::sys::cancel::Cancel;
+use crate::text::json_config::SettingsError;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
@@ -46,11 +47,10 @@ pub trait Key: Send + Sync + 'static {
     fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String>;
 }
 
-pub(super) fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, String> {
+pub(super) fn open_key(disco: &DiscoConfig) -> Result<Arc<dyn Key>, SettingsError> {
     let is_consul = matches!(disco.mode, DiscoMode::ConsulKv);
-    let service = if is_consul { "Consul" } else { "etcd" };
-    let settings =
-        &Settings::read(disco).map_err(|error| format!("create {service} config: {error}"))?;
+    let step = if is_consul { "create Consul config" } else { "create etcd config" };
+    let settings = &Settings::read(disco).map_err(|error| SettingsError::within(step, error))?;
     Ok(match is_consul {
         true => Arc::new(consul::Consul::new(&disco.key, settings, |it| std::env::var(it).ok())?),
         false => Arc::new(etcd::Etcd::new(&disco.key, settings)?),
@@ -64,7 +64,7 @@ struct Deferred {
 }
 
 impl Deferred {
-    fn key(&self) -> Result<&Arc<dyn Key>, String> {
+    fn key(&self) -> Result<&Arc<dyn Key>, SettingsError> {
         match self.opened.get() {
             Some(key) => Ok(key),
             None => open_key(&self.disco).map(|key| self.opened.get_or_init(|| key)),
