@@ -5,10 +5,8 @@ use super::continuous::{self, Settings};
 use super::periodic::settings::{self, BackupSettings, RestoreSettings};
 use super::storage::{Kind, Location};
 use super::warnings;
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::config::Config;
 use crate::node::Node;
 use crate::sys::cancel::Cancel;

@@ -1,6 +1,5 @@
 //! Why a backup, a restore or an import has failed.
 
-use super::continuous::destination::RestoreError;
 use super::history::Forked;
 use super::storage;
 use crate::db::Fatal;
@@ -17,10 +16,8 @@ pub enum BackupError {
     #[error(transparent)]
     Database(#[from] Fatal),
     #[error(transparent)]
-    Restore(#[from] RestoreError),
-    #[error(transparent)]
     Forked(#[from] Forked),
-    /// An error of the node, the cluster or the settings.
+    /// An error of a replay, the node, the cluster or the settings.
     #[error(transparent)]
     Other(Cause),
     /// A reason that has no cause.

@@ -94,9 +94,8 @@ impl Audit {
         prefixes.extend([base.text(), base.pages()]);
         let mut listed = BTreeMap::new();
         for prefix in prefixes {
-            listed.extend(
-                calls.list(&prefix).map_err(failed)?.into_iter().map(|it| (it.name.clone(), it)),
-            );
+            let entries = calls.list(&prefix).map_err(failed)?;
+            listed.extend(entries.into_iter().map(|it| (it.name.clone(), it)));
         }
         let mut good = BTreeMap::new();
         // Gives the object unless it is known to be good.

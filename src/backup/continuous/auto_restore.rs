@@ -4,10 +4,8 @@ use super::catalog::Moment;
 use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
 use super::restore_test::{self, WorkDir};
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::{Restore, fetch_single};

@@ -4,10 +4,8 @@
 //! So after a crash it tells that they must not be used.
 
 use super::destination::fatal;
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::Command;
 use crate::db::load::{LoadSource, Staging, Upload};

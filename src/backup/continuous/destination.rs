@@ -1,5 +1,6 @@
 //! Reads objects for a restore. A destination that does not answer is asked again for a while.
 
+use crate::backup::error::BackupError;
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::Fatal;
 use crate::sys::cancel::Cancel;
@@ -27,6 +28,12 @@ pub enum RestoreError {
 impl RestoreError {
     pub(super) fn bad(name: &str, why: impl fmt::Display) -> RestoreError {
         RestoreError::Bad { name: name.to_owned(), text: why.to_string() }
+    }
+}
+
+impl From<RestoreError> for BackupError {
+    fn from(error: RestoreError) -> BackupError {
+        BackupError::other(error)
     }
 }
 

@@ -63,8 +63,8 @@ impl Inventory {
     /// # Errors
     /// There are no backups, or the destination cannot be asked.
     pub fn find(location: &Location, cancel: &Cancel) -> Result<Inventory, BackupError> {
-        let destination =
-            Destination { storage: location.open_directory(cancel)?, cancel: cancel.clone() };
+        let storage = location.open_directory(cancel)?;
+        let destination = Destination { storage, cancel: cancel.clone() };
         // A file is no directory, and credentials may reach one kind only. But a failure that
         // passes must not hide the kind with the newer data.
         let (catalog, unread) = match Catalog::read(&*destination.storage) {

@@ -10,10 +10,8 @@ use super::name::{BaseName, PAGES};
 use super::progress::Meter;
 use super::replay::{self, Replay};
 use super::single::READ_TIME_MAX;
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::backup::storage::Storage;
 use crate::db::LogicalHash;
 use crate::db::load::unpacked_stream;

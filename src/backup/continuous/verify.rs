@@ -11,10 +11,8 @@ use super::restore_test::{self, User, WorkDir};
 use super::segment;
 use super::single::{Singles, Verdict};
 use super::table::{self, Damage};
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::config::command_line::say;
 use crate::text::size::friendly;
 

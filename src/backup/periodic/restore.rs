@@ -8,10 +8,8 @@
 use super::restore_test::{self, Fetched};
 use super::settings::RestoreSettings;
 use crate::auth::Callers;
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::backup::history::apply_committed;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::backup::storage::{Location, Storage};

@@ -9,10 +9,8 @@
 //! - version 7: `snapshots/<id>/state.bin`, a compressed database behind two numbers.
 
 use super::wal_file::{End, WalFile};
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::db::sqlite::overlay::JOURNAL_BYTES;
 use crate::db::sqlite::{Access, Connection};
 use crate::text::time;

@@ -3,10 +3,8 @@
 
 use super::data_dir::{DataDir, Live, Snapshot, show};
 use super::first_start::{DATABASE_FILE, WORK_DIR};
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::say;
 use crate::db::extensions;

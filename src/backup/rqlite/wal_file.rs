@@ -4,10 +4,8 @@
 //! SQLite ends its own recovery in silence at the first frame that it cannot use. Here damage must
 //! be distinguished from the normal end, so that nobody loses data without a word.
 
-use crate::backup::error::{
-    BackupError::{self, Failed},
-    Context,
-};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
