@@ -4,7 +4,7 @@
 use crate::cluster::{identity, peers_json};
 use crate::config::command_line::{Arguments, print};
 use crate::node::epoch::Cause;
-use crate::node::holdings::{self, Holdings};
+use crate::node::inventory::{self, Inventory};
 use crate::node::open::DATABASE_FILE;
 use crate::text::{size, time};
 use anyhow::{Context, Result, bail};
@@ -50,7 +50,7 @@ fn parse(arguments: &[String]) -> Result<Option<(PathBuf, bool)>> {
 }
 
 fn recover(dir: &Path, is_dry: bool) -> Result<i32> {
-    let (held, _lock) = holdings::inspect(dir)?;
+    let (held, _lock) = inventory::inspect(dir)?;
     let owner = identity::owner(dir)?.context("no node has been started there: start one")?;
     let mut text = describe(dir, &owner, &held);
     if !is_dry {
@@ -67,7 +67,7 @@ fn recover(dir: &Path, is_dry: bool) -> Result<i32> {
     Ok(print(&text))
 }
 
-fn describe(dir: &Path, owner: &NodeId, held: &Holdings) -> String {
+fn describe(dir: &Path, owner: &NodeId, held: &Inventory) -> String {
     let member = |it: &Member| {
         let role = if it.suffrage == Suffrage::NonVoter { "read replica" } else { "voter" };
         format!("{} at {} ({role})", it.id, it.address)

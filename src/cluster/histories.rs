@@ -20,7 +20,7 @@ pub(super) struct Own {
     pub cluster: ClusterId,
     pub epoch: Option<Epoch>,
     pub members: Vec<Member>,
-    /// See [`Holdings`](crate::node::holdings::Holdings).
+    /// See [`Inventory`](crate::node::inventory::Inventory).
     pub is_unused: bool,
     /// The address of its leader.
     pub leader: Option<String>,

@@ -13,8 +13,8 @@ use super::{claimed, identity};
 use crate::coordinator::Coordinator;
 use crate::net::Claimant;
 use crate::node::epoch::Mark;
-use crate::node::holdings::Holdings;
-use crate::node::{OpenError, Origin, Store, diverged, known_incarnation};
+use crate::node::inventory::Inventory;
+use crate::node::{OpenError, Origin, Store, diverged_database, known_incarnation};
 use crate::sys::durable;
 use raft::{Incarnation, Index, NodeId, RecoveredState};
 use std::io;
@@ -110,8 +110,8 @@ impl Opener {
     fn drops_unused_image(&self, cx: &Context) -> Result<bool, StartError> {
         let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
         let is_foreign = identity::owner(dir).is_ok_and(|it| it.is_some_and(|it| it != *name));
-        let holdings = || self.files.open(Origin::Existing)?.holdings();
-        if !is_foreign || !cx.settings.seeks_peers() || !holdings().is_ok_and(|it| it.is_unused) {
+        let inventory = || self.files.open(Origin::Existing)?.inventory();
+        if !is_foreign || !cx.settings.seeks_peers() || !inventory().is_ok_and(|it| it.is_unused) {
             return Ok(false);
         }
         // In this order, a crash leaves a directory that any node can use.
@@ -131,7 +131,7 @@ impl Opener {
 
     /// Asks the members and the nodes that the flags name, before this node serves anybody.
     fn meet_neighbours(self, cx: &Context, mut store: Store, formation: Formation) -> Step<Opened> {
-        let Holdings { cluster, epoch, members, is_unused, .. } = check!(store.holdings());
+        let Inventory { cluster, epoch, members, is_unused, .. } = check!(store.inventory());
         let own = Own { cluster, epoch, members, is_unused, leader: None };
         if own.seeks(&cx.settings) && cx.settings.flags.bootstrap_expect > 1 {
             return self.unite(cx, store);
@@ -208,16 +208,17 @@ impl Opener {
     fn follow_successor(self, cx: &Context, superseded: Superseded, exists: bool) -> Step<Opened> {
         let dir = &cx.settings.data_dir;
         if exists {
-            let holdings = self.files.open(Origin::Existing).and_then(|mut it| it.holdings()).ok();
-            if holdings.as_ref().is_some_and(|it| it.cluster != superseded.cluster) {
+            let inventory =
+                self.files.open(Origin::Existing).and_then(|mut it| it.inventory()).ok();
+            if inventory.as_ref().is_some_and(|it| it.cluster != superseded.cluster) {
                 check!(Superseded::forget(dir));
                 return self.open_as_it_is(cx, true);
             }
             if !superseded.follows && !cx.settings.flags.rejoin {
                 return self.bar(cx, superseded.why_barred(dir));
             }
-            let has_more = |it: Holdings| it.has_more_than(superseded.epoch.as_ref(), it.cluster);
-            check!(self.give_way(&superseded.by, holdings.is_none_or(has_more)));
+            let has_more = |it: Inventory| it.has_more_than(superseded.epoch.as_ref(), it.cluster);
+            check!(self.give_way(&superseded.by, inventory.is_none_or(has_more)));
         }
         self.coordinator.seeks_cluster();
         cx.join_as(superseded.address, superseded.is_replica).map(cx, move |cx, formed| {
@@ -234,7 +235,7 @@ impl Opener {
         let moved_to = self.files.retire(name)?;
         let why = format!("{other} has gone on with another history");
         if has_more {
-            diverged::write_reasons(&moved_to, &why)?;
+            diverged_database::write_reasons(&moved_to, &why)?;
         }
         log::warn!(target: "store", "{why}, and this node joins it as one without data. What it had is in {}", moved_to.display());
         Ok(())
@@ -340,12 +341,12 @@ fn why_rolled_back(cx: &Context, log_end: Index, ahead: &Neighbour) -> String {
     )
 }
 
-/// As [`Holdings::is_unused`], also for a founder that has not written its membership yet.
+/// As [`Inventory::is_unused`], also for a founder that has not written its membership yet.
 pub(crate) fn is_unused(store: &mut Store, formation: &Formation) -> Result<bool, StartError> {
     match &formation.origin {
         Origin::Formed { membership, .. } => Ok(membership.members().len() == 1),
         _ if !store.is_blank()? => Ok(false),
-        _ => Ok(store.holdings()?.is_unused),
+        _ => Ok(store.inventory()?.is_unused),
     }
 }
 

@@ -12,7 +12,7 @@ use super::survivors::{Epochs, NO_DATA, Survey, SurvivorStanding, voters};
 use super::{claimed, identity};
 use crate::node::Store;
 use crate::node::epoch::{Cause, Epoch};
-use crate::node::holdings::Holdings;
+use crate::node::inventory::Inventory;
 use crate::node::quarantine::Quarantine;
 use crate::telemetry::vars;
 use raft::{ClusterId, Index, LogId, Member};
@@ -71,7 +71,7 @@ impl Opener {
         log::info!(target: "store", "[recovery] attempting node recovery using {}", peers.path.display());
         // It knows its own incarnation. The leader fills in those of the other nodes when it hears
         // from them.
-        let held = check!(store.holdings());
+        let held = check!(store.inventory());
         let known = held.members.iter().find(|it| it.id == *name).map(|it| it.incarnation);
         let own = check!(identity::settle(dir, name, held.cluster, known, false));
         let members = peers.members_with(name, own);
@@ -105,7 +105,7 @@ impl Opener {
 }
 
 /// An epoch that has got no entry yet does not count, so an interrupted recovery can be repeated.
-fn cluster_to_recover(held: &Holdings) -> ClusterId {
+fn cluster_to_recover(held: &Inventory) -> ClusterId {
     match held.epoch.as_ref().map(|epoch| epoch.cause) {
         Some(Cause::Recovery { parent, start, .. }) if start == held.log_end => parent,
         _ => held.cluster,

@@ -30,7 +30,7 @@ const SUSPECTS_MAX: usize = 64;
 /// The running node, with what only its start knows.
 pub(crate) struct Watched {
     pub node: NodeHandle,
-    /// See [`Holdings`](crate::node::holdings::Holdings).
+    /// See [`Inventory`](crate::node::inventory::Inventory).
     pub was_unused: bool,
     /// It has `-auto-restore`.
     pub restores: bool,

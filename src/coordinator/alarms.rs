@@ -4,7 +4,7 @@
 use super::{Coordinator, activity};
 use crate::node::crash_note::Suspect;
 use crate::node::shared::SharedState;
-use crate::node::{NodeHandle, diverged};
+use crate::node::{NodeHandle, diverged_database};
 use crate::sys::clock;
 use crate::telemetry::alarms::{Alarm, Raised};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ impl Coordinator {
         let mut all = self.board.raised();
         all.extend(self.member().into_iter().flat_map(of_store));
         all.extend(self.net().into_iter().flat_map(|net| net.alarms().raised()));
-        let repairs = diverged::alarms(&self.settings.data_dir);
+        let repairs = diverged_database::alarms(&self.settings.data_dir);
         all.extend(repairs.into_iter().map(|detail| Alarm::Repaired.with(detail)));
         for (service, alarm) in self.services.lock().iter() {
             let part = if *alarm == Alarm::Embedded { service.name() } else { alarm.row().part };
@@ -57,8 +57,8 @@ fn of_store(node: &NodeHandle) -> Vec<Raised> {
         (Alarm::Quarantine, state.copy.quarantine.why()),
         (Alarm::Extensions, state.applier.extensions_wait.lock().clone()),
         (Alarm::ChangesUnclaimed, is_stuck.then(|| TEXT_CHANGES_STUCK.to_owned())),
-        (Alarm::Deviation, state.deviation.alarm()),
-        (Alarm::ReplicasDiffer, state.difference.alarm()),
+        (Alarm::Deviation, state.result_mismatch.alarm()),
+        (Alarm::ReplicasDiffer, state.replica_mismatch.alarm()),
         (Alarm::EntryWithheld, state.copy.suspect.lock().map(withheld)),
         (Alarm::LongWrite, long_write(node)),
         (Alarm::OutsideReader, node.readers().is_wal_held_outside().then(|| TEXT_WAL.to_owned())),

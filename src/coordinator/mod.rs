@@ -14,10 +14,12 @@ pub(crate) mod activity;
 pub mod admin;
 mod alarms;
 pub mod backup;
-mod clock;
+mod clock_skew;
 mod conflicts;
-mod delegate;
+mod decision_requests;
+mod delegated_read;
 pub mod error;
+mod external_service;
 pub(crate) mod idempotency;
 pub mod inbound;
 mod leader;
@@ -26,19 +28,17 @@ mod links;
 pub mod load;
 mod machine;
 pub mod options;
-mod outside;
 pub mod peers;
 pub mod queue;
 pub mod read;
 pub(crate) mod readiness;
 pub(crate) mod relay;
-mod reminders;
 mod restart;
 mod session;
 pub mod space;
 pub mod status;
 mod submit;
-mod temporary;
+mod temporary_tables;
 pub mod timer;
 pub(crate) mod upgrade;
 pub mod verify;
@@ -167,7 +167,7 @@ pub struct Coordinator {
     verifier: OnceLock<VerifierHandle>,
     membership: OnceLock<Arc<dyn Membership>>,
     relay: OnceLock<relay::RelayReceiver>,
-    workers: OnceLock<delegate::Workers>,
+    workers: OnceLock<delegated_read::Workers>,
     /// The number of threads that cancel an activity.
     cancellations: AtomicUsize,
     /// What else this node does, for `/status`, and the alarm that each raises.

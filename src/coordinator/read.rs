@@ -1,5 +1,5 @@
 //! Reads: first the permission to read, which depends on the level, then the read itself. A node
-//! reads its own replica, unless a long write keeps that behind the leader's (`delegate`).
+//! reads its own replica, unless a long write keeps that behind the leader's (`delegated_read`).
 //!
 //! `machine::read` decides what a read waits for.
 

@@ -4,7 +4,7 @@
 use super::leader::Route;
 use super::machine::write::{lock_wait_max, written};
 use super::submit::{Submission, random_id};
-use super::{Coordinator, Done, Error, ReadOptions, Session, activity, temporary};
+use super::{Coordinator, Done, Error, ReadOptions, Session, activity, temporary_tables};
 use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
@@ -81,7 +81,7 @@ impl Coordinator {
         request.vm_steps_max = self.vm_steps_max(options);
         let action = action(request);
         let has_sessions = |_: &_| self.node().is_ok_and(|node| node.level() >= Level::THIRD);
-        let Some((batch, plan)) = temporary::as_batch(&action).filter(has_sessions) else {
+        let Some((batch, plan)) = temporary_tables::as_batch(&action).filter(has_sessions) else {
             return self.write_action(action, options, options.once, done);
         };
         let of_request = move |mut written: Written| {

@@ -1,7 +1,7 @@
 //! The applier's thread: drives `node::applier`. It gives it what is in the inbox, has it run its
 //! tasks, and carries out their effects.
 //!
-//! It waits only for its inbox, the disk, the log's sync (`early`), the decision about a long
+//! It waits only for its inbox, the disk, the log's sync (`early_apply`), the decision about a long
 //! statement, and capacity in the inbox of the raft thread. The only foreign code that it runs are
 //! short completions, which must return at once.
 

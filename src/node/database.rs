@@ -1,6 +1,6 @@
 //! The applier's database: a writer that can be replaced by a writer on another file.
 
-use super::diverged::Repair;
+use super::diverged_database::Repair;
 use super::quarantine::Quarantine;
 use super::space::Disk;
 use crate::db::transfer::swap::dir_of;

@@ -111,7 +111,7 @@ impl Node {
         crate::db::backup::discard(data_dir)?;
         crate::db::load::discard(data_dir)?;
         super::retire::finish(data_dir)?;
-        super::diverged::discard_interrupted(data_dir).map_err(naming(data_dir))?;
+        super::diverged_database::discard_interrupted(data_dir).map_err(naming(data_dir))?;
         Ok(Lock { disk })
     }
 

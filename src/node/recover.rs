@@ -8,7 +8,7 @@ use super::consensus::Skips;
 use super::crash_note;
 use super::database::Database;
 use super::epoch::{Cause, Epoch, Mark};
-use super::holdings::{self, Holdings};
+use super::inventory::{self, Inventory};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::space::Disk;
 use crate::command::{Command, Level};
@@ -201,8 +201,8 @@ impl Store {
         Ok(marks)
     }
 
-    pub(crate) fn holdings(&mut self) -> Result<Holdings, OpenError> {
-        holdings::of(&self.options.data_dir, &mut self.wal, &self.found, &self.writer)
+    pub(crate) fn inventory(&mut self) -> Result<Inventory, OpenError> {
+        inventory::of(&self.options.data_dir, &mut self.wal, &self.found, &self.writer)
     }
 
     /// What the replica must know: both ends and the terms of the log, what is applied, and every
@@ -262,7 +262,7 @@ impl Store {
 
     /// Whether neither the database nor the log holds a write of a client. Applies nothing.
     pub(crate) fn is_blank(&mut self) -> Result<bool, OpenError> {
-        Ok(self.writer.applied().changed == Index(0) && self.holdings()?.is_blank())
+        Ok(self.writer.applied().changed == Index(0) && self.inventory()?.is_blank())
     }
 
     fn apply_all(&mut self) -> Result<(), OpenError> {

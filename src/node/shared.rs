@@ -2,11 +2,11 @@
 
 use super::change_list::ChangeList;
 use super::crash_note::Suspect;
-use super::deviation::Deviation;
-use super::difference::Difference;
-use super::early::Gate;
+use super::early_apply::Gate;
 use super::pins::Pins;
 use super::quarantine::Quarantine;
+use super::replica_mismatch::ReplicaMismatch;
+use super::result_mismatch::ResultMismatch;
 use super::state::NodeState;
 use super::upgrade::UpgradeState;
 use super::verify::Hashes;
@@ -41,8 +41,8 @@ pub(crate) struct SharedState {
     pub write_lock: WriteLockState,
     /// From the flags, at the start.
     pub transaction_mode: Mutex<TransactionMode>,
-    pub deviation: Deviation,
-    pub difference: Difference,
+    pub result_mismatch: ResultMismatch,
+    pub replica_mismatch: ReplicaMismatch,
     /// The applier is at work, and not idle or stuck. It writes this.
     pub is_applying: AtomicBool,
     /// Any thread raises and clears them.

@@ -5,9 +5,9 @@
 //! There are two threads: `hash` reads a snapshot of this node's database; `verify` (in this file)
 //! asks the other nodes when this one leads.
 
-use super::difference::Comparison;
 use super::pins::Pin;
 use super::quarantine::Hash;
+use super::replica_mismatch::Comparison;
 use super::shared::SharedState;
 use super::state::NodeState;
 use super::upgrade::{Roster, Transition};
@@ -270,7 +270,7 @@ fn check(
     let voters = node.members().into_iter().filter(|member| member.suffrage == Suffrage::Voter);
     let sole_voter = voters.count() <= 1;
     let verdict = report.majority.filter(|hash| !sole_voter || own == Some(*hash));
-    let difference = &node.shared().difference;
+    let difference = &node.shared().replica_mismatch;
     match report.equal() {
         Some(true) => difference.settle(index),
         Some(false) if verdict.is_none() => {

@@ -5,7 +5,7 @@
 //! It never decides anything. A failed write or sync ends the process: the kernel may already have
 //! dropped the pages, and a second sync would report success although they are lost.
 
-use super::early::Gate;
+use super::early_apply::Gate;
 use super::inbox::{Inbox, InboxSender, Quiet};
 use super::log_read::{LogPiece, LogReadDone, LogReadError};
 use super::raft_thread::RaftInput;

@@ -8,7 +8,7 @@ use crate::config::{CDC_OFF, Config};
 use crate::db::extensions;
 use crate::node::Node;
 use crate::node::open::WAL_DIR;
-use crate::sys::machine::occupied;
+use crate::sys::machine::in_use;
 use crate::sys::reload::Reloader;
 use raft::NodeId;
 use std::net::{IpAddr, SocketAddr};
@@ -86,8 +86,8 @@ fn addresses(config: &Config, addr: &str, flags: &str) -> Result<Vec<SocketAddr>
     if found.is_empty() {
         return Err(format!("-{flags}-addr {addr} is not an address of this machine"));
     }
-    let is_running = occupied::is_locked(&config.data_dir.join(WAL_DIR).join(directory::LOCK_FILE));
-    if !is_running && found.iter().any(occupied::has_listener) {
+    let is_running = in_use::is_locked(&config.data_dir.join(WAL_DIR).join(directory::LOCK_FILE));
+    if !is_running && found.iter().any(in_use::has_listener) {
         log::warn!("-{flags}-addr {addr} is in use, and no node runs on this data directory");
     }
     Ok(found)

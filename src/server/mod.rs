@@ -395,14 +395,14 @@ fn start(
         Optional::start(Alarm::OtlpStart, &coordinator, is_new, move || {
             let otlp = start_otlp(&otlp, &config, &launch)
                 .map_err(context("failed to start OTLP metrics reporting"))?;
-            watcher.watch_outside(Alarm::OtlpDelivery, otlp.last_error());
+            watcher.watch_external(Alarm::OtlpDelivery, otlp.last_error());
             Ok(otlp)
         })
     });
     let otlp = otlp.transpose()?;
     if config.cluster.disco.is_some() {
         let cluster = Arc::clone(&cluster);
-        coordinator.watch_outside(Alarm::Discovery, move || cluster.discovery_error());
+        coordinator.watch_external(Alarm::Discovery, move || cluster.discovery_error());
     }
     let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
         .map_err(context("failed to start maintenance"))?;

@@ -40,7 +40,7 @@ impl<T: Send + 'static> Optional<T> {
         };
         log::error!(target: "rqlited", "{problem}. This node serves, and keeps trying");
         let shown = Arc::clone(&service.started);
-        coordinator.watch_outside(alarm, move || shown.lock().as_ref().err().cloned());
+        coordinator.watch_external(alarm, move || shown.lock().as_ref().err().cloned());
         let (started, cancel) = (Arc::clone(&service.started), service.cancel.clone());
         let retry = move || {
             while started.lock().is_err() && !cancel.sleep(RETRY_INTERVAL) {

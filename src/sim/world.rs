@@ -271,7 +271,7 @@ impl World {
     pub fn assert_equal_replicas(&mut self) {
         self.await_replicas();
         let hash = |(at, node): (usize, &NodeHandle)| {
-            assert_eq!(node.shared().deviation.alarm(), None, "equal replicas: n{at}");
+            assert_eq!(node.shared().result_mismatch.alarm(), None, "equal replicas: n{at}");
             let source = HashSource::pin(&self.hosts[at].dir.join(DATABASE_FILE)).unwrap();
             (at, source.without_pauses().hash(&AtomicBool::new(false)).unwrap().unwrap())
         };

@@ -3,7 +3,7 @@
 //! A share says when work spills to disk or waits. It differs between nodes, so it must never
 //! decide the result of a write. Nothing is allocated in advance.
 
-use super::machine::capacity::{self, Bound};
+use super::machine::memory_limit::{self, Bound};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -120,7 +120,7 @@ pub(crate) fn get() -> Shares {
 /// Sets the budget, before anything uses it. Without `bytes`, it follows the memory that the
 /// process may use. `limits_bodies`: no flag has decided how large a body may be.
 pub(crate) fn set(bytes: Option<u64>, limits_bodies: bool) {
-    let (bytes, source) = match (bytes, capacity::memory()) {
+    let (bytes, source) = match (bytes, memory_limit::memory()) {
         (Some(bytes), _) => (bytes, "flag"),
         (None, Some((memory, Bound::Cgroup))) => (default_for(memory), "cgroup"),
         (None, Some((memory, Bound::Machine))) => (default_for(memory), "machine"),

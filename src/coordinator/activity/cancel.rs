@@ -9,7 +9,7 @@ use crate::auth::Callers;
 use crate::coordinator::leader::Route;
 use crate::coordinator::{Coordinator, Error};
 use crate::node::NodeHandle;
-use crate::node::applying::CancelError;
+use crate::node::cancellations::CancelError;
 use crate::sys::clock;
 use crossbeam_channel::bounded;
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@
 //! not permit the batch to all of them, each client gets a batch of its own. So a client without
 //! the permission does not harm the writes of others.
 
-mod entrance;
+mod admission;
 mod thread;
 
 use crate::auth::Credentials;
@@ -20,8 +20,8 @@ use crate::node::spawn::spawn_critical;
 use crate::sys::admission::{Capacity, Reserved};
 use crate::sys::budget;
 use crate::telemetry::vars;
+use admission::{Arrival, Entrance, Urgency};
 use crossbeam_channel::{Sender, bounded};
-use entrance::{Arrival, Entrance, Urgency};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! The queue thread: collects requests into batches and writes one batch at a time.
 
-use super::entrance::Entrance;
+use super::admission::Entrance;
 use super::{QueueOptions, Queued, Waiter};
 use crate::auth::Callers;
 use crate::command::Request;

@@ -14,7 +14,7 @@ pub struct Committed {
 }
 
 pub enum ApplierInput {
-    /// In log order, without gaps. Some are committed only once the gate opens (`early`).
+    /// In log order, without gaps. Some are committed only once the gate opens (`early_apply`).
     Committed(Vec<Committed>),
     /// The log that was there at start has been handed over.
     CaughtUp,

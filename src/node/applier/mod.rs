@@ -116,7 +116,7 @@ impl Applier {
         self.effects.extend(self.schedule.discard().map(answer));
     }
 
-    /// `await_log` returns when all entries that the applier has are durable (`node::early`).
+    /// `await_log` returns when all entries that the applier has are durable (`node::early_apply`).
     pub fn run(&mut self, task: Task, now: Instant, await_log: &dyn Fn()) {
         match task {
             Task::Announce(entry) => {
@@ -205,7 +205,7 @@ impl Applier {
             self.show_setup();
         }
         if let Some(index) = self.writer.take_deviation() {
-            self.state.deviation.note(index, now);
+            self.state.result_mismatch.note(index, now);
         }
         self.publish(*last);
         metrics::APPLY_ENTRIES.record(outcomes.len() as u64);
@@ -247,7 +247,7 @@ impl Applier {
     /// Compares this node's hash with the majority's. Call it before the verdict is applied: if the
     /// process ends in between, it reads the verdict again.
     fn hear_verdict(&mut self, index: Index, hash: &Hash) {
-        self.state.difference.settle(index);
+        self.state.replica_mismatch.settle(index);
         if self.state.copy.hashes.get(index).is_some_and(|own| own != *hash) {
             self.distrust(&format!("the database differs from the majority's at index {index}"));
         }
@@ -316,7 +316,7 @@ impl Applier {
         let applied = self.exchange(incoming);
         assert_eq!(applied, meta.last, "the snapshot is what was offered");
         self.state.copy.hashes.begin_at(applied.index);
-        self.state.difference.settle(applied.index);
+        self.state.replica_mismatch.settle(applied.index);
         self.publish(applied);
         self.effects.push(Effect::Installed);
         self.state.applying.snapshot_installed();

@@ -10,7 +10,7 @@ use std::time::Instant;
 pub(crate) enum Effect {
     Log(WalInput),
     Apply(ApplierInput),
-    /// The applier must not commit anything until this append is durable (`node::early`).
+    /// The applier must not commit anything until this append is durable (`node::early_apply`).
     CloseGate {
         append: u64,
     },

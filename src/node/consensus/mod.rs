@@ -6,14 +6,14 @@
 //! any effect of the round is carried out.
 //!
 //! Reading order: `input`, `effects`, [`Consensus::round`]. Then the way of a write: `proposals`,
-//! `pending`, `handover`. Then `reads`, `write_lock` and `commits` (transactions),
+//! `pending`, `dispatch`. Then `reads`, `write_lock` and `commits` (transactions),
 //! `decisions` (long statements), `peers`, `snapshots`, `admin`.
 
 mod admin;
 mod commits;
 mod decisions;
+mod dispatch;
 mod effects;
-mod handover;
 mod input;
 mod lag;
 mod peers;
@@ -85,7 +85,7 @@ pub(crate) struct Consensus {
     transferring: Option<TransferDone>,
     /// Keeps the order of what goes to the applier.
     replay: replay::Replay,
-    /// The last entry that the applier got before it was committed (`node::early`).
+    /// The last entry that the applier got before it was committed (`node::early_apply`).
     early_to: Index,
     /// The applied index at the start of the last round.
     applied_seen: Index,

@@ -3,7 +3,7 @@
 use super::membership::{assert_rows, joined};
 use crate::command::Action;
 use crate::coordinator::Level;
-use crate::node::diverged;
+use crate::node::diverged_database;
 use crate::node::epoch::{Cause, Epoch};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -69,7 +69,7 @@ impl World {
 
     /// Whether an alarm names a database that was set aside in this run of the node.
     fn has_kept_writes(&self, at: usize) -> bool {
-        !diverged::alarms(&self.hosts[at].dir).is_empty()
+        !diverged_database::alarms(&self.hosts[at].dir).is_empty()
     }
 
     #[track_caller]

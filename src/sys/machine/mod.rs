@@ -2,10 +2,10 @@
 //!
 //! This module names no other module of this crate, so that every module can use it.
 
-pub(crate) mod capacity;
 pub mod disk;
+pub(crate) mod in_use;
 pub mod memory;
-pub(crate) mod occupied;
+pub(crate) mod memory_limit;
 pub mod process;
 pub(crate) mod systemd;
 pub mod threads;

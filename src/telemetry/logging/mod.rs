@@ -7,11 +7,11 @@
 //! from INFO up; with a `-raft-log-level` below WARN, DEBUG lines are shown too.
 //!
 //! Logging never waits for the program that reads stderr: a line goes into a bounded queue
-//! (`outlet`), and the thread `log` writes it. A line that cannot be written is dropped, because a
+//! (`queue`), and the thread `log` writes it. A line that cannot be written is dropped, because a
 //! problem with the log must not stop a node.
 
-mod outlet;
-mod rarely;
+mod queue;
+mod rate_limit;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
@@ -25,9 +25,9 @@ use crossbeam_channel::bounded;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use crate::text::{escape_controls, time};
-use outlet::Outlet;
+use queue::LogQueue;
 
-pub use rarely::Rarely;
+pub use rate_limit::Rarely;
 
 /// The component of lines about the whole process. It is rqlite's name, because programs that read
 /// the log match it.
@@ -50,19 +50,19 @@ const BANNER_WAIT_MAX: Duration = Duration::from_millis(200);
 /// # Errors
 /// The thread cannot be started.
 pub fn start(raft_level: LevelFilter) -> io::Result<()> {
-    let outlet = Arc::new(Outlet::default());
-    let logger = Logger { filter: Filter::new(raft_level), outlet: Arc::clone(&outlet) };
+    let queue = Arc::new(LogQueue::default());
+    let logger = Logger { filter: Filter::new(raft_level), queue: Arc::clone(&queue) };
     let level_max = logger.filter.others.max(raft_level);
     // This fails only if a logger is set already, for example by a test. That logger then stays.
     if log::set_boxed_logger(Box::new(logger)).is_err() {
         return Ok(());
     }
     log::set_max_level(level_max);
-    let panics = Arc::clone(&outlet);
+    let panics = Arc::clone(&queue);
     Builder::new()
         .name("log".into())
         .stack_size(128 * 1024)
-        .spawn(move || outlet.run(&mut io::stderr()))?;
+        .spawn(move || queue.run(&mut io::stderr()))?;
     std::panic::set_hook(Box::new(move |info| log_panic(info, &panics)));
     Ok(())
 }
@@ -95,7 +95,7 @@ impl Filter {
 
 struct Logger {
     filter: Filter,
-    outlet: Arc<Outlet>,
+    queue: Arc<LogQueue>,
 }
 
 impl Log for Logger {
@@ -106,20 +106,20 @@ impl Log for Logger {
     fn log(&self, record: &Record) {
         if self.filter.shows(record.metadata()) {
             let line = Line { record, at: SystemTime::now() }.to_string();
-            self.outlet.put(&line, record.level() == Level::Error);
+            self.queue.put(&line, record.level() == Level::Error);
         }
     }
 
     /// Waits until everything is written, for [`FINAL_WAIT_MAX`] at most. To be called before the
     /// process ends.
     fn flush(&self) {
-        self.outlet.flush(FINAL_WAIT_MAX);
+        self.queue.flush(FINAL_WAIT_MAX);
     }
 }
 
 /// Logs a panic. It replaces the hook of the standard library, which writes to stderr itself: that
 /// write blocks while stderr is not read, and a process that has to end would hang.
-fn log_panic(info: &PanicHookInfo, outlet: &Outlet) {
+fn log_panic(info: &PanicHookInfo, queue: &LogQueue) {
     let thread = std::thread::current();
     let location = info.location().map_or_else(String::new, |location| format!(" at {location}"));
     let payload = info.payload();
@@ -131,9 +131,9 @@ fn log_panic(info: &PanicHookInfo, outlet: &Outlet) {
     log::error!(target: PROCESS, "thread '{}' panicked{location}: {text}", thread.name().unwrap_or("?"));
     let backtrace = Backtrace::capture();
     if backtrace.status() == BacktraceStatus::Captured {
-        outlet.put(&backtrace.to_string(), true);
+        queue.put(&backtrace.to_string(), true);
     }
-    outlet.flush(FINAL_WAIT_MAX);
+    queue.flush(FINAL_WAIT_MAX);
 }
 
 /// Writes a line to stderr before the log is started. Unlike `eprintln!`, which panics if stderr is

@@ -187,5 +187,5 @@ pub(crate) fn alarms(data_dir: &Path) -> Vec<String> {
 }
 
 #[cfg(test)]
-#[path = "diverged_tests.rs"]
+#[path = "diverged_database_tests.rs"]
 mod tests;

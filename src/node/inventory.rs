@@ -11,7 +11,7 @@ use raft::{ClusterId, Index, LogId, Member};
 use std::path::Path;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Holdings {
+pub(crate) struct Inventory {
     pub cluster: ClusterId,
     pub epoch: Option<Epoch>,
     /// The newest membership in the log and the database.
@@ -27,7 +27,7 @@ pub(crate) struct Holdings {
     pub is_unused: bool,
 }
 
-impl Holdings {
+impl Inventory {
     pub fn is_blank(&self) -> bool {
         self.last_write.index == Index(0)
     }
@@ -45,7 +45,7 @@ pub(super) fn of(
     wal: &mut Wal,
     found: &RecoveredLog,
     writer: &Writer,
-) -> Result<Holdings, OpenError> {
+) -> Result<Inventory, OpenError> {
     let applied = writer.applied();
     let (mut last_write, mut last_time_us) = (applied.changed, applied.time_us);
     each_entry(wal, applied.id.index.next()..=found.last.index, |entry| {
@@ -69,7 +69,7 @@ pub(super) fn of(
     let is_first =
         since <= Index(1) || writer.installed_snapshot()?.is_some_and(|it| it.index == since);
     let epoch = Epoch::read(dir, found.cluster_id);
-    Ok(Holdings {
+    Ok(Inventory {
         is_unused: members.len() == 1
             && is_first
             && last_write.index == Index(0)
@@ -87,7 +87,7 @@ pub(super) fn of(
 ///
 /// # Errors
 /// A node runs there, or the files cannot be read.
-pub(crate) fn inspect(dir: &Path) -> Result<(Holdings, Lock), OpenError> {
+pub(crate) fn inspect(dir: &Path) -> Result<(Inventory, Lock), OpenError> {
     if !dir.join(DATABASE_FILE).exists() {
         return Err(OpenError::Setup(format!("there is no {DATABASE_FILE} in {}", dir.display())));
     }

@@ -10,12 +10,12 @@ const ALARM_TIME: Duration = Duration::from_secs(24 * 3600);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(crate) struct Deviation {
+pub(crate) struct ResultMismatch {
     /// The entry that the alarm names, and when it was applied.
     last: Mutex<Option<(Index, Instant)>>,
 }
 
-impl Deviation {
+impl ResultMismatch {
     pub(super) fn note(&self, index: Index, now: Instant) {
         let mut last = self.last.lock();
         if last.is_none_or(|(_, at)| now - at >= LOG_INTERVAL) {

@@ -19,7 +19,7 @@ const WRITE_BYTES_MAX: usize = 4096;
 
 /// The queue of log lines.
 #[derive(Default)]
-pub struct Outlet {
+pub struct LogQueue {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -47,7 +47,7 @@ impl State {
     }
 }
 
-impl Outlet {
+impl LogQueue {
     /// Takes a line without its newline, or drops it if the queue is full. Never waits.
     pub fn put(&self, line: &str, is_error: bool) {
         let capacity = WAITING_BYTES_MAX - if is_error { 0 } else { FOR_ERRORS_BYTES };
@@ -114,13 +114,13 @@ mod tests {
     use std::io::{self, PipeWriter, Read};
     use std::sync::Arc;
 
-    /// An outlet that writes into a pipe, and the end of the pipe to read from.
-    fn piped() -> (Arc<Outlet>, io::PipeReader) {
+    /// A queue that writes into a pipe, and the end of the pipe to read from.
+    fn piped() -> (Arc<LogQueue>, io::PipeReader) {
         let (reader, mut writer): (_, PipeWriter) = io::pipe().expect("a pipe can be made");
-        let outlet = Arc::new(Outlet::default());
-        let own = Arc::clone(&outlet);
+        let queue = Arc::new(LogQueue::default());
+        let own = Arc::clone(&queue);
         std::thread::spawn(move || own.run(&mut writer));
-        (outlet, reader)
+        (queue, reader)
     }
 
     fn read_until(reader: &mut io::PipeReader, last: &str) -> String {
@@ -137,14 +137,14 @@ mod tests {
 
     #[test]
     fn logging_never_waits_and_dropped_lines_are_counted_where_they_are_missing() {
-        let (outlet, mut reader) = piped();
+        let (queue, mut reader) = piped();
         // Nobody reads yet, so a call that waits for the pipe never returns.
         let count = 40_000;
-        (0..count).for_each(|n| outlet.put(&format!("line {n} {}", "-".repeat(40)), false));
-        outlet.put("the last words", true);
-        assert!(!outlet.flush(Duration::from_millis(50)), "nobody reads");
+        (0..count).for_each(|n| queue.put(&format!("line {n} {}", "-".repeat(40)), false));
+        queue.put("the last words", true);
+        assert!(!queue.flush(Duration::from_millis(50)), "nobody reads");
         let text = read_until(&mut reader, "the last words\n");
-        assert!(outlet.flush(Duration::from_secs(60)));
+        assert!(queue.flush(Duration::from_secs(60)));
         // The thread may take the queue at any moment, so there can be several gaps.
         let (mut next, mut gaps) = (0, 0);
         for line in text.lines().take_while(|line| *line != "the last words") {
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(next, count, "each line is written or counted");
         assert!(gaps > 0, "the queue was full");
         // Later lines are written as before.
-        outlet.put("and on", false);
+        queue.put("and on", false);
         assert_eq!(read_until(&mut reader, "and on\n"), "and on\n");
     }
 

@@ -17,7 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(crate) struct Difference(Mutex<State>);
+pub(crate) struct ReplicaMismatch(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -26,7 +26,7 @@ struct State {
     found: Option<(Index, String)>,
 }
 
-impl Difference {
+impl ReplicaMismatch {
     /// `which` names the replicas that differ at `index`.
     pub(super) fn find(&self, index: Index, which: &str) {
         let text = format!(
@@ -60,7 +60,7 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) fn poll(&mut self, node: &NodeHandle, net: &NetHandle, now: Instant) {
-        let difference = &node.shared().difference;
+        let difference = &node.shared().replica_mismatch;
         let Some((index, own)) = node.shared().copy.hashes.newest() else { return };
         if index != self.index {
             *self = Comparison { index, ask_at: Some(now + VERDICT_WAIT) };

@@ -21,7 +21,7 @@ impl Consensus {
     }
 
     /// The entries of this append for the applier, if it may have them before they are durable
-    /// (`node::early`). Call it before the log gets the append.
+    /// (`node::early_apply`). Call it before the log gets the append.
     fn early_entries(&mut self, append: &Append) -> Option<ApplierInput> {
         let first = append.entries.first()?.id;
         // The gate is closed only for these entries, so the applier must be done with all others.
