@@ -189,7 +189,7 @@ impl Registry {
     pub fn user_of(&self, write: &[WriteRef]) -> Option<String> {
         let state = self.state.lock();
         let mut slots = state.slots.iter().filter(|slot| slot.since.is_some());
-        let is_same = |other: &WriteRef| write.iter().any(|write| write.is_same(other));
+        let is_same = |other: &WriteRef| write.iter().any(|write| write.name() == other.name());
         slots.find(|slot| slot.write.as_ref().is_some_and(is_same)).map(|slot| slot.user.clone())
     }
 
@@ -248,10 +248,6 @@ impl Slot {
 }
 
 impl WriteRef {
-    fn is_same(&self, other: &WriteRef) -> bool {
-        self.name() == other.name()
-    }
-
     /// The same on every node, and in every attempt. Another request with the same key has another.
     pub fn name(&self) -> String {
         match self {

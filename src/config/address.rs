@@ -54,9 +54,7 @@ pub fn is_only_here(host: &str, found: &[SocketAddr]) -> bool {
 
 /// True for a decimal port number from 0 to 65535.
 pub fn is_port(text: &str) -> bool {
-    !text.is_empty()
-        && text.bytes().all(|byte| byte.is_ascii_digit())
-        && text.parse::<u16>().is_ok()
+    text.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<u16>().is_ok()
 }
 
 #[cfg(test)]

@@ -140,23 +140,21 @@ pub enum NodeProtection {
 
 impl NodeProtection {
     fn from_flags(raw: &RawFlags) -> NodeProtection {
-        let path = |name| unless_zero(raw.text(name)).map(PathBuf::from);
-        let text = |name| unless_zero(raw.text(name)).map(str::to_owned);
-        if let Some(file) = path("cluster-key") {
+        if let Some(file) = path(raw, "cluster-key") {
             return NodeProtection::Key(file);
         }
-        let (Some(certificate), Some(key)) = (path("node-cert"), path("node-key")) else {
+        let Some(own) = certificate_files(raw, "node-cert", "node-key") else {
             return NodeProtection::None;
         };
         let callers = ClientCheck {
-            authorities: path("node-ca-cert"),
-            common_name: text("node-verify-common-name"),
+            authorities: path(raw, "node-ca-cert"),
+            common_name: text(raw, "node-verify-common-name"),
         };
         NodeProtection::Certificates(NodeCertificates {
-            own: CertificateFiles { certificate, key },
-            authorities: path("node-ca-cert"),
+            own,
+            authorities: path(raw, "node-ca-cert"),
             callers: raw.bool("node-verify-client").then_some(callers),
-            server_name: text("node-verify-server-name"),
+            server_name: text(raw, "node-verify-server-name"),
             verifies: !raw.bool("node-no-verify"),
         })
     }
@@ -365,10 +363,7 @@ impl Config {
         Ok(Config {
             data_dir,
             node_id: resolve::node_id(raw).to_string(),
-            auth: AuthConfig {
-                file: unless_zero(raw.text("auth")).map(PathBuf::from),
-                join_as: unless_zero(raw.text("join-as")).map(str::to_owned),
-            },
+            auth: AuthConfig { file: path(raw, "auth"), join_as: text(raw, "join-as") },
             http: HttpConfig::from_flags(raw),
             cluster: ClusterConfig::from_flags(raw),
             raft: RaftConfig::from_flags(raw),
@@ -406,9 +401,9 @@ impl Config {
                 transaction: raw.bool("write-queue-tx"),
             },
             services: ServicesConfig {
-                auto_backup: unless_zero(raw.text("auto-backup")).map(PathBuf::from),
-                auto_restore: unless_zero(raw.text("auto-restore")).map(PathBuf::from),
-                cdc: unless_zero(raw.text("cdc-config")).map(str::to_owned),
+                auto_backup: path(raw, "auto-backup"),
+                auto_restore: path(raw, "auto-restore"),
+                cdc: text(raw, "cdc-config"),
                 otlp: OtlpConfig::from_flags(raw),
             },
             without_effect: without_effect(raw),
@@ -418,9 +413,6 @@ impl Config {
     /// Parses and checks words such as `["-fk", "DIR"]`. For tests and tools. `main` calls
     /// [`parse::parse`] and [`Config::from_flags`] itself, because their errors end the process
     /// with different exit statuses.
-    ///
-    /// # Errors
-    /// The text of the error of either function.
     pub fn from_words(words: &[&str]) -> Result<Config, String> {
         let words: Vec<String> = words.iter().map(ToString::to_string).collect();
         let raw = parse::parse(&words).map_err(|error| error.to_string())?;
@@ -430,12 +422,11 @@ impl Config {
 
 impl HttpConfig {
     fn from_flags(raw: &RawFlags) -> HttpConfig {
-        let origin = raw.text("http-allow-origin");
         HttpConfig {
             addr: resolve::http_addr(raw).to_string(),
             adv_addr: resolve::http_adv_addr(raw).to_string(),
             https: HttpsConfig::from_flags(raw),
-            allow_origin: (!origin.is_empty()).then(|| origin.to_string()),
+            allow_origin: text(raw, "http-allow-origin"),
             body_bytes_max: raw.uint("http-max-body-size"),
             conns_max: count(raw, "http-max-conns"),
             workers_max: count(raw, "http-workers"),
@@ -452,13 +443,11 @@ impl HttpConfig {
 
 impl HttpsConfig {
     fn from_flags(raw: &RawFlags) -> Option<HttpsConfig> {
-        let text = |name| unless_zero(raw.text(name)).map(str::to_owned);
-        let path = |name| text(name).map(PathBuf::from);
-        let files = CertificateFiles { certificate: path("http-cert")?, key: path("http-key")? };
-        let authorities = path("http-ca-cert");
+        let files = certificate_files(raw, "http-cert", "http-key")?;
+        let authorities = path(raw, "http-ca-cert");
         let clients = raw.bool("http-verify-client").then(|| ClientCheck {
             authorities: authorities.clone(),
-            common_name: text("http-verify-common-name"),
+            common_name: text(raw, "http-verify-common-name"),
         });
         Some(HttpsConfig { files, authorities, clients })
     }
@@ -466,16 +455,11 @@ impl HttpsConfig {
 
 impl OtlpConfig {
     fn from_flags(raw: &RawFlags) -> Option<OtlpConfig> {
-        let path = |name| unless_zero(raw.text(name)).map(PathBuf::from);
-        let files = (path("otlp-cert"), path("otlp-key"));
         Some(OtlpConfig {
-            endpoint: unless_zero(raw.text("otlp-endpoint"))?.to_owned(),
+            endpoint: text(raw, "otlp-endpoint")?,
             is_insecure: raw.bool("otlp-insecure"),
-            authorities: path("otlp-ca-cert"),
-            certificate: match files {
-                (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
-                _ => None,
-            },
+            authorities: path(raw, "otlp-ca-cert"),
+            certificate: certificate_files(raw, "otlp-cert", "otlp-key"),
             accepts_any: raw.bool("otlp-no-verify"),
             interval: duration(raw.duration_ns("otlp-interval")),
         })
@@ -547,6 +531,19 @@ fn changes(raw: &RawFlags) -> Option<ChangesConfig> {
 /// A duration for which 0 means "never" or "no limit".
 fn interval(raw: &RawFlags, name: &str) -> Option<Duration> {
     unless_zero(raw.duration_ns(name)).map(duration)
+}
+
+/// A text for which empty means "none".
+fn text(raw: &RawFlags, name: &str) -> Option<String> {
+    unless_zero(raw.text(name)).map(str::to_owned)
+}
+
+fn path(raw: &RawFlags, name: &str) -> Option<PathBuf> {
+    text(raw, name).map(PathBuf::from)
+}
+
+fn certificate_files(raw: &RawFlags, certificate: &str, key: &str) -> Option<CertificateFiles> {
+    Some(CertificateFiles { certificate: path(raw, certificate)?, key: path(raw, key)? })
 }
 
 fn count(raw: &RawFlags, name: &str) -> usize {

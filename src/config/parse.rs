@@ -74,9 +74,6 @@ const OUT_OF_RANGE: &str = "value out of range";
 
 /// Reads flags up to `--` or the first word that is not a flag. If a flag is given twice, the last
 /// value is valid.
-///
-/// # Errors
-/// See [`ParseError`].
 pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
     let mut raw = RawFlags::default();
     let mut arguments = Arguments::flags_first(words);

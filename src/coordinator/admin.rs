@@ -6,7 +6,7 @@ use super::{Coordinator, Done, Error};
 use crate::auth::{Credentials, Operation};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
-use crate::node::handle::SnapshotDone;
+use crate::sys::oneshot;
 use crate::telemetry::vars;
 use crossbeam_channel::RecvTimeoutError;
 use std::time::{Duration, Instant};
@@ -38,9 +38,6 @@ pub trait ServeAdmin {
     /// `POST /snapshot`: makes everything applied durable in the database file and drops the log
     /// before it, except for `trailing_logs` entries (0 = the configured number). `Ok(false)`:
     /// there was nothing new. Blocks the calling worker, for two minutes at most.
-    ///
-    /// # Errors
-    /// The store is not open, or the snapshot is not finished in time.
     fn snapshot(&self, trailing_logs: u64) -> Result<bool, Error>;
 
     /// Hands leadership to `target`, or to any voter. Without `wait`, `done` runs as soon as the
@@ -74,12 +71,8 @@ impl ServeAdmin for Coordinator {
 
 impl Coordinator {
     fn make_snapshot(&self, trailing_logs: u64) -> Result<bool, Error> {
-        let (done_tx, done_rx) = crossbeam_channel::bounded(1);
-        let trailing = (trailing_logs > 0).then_some(trailing_logs);
-        let done: SnapshotDone = Box::new(move |result| {
-            let _ = done_tx.send(result);
-        });
-        self.node()?.snapshot(trailing, done);
+        let (done, done_rx) = oneshot::channel();
+        self.node()?.snapshot((trailing_logs > 0).then_some(trailing_logs), done);
         match done_rx.recv_timeout(SNAPSHOT_TIME_MAX) {
             Ok(result) => result.map_err(Error::from),
             Err(RecvTimeoutError::Timeout) => {

@@ -15,6 +15,7 @@ use crate::node::NodeHandle;
 use crate::node::backup::OwnBackup;
 use crate::sys::admission::{BACKUPS, Permit};
 use crate::sys::machine::threads::work_in_background;
+use crate::sys::oneshot;
 use crate::telemetry::vars;
 use std::io::{self, Write};
 use std::sync::atomic::Ordering;
@@ -107,9 +108,6 @@ impl ServeBackups for Coordinator {
 
 impl Coordinator {
     /// Makes a backup for a client of another node. Blocks until everything is sent.
-    ///
-    /// # Errors
-    /// Why there is no backup, or why it ended early.
     pub(super) fn backup_for_peer(&self, wanted: &[u8], feed: &mut dyn Feed) -> Result<(), Error> {
         // This thread ends with the connection.
         work_in_background();
@@ -127,9 +125,6 @@ impl Coordinator {
     }
 
     /// Makes a backup for this node's own service. Blocks.
-    ///
-    /// # Errors
-    /// This node does not lead, or there is no backup now.
     pub fn backup_as_leader(
         &self,
         options: &BackupOptions,
@@ -150,8 +145,8 @@ impl Coordinator {
             return Err(Error::NotLeader);
         }
         check_ready(node.shared())?;
-        let (confirmed_tx, confirmed_rx) = crossbeam_channel::bounded(1);
-        node.apply_committed(Box::new(move |index| drop(confirmed_tx.send(index))));
+        let (done, confirmed_rx) = oneshot::channel();
+        node.apply_committed(done);
         match confirmed_rx.recv_timeout(APPLY_TIME_MAX) {
             Ok(Ok(_)) => Ok(node),
             Ok(Err(error)) => Err(Error::Request(error.to_string())),
@@ -166,11 +161,7 @@ impl Coordinator {
 
     fn snapshot_here(&self, options: &BackupOptions) -> Result<(Permit, OwnBackup), Error> {
         let permit = permit()?;
-        let node = self.node()?;
-        if node.is_quarantined() {
-            return Err(Error::Quarantined);
-        }
-        let backup = node.backup(options).map_err(Error::Request)?;
+        let backup = self.readable_node()?.backup(options).map_err(Error::Request)?;
         vars::store::NUM_BACKUPS.add(1);
         Ok((permit, backup))
     }

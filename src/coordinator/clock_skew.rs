@@ -83,7 +83,7 @@ impl Coordinator {
         let alarms = Arc::new(Alarms::default());
         self.show(Arc::clone(&alarms) as _, Alarm::Clock);
         let work = move || {
-            while !watch.node.shared().signals.stopping.load(Ordering::Acquire) {
+            while !watch.node.shared().is_stopping() {
                 let found = [watch.check_own(), watch.check_peers()].concat();
                 *alarms.0.lock() = found;
                 thread::sleep(POLL_INTERVAL);

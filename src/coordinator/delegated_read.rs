@@ -5,6 +5,7 @@
 //! If the leader cannot serve it, the read waits for the follower's own replica after all.
 
 use super::activity::Wanted;
+use super::inbound::not_ready;
 use super::leader::Route;
 use super::{Coordinator, Error, ReadOptions, ReadPermit};
 use crate::activity::Kind;
@@ -15,11 +16,11 @@ use crate::command::{
 };
 use crate::db::TEXT_READ_CANCELLED;
 use crate::net::AnswerSender;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, ReadCall};
+use crate::net::call::{Call, CallAnswer, ReadCall};
 use crate::node::NodeHandle;
 use crate::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
-use crate::sys::{cancel, clock, random};
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crate::sys::{cancel, clock, oneshot, random};
+use crossbeam_channel::RecvTimeoutError;
 use raft::Index;
 use std::time::Duration;
 
@@ -95,12 +96,9 @@ impl Coordinator {
         let timeout = self.read_deadline(options).saturating_duration_since(clock::now());
         let request = Command::encode_unstamped(&Action::Request(request), None);
         let call = Call::Read(ReadCall { index, is_step, timeout, key: key.to_vec(), request });
-        let (tx, rx) = bounded(1);
-        leader.call_while_it_leads(
-            call.in_name_of(options.callers.clone()),
-            timeout.saturating_add(options.timeout),
-            Box::new(move |answer| drop(tx.send(answer))),
-        );
+        let call = call.in_name_of(options.callers.clone());
+        let (answered, rx) = oneshot::channel();
+        leader.call_while_it_leads(call, timeout.saturating_add(options.timeout), answered);
         loop {
             match rx.recv_timeout(POLL_INTERVAL) {
                 Ok(Ok(CallAnswer::Stream(outcome))) => return Outcome::decode(&outcome).ok(),
@@ -115,10 +113,7 @@ impl Coordinator {
     }
 
     pub(super) fn read_for_peer(&self, call: ReadCall, callers: Callers, reply: AnswerSender) {
-        let declined = || {
-            let text = "this node does not serve the read".to_owned();
-            CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text })
-        };
+        let declined = || not_ready("this node does not serve the read");
         let Some(workers) = self.workers.get() else { return reply.send(declined()) };
         let me = self.shared_self();
         workers(Box::new(move || {

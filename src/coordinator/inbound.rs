@@ -96,24 +96,20 @@ impl Service for Inbound {
                 self.coordinator.read_index_for_peer(level, reply)
             }
             Call::Turn { id, step } => self.coordinator.write_lock_for_peer(id, step, reply),
-            Call::HoldWriteLock { id } => match self.coordinator.leading() {
-                Ok(node) => {
-                    node.hold_write_lock(id);
-                    reply.send(CallAnswer::Done);
-                }
-                Err(answer) => reply.send(*answer),
-            },
+            Call::HoldWriteLock { id } => {
+                let Some((node, reply)) = self.coordinator.leading(reply) else { return };
+                node.hold_write_lock(id);
+                reply.send(CallAnswer::Done);
+            }
             Call::Stream(request) => {
                 self.coordinator.stream_for_peer(call.callers.as_slice(), request, reply)
             }
             Call::Verify { timeout } => self.coordinator.verify_for_peer(timeout, reply),
-            Call::SendCopy { id } => match self.coordinator.leading() {
-                Ok(node) => {
-                    node.snapshot_wanted(NodeId(id.as_str().into()));
-                    reply.send(CallAnswer::Done);
-                }
-                Err(answer) => reply.send(*answer),
-            },
+            Call::SendCopy { id } => {
+                let Some((node, reply)) = self.coordinator.leading(reply) else { return };
+                node.snapshot_wanted(NodeId(id.as_str().into()));
+                reply.send(CallAnswer::Done);
+            }
             Call::Remind { entry } => {
                 self.coordinator.hear_reminder(entry);
                 reply.send(CallAnswer::Done);
@@ -194,16 +190,16 @@ impl Coordinator {
         }
     }
 
-    /// This node, if it leads and can serve; else the answer to the call.
-    fn leading(&self) -> Result<&NodeHandle, Box<CallAnswer>> {
-        match self.node() {
-            Ok(node) if node.is_leader() && node.is_quarantined() => {
-                Err(Box::new(not_ready(&Error::Quarantined.to_string())))
-            }
-            Ok(node) if node.is_leader() => Ok(node),
-            Ok(_) => Err(Box::new(self.not_leader())),
-            Err(error) => Err(Box::new(not_ready(&error.to_string()))),
-        }
+    /// This node, if it leads and can serve. `None`: the call is answered with the reason why not.
+    fn leading(&self, reply: AnswerSender) -> Option<(&NodeHandle, AnswerSender)> {
+        let refusal = match self.node() {
+            Ok(node) if !node.is_leader() => self.not_leader(),
+            Ok(node) if node.is_quarantined() => not_ready(&Error::Quarantined.to_string()),
+            Ok(node) => return Some((node, reply)),
+            Err(error) => not_ready(&error.to_string()),
+        };
+        reply.send(refusal);
+        None
     }
 
     /// Whether a member of this name votes, or will vote.
@@ -219,10 +215,7 @@ impl Coordinator {
     }
 
     fn write_for_peer(&self, mut write: WriteCall, callers: &Callers, reply: AnswerSender) {
-        let node = match self.leading() {
-            Ok(node) => node,
-            Err(answer) => return reply.send(*answer),
-        };
+        let Some((node, reply)) = self.leading(reply) else { return };
         if codec::is_load_commit(&write.payload) {
             vars::cluster::NUM_LOAD_REQ.add(1);
         }
@@ -248,10 +241,7 @@ impl Coordinator {
     }
 
     fn read_index_for_peer(&self, level: ReadLevel, reply: AnswerSender) {
-        let node = match self.leading() {
-            Ok(node) => node,
-            Err(answer) => return reply.send(*answer),
-        };
+        let Some((node, reply)) = self.leading(reply) else { return };
         if let Err(error) = check_ready(node.shared()) {
             return reply.send(not_ready(&error.to_string()));
         }
@@ -287,10 +277,7 @@ impl Coordinator {
     }
 
     fn write_lock_for_peer(&self, id: u64, step: WriteLockStep, reply: AnswerSender) {
-        let node = match self.leading() {
-            Ok(node) => node,
-            Err(answer) => return reply.send(*answer),
-        };
+        let Some((node, reply)) = self.leading(reply) else { return };
         if step != WriteLockStep::Take {
             node.keep_write_lock(id, step == WriteLockStep::Renew);
             let left = node.writes_can_wait().filter(|_| node.level() >= Level::FOURTH);
@@ -308,9 +295,7 @@ impl Coordinator {
     }
 
     fn verify_for_peer(&self, timeout: Duration, reply: AnswerSender) {
-        if let Err(answer) = self.leading() {
-            return reply.send(*answer);
-        }
+        let Some((_, reply)) = self.leading(reply) else { return };
         self.verify_here(
             timeout,
             Box::new(move |report| {
@@ -334,10 +319,10 @@ impl Coordinator {
     }
 }
 
-fn not_ready(text: &str) -> CallAnswer {
+pub(super) fn not_ready(text: &str) -> CallAnswer {
     CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text: text.to_owned() })
 }
 
-fn refused(text: &str) -> CallAnswer {
+pub(super) fn refused(text: &str) -> CallAnswer {
     CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text: text.to_owned() })
 }

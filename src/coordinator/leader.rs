@@ -59,9 +59,6 @@ pub(super) struct Leader<'a> {
 
 impl Coordinator {
     /// Finds out who serves a request that needs the leader.
-    ///
-    /// # Errors
-    /// The store is not open, or no leader is known.
     pub(super) fn route(&self) -> Result<Route<'_>, Error> {
         let node = self.node()?;
         if self.term.get().is_some_and(|term| !node.is_leader() || node.term() != *term) {

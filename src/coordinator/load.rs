@@ -11,9 +11,8 @@ use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_j
 use crate::db::{self, extensions};
 use crate::node::NodeHandle;
 use crate::sys::admission::{LOADS, Permit};
-use crate::sys::random;
+use crate::sys::{oneshot, random};
 use crate::telemetry::vars;
-use crossbeam_channel::bounded;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -202,14 +201,8 @@ impl Coordinator {
         key: Option<&[u8]>,
         timeout: Duration,
     ) -> Result<Written, Error> {
-        let (done_tx, done_rx) = bounded(1);
-        self.submit(
-            action,
-            callers.clone(),
-            key,
-            timeout,
-            Box::new(move |written| drop(done_tx.send(written))),
-        );
+        let (done, done_rx) = oneshot::channel();
+        self.submit(action, callers.clone(), key, timeout, done);
         done_rx.recv().unwrap_or_else(|_| Err(Error::Request("the node is stopping".to_owned())))
     }
 }

@@ -232,12 +232,6 @@ impl Coordinator {
         assert!(self.membership.set(membership).is_ok(), "a membership service is attached once");
     }
 
-    /// For a service of a program that embeds this crate: from now on `/status` and the alarms
-    /// show it.
-    pub fn attach_service(&self, service: Arc<dyn Service>) {
-        self.show(service, Alarm::Embedded);
-    }
-
     /// From now on `/status` shows the service, and its problems raise `alarm`.
     pub(crate) fn show(&self, service: Arc<dyn Service>, alarm: Alarm) {
         self.services.lock().push((service, alarm));
@@ -309,8 +303,6 @@ impl Coordinator {
         let _ = self.term.set(term);
     }
 
-    /// # Errors
-    /// The store is not open.
     fn node(&self) -> Result<&NodeHandle, Error> {
         self.node.get().ok_or_else(|| match self.barred.get() {
             Some(why) => Error::Barred(why.clone()),
@@ -321,9 +313,6 @@ impl Coordinator {
 
     /// Refuses statements that are never allowed. Call it before the leader is searched
     /// for.
-    ///
-    /// # Errors
-    /// `Error::DisallowedPragma`.
     fn check_statements(statements: &[Statement]) -> Result<(), Error> {
         match statements.iter().any(|s| db::is_disallowed_pragma(&s.sql)) {
             true => Err(Error::DisallowedPragma),
@@ -337,16 +326,14 @@ impl Coordinator {
     /// # Errors
     /// The store stays closed, a statement is never allowed, or the disk is nearly full.
     pub fn check_queued(&self, statements: &[Statement]) -> Result<(), Error> {
-        match self.barred.get() {
-            Some(why) => Err(Error::Barred(why.clone())),
-            None => {
-                Self::check_statements(statements)?;
-                let refusal = self.node.get().and_then(|node| node.shared().space.refusal());
-                match refusal.filter(|_| db::statements_may_grow(statements)) {
-                    Some(why) => Err(Error::NoSpace(why)),
-                    None => Ok(()),
-                }
-            }
+        if let Some(why) = self.barred.get() {
+            return Err(Error::Barred(why.clone()));
+        }
+        Self::check_statements(statements)?;
+        let refusal = self.node.get().and_then(|node| node.shared().space.refusal());
+        match refusal.filter(|_| db::statements_may_grow(statements)) {
+            Some(why) => Err(Error::NoSpace(why)),
+            None => Ok(()),
         }
     }
 }

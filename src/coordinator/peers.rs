@@ -8,8 +8,8 @@ use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
 use crate::node::NodeHandle;
+use crate::sys::oneshot;
 use crate::telemetry::vars;
-use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::sync::Arc;
@@ -133,8 +133,8 @@ impl Coordinator {
     /// most.
     pub fn other_leader_commit(&self, timeout: Duration) -> Option<Index> {
         let Ok(Route::Leader(leader)) = self.route() else { return None };
-        let (tx, rx) = bounded(1);
-        leader.call(Call::Meta, timeout, Box::new(move |answer| drop(tx.send(answer))));
+        let (answered, rx) = oneshot::channel();
+        leader.call(Call::Meta, timeout, answered);
         match rx.recv() {
             // A node that does not serve yet, which may be this one, does not say that it leads.
             Ok(Ok(CallAnswer::Meta(meta))) if meta.is_leader => Some(meta.commit_index),

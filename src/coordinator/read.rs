@@ -15,7 +15,7 @@ use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
 use crate::node::applied::WaitKey;
 use crate::node::shared::SharedState;
-use crate::sys::clock;
+use crate::sys::{clock, oneshot};
 use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
 use raft::Index;
@@ -44,9 +44,6 @@ pub type PermitDone = Done<ReadPermit>;
 pub trait ServeReads {
     /// Whether every statement of this `/db/request` only reads. Prepares them on a read-only
     /// connection.
-    ///
-    /// # Errors
-    /// A statement is not allowed, or the store is not open.
     fn only_reads(&self, request: &Request) -> Result<bool, Error>;
 
     /// Runs `done` when a local read of this level may run. That is at once for level none, and for
@@ -78,13 +75,10 @@ impl ServeReads for Coordinator {
 
     fn permit_read(&self, options: &ReadOptions, done: PermitDone) {
         let done = self.behind_min_index(options, done);
-        let node = match self.node() {
+        let node = match self.readable_node() {
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };
-        if node.is_quarantined() {
-            return done(Err(Error::Quarantined));
-        }
         let now = clock::now();
         let Some(level) = leader_level(options.level, node.shared()) else {
             if let Some(net) = self.net() {
@@ -119,8 +113,7 @@ impl ServeReads for Coordinator {
             if let Some(result) = self.delegate_read(index, request, options, sink) {
                 return result;
             }
-            let (tx, applied) = crossbeam_channel::bounded(1);
-            let done = Box::new(move |applied| drop(tx.send(applied)));
+            let (done, applied) = oneshot::channel();
             self.when_applied(index, options.linearizable_timeout, done);
             applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
         }

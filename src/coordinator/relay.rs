@@ -2,9 +2,10 @@
 //! request to any node. What the bytes mean is known only to the front that made them.
 
 use super::Coordinator;
+use super::inbound::not_ready;
 use super::timer::TimerKey;
 use crate::auth::Credentials;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind};
+use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::net::limits::CALL_TIMEOUT_MAX;
 use crate::net::{AnswerSender, CallError};
 use parking_lot::Mutex;
@@ -107,10 +108,7 @@ impl Coordinator {
     ) {
         match self.relay.get() {
             Some(receiver) => receiver(callers.first().cloned().unwrap_or_default(), call, reply),
-            None => {
-                let text = "store not open".to_owned();
-                reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text }));
-            }
+            None => reply.send(not_ready("store not open")),
         }
     }
 }

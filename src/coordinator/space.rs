@@ -43,8 +43,6 @@ pub struct SpaceWatch {
 }
 
 impl SpaceWatch {
-    /// # Errors
-    /// The thread cannot be started.
     pub fn start(
         coordinator: &Coordinator,
         node: NodeHandle,
@@ -98,7 +96,7 @@ impl Watcher {
             if let Err(error) = space.disk().keep_reserve(space.free_bytes(), level) {
                 log::debug!(target: "store", "the reserve on the disk cannot be changed: {error}");
             }
-            self.tell(level);
+            self.log_change(level);
             match self.node.is_leader() {
                 true => self.lead(level),
                 false => {
@@ -111,7 +109,7 @@ impl Watcher {
     }
 
     /// Logs when the disk gets short, and when it has space again.
-    fn tell(&mut self, level: Level) {
+    fn log_change(&mut self, level: Level) {
         let before = std::mem::replace(&mut self.before, level);
         if (before >= Level::Low) != (level >= Level::Low) {
             match shortage(&self.node) {

@@ -62,8 +62,6 @@ pub struct Timer {
 }
 
 impl Timer {
-    /// # Errors
-    /// The thread cannot be started.
     pub fn start() -> io::Result<Timer> {
         let handle = TimerHandle { shared: Arc::default() };
         let shared = Arc::clone(&handle.shared);

@@ -7,7 +7,8 @@ use crate::auth::{Credentials, Operation};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::verify::{BUSY, Report};
 use parking_lot::Mutex;
-use std::fmt::Write;
+use serde::Serialize;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,39 +73,32 @@ impl Coordinator {
     }
 }
 
-/// `{"index":7,"equal":true,"diverged":[],"missing":["n2"],"nodes":{"n1":"<hex>","n2":null,"n3":"<hex>"}}`;
-/// `equal` is null when there was nothing to compare.
+/// The answer to `POST /verify`.
+#[derive(Serialize)]
+struct ReportJson<'a> {
+    index: u64,
+    /// Null when there was nothing to compare.
+    equal: Option<bool>,
+    diverged: Vec<&'a str>,
+    missing: Vec<&'a str>,
+    nodes: BTreeMap<&'a str, Option<String>>,
+}
+
 fn to_json(report: &Report) -> String {
-    let text = |text: &str| serde_json::Value::from(text).to_string();
-    let list = |ids: Vec<&str>| ids.into_iter().map(text).collect::<Vec<_>>().join(",");
-    let mut out = format!("{{\"index\":{},\"equal\":", report.index);
-    out.push_str(match report.equal() {
-        Some(true) => "true",
-        Some(false) => "false",
-        None => "null",
-    });
-    let nodes: Vec<_> = report
-        .hashes
-        .iter()
-        .map(|(id, hash)| match hash {
-            Some(hash) => format!("{}:\"{}\"", text(id), hex::encode(hash)),
-            None => format!("{}:null", text(id)),
-        })
-        .collect();
-    let (diverged, missing) = (list(report.diverged()), list(report.missing()));
-    let _ = write!(
-        out,
-        ",\"diverged\":[{diverged}],\"missing\":[{missing}],\"nodes\":{{{}}}}}",
-        nodes.join(",")
-    );
-    out
+    let json = ReportJson {
+        index: report.index.0,
+        equal: report.equal(),
+        diverged: report.diverged(),
+        missing: report.missing(),
+        nodes: report.hashes.iter().map(|(id, hash)| (&**id, hash.map(hex::encode))).collect(),
+    };
+    serde_json::to_string(&json).expect("its keys are strings")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use raft::Index;
-    use std::collections::BTreeMap;
 
     #[test]
     fn a_report_is_shown_as_json() {

@@ -9,7 +9,7 @@ use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
 use crate::command::{Action, Level, Request, RequestId, SessionState, StatementResult};
-use crate::node::handle::{AppliedEntry, ApplyDone};
+use crate::node::handle::ApplyDone;
 use raft::Index;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,17 +179,17 @@ impl Coordinator {
             Err(error) => return done(Err(error)),
         };
         let id = match key {
-            Some(key) => match RequestId::from_client(key, Index(0), &action) {
-                Ok(id) => id,
-                Err(error) => return done(Err(Error::Request(error.to_string()))),
-            },
-            None => match random_id() {
-                // The id is new, so no entry up to the applied one can carry it.
-                Ok(random) => RequestId::from_server(random, node.applied(), &action),
-                Err(error) => return done(Err(error)),
-            },
+            Some(key) => RequestId::from_client(key, Index(0), &action)
+                .map_err(|error| Error::Request(error.to_string())),
+            // The id is new, so no entry up to the applied one can carry it.
+            None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
         };
-        Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt();
+        match id {
+            Ok(id) => {
+                Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt()
+            }
+            Err(error) => done(Err(error)),
+        }
     }
 }
 
@@ -197,11 +197,7 @@ impl Coordinator {
 fn answer(activity: Activity, done: WriteDone) -> ApplyDone {
     Box::new(move |applied| {
         drop(activity);
-        done(
-            applied
-                .map_err(Error::from)
-                .and_then(|AppliedEntry { id, outcome }| written(id, outcome)),
-        );
+        done(applied.map_err(Error::from).and_then(|entry| written(entry.id, entry.outcome)));
     })
 }
 

@@ -92,9 +92,6 @@ pub struct CrashNote {
 impl CrashNote {
     /// Opens the file of the last process, or creates it. `applied` is the index of the database,
     /// `last` the end of the log.
-    ///
-    /// # Errors
-    /// The file cannot be read or written.
     pub fn open(data_dir: &Path, applied: Index, last: Index) -> io::Result<CrashNote> {
         CrashNote::open_in(data_dir, applied, last, boot())
     }
@@ -155,12 +152,8 @@ impl CrashNote {
         applied >= self.note.acknowledged
     }
 
-    /// Whether this entry must be applied alone, with a note before it.
-    pub fn is_careful(&self, index: Index) -> bool {
-        index <= self.careful_to
-    }
-
-    pub(super) fn careful_to(&self) -> Index {
+    /// Entries up to here must be applied alone, each with a note before it.
+    pub(crate) fn careful_to(&self) -> Index {
         self.careful_to
     }
 

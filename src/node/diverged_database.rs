@@ -143,9 +143,6 @@ fn repairs(data_dir: &Path) -> Vec<(u64, PathBuf)> {
 
 /// Undoes a repair that a crash has interrupted before the database was replaced. What it has kept
 /// is then still the file in use, and would change with it. Call it before the database is opened.
-///
-/// # Errors
-/// A directory cannot be removed.
 pub(super) fn discard_interrupted(data_dir: &Path) -> io::Result<()> {
     let identity = |dir: &Path| {
         fs::symlink_metadata(dir.join(DATABASE_FILE)).ok().map(|file| (file.dev(), file.ino()))

@@ -14,7 +14,6 @@ use crate::command::{Action, Extensions};
 use crate::db::{InForce, extensions};
 use crate::net::NetHandle;
 use crate::net::call::{Call, CallAnswer};
-use crossbeam_channel::bounded;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -52,9 +51,6 @@ enum Standing {
 
 /// Starts the thread. In a cluster of one node, waits until the extensions of its flags are in
 /// force.
-///
-/// # Errors
-/// The thread cannot be started.
 pub fn agree(node: NodeHandle, net: NetHandle, own_id: String) -> io::Result<()> {
     let agreement = Agreement { node, net, own_id, offered: extensions::offered() };
     let began = Instant::now();
@@ -85,12 +81,10 @@ impl Agreement {
 
     fn run(&self) {
         let state = self.node.shared();
-        while !state.signals.stopping.load(Ordering::Acquire) {
+        while !state.is_stopping() {
             self.reach();
             let mut in_force = state.applier.extensions.lock();
-            while in_force.extensions == *self.offered
-                && !state.signals.stopping.load(Ordering::Acquire)
-            {
+            while in_force.extensions == *self.offered && !state.is_stopping() {
                 state.applier.extensions_changed.wait(&mut in_force);
             }
         }
@@ -100,7 +94,7 @@ impl Agreement {
     fn reach(&self) {
         let (began, mut reported) = (Instant::now(), None);
         let state = self.node.shared();
-        while !state.signals.stopping.load(Ordering::Acquire) {
+        while !state.is_stopping() {
             let standing = self.poll();
             let may_come = matches!(standing, Standing::Ready | Standing::Silent(_));
             if !may_come || began.elapsed() >= QUIET_TIME {
@@ -166,12 +160,8 @@ impl Agreement {
 
     /// Returns when the entry is applied, or this node does not lead any more.
     fn propose(&self) {
-        let (done_tx, done_rx) = bounded(1);
-        let done = move |applied: Result<_, _>| {
-            let _ = done_tx.send(applied.is_ok());
-        };
-        self.node.propose(Action::UseExtensions((*self.offered).clone()), Box::new(done));
-        if done_rx.recv() == Ok(true) {
+        let action = Action::UseExtensions((*self.offered).clone());
+        if let Ok(Ok(_)) = self.node.submit(action).recv() {
             log::info!(target: "store", "all nodes use these extensions of SQLite from now on: {}", self.offered);
         }
     }

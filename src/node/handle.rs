@@ -5,10 +5,9 @@ use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
 use super::shared::SharedState;
 use crate::command::{Action, Command, codec};
-use crate::config::WriteLockTimes;
 use crate::db::{self, Outcome, Readers};
-use crate::sys::clock;
-use crossbeam_channel::SendTimeoutError;
+use crate::sys::{clock, oneshot};
+use crossbeam_channel::{Receiver, SendTimeoutError};
 use raft::{Change, Envelope, Incarnation, Index, LogId, Member, NodeId, Term};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -117,7 +116,14 @@ impl NodeHandle {
         self.propose_within(action, Duration::MAX, 0, done);
     }
 
-    /// The same for a write that may wait for the write lock for `wait_max` at most. `label`
+    /// The same for a caller that waits for the outcome.
+    pub(super) fn submit(&self, action: Action) -> Receiver<Result<AppliedEntry, NodeError>> {
+        let (done, applied) = oneshot::channel();
+        self.propose(action, done);
+        applied
+    }
+
+    /// Proposes a write that may wait for the write lock for `wait_max` at most. `label`
     /// is that of its activity, or 0.
     pub(crate) fn propose_within(
         &self,
@@ -211,10 +217,6 @@ impl NodeHandle {
         }));
     }
 
-    pub(crate) fn write_lock_times(&self) -> WriteLockTimes {
-        *self.state.write_lock.times.lock()
-    }
-
     /// Renews the write lock, or gives it back. Never blocks.
     pub(crate) fn keep_write_lock(&self, id: u64, keeps: bool) {
         let input = if keeps { RaftInput::RenewTurn(id) } else { RaftInput::EndTurn(id) };
@@ -273,9 +275,8 @@ impl NodeHandle {
 
     /// A node of this cluster has called from `address`.
     pub fn heard_of(&self, id: NodeId, incarnation: Incarnation, address: Arc<str>) {
-        let _ = self
-            .raft_tx
-            .send_timeout(RaftInput::HeardOf { id, incarnation, address }, MESSAGE_WAIT_MAX);
+        let input = RaftInput::HeardOf { id, incarnation, address };
+        let _ = self.raft_tx.send_timeout(input, MESSAGE_WAIT_MAX);
     }
 
     /// Makes everything applied durable in the database file and drops the log before it, except

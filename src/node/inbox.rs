@@ -68,9 +68,6 @@ impl<T> InboxSender<T> {
     }
 
     /// Blocks while the inbox is full.
-    ///
-    /// # Errors
-    /// The receiver is gone. The input comes back.
     pub fn send(&self, input: T) -> Result<(), SendError<T>> {
         self.tx().send(input)?;
         self.ring();
@@ -86,9 +83,6 @@ impl<T> InboxSender<T> {
     }
 
     /// Blocks while the inbox is full, for `timeout` at most.
-    ///
-    /// # Errors
-    /// It stayed full, or the receiver is gone; gives the input back.
     pub fn send_timeout(&self, input: T, timeout: Duration) -> Result<(), SendTimeoutError<T>> {
         self.tx().send_timeout(input, timeout)?;
         self.ring();
@@ -97,9 +91,6 @@ impl<T> InboxSender<T> {
 
     /// As `send_timeout`, but does not wake the receiver while it is `busy`. The receiver checks
     /// into the inbox before it next sleeps without that flag.
-    ///
-    /// # Errors
-    /// It stayed full, or the receiver is gone; gives the input back.
     pub fn send_timeout_unless(
         &self,
         busy: &AtomicBool,
@@ -117,9 +108,6 @@ impl<T> InboxSender<T> {
     }
 
     /// Never blocks.
-    ///
-    /// # Errors
-    /// The inbox is full, or the receiver is gone; gives the input back.
     pub fn try_send(&self, input: T) -> Result<(), TrySendError<T>> {
         self.tx().try_send(input)?;
         self.ring();
@@ -157,9 +145,6 @@ impl<T> Inbox<T> {
     }
 
     /// Waits for the next input.
-    ///
-    /// # Errors
-    /// The deadline passed, or no sender is left.
     pub fn recv_deadline(&self, deadline: Instant) -> Result<T, Quiet> {
         let mine = self.bell.get_or_init(thread::current);
         assert_eq!(mine.id(), thread::current().id(), "an inbox belongs to one thread");

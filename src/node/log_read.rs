@@ -5,7 +5,7 @@
 use super::NodeHandle;
 use super::epoch::Mark;
 use super::raft_thread::RaftInput;
-use crossbeam_channel::bounded;
+use crate::sys::oneshot;
 use raft::{Entry, Index, LogId, LogRange};
 use std::sync::atomic::Ordering;
 
@@ -33,13 +33,9 @@ pub type LogReadDone = Box<dyn FnOnce(Result<LogPiece, LogReadError>) + Send>;
 impl NodeHandle {
     /// Reads entries that are applied here: the first of the range, and as many of the others as
     /// fit into a small piece.
-    ///
-    /// # Errors
-    /// See [`LogReadError`].
     pub fn read_log(&self, range: LogRange) -> Result<LogPiece, LogReadError> {
         assert!(range.last <= self.applied(), "only what is applied is sure to stay");
-        let (done_tx, done_rx) = bounded(1);
-        let done = Box::new(move |piece| drop(done_tx.try_send(piece)));
+        let (done, done_rx) = oneshot::channel();
         self.raft_tx.send(RaftInput::ReadLog { range, done }).map_err(|_| LogReadError::Stopped)?;
         done_rx.recv().unwrap_or(Err(LogReadError::Stopped))
     }

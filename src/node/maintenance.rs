@@ -64,8 +64,6 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    /// # Errors
-    /// The thread cannot be started.
     pub fn start(node: NodeHandle, options: MaintenanceOptions) -> io::Result<Maintenance> {
         let (stop_tx, stop_rx) = bounded(1);
         let join = Builder::new()
@@ -95,18 +93,16 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
         for (job, ran) in &mut jobs {
             let Some(interval) = job.interval(options) else { continue };
             let wait = job.due_in(node, interval, *ran);
-            if wait.is_zero() {
-                sleep = sleep.min(if !node.is_leader() {
-                    LEADER_INTERVAL
-                } else if job.run(node, stop_rx) {
-                    *ran = Instant::now();
-                    interval
-                } else {
-                    interval.min(RETRY_INTERVAL)
-                });
+            sleep = sleep.min(if !wait.is_zero() {
+                wait
+            } else if !node.is_leader() {
+                LEADER_INTERVAL
+            } else if job.run(node, stop_rx) {
+                *ran = Instant::now();
+                interval
             } else {
-                sleep = sleep.min(wait);
-            }
+                interval.min(RETRY_INTERVAL)
+            });
         }
     }
 }
@@ -136,16 +132,11 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
 
 /// Whether the action was done. Does not wait for that if the node stops.
 fn propose(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> bool {
-    let (done_tx, done_rx) = bounded(1);
-    node.propose(
-        action,
-        Box::new(move |applied| {
-            let _ =
-                done_tx.send(applied.is_ok_and(|applied| applied.outcome.request_error.is_none()));
-        }),
-    );
+    let applied = node.submit(action);
     select! {
-        recv(done_rx) -> done => done.unwrap_or(false),
+        recv(applied) -> applied => {
+            matches!(applied, Ok(Ok(entry)) if entry.outcome.request_error.is_none())
+        }
         // The next start checks whether it was done.
         recv(stop_rx) -> _ => false,
     }

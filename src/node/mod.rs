@@ -10,7 +10,7 @@ pub mod applied;
 mod applier;
 pub mod applier_thread;
 pub mod backup;
-pub(crate) mod cancellations;
+mod cancellations;
 pub(crate) mod change_list;
 pub mod clock;
 pub(crate) mod consensus;

@@ -116,9 +116,6 @@ impl Node {
     }
 
     /// Has a node lived in this directory before?
-    ///
-    /// # Errors
-    /// The directory cannot be read.
     pub fn exists(data_dir: &Path) -> io::Result<bool> {
         if data_dir.join(DATABASE_FILE).exists() {
             return Ok(true);
@@ -133,16 +130,36 @@ impl Node {
     }
 
     /// Starts the threads of a node. `recovered` is what the store holds now.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn start(
         store: Store,
         recovered: RecoveredState,
         incarnation: Incarnation,
         net: NetHandle,
     ) -> Result<Node, OpenError> {
-        start(store, recovered, incarnation, net)
+        let (path, node_id) =
+            (store.options.data_dir.join(DATABASE_FILE), store.options.node_id.clone());
+        let peers = |node: &NodeHandle| -> Box<dyn PeerNetwork> {
+            net.identify(NetIdentity { cluster: node.state.facts.cluster, incarnation });
+            let state = Arc::clone(&node.state.base);
+            Box::new(NetPeers::new(net.clone(), path, node.raft_tx.clone(), state))
+        };
+        let Parts { handle, raft, wal, applier, groups } =
+            assemble(store, recovered, incarnation, peers)?;
+        let suspect = *handle.state.copy.suspect.lock();
+        let (for_wal, for_validator) = (Arc::clone(&handle.state), handle.clone());
+        let threads = vec![
+            spawn_critical("wal", move || wal.serve(&for_wal.gate))?,
+            spawn_critical("applier", move || applier.run())?,
+            spawn_critical("raft", move || raft.run())?,
+            spawn_critical("validate", move || {
+                let NodeHandle { raft_tx, readers, state, .. } = for_validator;
+                super::validator::run(&groups, &raft_tx, &readers, state);
+            })?,
+        ];
+        if let Some(suspect) = suspect {
+            suspect::watch(handle.clone(), net, node_id, suspect)?;
+        }
+        Ok(Node { handle, threads })
     }
 
     pub fn handle(&self) -> NodeHandle {
@@ -167,9 +184,6 @@ impl Node {
 
 /// Creates a directory and those above it, each durable in its parent. Otherwise a power cut could
 /// remove the whole directory with all its data.
-///
-/// # Errors
-/// A directory cannot be created or synced.
 pub fn create_durably(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -192,42 +206,6 @@ pub(crate) struct Parts {
     pub applier: ApplierThread,
     /// What the validator is asked.
     pub groups: Receiver<Group>,
-}
-
-fn start(
-    store: Store,
-    recovered: RecoveredState,
-    incarnation: Incarnation,
-    net: NetHandle,
-) -> Result<Node, OpenError> {
-    let (path, node_id) =
-        (store.options.data_dir.join(DATABASE_FILE), store.options.node_id.clone());
-    let peers = |node: &NodeHandle| -> Box<dyn PeerNetwork> {
-        net.identify(NetIdentity { cluster: node.state.facts.cluster, incarnation });
-        Box::new(NetPeers::new(
-            net.clone(),
-            path,
-            node.raft_tx.clone(),
-            Arc::clone(&node.state.base),
-        ))
-    };
-    let Parts { handle, raft, wal, applier, groups } =
-        assemble(store, recovered, incarnation, peers)?;
-    let suspect = *handle.state.copy.suspect.lock();
-    let (for_wal, for_validator) = (Arc::clone(&handle.state), handle.clone());
-    let threads = vec![
-        spawn_critical("wal", move || wal.serve(&for_wal.gate))?,
-        spawn_critical("applier", move || applier.run())?,
-        spawn_critical("raft", move || raft.run())?,
-        spawn_critical("validate", move || {
-            let NodeHandle { raft_tx, readers, state, .. } = for_validator;
-            super::validator::run(&groups, &raft_tx, &readers, state);
-        })?,
-    ];
-    if let Some(suspect) = suspect {
-        suspect::watch(handle.clone(), net, node_id, suspect)?;
-    }
-    Ok(Node { handle, threads })
 }
 
 /// Builds a node that does not run yet. `peers` makes its network.
@@ -339,16 +317,11 @@ fn replica(
         OpenError::Mismatch(format!("log and database do not fit: {error}"))
     };
     let mut replica = Replica::new(config, recovered).map_err(|e| mismatch(&e))?;
-    let founding = match origin {
-        _ if !pristine => None,
-        Origin::Existing | Origin::Joined { .. } => None,
-        Origin::Formed { membership, .. } => Some(membership.clone()),
-    };
-    if let Some(membership) = founding {
+    if pristine && let Origin::Formed { membership, .. } = origin {
         if membership.members().len() == 1 {
             log::info!(target: "store", "bootstrapping single new node");
         }
-        replica.bootstrap(membership).map_err(|e| mismatch(&format!("{e:?}")))?;
+        replica.bootstrap(membership.clone()).map_err(|e| mismatch(&format!("{e:?}")))?;
     }
     Ok(replica)
 }

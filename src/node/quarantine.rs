@@ -73,9 +73,6 @@ impl Quarantine {
     }
 
     /// Writes down the hash of the replica. It is durable when this returns.
-    ///
-    /// # Errors
-    /// The machine's.
     pub fn keep_hash(&self, index: Index, hash: Hash) -> io::Result<()> {
         let text = format!("{index} {}\n", blake3::Hash::from_bytes(hash).to_hex());
         durable::replace(&self.dir, HASH_FILE, text.as_bytes())
@@ -83,9 +80,6 @@ impl Quarantine {
 
     /// The last hash that was written down, and its index. `None`: there is none, or the file is
     /// not valid.
-    ///
-    /// # Errors
-    /// The machine's.
     pub fn kept_hash(&self) -> io::Result<Option<(Index, Hash)>> {
         let text = durable::read(&self.dir, HASH_FILE, FILE_BYTES_MAX)?;
         Ok(text.and_then(|text| parse_hash(&text)))

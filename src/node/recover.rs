@@ -208,18 +208,12 @@ impl Store {
     /// What the replica must know: both ends and the terms of the log, what is applied, and every
     /// later change of the members. Reads all entries that are not applied, so call it once per
     /// start.
-    ///
-    /// # Errors
-    /// The log or the database cannot be read.
     pub fn recovered(&mut self) -> Result<RecoveredState, OpenError> {
         self.skips = Skips::default();
         recovered(&mut self.wal, &self.found, &self.writer, &mut self.skips)
     }
 
     /// Whether a new cluster begins with this store: it holds data and has no members yet.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn is_restored(&self) -> Result<bool, OpenError> {
         let applied = self.writer.applied().id;
         let is_all = applied.index > Index(0) && applied.index >= self.found.last.index;
@@ -252,9 +246,6 @@ impl Store {
 
     /// Whether clients have written to this store. It treats the whole log as committed, so call it
     /// only for the only member of a cluster.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn holds_writes(&mut self) -> Result<bool, OpenError> {
         self.apply_all()?;
         Ok(self.writer.applied().changed > Index(0))
@@ -311,9 +302,6 @@ impl Store {
     /// lost its quorum for good. On the node with the longest log, everything in the log counts as
     /// committed, and a new log begins after it, in a later term. On the others (`is_furthest` is
     /// false) only the members change. If a crash interrupts it, the next start can do it again.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn recover_by_hand(
         &mut self,
         members: Vec<Member>,

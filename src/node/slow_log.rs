@@ -20,8 +20,6 @@ pub struct SlowLog {
 }
 
 impl SlowLog {
-    /// # Errors
-    /// The thread cannot be started.
     pub fn start(node: NodeHandle, limit: Duration) -> io::Result<SlowLog> {
         let notes = slow::watch(limit);
         let join = Builder::new()

@@ -11,7 +11,8 @@ use super::pins::Lent;
 use crate::db::delta::{self, HASH_BYTES, Needed};
 use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use crate::net::SnapshotSource;
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crate::sys::oneshot;
+use crossbeam_channel::RecvTimeoutError;
 use parking_lot::Mutex;
 use raft::{Membership, NodeId, SnapshotMeta};
 use std::io::{self, BufRead, Cursor, Read};
@@ -70,10 +71,7 @@ pub fn receive(
     let checksum = receive_rest(&mut arriving, &mut target).map_err(io)?;
     source.keep_alive();
     let incoming = target.finish(checksum)?;
-    let (done_tx, done_rx) = bounded(1);
-    let done = Box::new(move |taken| {
-        let _ = done_tx.send(taken);
-    });
+    let (done, done_rx) = oneshot::channel();
     node.snapshot_arrived(ReceivedSnapshot { meta: snapshot, incoming, done });
     loop {
         match done_rx.recv_timeout(KEEP_ALIVE_INTERVAL) {

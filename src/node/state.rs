@@ -152,6 +152,10 @@ impl NodeState {
         status
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.signals.stopping.load(Ordering::Acquire)
+    }
+
     /// Milliseconds since the leader was last heard; `None`: never.
     pub fn leader_heard(&self) -> Option<u64> {
         match self.raft.leader_heard_ms.load(Ordering::Relaxed) {

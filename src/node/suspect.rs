@@ -33,16 +33,14 @@
 //!   of reach for `PATIENCE`, and the entry has ended each node of a majority twice.
 
 use super::crash_note::Suspect;
-use super::handle::{AppliedEntry, NodeError, NodeHandle};
+use super::handle::NodeHandle;
 use super::spawn::stop_process;
 use crate::command::Action;
 use crate::db;
 use crate::net::NetHandle;
 use crate::net::call::{Call, CallAnswer, Fate};
-use crossbeam_channel::bounded;
 use raft::{Index, Suffrage};
 use std::io;
-use std::sync::atomic::Ordering;
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
@@ -59,7 +57,7 @@ const CRASHES_BEFORE_SNAPSHOT: u64 = 3;
 pub fn fate(node: &NodeHandle, entry: Index) -> Fate {
     let suspect = *node.shared().copy.suspect.lock();
     match suspect {
-        _ if node.shared().applier.applied.get() >= entry => Fate::Past,
+        _ if node.applied() >= entry => Fate::Past,
         Some(suspect) if suspect.entry.index == entry => Fate::Withheld,
         _ => Fate::Open,
     }
@@ -67,9 +65,6 @@ pub fn fate(node: &NodeHandle, entry: Index) -> Fate {
 
 /// Starts a thread that finds out whether the withheld entry is applied or fails. The thread ends
 /// when that is decided.
-///
-/// # Errors
-/// The thread cannot be started.
 pub fn watch(node: NodeHandle, net: NetHandle, own_id: String, suspect: Suspect) -> io::Result<()> {
     log::warn!(
         target: "store",
@@ -83,7 +78,7 @@ pub fn watch(node: NodeHandle, net: NetHandle, own_id: String, suspect: Suspect)
 fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
     let began = Instant::now();
     let state = node.shared();
-    while !state.signals.stopping.load(Ordering::Acquire) && state.copy.suspect.lock().is_some() {
+    while !state.is_stopping() && state.copy.suspect.lock().is_some() {
         let voices = ask(node, net, own_id, suspect.entry.index);
         match verdict(&voices, began.elapsed()) {
             Verdict::Past if suspect.ends < CRASHES_BEFORE_SNAPSHOT => {
@@ -142,7 +137,7 @@ fn verdict(voices: &[Voice], waited: Duration) -> Verdict {
 }
 
 fn ask(node: &NodeHandle, net: &NetHandle, own_id: &str, entry: Index) -> Vec<Voice> {
-    let members = node.shared().raft.members.lock().clone();
+    let members = node.members();
     let fate_at = |address: &str| match net.call_wait(address, Call::Fate { entry }, ASK_TIMEOUT) {
         Ok(CallAnswer::Fate(fate)) => Some(fate),
         _ => None,
@@ -156,11 +151,7 @@ fn ask(node: &NodeHandle, net: &NetHandle, own_id: &str, entry: Index) -> Vec<Vo
 
 /// Returns when the skip is applied, or this node does not lead any more.
 fn propose(node: &NodeHandle, suspect: Suspect) {
-    let (done_tx, done_rx) = bounded(1);
-    let done =
-        move |applied: Result<AppliedEntry, NodeError>| drop(done_tx.send(applied.map(drop)));
-    node.propose(Action::Skip { entry: suspect.entry }, Box::new(done));
-    if let Ok(Err(error)) = done_rx.recv() {
+    if let Ok(Err(error)) = node.submit(Action::Skip { entry: suspect.entry }).recv() {
         log::warn!(target: "store", "entry {} is not known to have been let fail: {error}", suspect.entry);
     }
 }

@@ -12,7 +12,6 @@ use crate::sys::{cancel, clock};
 use crossbeam_channel::Receiver;
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// After this time no further transaction of a group is begun. They go first in the next one.
@@ -33,8 +32,7 @@ fn is_late() -> bool {
 }
 
 fn is_unwanted() -> bool {
-    let is_stopping = |node: &Arc<SharedState>| node.signals.stopping.load(Ordering::Acquire);
-    is_late() || NODE.with(|node| node.get().is_some_and(is_stopping))
+    is_late() || NODE.with(|node| node.get().is_some_and(|node| node.is_stopping()))
 }
 
 /// Ends when the raft thread has ended.

@@ -16,6 +16,7 @@ use crate::command::{Action, Level};
 use crate::db::HashSource;
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::net::{NetHandle, Profile};
+use crate::sys::oneshot;
 use crate::telemetry::alarms::Alarm;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::{Condvar, Mutex};
@@ -126,7 +127,7 @@ impl Hashes {
 
     fn wait(&self, index: Index, deadline: Instant, node: &NodeState) -> Option<Hash> {
         let mut state = self.state.lock();
-        while Instant::now() < deadline && !node.signals.stopping.load(Ordering::Acquire) {
+        while Instant::now() < deadline && !node.is_stopping() {
             let hash = state.get(index);
             if hash.is_some() || state.will_never_come(index, node.applier.applied.get()) {
                 return hash;
@@ -223,9 +224,6 @@ pub(super) enum CheckError {
 /// Makes one check on the leader: proposes the position in the log, collects the hashes, proposes
 /// the verdict. Blocks until the deadline at most. Nodes that have not answered by then are missing
 /// in the report.
-///
-/// # Errors
-/// This node does not lead or no longer leads, or did not get an answer to its own entry.
 fn check(
     node: &NodeHandle,
     net: &NetHandle,
@@ -233,7 +231,7 @@ fn check(
     transition: &mut Transition,
     deadline: Instant,
 ) -> Result<Report, CheckError> {
-    if node.shared().copy.quarantine.is_on() {
+    if node.is_quarantined() {
         // Its entry would be applied here only after this node has a new snapshot, and this thread
         // must ask for that snapshot.
         return Err(CheckError::Quarantined);
@@ -310,10 +308,9 @@ fn prompt_old_leader(
         return;
     }
     let began = Instant::now();
-    let (answer_tx, answer_rx) = bounded(1);
-    let on_answer = Box::new(move |answer| drop(answer_tx.send(answer)));
+    let (on_answer, answer_rx) = oneshot::channel();
     net.call(&address, Call::Verify { timeout: CHECK_TIMEOUT }, CHECK_TIMEOUT, on_answer);
-    let is_running = |_: &u64| !node.shared().signals.stopping.load(Ordering::Acquire);
+    let is_running = |_: &u64| !node.shared().is_stopping();
     let mut waits = (0..CHECK_TIMEOUT.as_secs()).take_while(is_running);
     let answer = waits.find_map(|_| answer_rx.recv_timeout(POLL_INTERVAL).ok());
     transition.pause(began.elapsed());
@@ -357,10 +354,7 @@ fn ask_others(
     let mut hashes: BTreeMap<String, Option<Hash>> =
         awaited.iter().map(|other| (other.id.clone(), None)).collect();
     // If this node does not lead any more, there will be no verdict.
-    while !awaited.is_empty()
-        && !node.shared().signals.stopping.load(Ordering::Acquire)
-        && node.is_leader()
-    {
+    while !awaited.is_empty() && !node.shared().is_stopping() && node.is_leader() {
         let now = Instant::now();
         if now >= deadline {
             break;
@@ -418,13 +412,8 @@ pub(super) fn propose(
     action: Action,
     deadline: Instant,
 ) -> Result<LogId, CheckError> {
-    let (done_tx, done_rx) = bounded(1);
-    let done = Box::new(move |applied: Result<super::handle::AppliedEntry, super::NodeError>| {
-        let _ = done_tx.send(applied.map(|applied| applied.id));
-    });
-    node.propose(action, done);
-    match done_rx.recv_deadline(deadline) {
-        Ok(applied) => Ok(applied?),
+    match node.submit(action).recv_deadline(deadline) {
+        Ok(applied) => Ok(applied?.id),
         Err(RecvTimeoutError::Timeout) => Err(CheckError::Timeout),
         Err(RecvTimeoutError::Disconnected) => Err(CheckError::Stopping),
     }
@@ -469,9 +458,6 @@ impl VerifierHandle {
 
 impl Verifier {
     /// `interval`: `None` turns the automatic check off.
-    ///
-    /// # Errors
-    /// The thread cannot be started.
     pub fn start(
         node: NodeHandle,
         net: NetHandle,
@@ -521,7 +507,7 @@ fn run(
             done(checked.map_err(|error| error.to_string()));
             led_since = node.is_leader().then_some(now);
         }
-        if node.shared().copy.quarantine.is_on() && now >= heal_next {
+        if node.is_quarantined() && now >= heal_next {
             heal_next = now + HEAL_INTERVAL;
             heal(node, net, own_id);
         }
@@ -592,8 +578,7 @@ fn heal(node: &NodeHandle, net: &NetHandle, own_id: &str) {
     if node.is_leader() {
         return node.transfer(None, Box::new(|_| {}));
     }
-    let leader = node.shared().raft.leader.lock().clone();
-    if let Some((_, address)) = leader
+    if let Some((_, address)) = node.known_leader()
         && let Err(error) =
             net.call_wait(&address, Call::SendCopy { id: own_id.to_owned() }, ASK_TIMEOUT)
     {

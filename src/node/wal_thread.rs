@@ -118,7 +118,7 @@ impl WalThread {
                 WalInput::Append(append) => {
                     written.last = Some((append.seq, append.last));
                     written.entries += append.entries.len() as u64;
-                    self.append(&append);
+                    self.append(&append).unwrap_or_else(unwritable);
                 }
                 WalInput::Read(range) => self.read(range),
                 WalInput::ReadForPeer(read) => self.read_for_peer(read),
@@ -140,27 +140,15 @@ impl WalThread {
         if done.is_ok() && super::space::has_spare_space() {
             done = self.wal.prepare_spare().map(drop);
         }
-        if let Err(error) = done {
-            stop("the raft log cannot be written", &error);
-        }
+        done.unwrap_or_else(unwritable);
     }
 
-    fn append(&mut self, append: &Append) {
-        if let Err(error) = self.try_append(append) {
-            stop("the raft log cannot be written", &error);
-        }
-    }
-
-    fn try_append(&mut self, append: &Append) -> Result<(), WalError> {
+    fn append(&mut self, append: &Append) -> Result<(), WalError> {
         let mut hard_state = append.hard_state.as_ref();
         if let Some(base) = append.reset_to {
             // Term and vote first: a log must never hold an entry of a term that the hard state has
             // not reached.
-            self.wal.append(&Batch {
-                truncate_after: None,
-                entries: &[],
-                hard_state: hard_state.take(),
-            })?;
+            self.wal.append(&Batch { hard_state: hard_state.take(), ..Batch::default() })?;
             self.wal.reset_to(base)?;
         }
         self.wal.append(&Batch {
@@ -185,24 +173,17 @@ impl WalThread {
     }
 
     fn read(&mut self, range: LogRange) {
-        match self.wal.read(range.first..range.last.next(), READ_BYTES_MAX) {
-            Ok(entries) => self.report(RaftInput::Entries(entries)),
-            Err(error) => stop("the raft log cannot be read", &error),
-        }
+        let entries = self.wal.read(range.first..range.last.next(), READ_BYTES_MAX);
+        self.report(RaftInput::Entries(entries.unwrap_or_else(unreadable)));
     }
 
-    fn read_for_peer(&mut self, read: LogRead) {
+    fn read_for_peer(&mut self, LogRead { peer, range, bytes_max }: LogRead) {
         // An empty list says that the entries were dropped meanwhile.
-        let entries = match read.range.first > self.wal.first().index {
-            true => self
-                .wal
-                .read(read.range.first..read.range.last.next(), read.bytes_max.min(READ_BYTES_MAX)),
+        let entries = match range.first > self.wal.first().index {
+            true => self.wal.read(range.first..range.last.next(), bytes_max.min(READ_BYTES_MAX)),
             false => Ok(Vec::new()),
         };
-        match entries {
-            Ok(entries) => self.report(RaftInput::PeerEntries { peer: read.peer, entries }),
-            Err(error) => stop("the raft log cannot be read", &error),
-        }
+        self.report(RaftInput::PeerEntries { peer, entries: entries.unwrap_or_else(unreadable) });
     }
 
     fn read_for_archive(&mut self, range: LogRange) -> Result<LogPiece, LogReadError> {
@@ -258,4 +239,8 @@ fn stop(what: &str, error: &WalError) -> ! {
 
 fn unreadable<T>(error: WalError) -> T {
     stop("the raft log cannot be read", &error)
+}
+
+fn unwritable(error: WalError) {
+    stop("the raft log cannot be written", &error)
 }

@@ -17,7 +17,7 @@ use crate::node::space::{Level, Space};
 use crate::node::state::NodeState;
 use crate::node::wal_thread::WalThread;
 use parking_lot::Mutex;
-use raft::{NodeId, Replica};
+use raft::{Index, NodeId, Replica};
 use std::sync::{Arc, Weak};
 
 pub(crate) mod backup {
@@ -122,6 +122,12 @@ impl WalThread {
 impl EntryClock {
     pub fn next_time_us(&mut self) -> i64 {
         self.next_time_at(crate::command::Level::NEWEST, now_us())
+    }
+}
+
+impl CrashNote {
+    pub fn is_careful(&self, index: Index) -> bool {
+        index <= self.careful_to()
     }
 }
 

@@ -34,11 +34,6 @@ impl Cancel {
         self.closed.try_recv() == Err(TryRecvError::Disconnected)
     }
 
-    /// Waits until it is cancelled.
-    pub fn wait(&self) {
-        let _ = self.closed.recv();
-    }
-
     /// Sleeps. Returns true, and returns early, if it is cancelled.
     pub fn sleep(&self, time: Duration) -> bool {
         self.closed.recv_timeout(time) == Err(RecvTimeoutError::Disconnected)

@@ -9,6 +9,7 @@
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread polls for work for a moment before it sleeps
 //! - [`cancel`], [`random`]: the end of waiting, random numbers
+//! - `oneshot`: a thread waits for a callback
 //! - `clock`, `mutant`: the time and deliberate faults, which the simulator controls
 
 pub(crate) mod access;
@@ -22,6 +23,7 @@ pub(crate) mod descriptors;
 pub mod durable;
 pub mod machine;
 pub(crate) mod mutant;
+pub(crate) mod oneshot;
 pub mod random;
 pub mod reload;
 mod reservations;

@@ -6,9 +6,6 @@
 use std::io;
 
 /// `N` random bytes.
-///
-/// # Errors
-/// The operating system gives no random numbers.
 pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     #[cfg(test)]
@@ -19,14 +16,10 @@ pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// # Errors
-/// See [`bytes`].
 pub fn u64() -> io::Result<u64> {
     bytes().map(u64::from_le_bytes)
 }
 
-/// # Errors
-/// See [`bytes`].
 pub fn u128() -> io::Result<u128> {
     bytes().map(u128::from_le_bytes)
 }

@@ -91,9 +91,6 @@ fn rejection(part: &str, error: &str) -> String {
 
 impl Reloader {
     /// Starts the thread. It ends with the process.
-    ///
-    /// # Errors
-    /// The thread cannot be started.
     pub fn start() -> io::Result<Reloader> {
         let reloader = Reloader::default();
         let shared = Arc::clone(&reloader.shared);

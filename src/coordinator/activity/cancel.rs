@@ -6,11 +6,12 @@
 use super::{APPLYING, Question, applying_id, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
 use crate::auth::Callers;
+use crate::command::{Level, StatementId};
 use crate::coordinator::leader::Route;
 use crate::coordinator::{Coordinator, Error};
+use crate::db::applying::{Cancellation, Running};
 use crate::node::NodeHandle;
-use crate::node::cancellations::CancelError;
-use crate::sys::clock;
+use crate::sys::{clock, oneshot};
 use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -29,11 +30,20 @@ const CANCEL_TIME: Duration = Duration::from_secs(10);
 /// How long the leader may take to commit a cancellation.
 const COMMIT_TIME: Duration = Duration::from_secs(30);
 
+/// How long a statement gets to become long, and its cancellation to be committed.
+const STEPS_WAIT_MAX: Duration = Duration::from_secs(1);
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// A write that has run for so long, and is at a short statement, is taken to consist of such.
 const SHORT_STATEMENTS_TIME: Duration = Duration::from_secs(2);
 
 const TEXT_SHORT: &str = "the write cannot be cancelled: it is being applied, and consists of \
                           statements that end too quickly";
+const TEXT_FEW_STEPS: &str = "the statement cannot be cancelled: that takes a million steps of its \
+    own, and work such as VACUUM or the rebuild of a full-text index counts none";
+const TEXT_LEVEL: &str = "writes can be cancelled from feature level 4 on: upgrade all nodes";
+const TEXT_UNDECIDED: &str =
+    "outcome unknown: the cancellation is not committed yet; the cluster may lack a quorum";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
@@ -97,13 +107,22 @@ pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
     if !names_entry && id != name {
         return Verdict::NotRunning;
     }
-    match node.cancel_write(running.entry, running.statement) {
-        Ok(()) => Verdict::Cancelled,
-        Err(CancelError::NotRunning) => Verdict::NotRunning,
-        Err(error @ (CancelError::NotCancellable | CancelError::LevelTooLow)) => {
-            Verdict::Impossible(error.to_string())
-        }
-        Err(error) => Verdict::Unavailable(error.to_string()),
+    cancel_on_all_replicas(node, &running)
+}
+
+fn cancel_on_all_replicas(node: &NodeHandle, running: &Running) -> Verdict {
+    if !node.is_leader() {
+        return Verdict::Unavailable(Error::NotLeader.to_string());
+    }
+    if node.level() < Level::FOURTH {
+        return Verdict::Impossible(TEXT_LEVEL.to_owned());
+    }
+    let id = StatementId { entry: running.entry.index, number: running.statement };
+    match node.shared().applying.cancel(id, STEPS_WAIT_MAX, COMMIT_WAIT_MAX) {
+        Cancellation::Committed => Verdict::Cancelled,
+        Cancellation::NotRunning => Verdict::NotRunning,
+        Cancellation::TooFewSteps => Verdict::Impossible(TEXT_FEW_STEPS.to_owned()),
+        Cancellation::Undecided => Verdict::Unavailable(TEXT_UNDECIDED.to_owned()),
     }
 }
 
@@ -223,8 +242,8 @@ impl Coordinator {
             Ok(Route::Leader(leader)) => leader.address,
             Err(error) => return Verdict::Unavailable(error.to_string()),
         };
-        let (question, (tx, answer)) = (Question::CancelWrite(name.to_owned()), bounded(1));
-        let done = move |answer| drop(tx.send(answer));
+        let question = Question::CancelWrite(name.to_owned());
+        let (done, answer) = oneshot::channel();
         self.ask_about_activity(&address, (&question, callers), COMMIT_TIME, done);
         let answer = answer.recv().unwrap_or(Err(super::NoReport::Stopping));
         Verdict::of_answer("the leader", answer)

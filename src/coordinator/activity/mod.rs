@@ -7,10 +7,11 @@ mod list;
 
 pub(crate) use cancel::{Verdict, Wanted};
 
+use super::inbound::{not_ready, refused};
 use super::{Coordinator, ReadOptions, relay};
 use crate::activity::{Activity, Client, Kind, WriteRef};
 use crate::auth::{AccessControl, Callers, Operation};
-use crate::command::{Action, Step};
+use crate::command::Action;
 use crate::db::applying::Running;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind};
 use crate::net::{AnswerSender, CallError};
@@ -78,15 +79,12 @@ impl ReadOptions {
 /// Registers a write of a client.
 pub(super) fn begin_write(node: &NodeHandle, client: Client<'_>, action: &Action) -> Activity {
     let registry = &node.shared().activity;
-    fn sql(step: &Step) -> &str {
-        &step.statement.sql
-    }
     match (action, action.request()) {
         (_, Some(request)) => {
             registry.begin(Kind::Write, client, request.statements.iter().map(|it| it.sql.as_str()))
         }
         (Action::Batch(batch), _) => {
-            registry.begin(Kind::Write, client, batch.steps.iter().map(sql))
+            registry.begin(Kind::Write, client, batch.steps.iter().map(|step| &*step.statement.sql))
         }
         (Action::Commit(commit), _) => {
             let steps = commit.steps.iter().filter(|step| !step.is_read);
@@ -172,17 +170,16 @@ impl Coordinator {
         question: &str,
         reply: AnswerSender,
     ) {
-        let failed = |kind, text| CallAnswer::Failed(CallFailure { kind, text });
         let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
         let Some(question) = Question::decode(question) else {
-            return reply.send(failed(FailureKind::Refused, "unknown question".to_owned()));
+            return reply.send(refused("unknown question"));
         };
         if !question.is_permitted(access, callers) {
             return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
         }
         let node = match self.node() {
             Ok(node) => node,
-            Err(error) => return reply.send(failed(FailureKind::NotReady, error.to_string())),
+            Err(error) => return reply.send(not_ready(&error.to_string())),
         };
         match question {
             Question::List => reply.send(answer(self.own_activity(node))),

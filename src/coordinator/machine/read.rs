@@ -267,9 +267,6 @@ impl Read {
 
 /// After a start, the log that was there must be applied first: reads would show the past before
 /// that.
-///
-/// # Errors
-/// `Error::StoreNotReady`: it is not applied yet.
 pub fn check_ready(node: &SharedState) -> Result<(), Error> {
     match node.applier.caught_up.load(Ordering::Acquire) {
         true => Ok(()),

@@ -242,9 +242,6 @@ impl Write {
 }
 
 /// The client's answer for the entry `id`, which is applied.
-///
-/// # Errors
-/// The write failed as a whole.
 pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
     match (outcome.request_error, outcome.repeat) {
         (Some(why), Repeat::Expired) => Err(Error::OutcomeUnknown { why, key: None }),

@@ -155,9 +155,6 @@ impl QueueWrites for QueueHandle {
 
 impl QueueHandle {
     /// Starts the queue thread.
-    ///
-    /// # Errors
-    /// The thread cannot be started.
     pub fn start(
         coordinator: Arc<Coordinator>,
         options: QueueOptions,

@@ -164,11 +164,8 @@ impl QueueThread {
     }
 
     fn flush(&mut self) {
-        match self.stage {
-            Stage::Collect { deadline: Some(at) } if Instant::now() >= at => {
-                vars::queue::NUM_TIMEOUT.add(1)
-            }
-            _ => {}
+        if matches!(self.stage, Stage::Collect { deadline: Some(at) } if Instant::now() >= at) {
+            vars::queue::NUM_TIMEOUT.add(1);
         }
         vars::queue::NUM_FLUSH.add(1);
         self.stage = Stage::Writing;
@@ -270,8 +267,7 @@ impl QueueThread {
     fn expire_waiters(&mut self) {
         let now = Instant::now();
         for queued in &mut self.batch {
-            if queued.waiter.as_ref().is_some_and(|w| now >= w.deadline) {
-                let Waiter { done, .. } = queued.waiter.take().expect("just seen");
+            if let Some(Waiter { done, .. }) = queued.waiter.take_if(|it| now >= it.deadline) {
                 done(Err(Error::QueueWaitTimeout));
             }
         }

@@ -3,6 +3,7 @@
 use super::Session;
 use super::job::{Event, Job};
 use crate::command::{Description, SqlError, StepResult};
+use crate::sys::oneshot;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -47,8 +48,8 @@ impl Progress {
                 Progress::Done(session, answer) => return (session, answer),
                 Progress::Waits(waiting) => waiting,
             };
-            let (tx, rx) = crossbeam_channel::bounded(1);
-            waiting.then(move |ready| drop(tx.send(ready)));
+            let (wake, rx) = oneshot::channel();
+            waiting.then(wake);
             self = rx.recv().expect("a sender that is dropped sends").resume();
         }
     }

@@ -101,7 +101,7 @@ impl WriteLock {
     /// The request is answered, and the client's silence begins.
     pub fn end_request(&self) {
         let Ok(node) = self.0.coordinator.node() else { return };
-        let until = clock::now() + node.write_lock_times().idle;
+        let until = clock::now() + node.shared().write_lock.times.lock().idle;
         self.0.state.lock().lease.pause(until, admission::overloads());
     }
 

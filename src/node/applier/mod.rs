@@ -256,11 +256,8 @@ impl Applier {
     /// The cluster has let an earlier entry fail. Checks that it failed here too. Call it before
     /// the skip is applied, for the same reason.
     fn hear_skip(&mut self, entry: LogId) {
-        match self.writer.has_skipped(entry) {
-            Ok(true) => {}
-            Ok(false) => self
-                .distrust(&format!("entry {entry} was applied here, and the cluster let it fail")),
-            Err(fatal) => self.stop(&fatal),
+        if !self.writer.has_skipped(entry).unwrap_or_else(|fatal| self.stop(&fatal)) {
+            self.distrust(&format!("entry {entry} was applied here, and the cluster let it fail"));
         }
     }
 
@@ -335,11 +332,8 @@ impl Applier {
     /// Replaces the database with a loaded one, if this entry asks for it and all parts are there.
     /// `false`: apply the entry like any other.
     fn exchange_for(&mut self, id: LogId, item: &Item) -> bool {
-        let incoming = match self.writer.take_load(id, item) {
-            Ok(Some(incoming)) => incoming,
-            Ok(None) => return false,
-            Err(fatal) => self.stop(&fatal),
-        };
+        let incoming = self.writer.take_load(id, item).unwrap_or_else(|fatal| self.stop(&fatal));
+        let Some(incoming) = incoming else { return false };
         let applied = self.exchange(incoming);
         assert_eq!(applied, id, "the loaded database holds the entry that brought it");
         self.publish(applied);
@@ -359,9 +353,7 @@ impl Applier {
         let replaced = self.writer.replace_with(incoming);
         // Also after a failure: `stop` may wait long for space, and the node serves reads then.
         self.readers.reopen_if(!swap::is_interrupted(self.writer.file()));
-        if let Err(fatal) = replaced {
-            self.stop(&fatal);
-        }
+        replaced.unwrap_or_else(|fatal| self.stop(&fatal));
         self.state.alarms.clear(Alarm::Damaged, "");
         self.state.copy.pins.allow();
         self.show_skipped();
@@ -375,14 +367,10 @@ impl Applier {
         let Committed { entry, done, since } = committed;
         // The entry may not even be readable.
         let command = Command::decode(&entry.payload).ok();
-        let outcome = match self.writer.skip(entry.id, command.as_ref()) {
-            Ok(outcome) => outcome,
-            Err(fatal) => self.stop(&fatal),
-        };
+        let outcome =
+            self.writer.skip(entry.id, command.as_ref()).unwrap_or_else(|fatal| self.stop(&fatal));
         // The log does not hold an operator's decision, so a replay would execute the entry.
-        if let Err(fatal) = self.writer.commit_full() {
-            self.stop(&fatal);
-        }
+        self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
         log::warn!(
             target: "store",
             "entry {} was not applied but failed: it had ended the nodes that tried. If -skip-entry is set, do the same on \
@@ -401,10 +389,8 @@ impl Applier {
     }
 
     fn show_skipped(&self) {
-        match self.writer.skipped() {
-            Ok(skipped) => *self.state.applier.skipped.lock() = skipped,
-            Err(fatal) => self.stop(&fatal),
-        }
+        let skipped = self.writer.skipped().unwrap_or_else(|fatal| self.stop(&fatal));
+        *self.state.applier.skipped.lock() = skipped;
     }
 
     fn publish(&mut self, last: LogId) {
@@ -439,15 +425,11 @@ impl Applier {
     }
 
     pub fn close(mut self) {
-        if !self.schedule.is_durable_to(self.writer.applied().id.index)
-            && let Err(fatal) = self.writer.commit_full()
-        {
-            self.stop(&fatal);
+        if !self.schedule.is_durable_to(self.writer.applied().id.index) {
+            self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
         }
         // So that the database file of a stopped node is complete without its WAL.
-        if let Err(fatal) = self.writer.checkpoint() {
-            self.stop(&fatal);
-        }
+        self.writer.checkpoint().unwrap_or_else(|fatal| self.stop(&fatal));
         self.note.close();
     }
 

@@ -167,7 +167,7 @@ impl Consensus {
         }
         inputs.for_each(|input| self.take(input, links));
         self.replica.tick(self.now_ms());
-        self.tell_applied();
+        self.report_applied();
         self.expire_write_lock();
         self.decide();
         self.propose_held();
@@ -230,7 +230,7 @@ impl Consensus {
 
     /// The applied index may be higher than the index handed over: a snapshot has just been
     /// installed, and the replica does not know it yet.
-    fn tell_applied(&mut self) {
+    fn report_applied(&mut self) {
         self.applied_seen = self.state.applier.applied.get();
         self.replica.applied(self.applied_seen.min(self.replica.handed_over()));
     }

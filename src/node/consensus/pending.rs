@@ -19,8 +19,7 @@ pub(crate) struct Pending {
 impl Pending {
     pub fn push(&mut self, id: LogId, done: ApplyDone, now: Instant, effects: &mut Effects) {
         self.until = None;
-        while self.waiting.back().is_some_and(|(last, ..)| last.index >= id.index) {
-            let (last, done, _) = self.waiting.pop_back().expect("just checked");
+        while let Some((last, done, _)) = self.waiting.pop_back_if(|it| it.0.index >= id.index) {
             assert!(
                 last.term < id.term,
                 "proposals of one term come in log order: {last} then {id}"
@@ -40,11 +39,9 @@ impl Pending {
         now: Instant,
         effects: &mut Effects,
     ) -> Option<ApplyDone> {
-        while let Some((id, ..)) = self.waiting.front() {
-            if id.index > committed.index {
-                return None;
-            }
-            let (id, done, since) = self.waiting.pop_front().expect("just checked");
+        while let Some((id, done, since)) =
+            self.waiting.pop_front_if(|(id, ..)| id.index <= committed.index)
+        {
             if id == committed {
                 metrics::WRITE_LOG.took(now.saturating_duration_since(since));
                 return Some(done);
@@ -55,7 +52,7 @@ impl Pending {
     }
 
     /// The client of an entry that goes to the applier before it is committed. The entry keeps its
-    /// place here until then.
+    /// position here until then.
     pub(super) fn take_early(&mut self, id: LogId) -> Option<ApplyDone> {
         let at = self.waiting.binary_search_by_key(&id.index, |(id, ..)| id.index).ok()?;
         let (proposed, done, _) = &mut self.waiting[at];
@@ -66,8 +63,7 @@ impl Pending {
     /// came in a snapshot of the database, or is read back from the log. The clients that wait for
     /// these entries hear that the outcome is unknown.
     pub fn pass(&mut self, index: Index, effects: &mut Effects) {
-        while self.waiting.front().is_some_and(|(id, ..)| id.index <= index) {
-            let (_, done, _) = self.waiting.pop_front().expect("just checked");
+        while let Some((_, done, _)) = self.waiting.pop_front_if(|(id, ..)| id.index <= index) {
             effects.answer(done, Err(NodeError::LeadershipLost));
         }
     }

@@ -167,7 +167,7 @@ impl Consensus {
             false
                 if self.write_lock.is_taken() && !holds_lock && codec::is_write(&held.payload) =>
             {
-                let wait_max = self.lock_times().wait;
+                let wait_max = self.state.write_lock.times.lock().wait;
                 self.proposals.behind_lock.push(held, wait_max);
             }
             true => self.proposals.held.push_front(held),

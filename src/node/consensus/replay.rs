@@ -84,11 +84,8 @@ impl Replay {
     /// Everything up to `applied` is applied: passes on what can go now, and asks for the next
     /// piece if there is capacity.
     pub fn go_on(&mut self, applied: Index, effects: &mut Effects) {
-        while let Some((last, bytes)) = self.unapplied.front().copied()
-            && last <= applied
-        {
+        while let Some((_, bytes)) = self.unapplied.pop_front_if(|(last, _)| *last <= applied) {
             self.unapplied_bytes -= bytes;
-            self.unapplied.pop_front();
         }
         loop {
             match self.queue.front() {

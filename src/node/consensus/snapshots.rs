@@ -188,7 +188,7 @@ impl Consensus {
         // A replica may return before the next review of the peers.
         self.weigh_log_against_snapshot();
         // The replica must know what is applied before the WAL thread drops it.
-        self.tell_applied();
+        self.report_applied();
         // While this node is alone, no other node needs the tail of the log. A node that joins
         // later gets the database.
         let alone = self.replica.membership().is_none_or(|(_, m)| m.members().len() <= 1);

@@ -11,7 +11,6 @@
 
 use super::Consensus;
 use crate::command::Level;
-use crate::config::WriteLockTimes;
 use crate::net::call::ANY_LOCK_HOLDER;
 use crate::node::handle::{NodeError, ReadDone};
 use crate::sys::mutant::mutant;
@@ -83,10 +82,6 @@ impl WriteLock {
 }
 
 impl Consensus {
-    pub(super) fn lock_times(&self) -> WriteLockTimes {
-        *self.state.write_lock.times.lock()
-    }
-
     /// When the holder loses the lock to the writes that wait for it.
     pub(super) fn holder_gives_way_at(&self) -> Option<Instant> {
         let is_migration = self.write_lock.current.as_ref().is_some_and(|grant| grant.is_migration);
@@ -101,8 +96,8 @@ impl Consensus {
             return self.let_go_on(done);
         }
         let now = self.now.at;
-        let (waits_until, lease_ends) = (now + self.lock_times().wait, now + LEASE);
-        self.write_lock.queue.push_back(Asked { id, waits_until, lease_ends, done });
+        let waits_until = now + self.state.write_lock.times.lock().wait;
+        self.write_lock.queue.push_back(Asked { id, waits_until, lease_ends: now + LEASE, done });
         if self.write_lock.current.is_none() {
             self.next_holder();
         }

@@ -167,7 +167,7 @@ impl Upgrade {
     fn run(mut self, node: &NodeHandle) {
         let state = &node.state.upgrade;
         let mut led_since = None;
-        while !node.state.signals.stopping.load(Ordering::Acquire) {
+        while !node.state.is_stopping() {
             let seen = node.settings();
             self.follow(node);
             if node.is_leader() {

@@ -12,9 +12,6 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes that programs without privileges may still write on the disk of a directory.
-///
-/// # Errors
-/// The directory does not exist, or the system cannot tell.
 pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(dir)?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
@@ -22,9 +19,6 @@ pub fn free_bytes(dir: &Path) -> io::Result<u64> {
 
 /// A new, empty file for reading and writing. It has no name, so that it disappears when it is
 /// closed, even after a crash.
-///
-/// # Errors
-/// The directory does not exist or is not writable, or there are no more file descriptors.
 pub fn unnamed_file(dir: &Path) -> io::Result<File> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     match open(dir, flags, Mode::RUSR | Mode::WUSR) {

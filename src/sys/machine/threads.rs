@@ -46,18 +46,13 @@ pub fn hurry() {
 
 /// The bytes that disks have read for this thread. What the kernel had cached does not count.
 pub(crate) fn disk_read_bytes() -> u64 {
-    #[cfg(target_os = "linux")]
-    {
-        // SAFETY: the struct holds only numbers, and the call fills it in or leaves it.
-        let usage = unsafe {
-            let mut usage: libc::rusage = std::mem::zeroed();
-            libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
-            usage
-        };
-        u64::try_from(usage.ru_inblock).unwrap_or(0) * 512
-    }
-    #[cfg(not(target_os = "linux"))]
-    0
+    // SAFETY: the struct holds only numbers, and the call fills it in or leaves it.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage
+    };
+    u64::try_from(usage.ru_inblock).unwrap_or(0) * 512
 }
 
 /// Whether this thread must leave out its pauses; see [`hurry`].

@@ -34,9 +34,6 @@ pub struct Writeback {
 impl Writeback {
     /// Writes a part of the file to the disk, waits until that is done, and then pauses so that
     /// others can use the disk. The file must still be synced at its end.
-    ///
-    /// # Errors
-    /// The disk refuses the data.
     pub fn write_out(&mut self, file: &File, offset: u64, bytes: u64) -> io::Result<()> {
         let began = Instant::now();
         let fits = |n| i64::try_from(n).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
@@ -90,7 +87,6 @@ pub fn next_portion(bytes: u64, took: Duration) -> u64 {
 /// is free (the mount option `discard`), the disk does nothing else for 0.6 ms for each megabyte.
 ///
 /// If the file system does not support it, the space is freed with the file.
-#[cfg(target_os = "linux")]
 pub fn free(file: &File, offset: u64, bytes: u64) {
     use rustix::fs::{FallocateFlags, fallocate};
     let portion = (bytes / FREED_PORTIONS_MAX).max(FREED_BYTES_MIN);
@@ -106,9 +102,6 @@ pub fn free(file: &File, offset: u64, bytes: u64) {
         rest(now.elapsed());
     }
 }
-
-#[cfg(not(target_os = "linux"))]
-pub fn free(_file: &File, _offset: u64, _bytes: u64) {}
 
 /// Pauses after a write that took so long.
 pub fn rest(busy: Duration) {
@@ -127,7 +120,6 @@ pub enum Begun {
 ///
 /// # Errors
 /// The disk refuses the data. The kernel reports this only once, and not again at the next sync.
-#[cfg(target_os = "linux")]
 pub fn begin(descriptor: c_int, offset: i64, bytes: i64, waits: bool) -> io::Result<Begun> {
     let mut flags = libc::SYNC_FILE_RANGE_WRITE;
     if waits {
@@ -141,12 +133,6 @@ pub fn begin(descriptor: c_int, offset: i64, bytes: i64, waits: bool) -> io::Res
     }
 }
 
-#[cfg(not(target_os = "linux"))]
-pub fn begin(_descriptor: c_int, _offset: i64, _bytes: i64, _waits: bool) -> io::Result<Begun> {
-    Ok(Begun::Unsupported)
-}
-
-#[cfg(target_os = "linux")]
 fn outcome_of(error: io::Error) -> io::Result<Begun> {
     match error.raw_os_error() {
         Some(libc::EIO | libc::ENOSPC | libc::EDQUOT) => Err(error),
@@ -194,7 +180,6 @@ mod tests {
         assert_eq!(after_some(large, disk), first, "the disk was only busy for a while");
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn the_space_of_a_file_is_freed_in_portions() {
         use std::io::Write;
@@ -213,7 +198,6 @@ mod tests {
         }
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn a_failure_that_the_kernel_reports_only_once_is_not_lost() {
         for code in [libc::EIO, libc::ENOSPC, libc::EDQUOT] {

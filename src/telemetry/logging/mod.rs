@@ -46,9 +46,6 @@ const FINAL_WAIT_MAX: Duration = Duration::from_secs(1);
 const BANNER_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// Starts logging, also of panics. A second call has no effect.
-///
-/// # Errors
-/// The thread cannot be started.
 pub fn start(raft_level: LevelFilter) -> io::Result<()> {
     let queue = Arc::new(LogQueue::default());
     let logger = Logger { filter: Filter::new(raft_level), queue: Arc::clone(&queue) };
@@ -122,12 +119,7 @@ impl Log for Logger {
 fn log_panic(info: &PanicHookInfo, queue: &LogQueue) {
     let thread = std::thread::current();
     let location = info.location().map_or_else(String::new, |location| format!(" at {location}"));
-    let payload = info.payload();
-    let text = payload
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    let text = text.unwrap_or("no message");
+    let text = info.payload_as_str().unwrap_or("no message");
     log::error!(target: PROCESS, "thread '{}' panicked{location}: {text}", thread.name().unwrap_or("?"));
     let backtrace = Backtrace::capture();
     if backtrace.status() == BacktraceStatus::Captured {

@@ -1,0 +1,12 @@
+//! Released names of `coordinator`.
+
+use crate::coordinator::{Coordinator, Service};
+use crate::telemetry::alarms::Alarm;
+use std::sync::Arc;
+
+impl Coordinator {
+    /// From now on `/status` and the alarms show a service of a program that embeds this crate.
+    pub fn attach_service(&self, service: Arc<dyn Service>) {
+        self.show(service, Alarm::Embedded);
+    }
+}
