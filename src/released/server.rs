@@ -40,7 +40,7 @@ pub mod opening {
                 restore_error: None,
                 is_archived: self.is_archived,
             };
-            startup.run()
+            startup.run().map_err(|error| format!("{error:#}"))
         }
     }
 }

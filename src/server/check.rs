@@ -10,14 +10,15 @@ use crate::node::Node;
 use crate::node::open::WAL_DIR;
 use crate::sys::machine::in_use;
 use crate::sys::reload::Reloader;
+use anyhow::{Context, Error, Result, bail};
 use raft::NodeId;
 use std::net::{IpAddr, SocketAddr};
 
 /// Logs every error and every warning.
 pub(crate) fn run(config: &Config) {
-    let report = |outcome: Result<(), String>| {
+    let report = |outcome: Result<()>| {
         if let Err(error) = outcome {
-            log::error!("{error}");
+            log::error!("{error:#}");
         }
     };
     // It has no thread, so it follows no file.
@@ -27,48 +28,48 @@ pub(crate) fn run(config: &Config) {
     report(super::credentials(config, &reloader).map(drop));
     report(super::https(config, &reloader).map(drop));
     report(super::protect(config, &reloader).map(drop));
-    report(directory::refusal(config).map_or_else(|| owner(config), Err));
+    report(directory::refusal(config).map_or_else(|| owner(config), |why| bail!(why)));
     report(addresses(config, &config.http.addr, "http").map(drop));
     report(addresses(config, &config.raft.addr, "raft").map(|found| {
         if found.iter().any(|address| !address.ip().is_loopback()) {
             super::warn_of_openness(config);
         }
     }));
-    report(disco::check(config).map_err(Into::into));
+    report(disco::check(config).map_err(Error::msg));
     if let Some(value) = services.cdc.as_deref().filter(|value| *value != CDC_OFF) {
         report(super::read_cdc(value).map(drop));
     }
     if let Some(otlp) = &services.otlp {
         let client = super::otlp_tls(otlp).and_then(|tls| {
             let settings = ClientSettings { tls, ..ClientSettings::default() };
-            Client::new(settings).map(drop).map_err(|error| error.to_string())
+            Ok(Client::new(settings).map(drop)?)
         });
-        report(client.map_err(super::context("failed to start OTLP metrics reporting")));
+        report(client.context("failed to start OTLP metrics reporting"));
     }
     report(load_extensions(config));
     let backups = crate::backup::check::check(config);
     backups.warnings.iter().for_each(|warning| log::warn!("{warning}"));
-    backups.errors.into_iter().map(Err).for_each(report);
+    backups.errors.iter().for_each(|error| log::error!("{error}"));
 }
 
 /// A start unpacks them in the data directory; this does it in a temporary one.
-fn load_extensions(config: &Config) -> Result<(), String> {
+fn load_extensions(config: &Config) -> Result<()> {
     let wanted = &config.db.extensions;
     if wanted.paths.is_empty() {
         return Ok(());
     }
-    extensions::check_paths(&config.data_dir, &wanted.paths).map_err(|error| error.to_string())?;
+    extensions::check_paths(&config.data_dir, &wanted.paths)?;
     let temporary = std::env::temp_dir();
-    let work = WorkDir::create(&temporary).map_err(super::context(&temporary.to_string_lossy()))?;
-    extensions::offer(&work.path, wanted)
+    let work = WorkDir::create(&temporary).context(temporary.display().to_string())?;
+    extensions::offer(&work.path, wanted).map_err(Error::msg)
 }
 
 /// Whether the directory is that of this node.
-fn owner(config: &Config) -> Result<(), String> {
+fn owner(config: &Config) -> Result<()> {
     let (dir, name) = (&config.data_dir, NodeId(config.node_id.as_str().into()));
     // A recovery may rename the node.
     if peers_json::is_there(dir) {
-        return peers_json::find(dir).map(drop).map_err(|error| error.to_string());
+        return Ok(peers_json::find(dir).map(drop)?);
     }
     let known = match Node::exists(dir).unwrap_or(false) {
         // With `-disco-mode lan`, the node takes the name that the directory has.
@@ -76,15 +77,15 @@ fn owner(config: &Config) -> Result<(), String> {
         true => identity::read(dir, &name).map(drop),
         false => identity::draft(dir, &name).map(drop),
     };
-    known.map_err(|error| error.to_string())
+    Ok(known?)
 }
 
 /// The addresses on which the node could listen. Binds nothing.
-fn addresses(config: &Config, addr: &str, flags: &str) -> Result<Vec<SocketAddr>, String> {
+fn addresses(config: &Config, addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
     let mut found = super::resolve(addr, flags)?;
     found.retain(|address| may_bind(address.ip()));
     if found.is_empty() {
-        return Err(format!("-{flags}-addr {addr} is not an address of this machine"));
+        bail!("-{flags}-addr {addr} is not an address of this machine");
     }
     let is_running = in_use::is_locked(&config.data_dir.join(WAL_DIR).join(directory::LOCK_FILE));
     if !is_running && found.iter().any(in_use::has_listener) {

@@ -53,11 +53,11 @@ use crate::sys::reload::Reloader;
 use crate::sys::{budget, busy_poll};
 use crate::telemetry::alarms::Alarm;
 use crate::tls::{NodeCertificates, NodeTls};
+use anyhow::{Context, Error, Result, anyhow, bail};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use std::fmt::Display;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -93,36 +93,36 @@ pub(crate) fn serve(config: &ServerConfig, launch: &Launch) -> i32 {
             0
         }
         Err(error) => {
-            log::error!(target: "rqlited", "{error}");
+            log::error!(target: "rqlited", "{error:#}");
             1
         }
     }
 }
 
-fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<(), String> {
+fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
     // Before any thread: a signal must find its handler.
-    let signals = Signals::new([SIGHUP, SIGINT, SIGTERM])
-        .map_err(context("failed to install signal handlers"))?;
+    let signals =
+        Signals::new([SIGHUP, SIGINT, SIGTERM]).context("failed to install signal handlers")?;
     busy_poll::allow(config.busy_poll);
     budget::set(config.memory_budget, !config.has_body_limit);
-    let reloader =
-        Reloader::start().map_err(context("failed to start the thread for changed files"))?;
-    let events =
-        Events::watch(signals, reloader.clone()).map_err(context("failed to watch for signals"))?;
+    let reloader = Reloader::start().context("failed to start the thread for changed files")?;
+    let events = Events::watch(signals, reloader.clone()).context("failed to watch for signals")?;
     space::watch_for_end(Disk::new(&config.data_dir, config.disk_free_min));
     loop {
         systemd::starting();
         let waiting = Cancel::default();
         events.cancel_also(waiting.clone());
-        let Some(base) = lan_address::find(config, &waiting)? else { return Ok(()) };
+        let Some(base) = lan_address::find(config, &waiting).map_err(Error::msg)? else {
+            return Ok(());
+        };
         let resolved = ServerConfig { base, ..config.clone() };
         let server = match start(&resolved, launch, &events, &reloader) {
             Err(error) if events.has_signal() => {
-                log::info!(target: "rqlited", "a signal has ended the start: {error}");
+                log::info!(target: "rqlited", "a signal has ended the start: {error:#}");
                 return Ok(());
             }
             Err(error) if space::is_used_up() => {
-                log::error!(target: "rqlited", "{error}");
+                log::error!(target: "rqlited", "{error:#}");
                 let waiting = Cancel::default();
                 events.cancel_also(waiting.clone());
                 space::restart_when_space_is_free(|pause| waiting.sleep(pause));
@@ -252,27 +252,28 @@ fn start(
     launch: &Launch,
     events: &Events,
     reloader: &Reloader,
-) -> Result<Server, String> {
+) -> Result<Server> {
     // `check::run` takes the same steps, as far as they only read.
     warnings::warn(config);
     let (access, user) = credentials(config, reloader)?;
     let https = https(config, reloader)?;
     if let Some(text) = directory::refusal(config) {
-        return Err(text);
+        bail!(text);
     }
     // A wrong configuration must be found before a new node joins anything. A node with data serves
     // whatever is wrong with an outside service, and raises an alarm.
     let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
-    let discovery = disco::open(config, reloader)?;
+    let discovery = disco::open(config, reloader).map_err(Error::msg)?;
     let services = &config.services;
     for warning in crate::backup::check::warnings(config) {
         log::warn!(target: "uploader", "{warning}");
     }
     let file = services.auto_backup.as_deref();
-    let archive = file.map_or(Ok(None), Archive::read);
-    let archive = archive.map_err(context("failed to start auto-backups"))?;
-    let backups = file.filter(|_| archive.is_none()).map(Plan::read).transpose();
-    let backups = backups.map_err(context("failed to start auto-backups"))?;
+    let archive = file.map_or(Ok(None), Archive::read).map_err(Error::msg);
+    let archive = archive.context("failed to start auto-backups")?;
+    let backups =
+        file.filter(|_| archive.is_none()).map(Plan::read).transpose().map_err(Error::msg);
+    let backups = backups.context("failed to start auto-backups")?;
     let cdc_config = services.cdc.clone().filter(|value| value != CDC_OFF);
     let mut cdc = cdc_config.as_deref().filter(|_| is_new).map(read_cdc).transpose()?;
     let (restore, restore_error) =
@@ -282,13 +283,13 @@ fn start(
         };
     let tls = protect(config, reloader)?;
     // A second process must fail before it disturbs anything.
-    let lock = Node::lock(&config.data_dir).map_err(context("failed to open store"))?;
+    let lock = Node::lock(&config.data_dir).context("failed to open store")?;
 
-    extensions::offer(&config.data_dir, &config.db.extensions)?;
+    extensions::offer(&config.data_dir, &config.db.extensions).map_err(Error::msg)?;
 
     // HTTP answers from the first second, also while the store is being opened.
     let listeners = listen(&config.http.addr, "http", "failed to start HTTP server")?;
-    let timer = Timer::start().map_err(context("failed to start the timer"))?;
+    let timer = Timer::start().context("failed to start the timer")?;
     let coordinator = Coordinator::new(
         CoordinatorSettings {
             data_dir: config.data_dir.clone(),
@@ -319,7 +320,7 @@ fn start(
     }
     let kind = if tls.is_some() { "TLS " } else { "" };
     let net = Net::start(raft_listeners, net_options(config, tls)?, Arc::clone(&inbound) as _)
-        .map_err(context(&format!("failed to listen on {}", config.raft.addr)))?;
+        .context(format!("failed to listen on {}", config.raft.addr))?;
     log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
     net.handle().set_metered(config.metered_link);
     coordinator.attach_net(net.handle());
@@ -334,9 +335,8 @@ fn start(
         let _ = claims.try_send(Event::Claimed);
     });
     let (queue, queue_thread) = QueueHandle::start(Arc::clone(&coordinator), queue_options(config))
-        .map_err(context("failed to start the write queue"))?;
-    let following =
-        Following::start().map_err(context("failed to start the thread for changes"))?;
+        .context("failed to start the write queue")?;
+    let following = Following::start().context("failed to start the thread for changes")?;
     let streams = Streams::new(Arc::clone(&coordinator), Arc::clone(&access), config);
     let front = Front::new(Api {
         backend: Arc::clone(&coordinator) as _,
@@ -351,7 +351,7 @@ fn start(
     });
     let front = front.with_streams(Arc::clone(&streams));
     let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
-        .map_err(context("failed to start HTTP server"))?;
+        .context("failed to start HTTP server")?;
     streams.attach(engine.executor());
     log::info!(target: "http", "service listening on {}", config.http.addr);
     log::info!(
@@ -361,10 +361,10 @@ fn start(
     );
 
     if is_new && let Some(backups) = &backups {
-        backups.check().map_err(context("failed to start auto-backups"))?;
+        backups.check().map_err(Error::msg).context("failed to start auto-backups")?;
     }
     if is_new && let Some(archive) = &archive {
-        archive.check().map_err(context("failed to start auto-backups"))?;
+        archive.check().map_err(Error::msg).context("failed to start auto-backups")?;
     }
     let startup = Startup {
         config,
@@ -383,18 +383,18 @@ fn start(
         config.node_id.clone(),
         config.cluster.verify_interval,
     )
-    .map_err(context("failed to start the divergence check"))?;
+    .context("failed to start the divergence check")?;
     coordinator.attach_verifier(verifier.handle());
     following.hub().attach(node.handle());
     let space = SpaceWatch::start(&coordinator, node.handle(), net.handle())
-        .map_err(context("failed to watch the disk"))?;
+        .context("failed to watch the disk")?;
     let slow_log = config.db.slow_limit.map(|limit| SlowLog::start(node.handle(), limit));
-    let slow_log = slow_log.transpose().map_err(context("failed to log slow statements"))?;
+    let slow_log = slow_log.transpose().context("failed to log slow statements")?;
     let otlp = services.otlp.clone().map(|otlp| {
         let (config, launch, watcher) = (config.clone(), launch.clone(), Arc::clone(&coordinator));
         Optional::start(Alarm::OtlpStart, &coordinator, is_new, move || {
             let otlp = start_otlp(&otlp, &config, &launch)
-                .map_err(context("failed to start OTLP metrics reporting"))?;
+                .context("failed to start OTLP metrics reporting")?;
             watcher.watch_external(Alarm::OtlpDelivery, otlp.last_error());
             Ok(otlp)
         })
@@ -405,28 +405,31 @@ fn start(
         coordinator.watch_external(Alarm::Discovery, move || cluster.discovery_error());
     }
     let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
-        .map_err(context("failed to start maintenance"))?;
+        .context("failed to start maintenance")?;
     let sending = cdc_config.map(|value| {
         let (watcher, id) = (Arc::clone(&coordinator), config.node_id.clone());
         let (node, hub) = (node.handle(), following.hub());
         Optional::start(Alarm::CdcStart, &coordinator, is_new, move || {
             let cdc = cdc.take().map_or_else(|| read_cdc(&value), Ok)?;
             cdc.start(&watcher, node.clone(), Arc::clone(&hub), &id)
-                .map_err(context("failed to create CDC Service"))
+                .context("failed to create CDC Service")
         })
     });
     let sending = sending.transpose()?;
     let start = |plan: Plan| plan.start(&coordinator, node.handle(), config.data_dir.clone());
     let backups = backups.map(start).transpose();
-    let backups = backups.map_err(context("failed to start auto-backups"))?;
+    let backups = backups.context("failed to start auto-backups")?;
     let archiving = match archive {
         Some(archive) => {
             let foreign_keys = config.db.foreign_keys;
-            archive.start(&coordinator, node.handle(), &config.data_dir, foreign_keys).map(Some)
+            archive
+                .start(&coordinator, node.handle(), &config.data_dir, foreign_keys)
+                .map(Some)
+                .map_err(Error::msg)
         }
-        None => History::forget(&config.data_dir).map(|()| None).map_err(|error| error.to_string()),
+        None => History::forget(&config.data_dir).map(|()| None).map_err(Error::from),
     };
-    let archiving = archiving.map_err(context("failed to start auto-backups"))?;
+    let archiving = archiving.context("failed to start auto-backups")?;
     announce(config);
     Ok(Server {
         engine,
@@ -459,12 +462,14 @@ fn watch_expiry(coordinator: &Coordinator, https: Option<Arc<Https>>, tls: Optio
     });
 }
 
-fn read_cdc(value: &str) -> Result<Cdc, String> {
-    Cdc::read(value).map_err(context("failed to create CDC Service: failed to create CDC config"))
+fn read_cdc(value: &str) -> Result<Cdc> {
+    Cdc::read(value)
+        .map_err(Error::msg)
+        .context("failed to create CDC Service: failed to create CDC config")
 }
 
-fn otlp_tls(otlp: &OtlpConfig) -> Result<TlsSettings, String> {
-    let read = |path: &PathBuf| std::fs::read(path).map_err(context(&path.display().to_string()));
+fn otlp_tls(otlp: &OtlpConfig) -> Result<TlsSettings> {
+    let read = |path: &PathBuf| std::fs::read(path).context(path.display().to_string());
     Ok(TlsSettings {
         authorities_pem: otlp.authorities.as_ref().map(read).transpose()?,
         certificate: otlp.certificate.clone(),
@@ -473,7 +478,7 @@ fn otlp_tls(otlp: &OtlpConfig) -> Result<TlsSettings, String> {
     })
 }
 
-fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp, String> {
+fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp> {
     let tls = otlp_tls(otlp)?;
     Otlp::start(OtlpSettings {
         endpoint: otlp.endpoint.clone(),
@@ -483,12 +488,14 @@ fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otl
         version: build_info::VERSION.to_owned(),
         started_at: launch.started_at,
     })
+    .map_err(Error::msg)
 }
 
 /// Reads certificate and key of the API, now and whenever they change.
-fn https(config: &Config, reloader: &Reloader) -> Result<Option<Arc<Https>>, String> {
+fn https(config: &Config, reloader: &Reloader) -> Result<Option<Arc<Https>>> {
     let Some(settings) = &config.http.https else { return Ok(None) };
-    let https = Arc::new(Https::new(settings).map_err(context("failed to start HTTP server"))?);
+    let https =
+        Arc::new(Https::new(settings).map_err(Error::msg).context("failed to start HTTP server")?);
     let changed = Arc::clone(&https);
     reloader.watch("https", https.files(), move || changed.reload());
     Ok(Some(https))
@@ -496,17 +503,14 @@ fn https(config: &Config, reloader: &Reloader) -> Result<Option<Arc<Https>>, Str
 
 /// The permissions of the clients, and the user in whose name this node asks other nodes. Both
 /// follow the file.
-fn credentials(
-    config: &Config,
-    reloader: &Reloader,
-) -> Result<(Arc<AccessControl>, OwnUser), String> {
+fn credentials(config: &Config, reloader: &Reloader) -> Result<(Arc<AccessControl>, OwnUser)> {
     let Some(path) = config.auth.file.clone() else {
         return Ok((Arc::new(AccessControl::off()), OwnUser::default()));
     };
     let join_as = config.auth.join_as.clone();
-    let (file, user) = read_credentials(&path, join_as.as_deref())
-        .map_err(context("failed to get credential store"))?;
-    let access = Arc::new(AccessControl::of(&file).map_err(context("no random numbers"))?);
+    let (file, user) =
+        read_credentials(&path, join_as.as_deref()).context("failed to get credential store")?;
+    let access = Arc::new(AccessControl::of(&file).context("no random numbers")?);
     let (needed, name) = match config.cluster.non_voter {
         true => (Permission::JoinReadOnly, "join-read-only"),
         false => (Permission::Join, "join"),
@@ -521,27 +525,26 @@ fn credentials(
     }
     let user = OwnUser::new(user);
     let (to_access, to_user) = (Arc::clone(&access), user.clone());
-    reloader.watch("users", vec![path.clone()], move || {
+    let files = vec![path.clone()];
+    let reload = move || -> Result<()> {
         let (file, user) = read_credentials(&path, join_as.as_deref())?;
-        to_access.replace(&file).map_err(context("no random numbers"))?;
+        to_access.replace(&file).context("no random numbers")?;
         to_user.set(user);
         Ok(())
-    });
+    };
+    reloader.watch("users", files, move || reload().map_err(|error| format!("{error:#}")));
     Ok((access, user))
 }
 
-fn read_credentials(
-    path: &Path,
-    join_as: Option<&str>,
-) -> Result<(CredentialFile, Credentials), String> {
-    let file = CredentialFile::read(path).map_err(context(&path.display().to_string()))?;
+fn read_credentials(path: &Path, join_as: Option<&str>) -> Result<(CredentialFile, Credentials)> {
+    let file = CredentialFile::read(path).context(path.display().to_string())?;
     for warning in &file.warnings {
         log::warn!(target: "rqlited", "credentials in {}: {warning}", path.display());
     }
     let user = join_as.map_or_else(
         || Ok(Credentials::anonymous()),
         |name| {
-            let lacks = |what| format!("{}: -join-as needs user {name:?} {what}", path.display());
+            let lacks = |what| anyhow!("{}: -join-as needs user {name:?} {what}", path.display());
             file.credentials_of(name).map_err(lacks)
         },
     );
@@ -640,13 +643,13 @@ impl Server {
 }
 
 /// Reads the key or the certificates for the traffic between nodes, and follows their files.
-fn protect(config: &Config, reloader: &Reloader) -> Result<Option<Arc<NodeTls>>, String> {
+fn protect(config: &Config, reloader: &Reloader) -> Result<Option<Arc<NodeTls>>> {
     let tls = match &config.cluster.protection {
         NodeProtection::None => return Ok(None),
         NodeProtection::Key(file) => NodeTls::with_key_file(file.clone()),
         NodeProtection::Certificates(settings) => NodeTls::with_certificates(settings.clone()),
     };
-    let tls = Arc::new(tls.map_err(context("failed to start node mux"))?);
+    let tls = Arc::new(tls.map_err(Error::msg).context("failed to start node mux")?);
     log::info!(target: "mux", "enabling node-to-node encryption with {tls}");
     if let Some(file) = tls.exposed_file() {
         log::warn!(
@@ -689,19 +692,19 @@ fn warn_of_openness(config: &Config) {
     }
 }
 
-fn listen_raft(config: &Config) -> Result<Vec<TcpListener>, String> {
+fn listen_raft(config: &Config) -> Result<Vec<TcpListener>> {
     listen(&config.raft.addr, "raft", &format!("failed to listen on {}", config.raft.addr))
 }
 
 /// The addresses to listen on. `flags` is the beginning of the names of the flags, for the warning.
-fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>, String> {
+fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
     // Usually the first covers both families, and the second is then in use. It is for machines
     // without IPv6, or with `net.ipv6.bindv6only`.
     let hosts: &[&str] = if addr.starts_with(':') { &["[::]", "0.0.0.0"] } else { &[""] };
     let mut addresses = Vec::new();
     for host in hosts {
         let found = format!("{host}{addr}").to_socket_addrs();
-        addresses.extend(found.map_err(context(&format!("failed to listen on {addr}")))?);
+        addresses.extend(found.context(format!("failed to listen on {addr}"))?);
     }
     if let Some((host, port)) = split_host_port(addr)
         && is_only_here(host, &addresses)
@@ -717,7 +720,7 @@ fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>, String> {
 }
 
 /// Listens on every address of the name; at least one must be free.
-fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>, String> {
+fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>> {
     let addresses = resolve(addr, flags)?;
     let give_up = Instant::now() + BIND_RETRY_MAX;
     loop {
@@ -729,7 +732,7 @@ fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>, Strin
             let error = tried.into_iter().rev().find_map(Result::err);
             let why =
                 error.map_or_else(|| "the name has no address".to_string(), |e| e.to_string());
-            return Err(format!("{what}: listen tcp {addr}: {why}"));
+            bail!("{what}: listen tcp {addr}: {why}");
         }
         std::thread::sleep(BIND_RETRY_INTERVAL);
     }
@@ -740,11 +743,6 @@ fn announce(config: &Config) {
     log::info!(target: "rqlited", "node HTTP API available at {url}");
     log::info!(target: "rqlited", "try it with: curl -G '{url}/db/query' --data-urlencode 'q=SELECT 1'");
     log::info!(target: "rqlited", "visit the console for this node at {url}/console/");
-}
-
-fn context<E: Display>(what: &str) -> impl Fn(E) -> String {
-    let what = what.to_string();
-    move |error| format!("{what}: {error}")
 }
 
 fn engine_config(config: &Config, https: Option<Arc<Https>>) -> EngineConfig {
@@ -758,7 +756,7 @@ fn engine_config(config: &Config, https: Option<Arc<Https>>) -> EngineConfig {
     }
 }
 
-fn net_options(config: &Config, tls: Option<Arc<NodeTls>>) -> Result<NetOptions, String> {
+fn net_options(config: &Config, tls: Option<Arc<NodeTls>>) -> Result<NetOptions> {
     Ok(NetOptions {
         connect_timeout: config.cluster.connect_timeout,
         compress_snapshots: config.cluster.compress_snapshots,

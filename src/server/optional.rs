@@ -13,7 +13,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A service that runs, or is still being started.
 pub struct Optional<T> {
-    started: Arc<Mutex<Result<T, String>>>,
+    started: Arc<Mutex<anyhow::Result<T>>>,
     cancel: Cancel,
     retrying: Option<JoinHandle<()>>,
 }
@@ -27,20 +27,21 @@ impl<T: Send + 'static> Optional<T> {
         alarm: Alarm,
         coordinator: &Coordinator,
         is_new: bool,
-        mut start: impl FnMut() -> Result<T, String> + Send + 'static,
-    ) -> Result<Optional<T>, String> {
+        mut start: impl FnMut() -> anyhow::Result<T> + Send + 'static,
+    ) -> anyhow::Result<Optional<T>> {
+        let shown = |error: &anyhow::Error| format!("{error:#}");
         let first = start();
-        let problem = first.as_ref().err().cloned();
+        let problem = first.as_ref().err().map(shown);
         let started = Arc::new(Mutex::new(first));
         let service = Optional { started, cancel: Cancel::default(), retrying: None };
         let problem = match problem {
             None => return Ok(service),
-            Some(problem) if is_new => return Err(problem),
+            Some(problem) if is_new => anyhow::bail!(problem),
             Some(problem) => problem,
         };
         log::error!(target: "rqlited", "{problem}. This node serves, and keeps trying");
-        let shown = Arc::clone(&service.started);
-        coordinator.watch_external(alarm, move || shown.lock().as_ref().err().cloned());
+        let watched = Arc::clone(&service.started);
+        coordinator.watch_external(alarm, move || watched.lock().as_ref().err().map(shown));
         let (started, cancel) = (Arc::clone(&service.started), service.cancel.clone());
         let retry = move || {
             while started.lock().is_err() && !cancel.sleep(RETRY_INTERVAL) {
@@ -49,13 +50,13 @@ impl<T: Send + 'static> Optional<T> {
             }
         };
         let retrying = Builder::new().name(alarm.row().name.into()).spawn(retry);
-        Ok(Optional { retrying: Some(retrying.map_err(|error| error.to_string())?), ..service })
+        Ok(Optional { retrying: Some(retrying?), ..service })
     }
 
     /// Ends the attempts, and gives the service if it runs.
     pub fn end(self) -> Option<T> {
         self.cancel.cancel();
         let _ = self.retrying.map(JoinHandle::join);
-        std::mem::replace(&mut *self.started.lock(), Err("the node stops".to_owned())).ok()
+        std::mem::replace(&mut *self.started.lock(), Err(anyhow::anyhow!("the node stops"))).ok()
     }
 }

@@ -17,6 +17,7 @@ use crate::node::upgrade::Upgrade;
 use crate::node::{Node, NodeOptions, OpenError, Origin, Store, set_aside};
 use crate::node::{change_list, extensions};
 use crate::telemetry::alarms::Alarm;
+use anyhow::{Context, Error, Result, bail};
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use std::io;
 use std::path::PathBuf;
@@ -25,6 +26,8 @@ use std::time::Duration;
 
 /// Used as a limit when there is none: ten years.
 pub const READ_TIMEOUT_NONE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+const FAILED: &str = "failed to open store";
 
 pub(crate) struct Startup<'a> {
     pub config: &'a ServerConfig,
@@ -55,24 +58,20 @@ impl Files for DataDir {
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> String {
-    format!("failed to open store: {error}")
-}
-
 impl Startup<'_> {
     /// Finds the cluster of this node, opens or creates its log and database, and starts it.
     ///
     /// # Errors
     /// Why the node cannot start. It is the last line in the log.
-    pub fn run(&self) -> Result<Node, String> {
+    pub fn run(&self) -> Result<Node> {
         let dir = &self.config.data_dir;
         let name = self.name();
         keep_temporary_files_in(dir);
-        let by_hand = peers_json::find(dir).map_err(failed)?;
+        let by_hand = peers_json::find(dir).context(FAILED)?;
         if by_hand.is_some() {
-            identity::rename(dir, &name).map_err(failed)?;
+            identity::rename(dir, &name).context(FAILED)?;
         }
-        let exists = Node::exists(dir).map_err(failed)?;
+        let exists = Node::exists(dir).context(FAILED)?;
         let changes = change_list::wanted(self.config);
         // Readers of changes may come later, so every rebuilt cluster skips the old indexes.
         let replaced = self.restore.map(|restore| {
@@ -82,13 +81,13 @@ impl Startup<'_> {
         let (mut store, mut formation) =
             self.cluster.run(|cx| self.opener().run(cx, exists, by_hand))?;
         if let Origin::Formed { membership, .. } = &formation.origin {
-            store.found(membership, changes, replaced).map_err(failed)?;
+            store.found(membership, changes, replaced).context(FAILED)?;
         }
-        if store.is_restored().map_err(failed)? {
+        if store.is_restored().context(FAILED)? {
             self.begin_restored(&mut store)?;
         }
         match &self.restore_error {
-            Some(error) if store.is_blank().map_err(failed)? => return Err(error.clone()),
+            Some(error) if store.is_blank().context(FAILED)? => bail!("{error}"),
             Some(error) => {
                 log::warn!(target: "rqlited", "{error}. This node has data, and needs no restore")
             }
@@ -96,10 +95,10 @@ impl Startup<'_> {
         }
         let (recovered, incarnation) = settle(dir, &name, &mut store, &mut formation, exists)?;
         self.share_origin(store.cluster());
-        let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config).map_err(failed)?;
+        let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config).context(FAILED)?;
         let last_write_us = store.last_write_us();
         let was_unused = is_unused(&mut store, &formation)?;
-        let node = Node::start(store, recovered, incarnation, self.net.handle()).map_err(failed)?;
+        let node = Node::start(store, recovered, incarnation, self.net.handle()).context(FAILED)?;
         let restores = self.restore.is_some();
         self.cluster.watch_histories(Watched { node: node.handle(), was_unused, restores });
         *node.handle().shared().write_lock.times.lock() = self.config.write_lock_times;
@@ -107,24 +106,25 @@ impl Startup<'_> {
         node.handle().shared().applying.set_timeout(self.config.write_timeout);
         self.coordinator
             .watch_clock(node.handle(), self.net.handle(), last_write_us)
-            .map_err(failed)?;
+            .context(FAILED)?;
         if let Some(changes) = changes {
             node.handle().require_changes(changes);
         }
         self.cluster
             .refuse_to_join_elsewhere(&node.handle(), &formation)
-            .map_err(|error| StartError::Cluster(error).to_string())?;
-        upgrade.start(node.handle()).map_err(failed)?;
+            .map_err(StartError::Cluster)?;
+        upgrade.start(node.handle()).context(FAILED)?;
         let (net, own_id) = (self.net.handle(), self.config.node_id.clone());
         let report = UpgradeReport { node: node.handle(), net, own_id };
         self.coordinator.show(Arc::new(report), Alarm::Settings);
         self.coordinator.show(Arc::new(IdempotencyReport(node.handle())), Alarm::IdempotencyKeys);
         extensions::agree(node.handle(), self.net.handle(), self.config.node_id.clone())
-            .map_err(failed)?;
+            .context(FAILED)?;
         // Do this before anybody can write: the imported data replace everything that is there.
         let cancel = self.cluster.canceller();
         first_start::load(dir, &self.coordinator.apart(node.handle()), &node.handle(), &cancel)
-            .map_err(failed)?;
+            .map_err(Error::msg)
+            .context(FAILED)?;
         if let Some(restore) = self.restore {
             // The other nodes of a new cluster must find it first: without them, nothing can be
             // committed.
@@ -132,7 +132,7 @@ impl Startup<'_> {
             self.cluster.attach(Arc::new(node.handle()), &formation);
             let coordinator = self.coordinator.apart(node.handle());
             coordinator.attach_net(self.net.handle());
-            restore.run(dir, &coordinator, &node.handle(), &cancel)?;
+            restore.run(dir, &coordinator, &node.handle(), &cancel).map_err(Error::msg)?;
             self.share_origin(node.handle().shared().facts.cluster);
             self.coordinator.attach_node(node.handle());
             return Ok(node);
@@ -190,15 +190,15 @@ impl Startup<'_> {
     }
 
     /// The first start after `ferrolite restore`: this node is the first member of a new cluster.
-    fn begin_restored(&self, store: &mut Store) -> Result<(), String> {
+    fn begin_restored(&self, store: &mut Store) -> Result<()> {
         let (dir, name) = (&self.config.data_dir, self.name());
         let incarnation =
-            identity::settle(dir, &name, store.cluster(), None, false).map_err(failed)?;
+            identity::settle(dir, &name, store.cluster(), None, false).context(FAILED)?;
         let address = self.config.raft.adv_addr.as_str().into();
         let member = Member { id: name, incarnation, suffrage: Suffrage::Voter, address };
         let used = lineage::Origin::read(dir, store.cluster()).unwrap_or_default().last_index();
-        store.start_history(change_list::wanted(self.config), used).map_err(failed)?;
-        store.recover_by_hand(vec![member], true).map_err(failed)?;
+        store.start_history(change_list::wanted(self.config), used).context(FAILED)?;
+        store.recover_by_hand(vec![member], true).context(FAILED)?;
         log::info!(target: "store", "a new cluster begins with the restored data, up to {}", store.log_end());
         Ok(())
     }

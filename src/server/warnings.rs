@@ -2,7 +2,8 @@
 
 use super::directory;
 use crate::changes::cdc;
-use crate::cluster::{disco, peers_json};
+use crate::cluster::open::StartError;
+use crate::cluster::{FormError, disco, peers_json};
 use crate::config::address::split_host_port;
 use crate::config::warnings::of_join_address;
 use crate::config::{Config, NodeProtection};
@@ -39,10 +40,7 @@ pub(crate) fn misuse(config: &Config) -> Option<String> {
         return None;
     }
     if cluster.non_voter && cluster.join.is_empty() && cluster.disco.is_none() {
-        return Some(
-            crate::cluster::open::StartError::Cluster(crate::cluster::FormError::NonVoterAlone)
-                .to_string(),
-        );
+        return Some(StartError::Cluster(FormError::NonVoterAlone).to_string());
     }
     let all: Option<Vec<String>> = cluster.join.iter().map(|it| of_join_address(it)).collect();
     all?.into_iter().next()
