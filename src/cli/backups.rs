@@ -17,7 +17,7 @@ file of -auto-backup. The backups are not tested: see ferrolite verify.
 
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, &["set-aside"], "backups needs a source");
-    super::run_command("backups", USAGE, options, |(options, [])| {
+    super::command::run("backups", USAGE, options, |(options, [])| {
         match &options.wanted.history {
             Some(id) => set_aside(&options.source, id),
             None => list(&options.source),

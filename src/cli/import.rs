@@ -29,7 +29,7 @@ The log of rqlite (raft.db) is not read. The command says what may be missing.
 
 /// Runs the command with what follows `import` on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
-    super::run_command("import", USAGE, parse(arguments), |options| {
+    super::command::run("import", USAGE, parse(arguments), |options| {
         import(&options).map_err(|error| anyhow!("{error:#}\nNothing was taken over."))?;
         super::restore::advise_on_owner(&options.target);
         Ok(0)

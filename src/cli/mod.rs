@@ -4,6 +4,7 @@
 pub(crate) mod backups;
 pub mod bench;
 mod check;
+pub(crate) mod command;
 pub(crate) mod hash_password;
 pub(crate) mod import;
 mod key;
@@ -13,14 +14,12 @@ mod serve;
 pub mod shell;
 pub(crate) mod verify;
 
-use crate::config::command_line::{FAILED, MISUSED, print};
+use crate::config::command_line::print;
 use crate::config::{build_info, help};
 use crate::db::version::sqlite_version;
-use crate::sys::machine::prepare_process;
-use crate::telemetry::logging::complain;
 use anyhow::{Result, anyhow};
+use command::misused;
 use std::ffi::OsString;
-use std::fmt;
 use std::path::Path;
 
 const SHORT_HELP: &str = "\
@@ -96,33 +95,6 @@ pub fn run() -> i32 {
             words[1..].join(" ")
         )),
     }
-}
-
-/// Runs the command `name` and gives its exit status. `options` is what its command line asks for;
-/// `None`: the help, which is `usage`.
-pub(crate) fn run_command<T>(
-    name: &str,
-    usage: &str,
-    options: Result<Option<T>>,
-    work: impl FnOnce(T) -> Result<i32>,
-) -> i32 {
-    let options = match options {
-        Ok(Some(options)) => options,
-        Ok(None) => return print(usage),
-        Err(error) => {
-            return misused(format_args!("{error:#}\n'ferrolite {name} -h' explains the command"));
-        }
-    };
-    prepare_process();
-    work(options).unwrap_or_else(|error| {
-        complain(format_args!("{error:#}"));
-        FAILED
-    })
-}
-
-fn misused(text: impl fmt::Display) -> i32 {
-    complain(text);
-    MISUSED
 }
 
 /// The words of the command line. A word that is not UTF-8 is an error, because neither the log nor

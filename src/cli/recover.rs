@@ -28,7 +28,7 @@ themselves. Voters stop serving when they meet it, until they are started with
 ";
 
 pub fn run(arguments: &[String]) -> i32 {
-    super::run_command("recover", USAGE, parse(arguments), |(dir, is_dry)| {
+    super::command::run("recover", USAGE, parse(arguments), |(dir, is_dry)| {
         recover(&dir, is_dry).with_context(|| format!("cannot recover {}", dir.display()))
     })
 }

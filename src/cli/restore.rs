@@ -43,7 +43,7 @@ const FLAGS: &[&str] =
 
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, FLAGS, "restore needs a source and a new directory");
-    super::run_command("restore", USAGE, options, |(options, [target])| {
+    super::command::run("restore", USAGE, options, |(options, [target])| {
         restore(&options, Path::new(&target))?;
         advise_on_owner(Path::new(&target));
         Ok(0)

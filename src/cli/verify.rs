@@ -27,7 +27,7 @@ const FLAGS: &[&str] = &["cluster", "backup", "history", "extensions-path", "ext
 
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, FLAGS, "verify needs a source");
-    super::run_command("verify", USAGE, options, |(options, [])| {
+    super::command::run("verify", USAGE, options, |(options, [])| {
         verify(&options).map(|()| 0).map_err(Into::into)
     })
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, Write};
 
+#[doc(hidden)]
 pub use crate::released::cli::run;
 
 /// Exit status of a failure.

@@ -11,5 +11,5 @@ pub fn run<T>(
     work: impl FnOnce(T) -> Result<i32, String>,
 ) -> i32 {
     let work = |options| work(options).map_err(Error::msg);
-    crate::cli::run_command(name, usage, options.map_err(Error::msg), work)
+    crate::cli::command::run(name, usage, options.map_err(Error::msg), work)
 }

@@ -140,6 +140,9 @@ const PARTS: &[(&str, &[&str])] = &[
             "durable",
             "machine",
             "budget",
+            "reservations",
+            "capacity",
+            "semaphore",
             "admission",
         ],
     ),
@@ -148,8 +151,8 @@ const PARTS: &[(&str, &[&str])] = &[
     ("backup", &["storage", "*", "periodic", "warnings", "continuous", "check", "rqlite"]),
     ("changes", &["*", "cdc"]),
     ("cluster", &["disco", "*"]),
-    ("cli", &["shell", "bench", "*"]),
-    ("server", &["opening", "*"]),
+    ("cli", &["command", "shell", "bench", "*"]),
+    ("server", &["startup", "*"]),
 ];
 
 /// How a module offers again what a release had there. Nothing else may name `released`.

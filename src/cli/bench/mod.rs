@@ -49,7 +49,7 @@ const INTERRUPTED: i32 = 130;
 
 /// Runs the command with what follows its name on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
-    super::run_command("bench", USAGE, Options::parse(arguments), |options| {
+    super::command::run("bench", USAGE, Options::parse(arguments), |options| {
         let text = measure(&options, &*stop_on_signal()?)?;
         Ok(command_line::print(&text))
     })
