@@ -96,7 +96,8 @@ impl Replica {
         Some(Delivery { silent_ms: now_ms - since_ms, failures: peer.bandwidth.failures })
     }
 
-    /// The peer is searching for a leader, or may be gone. Either must not wait for the end of a pause.
+    /// The peer is searching for a leader, or may be gone. Either must not wait for the end of a
+    /// pause.
     pub(crate) fn interrupt_pause(&mut self, peer: &NodeId) {
         if let Some(peer) = self.progress_of(peer) {
             peer.bandwidth.last_heartbeat = None;

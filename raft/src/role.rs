@@ -78,7 +78,8 @@ pub(crate) struct LeaderState {
     /// commit index (paper, sections 5.4.2 and 8).
     pub(crate) term_start: Index,
     pub(crate) heartbeat_due_ms: u64,
-    /// When the commit index last rose. Idle followers are notified `Timing::commit_notify_ms` later.
+    /// When the commit index last rose. Idle followers are notified `Timing::commit_notify_ms`
+    /// later.
     pub(crate) commit_rose_ms: u64,
     pub(crate) reads: Reads,
     pub(crate) transfer: Option<Transfer>,

@@ -1,12 +1,12 @@
 //! Installing snapshots, as far as the log is concerned. The caller transfers the bytes; the
 //! replica only tracks the state.
 //!
-//! On the leader, `Effects::snapshots_needed` names a peer. The caller streams a snapshot of the state
-//! machine to it and then calls `snapshot_sent` or `snapshot_failed`.
+//! On the leader, `Effects::snapshots_needed` names a peer. The caller streams a snapshot of the
+//! state machine to it and then calls `snapshot_sent` or `snapshot_failed`.
 //!
-//! On the follower, the caller asks `offer_snapshot` when the snapshot is complete and verified. If it
-//! is accepted, the caller replaces the state machine durably and marks it as a snapshot. Then it
-//! calls `snapshot_installed`, which resets the log. After a crash between these two steps, the
+//! On the follower, the caller asks `offer_snapshot` when the snapshot is complete and verified. If
+//! it is accepted, the caller replaces the state machine durably and marks it as a snapshot. Then
+//! it calls `snapshot_installed`, which resets the log. After a crash between these two steps, the
 //! next start resets the log (`RecoveredState::applied_is_snapshot`).
 
 use crate::membership::Membership;

@@ -62,7 +62,7 @@ fn number<T: std::str::FromStr>(word: &str) -> T {
 }
 
 /// Like `Cluster::run`, but writes down every message. Heartbeats only if `heartbeats` is set.
-fn run_told(c: &mut Cluster, ms: u64, heartbeats: bool, out: &mut String) {
+fn run_reported(c: &mut Cluster, ms: u64, heartbeats: bool, out: &mut String) {
     let began_ms = c.now_ms;
     for _ in 0..ms {
         c.step();
@@ -77,8 +77,8 @@ fn run_told(c: &mut Cluster, ms: u64, heartbeats: bool, out: &mut String) {
 
 fn run(c: &mut Cluster, words: &[&str], out: &mut String) {
     match words {
-        ["run", ms] => run_told(c, number(ms), false, out),
-        ["run-with-heartbeats", ms] => run_told(c, number(ms), true, out),
+        ["run", ms] => run_reported(c, number(ms), false, out),
+        ["run-with-heartbeats", ms] => run_reported(c, number(ms), true, out),
         ["quietly", ms] => {
             c.run(number(ms));
             c.trace.as_mut().expect("listening").clear();

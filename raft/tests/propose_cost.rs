@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const BATCH: usize = 256;
-const TURNS: usize = 200;
+const ROUNDS: usize = 200;
 
 fn three() -> Membership {
     let member = |at: u64| Member {
@@ -37,14 +37,14 @@ fn leader() -> Replica {
     .unwrap();
     replica.bootstrap(three()).unwrap();
     replica.tick(0);
-    turn(&mut replica);
+    drive(&mut replica);
     replica.campaign();
-    turn(&mut replica);
+    drive(&mut replica);
     replica.step(reply(1, Message::PreVoteReply { term: Term(2), granted: true })).unwrap();
-    turn(&mut replica);
+    drive(&mut replica);
     replica.step(reply(1, Message::VoteReply { term: Term(2), granted: true })).unwrap();
     assert!(replica.is_leader());
-    turn(&mut replica);
+    drive(&mut replica);
     replica
 }
 
@@ -67,11 +67,11 @@ fn a_proposal_in_a_batch_costs_a_leader_of_three_little() {
     let mut replica = leader();
     let payload: Arc<[u8]> = vec![7; 200].into();
     let mut best = Duration::MAX;
-    for _ in 0..TURNS {
+    for _ in 0..ROUNDS {
         let payloads: Vec<_> = (0..BATCH).map(|_| Arc::clone(&payload)).collect();
         let began = Instant::now();
         replica.propose_batch(payloads).unwrap();
-        let committed = turn(&mut replica);
+        let committed = drive(&mut replica);
         best = best.min(began.elapsed());
         assert_eq!(committed, BATCH);
     }

@@ -77,11 +77,11 @@ fn drive(replica: &mut Replica, disk: &mut Disk) -> Effects {
 
 /// Syncs and reports until nothing waits. Returns the committed entries.
 fn settle(replica: &mut Replica, disk: &mut Disk) -> Vec<Entry> {
-    let mut committed = turn(replica, disk).committed;
+    let mut committed = drive(replica, disk).committed;
     while !disk.waiting.is_empty() {
         let (seq, last) = disk.sync_one();
         replica.durable(seq, last);
-        committed.extend(turn(replica, disk).committed);
+        committed.extend(drive(replica, disk).committed);
     }
     committed
 }
@@ -104,13 +104,13 @@ fn founded() -> (Replica, Disk) {
 fn nothing_commits_before_the_own_log_is_durable() {
     let (mut replica, mut disk) = founded();
     let first = replica.propose(payload("x")).unwrap();
-    let effects = turn(&mut replica, &mut disk);
+    let effects = drive(&mut replica, &mut disk);
     assert!(effects.committed.is_empty());
     replica.tick(5000);
-    assert!(turn(&mut replica, &mut disk).committed.is_empty());
+    assert!(drive(&mut replica, &mut disk).committed.is_empty());
     let (seq, last) = disk.sync_one();
     replica.durable(seq, last);
-    let effects = turn(&mut replica, &mut disk);
+    let effects = drive(&mut replica, &mut disk);
     assert_eq!(effects.committed.iter().map(|e| e.id).collect::<Vec<_>>(), [first]);
 }
 
@@ -120,7 +120,7 @@ fn leadership_waits_for_the_vote_to_be_durable() {
     let mut replica = Replica::new(config(), RecoveredState::default()).unwrap();
     replica.bootstrap(alone()).unwrap();
     replica.tick(0);
-    let effects = turn(&mut replica, &mut disk);
+    let effects = drive(&mut replica, &mut disk);
     assert_eq!(effects.role.unwrap().role, RoleKind::Candidate);
     assert_eq!(disk.waiting[0].hard_state.as_ref().unwrap().term, Term(2));
     assert!(matches!(replica.propose(payload("x")), Err(ProposeError::NotLeader { .. })));
@@ -146,7 +146,7 @@ fn a_restart_replays_exactly_what_was_not_applied() {
         let mut in_log = Vec::new();
         let mut in_memory = Vec::new();
         loop {
-            let effects = turn(&mut replica, &mut disk);
+            let effects = drive(&mut replica, &mut disk);
             in_log.extend(effects.committed_in_log);
             in_memory.extend(effects.committed);
             if disk.waiting.is_empty() {
@@ -171,16 +171,16 @@ fn a_restart_replays_exactly_what_was_not_applied() {
 fn a_late_report_of_an_older_append_does_not_count_for_newer_entries() {
     let (mut replica, mut disk) = founded();
     replica.propose(payload("1")).unwrap();
-    turn(&mut replica, &mut disk);
+    drive(&mut replica, &mut disk);
     replica.propose(payload("2")).unwrap();
-    turn(&mut replica, &mut disk);
+    drive(&mut replica, &mut disk);
     let (seq, last) = disk.sync_one();
     replica.durable(seq, last);
     replica.durable(seq, last);
-    assert_eq!(turn(&mut replica, &mut disk).committed.len(), 1);
+    assert_eq!(drive(&mut replica, &mut disk).committed.len(), 1);
     let (seq, last) = disk.sync_one();
     replica.durable(seq, last);
-    assert_eq!(turn(&mut replica, &mut disk).committed.len(), 1);
+    assert_eq!(drive(&mut replica, &mut disk).committed.len(), 1);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_late_report_of_an_older_append_does_not_count_for_newer_entries() {
 fn a_report_with_a_wrong_entry_panics() {
     let (mut replica, mut disk) = founded();
     replica.propose(payload("1")).unwrap();
-    turn(&mut replica, &mut disk);
+    drive(&mut replica, &mut disk);
     let (seq, last) = disk.sync_one();
     replica.durable(seq, LogId { term: Term(9), ..last });
 }
@@ -198,13 +198,13 @@ fn one_report_may_cover_several_appends() {
     let (mut replica, mut disk) = founded();
     for n in 0..3 {
         replica.propose(payload(&n.to_string())).unwrap();
-        turn(&mut replica, &mut disk);
+        drive(&mut replica, &mut disk);
     }
     disk.sync_one();
     disk.sync_one();
     let (seq, last) = disk.sync_one();
     replica.durable(seq, last);
-    assert_eq!(turn(&mut replica, &mut disk).committed.len(), 3);
+    assert_eq!(drive(&mut replica, &mut disk).committed.len(), 3);
 }
 
 #[test]
@@ -223,17 +223,17 @@ fn reads_wait_for_the_term_to_commit_and_for_nothing_else() {
     assert!(replica.read_index(ReadToken(1)).is_err());
     replica.bootstrap(alone()).unwrap();
     replica.tick(0);
-    turn(&mut replica, &mut disk);
+    drive(&mut replica, &mut disk);
     let (seq, last) = disk.sync_one();
     replica.durable(seq, last);
     assert!(replica.is_leader());
     replica.read_index(ReadToken(2)).unwrap();
-    assert!(turn(&mut replica, &mut disk).readable.is_empty());
+    assert!(drive(&mut replica, &mut disk).readable.is_empty());
     let (seq, last) = disk.sync_one();
     replica.durable(seq, last);
-    assert_eq!(turn(&mut replica, &mut disk).readable, [(ReadToken(2), last.index)]);
+    assert_eq!(drive(&mut replica, &mut disk).readable, [(ReadToken(2), last.index)]);
     replica.read_index(ReadToken(3)).unwrap();
-    assert_eq!(turn(&mut replica, &mut disk).readable, [(ReadToken(3), last.index)]);
+    assert_eq!(drive(&mut replica, &mut disk).readable, [(ReadToken(3), last.index)]);
 }
 
 #[test]
@@ -262,7 +262,7 @@ fn memory_is_bounded_while_the_disk_or_the_applier_is_slow() {
     while handed < taken {
         let at = replica.status().handed_over;
         replica.applied(at);
-        let more = turn(&mut replica, &mut disk);
+        let more = drive(&mut replica, &mut disk);
         assert!(more.committed_in_log.is_none());
         assert!(!more.committed.is_empty());
         handed += more.committed.len();

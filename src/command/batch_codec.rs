@@ -1,8 +1,8 @@
 //! The bytes of a [`Batch`] in a log entry, and of a [`BatchResult`] in an outcome. Pure functions.
 //!
 //! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `outcome`):
-//! - batch: observed u8 (1: seed u64 and time i64 follow), state 21 bytes, vm_steps_max u64, steps len,
-//!   each: condition, statement, and if observed a digest u128
+//! - batch: observed u8 (1: seed u64 and time i64 follow), state 21 bytes, vm_steps_max u64, steps
+//!   len, each: condition, statement, and if observed a digest u128
 //! - condition: tag u8 (0 none, 1 ok, 2 error, 3 not, 4 and, 5 or, 6 is autocommit), then a step
 //!   u32, a condition, or len and conditions
 //! - result: state 21 bytes, steps len, each by its tag: 0 skipped; 1 error: code i32, text;

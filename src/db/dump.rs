@@ -12,9 +12,6 @@ use std::fmt::Write;
 
 /// A 128-bit hash of everything that [`logical_dump`] would write. For comparing replicas, not
 /// against forgery.
-///
-/// # Errors
-/// The error that SQLite reports.
 pub fn logical_hash(connection: &Connection) -> Result<u128, SqliteError> {
     let mut hash = Fnv128::new();
     walk(connection, &mut |bytes| hash.add(bytes))?;
@@ -22,9 +19,6 @@ pub fn logical_hash(connection: &Connection) -> Result<u128, SqliteError> {
 }
 
 /// Schema and rows, one line each, in a fixed order.
-///
-/// # Errors
-/// The error that SQLite reports.
 pub fn logical_dump(connection: &Connection) -> Result<String, SqliteError> {
     let mut out = Vec::new();
     walk(connection, &mut |bytes| out.extend_from_slice(bytes))?;

@@ -3,7 +3,8 @@
 use crate::command::ValueRef;
 use crate::db::read::pool::{ReadError, Readers};
 use crate::db::sqlite::{Connection, SqliteError, Step};
-use std::path::{Path, PathBuf};
+use crate::db::transfer::swap::with_suffix;
+use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 /// `store.sqlite3` in `/status`. Sizes are in bytes. Pragma values are texts, as `/status` shows
@@ -46,9 +47,6 @@ const PRAGMAS_SHOWN: [&str; 5] =
     ["busy_timeout", "foreign_keys", "journal_mode", "synchronous", "wal_autocheckpoint"];
 
 /// The values of those pragmas on a connection, in name order.
-///
-/// # Errors
-/// The error that SQLite reports.
 pub(super) fn read_pragmas(connection: &Connection) -> Result<Vec<(String, String)>, SqliteError> {
     let value = |name: &str| {
         let (statement, _) = connection.prepare(&format!("PRAGMA {name}"))?;
@@ -130,15 +128,10 @@ impl Readers {
             status.last_modified_us =
                 modified.map_or(0, |since| i64::try_from(since.as_micros()).unwrap_or(i64::MAX));
         }
-        status.wal_bytes = std::fs::metadata(wal_path(self.path())).map_or(0, |file| file.len());
+        status.wal_bytes =
+            std::fs::metadata(with_suffix(self.path(), "-wal")).map_or(0, |file| file.len());
         Ok(status)
     }
-}
-
-fn wal_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push("-wal");
-    PathBuf::from(name)
 }
 
 fn clamp(count: usize) -> u32 {

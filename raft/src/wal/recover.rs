@@ -241,10 +241,10 @@ fn check_newest(segment: &OpenSegment, state: &mut LogState) -> Result<Newest, W
         }
     };
     let end = scanner.offset;
-    // A valid record after the bad position proves what was durable when it was written. The records
-    // since the last sync may reach the disk in any order, so a hole among them is an unfinished
-    // write. But if `synced_to` of a later record lies after the hole, the hole was once filled and
-    // durable: that is damage.
+    // A valid record after the bad position proves what was durable when it was written. The
+    // records since the last sync may reach the disk in any order, so a hole among them is an
+    // unfinished write. But if `synced_to` of a later record lies after the hole, the hole was once
+    // filled and durable: that is damage.
     let behind = scanner.search_ahead()?;
     let proven = behind.map_or(synced_to, |(mark, _)| synced_to.max(u64::from(mark)));
     if proven > end && !mutant!("log_damage_taken_for_a_torn_tail") {

@@ -291,7 +291,8 @@ impl Applier {
             Ok(())
         })?;
         let read = || self.connection.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1");
-        // The definition was checked on a temporary table, which may call more functions than an ordinary one.
+        // The definition was checked on a temporary table, which may call more functions than an
+        // ordinary one.
         Ok(written.and_then(|()| read()).map_err(|cause| match cause.primary() {
             code::SQLITE_CORRUPT if Message::of(&cause.text) == Message::MalformedSchema => {
                 error(cause.text)

@@ -2,8 +2,8 @@
 //!
 //! Applier thread only. The list of changes is part of the replicated state: it depends only on the
 //! log, and it is written in the transaction of its cause. So all nodes have the same list, and no
-//! crash can separate a change from its position in it. An entry of the log begins and ends the list
-//! ([`KeepChanges`]). Without a list there is no hook, and nothing here costs time.
+//! crash can separate a change from its position in it. An entry of the log begins and ends the
+//! list ([`KeepChanges`]). Without a list there is no hook, and nothing here costs time.
 //!
 //! # How a change gets into the list
 //!

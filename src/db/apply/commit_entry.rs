@@ -1,6 +1,6 @@
 //! Applies a [`Commit`]. The leader has decided that the transaction commits, so no result of a
-//! step changes that here. A write whose result is not the one that the client has observed is noted as
-//! a deviation, which raises an alarm.
+//! step changes that here. A write whose result is not the one that the client has observed is
+//! noted as a deviation, which raises an alarm.
 
 use crate::command::{Code, Commit, Outcome, SqlError};
 use crate::db::apply::applier::Applier;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub enum Item {
     Command(Command),
-    /// A command with SQL, still encoded. It is decoded just before it is applied, and dropped before the
+    /// A command with SQL, still encoded. It is decoded for its application and dropped before the
     /// next one, so that all of them reuse the same memory.
     Encoded(Arc<[u8]>),
     /// A leader's first entry; only moves the applied index.

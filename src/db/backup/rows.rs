@@ -72,8 +72,8 @@ impl<'a, 'o> Rows<'a, 'o> {
         // Read the table itself, and not an index that contains all columns. So the rows come in
         // the order of their keys.
         let from = format!("FROM main.{name} NOT INDEXED");
-        // If columns use all names of the rowid, SQL cannot read it, nor if there is no capacity for
-        // one more column in a result. A table WITHOUT ROWID has none.
+        // If columns use all names of the rowid, SQL cannot read it, nor if there is no capacity
+        // for one more column in a result. A table WITHOUT ROWID has none.
         let alias = table_info::rowid_name(all.iter().map(|column| column.name.as_str()));
         let Some(alias) = alias.filter(|alias| {
             self.connection.prepare(&format!("SELECT {alias},{list} {from}")).is_ok()

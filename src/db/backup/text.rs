@@ -17,6 +17,7 @@ use super::{MayGoOn, depends};
 use crate::command::ValueRef;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
+use crate::db::policy::authorizer::belongs_to_sqlite;
 use crate::db::policy::shadow::Names;
 use crate::db::quote::literal;
 use crate::db::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
@@ -69,7 +70,7 @@ impl Dump<'_, '_> {
         self.rows.out.write_all(b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n")?;
         let tables = self.catalogue("type = 'table' ORDER BY name")?;
         let chosen =
-            |table: &&CatalogueRow| self.is_chosen(&table.name) && !is_internal(&table.name);
+            |table: &&CatalogueRow| self.is_chosen(&table.name) && !belongs_to_sqlite(&table.name);
         let (virtual_tables, plain): (Vec<_>, Vec<_>) =
             tables.iter().filter(chosen).partition(|table| self.names.is_virtual(&table.name));
         for table in plain {
@@ -248,11 +249,6 @@ impl Dump<'_, '_> {
         // This also makes SQLite read the catalogue again. An older SQLite treats it as OFF.
         self.rows.out.write_all(b"PRAGMA writable_schema=RESET;\n")
     }
-}
-
-/// Whether this is one of SQLite's own tables, or our own table.
-fn is_internal(name: &str) -> bool {
-    name.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("sqlite_"))
 }
 
 fn unreadable(error: SqliteError) -> io::Error {

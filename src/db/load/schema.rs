@@ -11,7 +11,7 @@ use crate::command::Extensions;
 use crate::db::builtins;
 use crate::db::extensions;
 use crate::db::limits;
-use crate::db::policy::authorizer::{self, RESERVED_TABLE};
+use crate::db::policy::authorizer::{self, RESERVED_TABLE, belongs_to_sqlite, is_reserved};
 use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
 use crate::db::policy::functions;
 use crate::db::policy::shadow::{self, Names};
@@ -46,14 +46,8 @@ struct Object {
 /// The schema cannot be read; something else has that name.
 pub(super) fn has_own_table(connection: &Connection) -> Result<bool, LoadError> {
     let objects = read(connection)?;
-    let starts_like_ours = |name: &str| {
-        name.get(..RESERVED_TABLE.len())
-            .is_some_and(|start| start.eq_ignore_ascii_case(RESERVED_TABLE))
-    };
-    let ours: Vec<_> = objects
-        .iter()
-        .filter(|o| starts_like_ours(&o.name) || starts_like_ours(&o.table))
-        .collect();
+    let ours: Vec<_> =
+        objects.iter().filter(|o| is_reserved(&o.name) || is_reserved(&o.table)).collect();
     match ours.as_slice() {
         [] => Ok(false),
         [only] if only.kind == "table" && only.name == RESERVED_TABLE => Ok(true),
@@ -78,13 +72,13 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
             || object.kind == "index"
                 && object.sql.is_none()
                 && object.name.starts_with(AUTOMATIC_INDEX);
-        if is_of_sqlite(&object.name) && !is_known {
+        if belongs_to_sqlite(&object.name) && !is_known {
             return invalid(format!("the name {} is reserved", object.name));
         }
     }
     let wanted: Vec<_> = objects
         .into_iter()
-        .filter(|o| !is_of_sqlite(&o.name) && !names.is_shadow(&o.name))
+        .filter(|o| !belongs_to_sqlite(&o.name) && !names.is_shadow(&o.name))
         .collect();
     let made = {
         // Shadow tables are created with their virtual tables, and are checked above.
@@ -102,8 +96,10 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
         listed.sort();
         listed
     };
-    let made =
-        made.into_iter().filter(|o| !is_of_sqlite(&o.name) && !names.is_shadow(&o.name)).collect();
+    let made = made
+        .into_iter()
+        .filter(|o| !belongs_to_sqlite(&o.name) && !names.is_shadow(&o.name))
+        .collect();
     let (wanted, made) = (listed(wanted), listed(made));
     match wanted.iter().find(|object| !made.contains(object)) {
         Some((kind, name, _)) => invalid(format!(
@@ -114,10 +110,6 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
         }
         None => Ok(()),
     }
-}
-
-fn is_of_sqlite(name: &str) -> bool {
-    name.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("sqlite_"))
 }
 
 /// The catalogue in its own order.

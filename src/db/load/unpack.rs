@@ -10,7 +10,8 @@ use std::io::{self, Cursor, Read, Seek};
 use std::path::Path;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// A file to load may have this many bytes, unpacked, and more if the disk has space for loading it.
+/// A file to load may have this many bytes, unpacked, and more if the disk has space for loading
+/// it.
 pub const UNPACKED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// So many bytes of a gzip stream are enough for [`START_BYTES`] bytes of its content.
 pub const PACKED_START_BYTES: usize = 1024;

@@ -1,5 +1,5 @@
-//! Hides our own table from clients that write. Its row in `sqlite_schema` has a fixed position, and
-//! is removed while a statement could see it.
+//! Hides our own table from clients that write. Its row in `sqlite_schema` has a fixed position,
+//! and is removed while a statement could see it.
 //!
 //! Applier thread, or the thread that creates a database. The row comes before all others, so that
 //! those have the same rowids as without it. While a client's statement runs that reads the

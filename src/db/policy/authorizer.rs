@@ -196,7 +196,7 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
 }
 
 /// All names that begin like the reserved table's name are reserved.
-fn is_reserved(name: &str) -> bool {
+pub fn is_reserved(name: &str) -> bool {
     name.get(..RESERVED_TABLE.len()).is_some_and(|start| start.eq_ignore_ascii_case(RESERVED_TABLE))
 }
 

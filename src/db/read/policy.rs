@@ -18,9 +18,9 @@ use crate::db::sqlite::{
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 
-/// Raw pages would show what the rest of the policy hides. `dbstat`, which only counts pages, is allowed
-/// here as in rqlite: at worst it reads the whole file, and a read has a deadline. Through the log
-/// both are refused (`policy::authorizer`).
+/// Raw pages would show what the rest of the policy hides. `dbstat`, which only counts pages, is
+/// allowed here as in rqlite: at worst it reads the whole file, and a read has a deadline. Through
+/// the log both are refused (`policy::authorizer`).
 const RAW_PAGES_TABLE: &str = "sqlite_dbpage";
 
 thread_local! {

@@ -200,9 +200,6 @@ impl Reader {
     }
 
     /// Uses a connection that has not served clients yet.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn on(connection: Connection, options: &ConnectionOptions) -> Result<Reader, SqliteError> {
         connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
         connection.harden(options.foreign_keys)?;

@@ -31,9 +31,6 @@ pub struct Unlisted {
 
 impl Unlisted {
     /// Makes a layer over the snapshots that the connection will hold.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn new(
         connection: &Connection,
         options: &ConnectionOptions,
@@ -63,9 +60,6 @@ impl Unlisted {
 
     /// Moves the layer to the snapshot that the connection holds now. `statistics` is the number of
     /// the statistics that its schema came with.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn follow(&mut self, connection: &Connection, statistics: u64) -> Result<(), SqliteError> {
         let data_version = ask(connection, "PRAGMA data_version")?;
         let schema = ask(connection, "PRAGMA schema_version")?.map(|version| (version, statistics));

@@ -250,18 +250,12 @@ impl Connection {
 
     /// Moves the whole WAL into the database file and truncates the WAL. False: another connection
     /// prevented it.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn checkpoint_truncate(&self) -> Result<bool, SqliteError> {
         // The first column tells whether the WAL was in use.
         Ok(self.query_integer("PRAGMA wal_checkpoint(TRUNCATE)")? == Some(0))
     }
 
     /// Runs one internal statement and gives the integer in the first column of its first row.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn query_integer(&self, sql: &str) -> Result<Option<i64>, SqliteError> {
         let (statement, _) = self.prepare(sql)?;
         let mut statement = statement.expect("a query of our own is not empty");
@@ -272,9 +266,6 @@ impl Connection {
     }
 
     /// Runs one internal statement and gives every row's first column as text.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn query_texts(&self, sql: &str) -> Result<Vec<String>, SqliteError> {
         let (statement, _) = self.prepare(sql)?;
         let mut statement = statement.expect("a query of our own is not empty");
@@ -352,9 +343,6 @@ impl Connection {
 
     /// Whether SQL may write to `sqlite_schema`, which DEFENSIVE prevents. If this changes, SQLite
     /// compiles all prepared statements again.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn allow_catalogue_writes(&self, on: bool) -> Result<(), SqliteError> {
         self.configure(ffi::SQLITE_DBCONFIG_DEFENSIVE, !on)?;
         self.execute(if on {
@@ -507,9 +495,6 @@ impl Connection {
     /// Overwrites the start of a BLOB value in place. Unlike UPDATE, this does not change
     /// `changes()`, `total_changes()` and `last_insert_rowid()`. The value must be at least as long
     /// as `bytes`.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn overwrite_blob(
         &self,
         table: &CStr,

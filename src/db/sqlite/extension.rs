@@ -239,9 +239,6 @@ impl Connection {
     }
 
     /// All functions that SQL can call.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn functions(&self) -> Result<Vec<Function>, SqliteError> {
         let mut functions = Vec::new();
         self.each_row("PRAGMA function_list", |row| {
@@ -257,9 +254,6 @@ impl Connection {
     }
 
     /// The names of all kinds of virtual tables.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn modules(&self) -> Result<Vec<String>, SqliteError> {
         self.query_texts("PRAGMA module_list")
     }
@@ -289,9 +283,6 @@ impl Connection {
     }
 
     /// Makes the connection forget a kind of virtual table.
-    ///
-    /// # Errors
-    /// The error that SQLite reports.
     pub fn forget_module(&self, name: &str) -> Result<(), SqliteError> {
         let name = CString::new(name).map_err(|_| super::connection::nul_in_sql())?;
         // SAFETY: the connection is open. Without a module, the existing one is removed.

@@ -1,5 +1,6 @@
-//! Classifies the errors for which SQLite has no result code of their own. No other file depends on
-//! its wording. Results of log entries depend on this, so a new SQLite must pass the test below.
+//! Classifies the errors for which SQLite has no distinct result code, so that the rest of `db`
+//! need not know its wording. Results of log entries depend on it, so a new SQLite must pass the
+//! test below.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Message<'a> {
@@ -47,6 +48,7 @@ mod tests {
 
     #[test]
     fn the_messages_of_this_sqlite_are_recognised() {
+        let edit = "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET";
         let reload = "PRAGMA writable_schema = RESET; SELECT * FROM t";
         for (sql, expected) in [
             ("SELEC 1", Message::Syntax),
@@ -57,16 +59,9 @@ mod tests {
             ("INSERT INTO t DEFAULT VALUES", Message::UnknownFunction("g()")),
             ("SELECT abs(1)", Message::NotAuthorized),
             ("DELETE FROM sqlite_schema", Message::ReadOnlyTable),
+            (&format!("{edit} sql = 'CREATE x'; {reload}"), Message::MalformedSchema),
             (
-                &format!(
-                    "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE x'; {reload}"
-                ),
-                Message::MalformedSchema,
-            ),
-            (
-                &format!(
-                    "UPDATE sqlite_dbpage SET data = zeroblob(length(data)) WHERE pgno = 2; {reload}"
-                ),
+                &format!("INSERT INTO t VALUES (zeroblob(9000)); {edit} rootpage = 3; {reload}"),
                 Message::DamagedPages,
             ),
             ("SELECT y FROM t", Message::Other),

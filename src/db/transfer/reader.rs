@@ -89,8 +89,8 @@ impl SnapshotHeader {
 }
 
 /// The checksum of a snapshot, computed while it is sent or received. It is a chain over pieces,
-/// `state = BLAKE3(state, piece)`, that begins with the description of the snapshot. Between two pieces,
-/// its whole state is 32 bytes.
+/// `state = BLAKE3(state, piece)`, that begins with the description of the snapshot. Between two
+/// pieces, its whole state is 32 bytes.
 #[derive(Clone)]
 pub struct SnapshotChecksum {
     state: [u8; 32],

@@ -128,7 +128,7 @@ pub(crate) fn filled_wal(path: &Path) -> Option<PathBuf> {
     Some(with_suffix(path, "-wal")).filter(|wal| wal.metadata().is_ok_and(|file| file.len() > 0))
 }
 
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(in crate::db) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)

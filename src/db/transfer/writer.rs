@@ -137,8 +137,8 @@ impl SnapshotWriter {
         &self.meta
     }
 
-    /// The number of complete pages received. After [`SnapshotWriter::resume`], this is the next page
-    /// to request.
+    /// The number of complete pages received. After [`SnapshotWriter::resume`], this is the next
+    /// page to request.
     pub fn pages(&self) -> u64 {
         self.received / u64::from(self.meta.page_bytes)
     }
