@@ -75,7 +75,7 @@ impl Directory {
             };
             file.write_all(&chunk[..count]).map_err(failed)?;
             written += count as u64;
-            // The database may lie on the same disk, and must get its turn.
+            // The database may lie on the same disk, and must not be starved.
             if written >= on_disk + portion {
                 let began = Instant::now();
                 writeback.write_out(&file, on_disk, written - on_disk).map_err(failed)?;
@@ -205,10 +205,10 @@ impl Storage for Directory {
         let path = self.path(name)?;
         let dir = parent(&path);
         remove_abandoned(dir);
-        // A directory in the place of the object would only be noticed at the rename.
+        // A directory at the path of the object would only be noticed at the rename.
         if path.is_dir() {
             let text = format!("{}: there is a directory of this name", path.display());
-            return Err(Error::new(ErrorKind::Refused, text));
+            return Err(Error::refused(text));
         }
         DirBuilder::new()
             .recursive(true)
@@ -256,7 +256,7 @@ fn remove_abandoned(dir: &Path) {
 }
 
 fn parent(path: &Path) -> &Path {
-    path.parent().expect("an object lies in the directory of its place")
+    path.parent().expect("an object lies in the directory of its destination")
 }
 
 pub(crate) fn metadata_path(path: &Path, extension: &str) -> PathBuf {
@@ -433,7 +433,7 @@ mod tests {
     fn objects_are_stored_listed_and_deleted() {
         let scratch = Scratch::new();
         let storage = scratch.open();
-        assert_eq!(storage.list("", LIMIT).expect("no directory is an empty place"), []);
+        assert_eq!(storage.list("", LIMIT).expect("no directory is an empty destination"), []);
         assert_eq!(storage.head("a", LIMIT).expect("an answer"), None);
         let error = storage.get("a", LIMIT).err().expect("there is nothing");
         assert_eq!((error.kind(), error.may_pass()), (ErrorKind::NotFound, false));

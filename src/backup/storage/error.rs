@@ -33,9 +33,13 @@ impl Error {
         Error { kind, text: text.to_string(), is_denial: false, is_incomplete: false }
     }
 
+    pub(super) fn refused(text: impl fmt::Display) -> Error {
+        Error::new(ErrorKind::Refused, text)
+    }
+
     /// Credentials are configured but unusable, and no others are taken in their stead.
     pub(super) fn incomplete(text: impl fmt::Display) -> Error {
-        Error { is_incomplete: true, ..Error::new(ErrorKind::Refused, text) }
+        Error { is_incomplete: true, ..Error::refused(text) }
     }
 
     /// Earlier releases went on with another identity, so a node must start nevertheless.

@@ -5,8 +5,7 @@
 
 use super::download::Download;
 use super::web::{
-    self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, left,
-    limit, now_s,
+    self, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, left, now_s,
 };
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
 use crate::client::{Answer, Client};
@@ -17,6 +16,8 @@ use crate::tls::digest;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::fmt;
 use std::io::Read;
@@ -34,7 +35,6 @@ const SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
 /// A token is replaced when less than this is left.
 const SPARE: Duration = Duration::from_secs(300);
 const TOKEN_TIME_MAX: Duration = Duration::from_secs(20);
-const ERROR_BYTES_MAX: u64 = 64 * 1024;
 
 /// All pieces but the last one must be a multiple of this.
 const _: () = assert!(PART_BYTES.is_multiple_of(256 * 1024));
@@ -85,10 +85,41 @@ enum Account {
 }
 
 /// The key of a service account.
+#[derive(Deserialize)]
 struct Key {
-    email: String,
-    key_pem: String,
-    token_url: String,
+    client_email: String,
+    private_key: String,
+    token_uri: Option<String>,
+}
+
+/// The answer to a request for a token.
+#[derive(Default, Deserialize)]
+struct Grant {
+    access_token: Option<String>,
+    expires_in: Option<u64>,
+    error_description: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Object {
+    name: Option<String>,
+    /// The service writes sizes as texts.
+    size: Option<String>,
+    updated: Option<String>,
+    metadata: Option<Metadata>,
+}
+
+impl Object {
+    fn bytes(&self) -> u64 {
+        self.size.as_ref().and_then(|size| size.parse().ok()).unwrap_or(0)
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Page {
+    items: Option<Vec<Object>>,
+    next_page_token: Option<String>,
 }
 
 struct Token {
@@ -161,23 +192,9 @@ impl Gcs {
 
     fn send_once(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
         let authorization = self.authorization(until)?;
-        let mut request = client
-            .request(call.method, call.url)
-            .timeout(limit(call.method, call.body, until))
-            .attempts(ATTEMPTS)
-            // Whatever is done twice here has the same result.
-            .repeatable()
-            .answer_bytes_max(u64::MAX);
-        for (name, value) in call.headers {
-            request = request.header(name, value);
-        }
-        if let Some(value) = &authorization {
-            request = request.header("authorization", value);
-        }
-        if !call.body.is_empty() {
-            request = request.body(call.body);
-        }
-        request.send().map_err(|error| web::failure(&error))
+        let authorization = authorization.as_deref().map(|value| ("authorization", value));
+        let headers = call.headers.iter().copied().chain(authorization);
+        web::send(client, call.method, call.url, headers, call.body, until)
     }
 
     fn succeed(&self, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
@@ -185,12 +202,12 @@ impl Gcs {
         if (200..300).contains(&answer.status()) { Ok(answer) } else { Err(self.refused(answer)) }
     }
 
-    fn read_json(&self, answer: Answer) -> Result<Value, Error> {
-        let text = answer.text().map_err(|error| web::failure(&error))?;
+    fn read_json<T: DeserializeOwned>(&self, answer: Answer) -> Result<T, Error> {
+        let text = answer.text().map_err(web::failure)?;
         serde_json::from_str(&text).map_err(|error| self.misunderstood(error))
     }
 
-    fn get_json(&self, url: &str, until: Instant) -> Result<Value, Error> {
+    fn get_json<T: DeserializeOwned>(&self, url: &str, until: Instant) -> Result<T, Error> {
         let call = Call { method: "GET", url, headers: &[], body: &[] };
         let mut retries = self.clients.retries(until);
         loop {
@@ -209,10 +226,7 @@ impl Gcs {
 
     fn refused(&self, answer: Answer) -> Error {
         let status = answer.status();
-        let mut text = Vec::new();
-        // The status is more important than an error here.
-        let _ = answer.take(ERROR_BYTES_MAX).read_to_end(&mut text);
-        let found: Value = serde_json::from_slice(&text).unwrap_or_default();
+        let found: Value = serde_json::from_str(&web::refusal_text(answer)).unwrap_or_default();
         let reason = found["error"]["message"].as_str().unwrap_or("no reason is given");
         let text = format!("gs://{}: HTTP status {status}: {reason}", self.bucket);
         Error::new(web::by_status(status), text).denial_if(status == 403)
@@ -242,7 +256,7 @@ impl Gcs {
                     let request = self
                         .clients
                         .usual
-                        .post(&key.token_url)
+                        .post(key.token_uri.as_deref().unwrap_or(TOKEN_URL))
                         .header("content-type", "application/x-www-form-urlencoded");
                     request.body(body.as_bytes()).repeatable().timeout(limit).send()
                 };
@@ -256,22 +270,21 @@ impl Gcs {
         };
         let answer = answer.map_err(|error| {
             let text = format!("no token for gs://{}: {error}", self.bucket);
-            Error::new(web::failure(&error).kind(), text)
+            Error::new(web::failure(error).kind(), text)
         })?;
         let status = answer.status();
-        let text = answer.text().map_err(|error| web::failure(&error))?;
-        let found: Value = serde_json::from_str(&text).unwrap_or_default();
-        let Some(text) = found["access_token"].as_str() else {
-            let reason = found["error_description"].as_str().unwrap_or("no reason is given");
+        let text = answer.text().map_err(web::failure)?;
+        let grant: Grant = serde_json::from_str(&text).unwrap_or_default();
+        let Some(text) = grant.access_token else {
+            let reason = grant.error_description.as_deref().unwrap_or("no reason is given");
             let text = format!("no token for gs://{}: HTTP status {status}: {reason}", self.bucket);
             // A 404 of another service must not look like a missing object.
             let kind = Some(web::by_status(status)).filter(|kind| *kind != ErrorKind::NotFound);
             return Err(Error::new(kind.unwrap_or(ErrorKind::Refused), text));
         };
-        let lives = Duration::from_secs(found["expires_in"].as_u64().unwrap_or(0));
-        let new = Token { text: text.to_owned(), ends: end_of(lives) };
-        let authorization = format!("Bearer {}", new.text);
-        *token = Some(new);
+        let authorization = format!("Bearer {text}");
+        let ends = end_of(Duration::from_secs(grant.expires_in.unwrap_or(0)));
+        *token = Some(Token { text, ends });
         Ok(Some(authorization))
     }
 
@@ -332,7 +345,7 @@ impl Gcs {
                 let answer = self.send(&self.clients.usual, &call, until)?;
                 if is_last && (200..300).contains(&answer.status()) {
                     // A proxy or the portal of a network may say "200 OK" to everything.
-                    return match self.read_json(answer)?["size"].as_str() {
+                    return match self.read_json::<Object>(answer)?.size {
                         Some(size) if size == total => Ok(end),
                         _ => Err(self.misunderstood("it does not tell the size of the object")),
                     };
@@ -385,12 +398,11 @@ impl Storage for Gcs {
     }
 
     fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
-        let found = match self.get_json(&self.object(name)?, end_of(timeout)) {
+        let found: Object = match self.get_json(&self.object(name)?, end_of(timeout)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             found => found?,
         };
-        let metadata = serde_json::from_value(found["metadata"].clone()).unwrap_or_default();
-        Ok(Some(Head { bytes: size(&found), metadata }))
+        Ok(Some(Head { bytes: found.bytes(), metadata: found.metadata.unwrap_or_default() }))
     }
 
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
@@ -399,19 +411,15 @@ impl Storage for Gcs {
         let (mut entries, mut page) = (Vec::new(), String::new());
         loop {
             let url = format!("{}?prefix={prefix}{page}", self.objects());
-            let found = self.get_json(&url, until)?;
-            for item in found["items"].as_array().into_iter().flatten() {
-                let name = item["name"].as_str().and_then(|name| name.strip_prefix(&self.prefix));
+            let found: Page = self.get_json(&url, until)?;
+            for item in found.items.unwrap_or_default() {
+                let name = item.name.as_ref().and_then(|name| name.strip_prefix(&self.prefix));
                 let Some(name) = name.filter(|name| check_name(name).is_ok()) else { continue };
-                let modified = item["updated"].as_str().and_then(parse_utc);
-                entries.push(Entry {
-                    name: name.to_owned(),
-                    bytes: size(item),
-                    modified: web::time(modified),
-                });
+                let modified = web::time(item.updated.as_deref().and_then(parse_utc));
+                entries.push(Entry { name: name.to_owned(), bytes: item.bytes(), modified });
             }
-            match found["nextPageToken"].as_str().filter(|token| !token.is_empty()) {
-                Some(token) => page = format!("&pageToken={}", encode(token)),
+            match found.next_page_token.filter(|token| !token.is_empty()) {
+                Some(token) => page = format!("&pageToken={}", encode(&token)),
                 None => break,
             }
         }
@@ -436,47 +444,71 @@ impl Storage for Gcs {
                 Ok(())
             }
             // There is no object in an upload: it is the bucket that is not found.
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(Error::new(ErrorKind::Refused, error))
-            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(Error::refused(error)),
             Err(error) => Err(error),
         }
     }
 }
 
-/// The service writes sizes as texts.
-fn size(object: &Value) -> u64 {
-    object["size"].as_str().and_then(|size| size.parse().ok()).unwrap_or(0)
-}
-
 fn read_key(file: &str) -> Result<Key, Error> {
-    let refuse = |why: String| Error::new(ErrorKind::Refused, format_args!("{file}: {why}"));
-    let text = read_text(file).map_err(|error| refuse(error.to_string()))?;
-    let found: Value = serde_json::from_str(&text).map_err(|error| refuse(error.to_string()))?;
-    let part = |name: &str| {
-        let part = found[name].as_str().map(str::to_owned);
-        part.ok_or_else(|| {
-            refuse(format!("{name:?} is missing: is it the key of a service account?"))
-        })
-    };
-    let key = Key {
-        email: part("client_email")?,
-        key_pem: part("private_key")?,
-        token_url: part("token_uri").unwrap_or_else(|_| TOKEN_URL.to_owned()),
-    };
-    digest::sign_rs256(&key.key_pem, b"").map_err(refuse)?;
+    let refuse = |why: &dyn fmt::Display| Error::refused(format_args!("{file}: {why}"));
+    let text = read_text(file).map_err(|error| refuse(&error))?;
+    let found: Value = serde_json::from_str(&text).map_err(|error| refuse(&error))?;
+    // The error for a file that is one string would quote the key.
+    let key = Key::deserialize(if found.is_object() { found } else { json!({}) });
+    let key = key.map_err(|why| refuse(&format!("{why}: is it the key of a service account?")))?;
+    digest::sign_rs256(&key.private_key, b"").map_err(|error| refuse(&error))?;
     Ok(key)
 }
 
 /// The signed text (a JSON web token) for which Google gives a token.
 fn assertion(key: &Key, now: i64) -> Result<String, Error> {
-    let Key { email, key_pem, token_url } = key;
+    let token_url = key.token_uri.as_deref().unwrap_or(TOKEN_URL);
     let claims = json!({
-        "iss": email, "scope": SCOPE, "aud": token_url, "iat": now, "exp": now + 3600,
+        "iss": key.client_email, "scope": SCOPE, "aud": token_url, "iat": now, "exp": now + 3600,
     });
     let head = URL_SAFE_NO_PAD.encode(r#"{"alg":"RS256","typ":"JWT"}"#);
     let signed = format!("{head}.{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
-    let signature = digest::sign_rs256(key_pem, signed.as_bytes())
-        .map_err(|text| Error::new(ErrorKind::Refused, text))?;
+    let signature =
+        digest::sign_rs256(&key.private_key, signed.as_bytes()).map_err(Error::refused)?;
     Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::testing::{Server, reply};
+
+    #[test]
+    fn lists_and_metadata_are_read() {
+        let pages = [
+            r#"{"items":[{"name":"p/a","size":"7","updated":"1970-01-01T00:00:09.000Z"}],"nextPageToken":"t"}"#,
+            r#"{"kind":"storage#objects","items":null}"#,
+            r#"{"size":"7","generation":"1","metadata":{"k":"v"}}"#,
+        ];
+        let server = Server::start(move |number, _| reply("200 OK", "", pages[number]));
+        let storage = Gcs {
+            clients: Clients::new(&Cancel::default(), None).unwrap(),
+            endpoint: server.url(""),
+            bucket: "b".to_owned(),
+            prefix: "p/".to_owned(),
+            account: Account::Nobody,
+            token: Arc::default(),
+        };
+        let entry = Entry { name: "a".to_owned(), bytes: 7, modified: web::time(Some(9)) };
+        assert_eq!(storage.list("", Duration::MAX).unwrap(), [entry]);
+        let head = Head { bytes: 7, metadata: [("k".to_owned(), "v".to_owned())].into() };
+        assert_eq!(storage.head("a", Duration::MAX).unwrap(), Some(head));
+    }
+
+    #[test]
+    fn the_error_for_a_wrong_key_file_does_not_quote_it() {
+        let path = std::env::temp_dir().join(format!("ferrolite-gcs-key-{}", std::process::id()));
+        for text in [r#""secret""#, r#"{"private_key":"secret"}"#] {
+            std::fs::write(&path, text).unwrap();
+            let error = read_key(path.to_str().unwrap()).err().unwrap().to_string();
+            assert!(error.contains("client_email") && !error.contains("secret"), "{error}");
+        }
+        std::fs::remove_file(path).unwrap();
+    }
 }

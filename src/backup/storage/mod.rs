@@ -158,7 +158,7 @@ fn check_name(name: &str) -> Result<(), Error> {
     if name.split('/').all(is_good) {
         return Ok(());
     }
-    Err(Error::new(ErrorKind::Refused, format_args!("{name:?} is not a valid name of an object")))
+    Err(Error::refused(format_args!("{name:?} is not a valid name of an object")))
 }
 
 #[cfg(test)]

@@ -6,14 +6,15 @@ use crate::sys::cancel::Cancel;
 use crate::sys::random;
 use crate::text::percent;
 use crate::text::time::parse_http;
-use std::io::{self, Read};
+use std::io::Read;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Bytes that are sent with one request. They stay in memory until they are acknowledged, so that
 /// they can be sent again.
 pub const PART_BYTES: usize = 8 * 1024 * 1024;
 /// How often a request is sent at most.
-pub const ATTEMPTS: u32 = 5;
+const ATTEMPTS: u32 = 5;
+const ERROR_BYTES_MAX: u64 = 64 * 1024;
 /// The limit for one request that is not a download, apart from the time for its body. A service
 /// may ask for a long pause, and the content that is uploaded meanwhile may hold up something.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
@@ -107,7 +108,7 @@ pub fn clock_error_s(answer: &Answer, offset_s: i64) -> Option<i64> {
 }
 
 fn client(settings: ClientSettings) -> Result<Client, Error> {
-    Client::new(settings).map_err(|error| failure(&error))
+    Client::new(settings).map_err(failure)
 }
 
 /// Time that is left for a request.
@@ -116,7 +117,7 @@ pub fn left(until: Instant) -> Duration {
 }
 
 /// The limit for a request of a call that ends at `until`.
-pub fn limit(method: &str, body: &[u8], until: Instant) -> Duration {
+fn limit(method: &str, body: &[u8], until: Instant) -> Duration {
     let sending = Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
     if method == "GET" { left(until) } else { left(until).min(REQUEST_TIME_MAX + sending) }
 }
@@ -133,8 +134,30 @@ pub fn time(unix_s: Option<i64>) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(after)
 }
 
+/// A request that may be repeated: whatever a storage does twice has the same result.
+pub fn send<'a>(
+    client: &Client,
+    method: &str,
+    url: &str,
+    headers: impl Iterator<Item = (&'a str, &'a str)>,
+    body: &[u8],
+    until: Instant,
+) -> Result<Answer, Error> {
+    let request = client.request(method, url).timeout(limit(method, body, until));
+    let request = request.attempts(ATTEMPTS).repeatable().answer_bytes_max(u64::MAX);
+    let request = headers.fold(request, |request, (name, value)| request.header(name, value));
+    if body.is_empty() { request } else { request.body(body) }.send().map_err(failure)
+}
+
+/// The start of a refusal's body. Its status matters more than an error in reading it.
+pub fn refusal_text(answer: Answer) -> String {
+    let mut text = Vec::new();
+    let _ = answer.take(ERROR_BYTES_MAX).read_to_end(&mut text);
+    String::from_utf8_lossy(&text).into_owned()
+}
+
 /// A request that got no answer.
-pub fn failure(error: &client::Error) -> Error {
+pub fn failure(error: client::Error) -> Error {
     use client::ErrorKind as Kind;
     let kind = match error.kind() {
         Kind::Invalid | Kind::Tls => ErrorKind::Refused,
@@ -163,11 +186,8 @@ pub fn next_part(content: &mut dyn Read, part: &mut Vec<u8>, bytes: usize) -> Re
     part.reserve_exact(bytes);
     let limit = u64::try_from(bytes).unwrap_or(u64::MAX);
     let read = content.take(limit).read_to_end(part);
-    read.map(drop).map_err(|error| content_failure(&error))
-}
-
-fn content_failure(error: &io::Error) -> Error {
-    Error::new(ErrorKind::Content, format_args!("the content cannot be read: {error}"))
+    let text = |error| format!("the content cannot be read: {error}");
+    read.map(drop).map_err(|error| Error::new(ErrorKind::Content, text(error)))
 }
 
 /// # Errors

@@ -36,7 +36,7 @@ pub struct CredentialsProvider {
 
 impl fmt::Debug for CredentialsProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Source").finish_non_exhaustive()
+        f.debug_struct("CredentialsProvider").finish_non_exhaustive()
     }
 }
 
@@ -256,7 +256,7 @@ impl Finder<'_> {
         let url = format!("{endpoint}/latest/meta-data/iam/security-credentials/");
         let roles = self.get(&client, &url, header);
         let roles = roles.map_err(|error| if token.is_some() { error } else { absent(&error) })?;
-        let roles = roles.text().map_err(|error| web::failure(&error))?;
+        let roles = roles.text().map_err(web::failure)?;
         let role = roles.lines().next().unwrap_or_default().trim();
         keys_in(self.get(&client, &format!("{url}{role}"), header)?)
     }
@@ -291,12 +291,12 @@ impl Finder<'_> {
         if let Some((name, value)) = header {
             request = request.header(name, value);
         }
-        request.send().and_then(Answer::ok).map_err(|error| web::failure(&error))
+        request.send().and_then(Answer::ok).map_err(web::failure)
     }
 }
 
 fn none(why: impl fmt::Display) -> Error {
-    Error::new(ErrorKind::Refused, format_args!("there are no credentials for S3: {why}"))
+    Error::refused(format_args!("there are no credentials for S3: {why}"))
 }
 
 fn incomplete(why: impl fmt::Display) -> Error {

@@ -1,6 +1,7 @@
 //! The settings that all AWS tools share: `AWS_*` variables, `~/.aws/config` and
 //! `~/.aws/credentials`. The files are read at each use, because keys in them are rotated.
 
+use super::super::Error;
 use crate::text::file::read_text;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -105,10 +106,11 @@ impl Environment {
 
     /// # Errors
     /// A shared file exists, but cannot be read.
-    pub fn check_files(&self) -> Result<(), String> {
+    pub fn check_files(&self) -> Result<(), Error> {
         let paths = [CONFIG, CREDENTIALS].into_iter().filter_map(|file| self.path(file));
         paths.filter(|path| path.exists()).try_for_each(|path| {
-            read_text(&path).map(drop).map_err(|error| format!("{}: {error}", path.display()))
+            let named = |error| Error::refused(format_args!("{}: {error}", path.display()));
+            read_text(&path).map(drop).map_err(named)
         })
     }
 

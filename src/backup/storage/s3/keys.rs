@@ -30,7 +30,7 @@ impl Keys {
     pub fn read(answer: Answer) -> Result<(Option<Keys>, String), Error> {
         // The clock of this machine may be wrong, or be set later.
         let issued_s = service_time_s(&answer).unwrap_or_else(now_s);
-        let text = answer.text().map_err(|error| web::failure(&error))?;
+        let text = answer.text().map_err(web::failure)?;
         Ok((Keys::parse(&text, issued_s), text))
     }
 

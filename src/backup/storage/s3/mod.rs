@@ -3,7 +3,7 @@
 //!
 //! A larger object is uploaded in parts, and it appears when the last one is there. If that fails,
 //! the parts are deleted; after a crash they stay, invisible,
-//! until a rule of the bucket deletes them.
+//! until a lifecycle rule of the bucket deletes them.
 
 mod credentials;
 mod environment;
@@ -17,8 +17,7 @@ mod xml;
 
 use super::download::Download;
 use super::web::{
-    self, ATTEMPTS, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, limit,
-    now_s,
+    self, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, now_s,
 };
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
 use crate::client::{Answer, Client};
@@ -153,14 +152,13 @@ impl S3 {
             .as_ref()
             .is_some_and(|url| !matches!(split_url(url).0, "http" | "https"))
         {
-            let text = "the endpoint must begin with http:// or https://";
-            return Err(Error::new(ErrorKind::Refused, text));
+            return Err(Error::refused("the endpoint must begin with http:// or https://"));
         }
         let region = settings.region.clone().or_else(|| environment.region());
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
         let read = |file: String| {
-            let text = |error| format!("AWS_CA_BUNDLE: {file}: {error}");
-            std::fs::read(&file).map_err(|error| Error::new(ErrorKind::Refused, text(error)))
+            std::fs::read(&file)
+                .map_err(|error| Error::refused(format!("AWS_CA_BUNDLE: {file}: {error}")))
         };
         let authorities = environment.setting("ca_bundle").map(read).transpose()?;
         Ok(S3 {
@@ -270,23 +268,11 @@ impl S3 {
         let mut headers: Vec<_> =
             headers.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let time_s = now_s() + learned.clock_s;
-        sign::sign(&unsigned, &mut headers, &keys, &learned.region, time_s)
-            .map_err(|text| Error::new(ErrorKind::Refused, text))?;
+        sign::sign(&unsigned, &mut headers, &keys, &learned.region, time_s)?;
         let question = if query.is_empty() { "" } else { "?" };
-        let mut request = client
-            .request(call.method, &format!("{scheme_and_host}{path}{question}{query}"))
-            .timeout(limit(call.method, call.body, until))
-            .attempts(ATTEMPTS)
-            // Whatever is done twice here has the same result.
-            .repeatable()
-            .answer_bytes_max(u64::MAX);
-        for (name, value) in &headers {
-            request = request.header(name, value);
-        }
-        if !call.body.is_empty() {
-            request = request.body(call.body);
-        }
-        request.send().map_err(|error| web::failure(&error))
+        let url = format!("{scheme_and_host}{path}{question}{query}");
+        let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        web::send(client, call.method, &url, headers, call.body, until)
     }
 
     /// Takes the time from a refusal. Returns whether the request was signed with a wrong one.
@@ -345,7 +331,7 @@ impl S3 {
                 }
                 Ok(text) if text.contains(&format!("</{wanted}>")) => return Ok(text),
                 Ok(_) => self.misunderstood(format_args!("no {wanted}")),
-                Err(error) => web::failure(&error),
+                Err(error) => web::failure(error),
             };
             if !retries.wait() {
                 return Err(error);
@@ -365,7 +351,7 @@ impl S3 {
         Ok(tag.to_owned())
     }
 
-    fn head_of(&self, key: &str, until: Instant) -> Result<Option<Head>, Error> {
+    fn head_object(&self, key: &str, until: Instant) -> Result<Option<Head>, Error> {
         let call = Call { method: "HEAD", key, query: &[], headers: &[], body: &[] };
         let answer = match self.send(&self.clients.usual, &call, until) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -397,7 +383,7 @@ impl S3 {
 
     fn is_last_upload(&self, key: &str, bytes: u64, metadata: &Metadata, until: Instant) -> bool {
         let wanted = Head { bytes, metadata: metadata.clone() };
-        self.head_of(key, until).is_ok_and(|found| found == Some(wanted))
+        self.head_object(key, until).is_ok_and(|found| found == Some(wanted))
     }
 
     /// Uploads the parts of an object: the first one, which is in `object`, and all that follow.
@@ -416,7 +402,7 @@ impl S3 {
             let number = (tags.len() + 1).to_string();
             if tags.len() == PARTS_MAX {
                 let text = format!("{}: the object is too large", self.display_url(key));
-                return Err(Error::new(ErrorKind::Refused, text));
+                return Err(Error::refused(text));
             }
             let sum = md5(&part);
             let headers: Vec<_> = sum.iter().map(|sum| ("content-md5", sum.as_str())).collect();
@@ -529,7 +515,7 @@ impl Storage for S3 {
     }
 
     fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
-        self.head_of(&self.key(name)?, end_of(timeout))
+        self.head_object(&self.key(name)?, end_of(timeout))
     }
 
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {

@@ -4,9 +4,6 @@ use super::super::{ErrorKind, web};
 use super::xml::element;
 use crate::client::Answer;
 use std::fmt;
-use std::io::Read;
-
-const ERROR_BYTES_MAX: u64 = 64 * 1024;
 
 /// Codes of failures that pass, whatever status they come with.
 const TRANSIENT: [&str; 18] = [
@@ -44,10 +41,7 @@ impl Refusal {
     pub fn read(answer: Answer) -> Refusal {
         let status = answer.status();
         let region = answer.header("x-amz-bucket-region").and_then(region);
-        let mut text = Vec::new();
-        // The status is more important than an error here.
-        let _ = answer.take(ERROR_BYTES_MAX).read_to_end(&mut text);
-        let refusal = Refusal::of(status, &String::from_utf8_lossy(&text));
+        let refusal = Refusal::of(status, &web::refusal_text(answer));
         Refusal { region: region.or(refusal.region), ..refusal }
     }
 

@@ -1,5 +1,6 @@
 //! Signs requests (AWS Signature Version 4, in the header `Authorization`). A pure function.
 
+use super::super::Error;
 use super::keys::Keys;
 use crate::text::time::compact_utc;
 use crate::tls::digest::{hmac_sha256, sha256};
@@ -34,7 +35,7 @@ pub fn sign(
     keys: &Keys,
     region: &str,
     unix_s: i64,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let Unsigned { service, method, host, path, query, body } = request;
     let time = compact_utc(unix_s);
     let body_hash = hex::encode(sha256(body));
@@ -57,9 +58,9 @@ pub fn sign(
         format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex::encode(sha256(canonical.as_bytes())));
     let mut key = format!("AWS4{}", keys.secret).into_bytes();
     for part in [day, region, *service, "aws4_request"] {
-        key = hmac_sha256(&key, part.as_bytes())?;
+        key = hmac_sha256(&key, part.as_bytes()).map_err(Error::refused)?;
     }
-    let signature = hex::encode(hmac_sha256(&key, text.as_bytes())?);
+    let signature = hex::encode(hmac_sha256(&key, text.as_bytes()).map_err(Error::refused)?);
     let id = &keys.id;
     let value = format!(
         "AWS4-HMAC-SHA256 Credential={id}/{scope},SignedHeaders={names},Signature={signature}"

@@ -1,7 +1,7 @@
 //! Gets the temporary keys of a role from the AWS Security Token Service.
 
+use super::super::Error;
 use super::super::web::{self, Clients, clock_error_s, encode, left, now_s};
-use super::super::{Error, ErrorKind};
 use super::environment::Section;
 use super::keys::Keys;
 use super::refusal::Refusal;
@@ -49,15 +49,11 @@ impl Sts<'_> {
             vec![("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
         if let Proof::Keys(keys) = proof {
             let unsigned = Unsigned { service: "sts", method: "POST", host, path, query: "", body };
-            sign::sign(&unsigned, &mut headers, keys, self.region, time_s)
-                .map_err(|text| Error::new(ErrorKind::Refused, text))?;
+            sign::sign(&unsigned, &mut headers, keys, self.region, time_s)?;
         }
-        let mut request = self.clients.usual.post(&format!("{scheme}://{host}{path}"));
-        for (name, value) in &headers {
-            request = request.header(name, value);
-        }
-        let answer = request.body(body).repeatable().timeout(left(self.until)).send();
-        answer.map_err(|error| web::failure(&error))
+        let request = self.clients.usual.post(&format!("{scheme}://{host}{path}"));
+        let request = headers.iter().fold(request, |it, (name, value)| it.header(name, value));
+        request.body(body).repeatable().timeout(left(self.until)).send().map_err(web::failure)
     }
 }
 
