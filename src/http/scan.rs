@@ -190,22 +190,23 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// Skips characters that are not special in a string, eight bytes at a time. A quote, a backslash
-/// or a control character may follow within the next eight bytes.
+/// Skips characters that are not special in a string, eight bytes at a time. It may stop early in
+/// the last seven bytes of the text.
 fn skip_plain(bytes: &[u8], mut at: usize) -> usize {
     const ONES: u64 = u64::from_ne_bytes([0x01; 8]);
     const HIGHS: u64 = u64::from_ne_bytes([0x80; 8]);
     const CONTROLS: u64 = u64::from_ne_bytes([0x20; 8]);
     // Sets the highest bit of each byte that is zero. By a carry, bytes above a zero may be set
-    // too, but without any zero the result is always 0.
+    // too, but the lowest one is always right.
     let zeros = |word: u64| word.wrapping_sub(ONES) & !word & HIGHS;
     while let Some(chunk) = bytes.get(at..at + 8) {
-        let word = u64::from_ne_bytes(chunk.try_into().expect("a chunk has eight bytes"));
+        let word = u64::from_le_bytes(chunk.try_into().expect("a chunk has eight bytes"));
         let quote = zeros(word ^ u64::from_ne_bytes([b'"'; 8]));
         let backslash = zeros(word ^ u64::from_ne_bytes([b'\\'; 8]));
         let control = word.wrapping_sub(CONTROLS) & !word & HIGHS;
-        if quote | backslash | control != 0 {
-            break;
+        let special = quote | backslash | control;
+        if special != 0 {
+            return at + special.trailing_zeros() as usize / 8;
         }
         at += 8;
     }
@@ -263,15 +264,9 @@ fn unicode_escape(text: &str) -> Result<(char, &str), Malformed> {
 }
 
 fn four_digits(text: &str) -> Result<(u32, &str), Malformed> {
-    let digits = text
-        .as_bytes()
-        .get(..4)
-        .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-        .ok_or(Malformed)?;
-    let unit = digits
-        .iter()
-        .fold(0, |unit, &digit| unit << 4 | char::from(digit).to_digit(16).unwrap_or(0));
-    Ok((unit, &text[4..]))
+    // `from_str_radix` would take a sign.
+    let digits = text.get(..4).filter(|digits| !digits.starts_with('+')).ok_or(Malformed)?;
+    Ok((u32::from_str_radix(digits, 16).map_err(|_| Malformed)?, &text[4..]))
 }
 
 #[cfg(test)]
@@ -312,6 +307,18 @@ mod tests {
             [r#""\u12""#, r#""\u12g4""#, r#""\"#, r#""abc"#, "\"a\nb\"", r#""\é""#, r#""\u+123""#]
         {
             assert_eq!(Scanner::new(text).string(), Err(Malformed), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_special_character_is_found_at_every_offset() {
+        for offset in 0..20 {
+            for special in ["\"", "\\n", "\\\"#", "\\\\]", "\u{1f} ", "é!"] {
+                let text = format!("\"{}{special}and some more\"", "a".repeat(offset));
+                let expected = serde_json::Deserializer::from_str(&text).into_iter().next();
+                let expected: Option<String> = expected.expect("it is not empty").ok();
+                assert_eq!(Scanner::new(&text).string().ok().map(String::from), expected, "{text}");
+            }
         }
     }
 

@@ -5,13 +5,15 @@ use base64::engine::general_purpose::STANDARD;
 
 /// Appends a quoted base64 string.
 pub fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+    write_encoded(out, bytes, &STANDARD);
+}
+
+pub(crate) fn write_encoded(out: &mut Vec<u8>, bytes: &[u8], engine: &impl Engine) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    let written = STANDARD
-        .encode_slice(bytes, &mut out[start..])
-        .expect("room for the padded length was made");
-    out.truncate(start + written);
+    let written = engine.encode_slice(bytes, &mut out[start..]);
+    out.truncate(start + written.expect("the padded length was reserved"));
     out.push(b'"');
 }
 

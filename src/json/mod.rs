@@ -26,6 +26,7 @@ mod time;
 mod value;
 
 pub(crate) use advice::with_limit;
+pub(crate) use blob::write_encoded;
 pub use change::{Values, write_change, write_event};
 pub use indent::indent;
 pub use literal::write_literal;

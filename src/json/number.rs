@@ -44,7 +44,7 @@ pub fn write_f64(out: &mut Vec<u8>, value: f64) {
     Decimal::parse(shortest).write(out, (PLAIN_MIN..PLAIN_END).contains(&magnitude))
 }
 
-/// A float has at most 17 significant digits; there is room for a few zeros more.
+/// A float has at most 17 significant digits; there is space for a few zeros more.
 const DIGITS_MAX: usize = 24;
 
 /// The digits of a float, which is 0.d1d2d3... * 10^point.

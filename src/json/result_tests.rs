@@ -23,7 +23,7 @@ fn columns(of: &[(&str, &str)]) -> Vec<Column> {
 fn rows(encoder: &mut ResultEncoder, of: &[(&str, &str)], rows: &[&[V<'_>]]) {
     encoder.begin_rows(&columns(of));
     for row in rows {
-        encoder.row(row).expect("room");
+        encoder.row(row).expect("capacity");
     }
     encoder.end_rows(0.5);
 }
@@ -134,7 +134,7 @@ fn an_error_removes_the_rows_of_its_statement() {
                 e.write(1, 1, 0.5);
                 e.begin_rows(&columns(&[("a", "text")]));
                 for _ in 0..rows_before {
-                    e.row(&[V::Text(b"{[\"")]).expect("room");
+                    e.row(&[V::Text(b"{[\"")]).expect("capacity");
                 }
                 e.error("query timeout", true);
                 rows(e, &[("b", "")], &[&[V::Integer(1)]]);

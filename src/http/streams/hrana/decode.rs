@@ -1,5 +1,8 @@
 //! Reads the JSON of requests, without a tree in between. Members may come in any order. Unknown
 //! ones are skipped, and `null` is the same as none.
+//!
+//! serde's derive takes as many lines for this and more instructions: it refuses half a surrogate
+//! pair and repeated members, and its tagged enums cannot read numbers of arbitrary precision.
 
 use super::Shape;
 use crate::command::{Condition, Parameter, Statement, Step, Value};
@@ -7,7 +10,6 @@ use crate::http::scan::{Malformed, Scanner};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use std::borrow::Cow;
-use std::fmt;
 
 /// Most requests and steps in one body or message.
 const ITEMS_MAX: usize = 250_000;
@@ -15,9 +17,11 @@ const ITEMS_MAX: usize = 250_000;
 const CONDITION_DEPTH_MAX: usize = 32;
 
 /// Why a request cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unreadable {
+    #[error("the request is not valid JSON")]
     Json,
+    #[error("{0}")]
     Protocol(Cow<'static, str>),
 }
 
@@ -431,15 +435,6 @@ impl From<Malformed> for Unreadable {
     }
 }
 
-impl fmt::Display for Unreadable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Unreadable::Json => f.write_str("the request is not valid JSON"),
-            Unreadable::Protocol(text) => f.write_str(text),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -462,6 +457,7 @@ mod tests {
             (r#"{"type":"float","value":3}"#, Value::Real(3.0)),
             (r#"{"type":"float","value":-1e999}"#, Value::Real(f64::NEG_INFINITY)),
             (r#"{"type":"text","value":"a\u0000é"}"#, Value::Text("a\0é".into())),
+            (r#"{"type":"text","value":"a","value":"\ud800"}"#, Value::Text("\u{fffd}".into())),
             (r#"{"type":"blob","base64":"AQI"}"#, Value::Blob(vec![1, 2])),
             (r#"{"type":"blob","base64":"AQI=","more":[{}]}"#, Value::Blob(vec![1, 2])),
         ] {

@@ -1,4 +1,5 @@
-//! Writes results and errors as JSON.
+//! Writes results and errors as JSON. Results are written by hand, because serde's derive takes
+//! two to three times the instructions, and cannot take back a step that exceeds the size limit.
 
 use super::Shape;
 use crate::auth::Credentials;
@@ -7,27 +8,28 @@ use crate::coordinator::Answer;
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::{headers, reply};
 use crate::json::{with_limit, write_array, write_f64, write_i64, write_string, write_u64};
-use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use serde::Serialize;
 use std::time::Duration;
 
 /// `@libsql/client` reads an error only if its content type is exactly this.
 pub(super) const JSON: &str = "application/json";
 
 /// An error as drivers get it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(in crate::http::streams) struct Fault {
-    pub code: &'static str,
-    extended_code: &'static str,
     pub message: String,
+    pub code: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    extended_code: Option<&'static str>,
 }
 
 impl Fault {
     pub fn new(code: &'static str, message: impl Into<String>) -> Fault {
-        Fault { code, extended_code: code, message: message.into() }
+        Fault { code, extended_code: None, message: message.into() }
     }
 
-    /// The client has broken a rule of the protocol.
+    /// The client has violated the protocol.
     pub fn protocol(message: impl Into<String>) -> Fault {
         Fault::new("PROTOCOL_ERROR", message)
     }
@@ -46,15 +48,7 @@ impl Fault {
     }
 
     pub fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(b"{\"message\":");
-        write_string(out, self.message.as_bytes());
-        out.extend_from_slice(b",\"code\":");
-        write_string(out, self.code.as_bytes());
-        if self.extended_code != self.code {
-            out.extend_from_slice(b",\"extended_code\":");
-            write_string(out, self.extended_code.as_bytes());
-        }
-        out.push(b'}');
+        serde_json::to_writer(out, self).expect("strings are JSON");
     }
 
     /// To a driver, an error status means that its stream is dead. Go's reads only `error`.
@@ -94,7 +88,8 @@ impl From<SqlError> for Fault {
     fn from(SqlError { code, message }: SqlError) -> Fault {
         let message = with_limit(&message).into_owned();
         let message = if code.0 > 0 { format!("SQLite error: {message}") } else { message };
-        Fault { code: code.name(), extended_code: code.extended_name(), message }
+        let extended_code = Some(code.extended_name()).filter(|name| *name != code.name());
+        Fault { code: code.name(), extended_code, message }
     }
 }
 
@@ -348,12 +343,7 @@ pub(super) fn write_real(out: &mut Vec<u8>, real: f64) {
 
 /// Without padding: Go's driver reads a padded blob as NULL.
 pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.push(b'"');
-    let start = out.len();
-    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    let written = STANDARD_NO_PAD.encode_slice(bytes, &mut out[start..]);
-    out.truncate(start + written.expect("room for the padded length was made"));
-    out.push(b'"');
+    crate::json::write_encoded(out, bytes, &STANDARD_NO_PAD);
 }
 
 fn write_value(out: &mut Vec<u8>, value: &Value) {

@@ -381,7 +381,7 @@ impl Shared {
 
 impl Runner {
     /// Does jobs until none is left or one has to wait. `has_news`: the connection does not know of
-    /// the last answer yet. It is told as late as possible, so that answers leave together.
+    /// the last answer yet. It is notified as late as possible, so that answers leave together.
     fn run(mut self, mut has_news: bool) {
         let shared = Arc::clone(&self.shared);
         loop {
@@ -504,8 +504,8 @@ impl Cursor {
         )?;
         let mut charge = Charge::none(&streams.cursors);
         if !charge.set(lines.len() as u64) {
-            let text = "the batch has run, but this node has no room for the rows of another cursor \
-                 (-memory-budget)";
+            let text = "the batch has run, but this node has no capacity for the rows of another \
+                 cursor (-memory-budget)";
             return Err(Fault::new(crate::command::Code::TOO_LARGE.name(), text));
         }
         Ok(Cursor { lines, fetched: 0, _charge: charge })
@@ -530,7 +530,7 @@ fn no_cursor() -> Fault {
     Fault::new("CURSOR_NOT_OPEN", "the cursor is not open")
 }
 
-/// The client has broken a rule of the protocol.
+/// The client has violated the protocol.
 fn broken(reason: impl Into<String>) -> Closing {
     Closing::new(Closing::POLICY, reason)
 }

@@ -58,7 +58,7 @@ impl Texts {
         if !self.charge.set(bytes) {
             return Err(Fault::new(
                 "SQL_STORE_TOO_MANY",
-                "this node has no room for more SQL texts (-memory-budget)",
+                "this node has no capacity for more SQL texts (-memory-budget)",
             ));
         }
         self.bytes = bytes;

@@ -133,7 +133,7 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
 /// Stores and resolves texts for all requests before any runs: that depends on no result.
 ///
 /// # Errors
-/// The client has broken a rule of the protocol.
+/// The client has violated the protocol.
 pub(super) fn actions(requests: Vec<Request>, texts: &mut Texts) -> Result<Vec<Action>, Fault> {
     let mut expanded = 0;
     let action = |request| {
