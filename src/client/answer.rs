@@ -88,7 +88,7 @@ impl Read for Answer {
 impl fmt::Debug for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Answer")
-            .field("place", &self.endpoint)
+            .field("endpoint", &self.endpoint)
             .field("status", &self.status)
             .finish_non_exhaustive()
     }

@@ -15,7 +15,7 @@
 //! - Proxies come from the environment (`proxy`).
 //! - Passwords, tokens and signatures are never in an error, in `Debug` or in the log. This is why
 //!   errors name only the scheme, host and port of a URL.
-//! - Redirects are not followed: they would take credentials to another place. A caller may follow
+//! - Redirects are not followed: they would take credentials to another host. A caller may follow
 //!   those that `redirected` accepts.
 //!
 //! | part | what it does |

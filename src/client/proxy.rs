@@ -17,8 +17,8 @@ pub struct Proxies(Arc<ProxyPolicy>);
 
 #[derive(Default)]
 struct ProxyPolicy {
-    http: Option<Result<Proxy, String>>,
-    https: Option<Result<Proxy, String>>,
+    http: Option<Result<Proxy, Error>>,
+    https: Option<Result<Proxy, Error>>,
     direct: Vec<Direct>,
 }
 
@@ -62,7 +62,7 @@ impl Proxies {
         };
         let proxy = |name: &str| {
             let (name, value) = find(name).or_else(|| find("ALL_PROXY"))?;
-            Some(Proxy::parse(&value).map_err(|reason| format!("the variable {name}: {reason}")))
+            Some(Proxy::parse(&value).map_err(|error| error.at(&format!("the variable {name}"))))
         };
         let direct = find("NO_PROXY").map_or_else(Vec::new, |(_, list)| {
             list.split([',', ' ']).filter_map(Direct::parse).collect()
@@ -90,13 +90,13 @@ impl Proxies {
         if is_here || self.0.direct.iter().any(|each| each.covers(&host, address, port)) {
             return Ok(None);
         }
-        proxy.as_ref().map(Some).map_err(|text| Error::new(ErrorKind::Invalid, text))
+        proxy.as_ref().map(Some).map_err(|error| Error::new(error.kind(), error))
     }
 }
 
 impl fmt::Debug for Proxies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let endpoint = |proxy: &Option<Result<Proxy, String>>| match proxy {
+        let endpoint = |proxy: &Option<Result<Proxy, Error>>| match proxy {
             Some(Ok(proxy)) => format!("{}:{}", proxy.host, proxy.port),
             Some(Err(_)) => "invalid".to_owned(),
             None => "none".to_owned(),
@@ -109,12 +109,13 @@ impl fmt::Debug for Proxies {
 }
 
 impl Proxy {
-    fn parse(text: &str) -> Result<Proxy, String> {
+    fn parse(text: &str) -> Result<Proxy, Error> {
         let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
         if !url.to_ascii_lowercase().starts_with("http://") {
-            return Err("only proxies of the form http://host:port are supported".to_owned());
+            let text = "only proxies of the form http://host:port are supported";
+            return Err(Error::new(ErrorKind::Invalid, text));
         }
-        let target = Target::parse(&url).map_err(|error| error.to_string())?;
+        let target = Target::parse(&url)?;
         let (host, port) = host_and_port(&target.uri);
         let authorization = target.credentials.map(|(name, password)| {
             format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))

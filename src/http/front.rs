@@ -44,7 +44,7 @@ pub struct Api {
     pub access: Arc<AccessControl>,
     /// The changes of the database.
     pub changes: Arc<Hub>,
-    /// Where this node looks for others.
+    /// How this node discovers others.
     pub source: Arc<dyn Discovery>,
     pub reloader: Reloader,
     /// `None`: the API speaks plain HTTP.

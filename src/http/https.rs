@@ -35,12 +35,15 @@ impl Https {
             reminder: Reminder::default(),
             failure_logged: Rarely::default(),
         };
-        https.log_settings()?;
+        if let (Some(path), None) = (&config.authorities, &config.clients) {
+            check_authorities(path)?;
+        }
+        https.log_settings();
         https.remind();
         Ok(https)
     }
 
-    fn log_settings(&self) -> Result<(), String> {
+    fn log_settings(&self) {
         let HttpsConfig { files, authorities, clients } = &self.config;
         let mut line = format!(
             "secure HTTPS server enabled with cert {}, key {}",
@@ -55,8 +58,7 @@ impl Https {
             line += &format!(", required client common name {name:?}");
         }
         log::info!(target: "http", "{line}");
-        if let (Some(path), None) = (authorities, clients) {
-            check_authorities(path)?;
+        if authorities.is_some() && clients.is_none() {
             log::warn!(
                 target: "http",
                 "clients need no certificate: -http-ca-cert has no effect without -http-verify-client"
@@ -68,7 +70,6 @@ impl Https {
                 "clients need only a certificate of any public authority: name your own with -http-ca-cert"
             );
         }
-        Ok(())
     }
 
     /// The files that [`Https::reload`] reads.

@@ -121,7 +121,7 @@ pub struct Params {
     pub format: Option<String>,
     /// The tables in a backup as SQL, or whose changes the client wants. Empty means all tables.
     pub tables: Vec<String>,
-    /// The place behind which the changes begin.
+    /// The cursor behind which the changes begin.
     pub since: Option<String>,
     /// Changes have no values, only rowids (`rows=ids`).
     pub row_ids_only: bool,

@@ -1,7 +1,7 @@
-//! Refuses requests that a page of another site made a browser send. Whoever looks at a hostile
-//! page while a node runs on his machine must not lose his data, even if the node has no users.
+//! Refuses requests that a page of another site made a browser send. Whoever opens a hostile
+//! page while a node runs on their machine must not lose data, even if the node has no users.
 //!
-//! Browsers say where a request comes from; other programs do not, and are not looked at. Pure
+//! Browsers say where a request comes from; other programs do not, and are not checked. Pure
 //! functions.
 
 use super::engine::Headers;

@@ -2,7 +2,7 @@
 //!
 //! This runs for every write. So it reads the body only once, builds no tree of JSON values, and
 //! allocates once for each string. The error texts are part of the API. The client gets the first
-//! error in the body; but if the JSON of an element is invalid, it is told that, and not what else
+//! error in the body; but if the JSON of an element is invalid, it gets that, and not what else
 //! is wrong with the element. Pure functions.
 
 use super::scan::{Malformed, Scanner};

@@ -19,11 +19,11 @@ pub enum Values {
 
 /// Appends one change as an object: its entry, when that was written (milliseconds since the Unix
 /// epoch), and what has changed.
-pub fn write_change(out: &mut Vec<u8>, placed: &ListedChange, values: Values) {
+pub fn write_change(out: &mut Vec<u8>, listed: &ListedChange, values: Values) {
     let mut object = ObjectWriter::new(out);
-    object.u64("index", placed.place.index.0);
-    object.i64("commit_timestamp", placed.time_us / 1000);
-    write_members(&mut object, &placed.change, values);
+    object.u64("index", listed.place.index.0);
+    object.i64("commit_timestamp", listed.time_us / 1000);
+    write_members(&mut object, &listed.change, values);
     object.end();
 }
 

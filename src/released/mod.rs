@@ -7,6 +7,7 @@ pub(crate) mod cli;
 pub(crate) mod cluster;
 mod coordinator;
 pub(crate) mod db;
+pub(crate) mod http;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod server;
@@ -34,8 +35,4 @@ pub(crate) mod auth {
 
 pub(crate) mod command {
     pub use crate::command::batch::Observed as Told;
-}
-
-pub(crate) mod http {
-    pub use crate::json;
 }

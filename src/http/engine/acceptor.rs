@@ -150,7 +150,7 @@ impl Acceptor {
                 Err(Errno::AGAIN) => return,
                 Err(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOBUFS) => {
                     count(&self.shared.counters.accept_errors);
-                    self.make_room(number);
+                    self.free_slot(number);
                     return;
                 }
                 // The client has disconnected while it was waiting, or the network has failed. The
@@ -206,7 +206,7 @@ impl Acceptor {
 
     /// There is no file descriptor for the waiting client. Closes the connections that were idle
     /// longest; if none is idle, disconnects this client.
-    fn make_room(&mut self, number: usize) {
+    fn free_slot(&mut self, number: usize) {
         if self.shared.evict(Phase::Idle, EVICTIONS_MAX) == 0 {
             self.reserve = None;
             if let Some(listener) = self.listeners.get(number)

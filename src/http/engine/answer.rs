@@ -93,7 +93,7 @@ impl Conn {
         self.answer_sent(worker)
     }
 
-    /// The socket is full. Stores the rest of the answer until the socket has room.
+    /// The socket is full. Stores the rest of the answer until the socket is writable.
     fn write_later(&mut self, worker: &mut Worker, body: Vec<u8>, at: usize) -> NextStep {
         let shared = Arc::clone(&worker.shared);
         worker.enter_handler();
@@ -106,7 +106,7 @@ impl Conn {
                 output
             }
             Err(error) => {
-                log::warn!("an answer is cut off, there is no room to keep it: {error}");
+                log::warn!("an answer is cut off, there is no space to keep it: {error}");
                 count(&shared.counters.cut);
                 return NextStep::Close;
             }
@@ -118,7 +118,7 @@ impl Conn {
         let ends_ms = now + deadlines.answer_ms;
         self.deadline_ms = window.ends_ms.min(ends_ms);
         self.stage = ConnStage::Writing(Box::new(Writing { output, ends_ms, window }));
-        // If the socket has room again already, this call causes an event.
+        // If the socket is writable again already, this call causes an event.
         match shared.poller.watch_output(self.socket.descriptor(), self.token.0) {
             Ok(()) => NextStep::Park,
             Err(_) => NextStep::Close,

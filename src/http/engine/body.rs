@@ -1,9 +1,9 @@
-//! Collects a request's body while it arrives: in memory if it is small and there is room,
+//! Collects a request's body while it arrives: in memory if it is small and memory is free,
 //! otherwise in a scratch file. Writing to the file may block.
 
 use super::Body;
 use super::budget::{ByteBudget, Charge, ScratchFiles};
-use super::config::{BODY_MEMORY_BYTES_MAX, DISK_LOOK_BYTES, SCRATCH_BYTES_MAX};
+use super::config::{BODY_MEMORY_BYTES_MAX, DISK_CHECK_BYTES, SCRATCH_BYTES_MAX};
 use super::head::Refusal;
 use super::intake;
 use crate::sys::descriptors::Descriptors;
@@ -26,7 +26,7 @@ pub struct BodySink {
     commas: u64,
 }
 
-/// There is no room for the body.
+/// There is no space for the body.
 const NO_CAPACITY: Refusal = Refusal(503);
 
 impl BodySink {
@@ -45,9 +45,9 @@ impl BodySink {
     /// Adds bytes. Returns whether this call moved the body from memory to a file.
     ///
     /// # Errors
-    /// 503 if the body has to be in a file and there is no room for it.
+    /// 503 if the body has to be in a file and there is no space for it.
     pub fn push(&mut self, data: &[u8], scratch: &ScratchFiles) -> Result<bool, Refusal> {
-        let checked = self.bytes / DISK_LOOK_BYTES;
+        let checked = self.bytes / DISK_CHECK_BYTES;
         self.bytes += data.len() as u64;
         if intake::COUNTED_BYTES.contains(&self.bytes) {
             self.commas += memchr::memchr_iter(b',', data).count() as u64;
@@ -64,7 +64,7 @@ impl BodySink {
         }
         // Only the disk bounds a file to load.
         if !self.file_charge.set(self.bytes.min(SCRATCH_BYTES_MAX / 2))
-            || checked < self.bytes / DISK_LOOK_BYTES && !scratch.has_capacity()
+            || checked < self.bytes / DISK_CHECK_BYTES && !scratch.has_capacity()
         {
             return Err(NO_CAPACITY);
         }
@@ -102,7 +102,7 @@ impl BodySink {
         self.file.is_some() || self.memory.len() + more > BODY_MEMORY_BYTES_MAX
     }
 
-    /// Makes room in memory for `more` bytes if the limits allow it. The room doubles with the
+    /// Reserves memory for `more` bytes if the limits allow it. The capacity doubles with the
     /// bytes that have really arrived, and not with the length that the client announces.
     fn fits(&mut self, more: usize) -> bool {
         let need = self.memory.len() + more;

@@ -1,5 +1,8 @@
 //! The limits, the configuration and the counters of the engine.
 
+#[doc(hidden)]
+pub use crate::released::http::engine_config::*;
+
 use super::Encrypt;
 use std::fmt;
 use std::path::PathBuf;
@@ -21,7 +24,7 @@ pub const CHUNK_BYTES_MAX: u64 = 1 << 40;
 pub const BODY_MEMORY_BYTES_MAX: usize = 256 * 1024;
 /// Most bytes of memory that all connections together use for heads and bodies that are still
 /// arriving, and for answers that are still being sent. When this memory is used up, bodies and
-/// answers go to scratch files, and a connection that needs room for its head gets status 503.
+/// answers go to scratch files, and a connection that needs space for its head gets status 503.
 /// This is the value for a memory budget of 192 MiB, and it scales with the budget.
 pub const BUFFERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Most bytes of all scratch files together. When they are used up, a body gets status 503 and an
@@ -29,10 +32,10 @@ pub const BUFFERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const SCRATCH_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Bytes that must stay free on the disk of the scratch files; otherwise a body gets status 503.
 /// The log and the database may be on the same disk, and a node whose disk is full must stop.
-/// Checked each time that a body has grown by [`DISK_LOOK_BYTES`].
+/// Checked each time that a body has grown by `DISK_CHECK_BYTES`.
 pub const DISK_FREE_BYTES_MIN: u64 = 128 * 1024 * 1024;
 /// See [`DISK_FREE_BYTES_MIN`].
-pub const DISK_LOOK_BYTES: u64 = 8 * 1024 * 1024;
+pub(crate) const DISK_CHECK_BYTES: u64 = 8 * 1024 * 1024;
 /// Most workers that write to scratch files at the same time, so that a very slow disk does not
 /// block all workers. A body then waits and is not read meanwhile. An answer that finds no memory
 /// either is cut off.
@@ -41,9 +44,9 @@ pub const DISK_WRITERS_MAX: usize = 3;
 /// at once, the client could get a reset instead of the answer.
 pub const LINGER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Most requests of one connection that are answered before other connections are served.
-pub const TURN_REQUESTS_MAX: u32 = 32;
+pub(crate) const SLICE_REQUESTS_MAX: u32 = 32;
 /// Most reads from one connection before other connections are served.
-pub const TURN_READS_MAX: u32 = 32;
+pub(crate) const SLICE_READS_MAX: u32 = 32;
 /// Most TLS handshakes that have begun and wait for their clients. For a further one, the oldest is
 /// ended. Each needs some ten kilobytes.
 pub const HANDSHAKES_MAX: usize = 512;
@@ -177,7 +180,7 @@ pub struct CounterValues {
     pub accept_errors: u64,
     /// Connections that got status 503 or were closed, because there were too many.
     pub refused: u64,
-    /// Idle connections closed to make room.
+    /// Idle connections closed to free a slot.
     pub evicted: u64,
     /// TLS handshakes that are complete.
     pub handshakes: u64,

@@ -5,7 +5,7 @@
 //! that sends more requests without waiting fills the kernel's buffers and then has to wait.
 //! `receive` reads bodies, `answer` writes answers.
 
-use super::config::{Deadlines, TURN_READS_MAX, TURN_REQUESTS_MAX, count};
+use super::config::{Deadlines, SLICE_READS_MAX, SLICE_REQUESTS_MAX, count};
 use super::feed::Feeding;
 use super::handshake::Handshake;
 use super::head::{self, HeadScan, Refusal};
@@ -163,7 +163,7 @@ impl Conn {
         match &self.stage {
             ConnStage::Handshake(handshake) if handshake.has_begun() => Phase::Handshake,
             ConnStage::Handshake(handshake) if handshake.is_queued => Phase::Head,
-            // To close it would make no room for another.
+            // To close it would free no slot for another.
             ConnStage::Handshake(_) | ConnStage::Head(..) if self.is_surplus => Phase::Head,
             ConnStage::Handshake(_) | ConnStage::Head(..) if self.is_awaited => Phase::Head,
             ConnStage::Handshake(_) => Phase::Idle,
@@ -315,7 +315,7 @@ impl Conn {
             Ok(Some((start, end))) => {
                 self.is_probe = spare::is_probe(worker.input.filled());
                 slice.requests += 1;
-                if slice.requests > TURN_REQUESTS_MAX {
+                if slice.requests > SLICE_REQUESTS_MAX {
                     *scan = HeadScan::default();
                     return NextStep::Yield;
                 }
@@ -358,7 +358,7 @@ impl Conn {
     /// Reads once into the worker's buffer.
     pub(super) fn read_more(&mut self, worker: &mut Worker, slice: &mut SliceUsage) -> NextStep {
         slice.reads += 1;
-        if slice.reads > TURN_READS_MAX {
+        if slice.reads > SLICE_READS_MAX {
             return NextStep::Yield;
         }
         let most = if worker.is_spare { spare::READ_BYTES_MAX } else { usize::MAX };

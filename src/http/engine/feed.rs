@@ -241,7 +241,7 @@ impl Conn {
             start_moved: feeding.moved,
         });
         self.deadline_ms = window.ends_ms;
-        // If the socket has room again already, this call causes an event.
+        // If the socket is writable again already, this call causes an event.
         match shared.poller.watch_output(self.socket.descriptor(), self.token.0) {
             Ok(()) => NextStep::Park,
             Err(_) => NextStep::Close,

@@ -2,7 +2,7 @@
 //!
 //! The first step of a handshake needs about a millisecond of processor time, as much as many
 //! requests. So [`HandshakeQueue`] lets only a part of the workers compute first steps, and the
-//! others serve requests meanwhile. Clients at different addresses take turns: one that opens
+//! others serve requests meanwhile. Addresses are served round-robin: a client that opens
 //! hundreds of connections delays no client but itself.
 //!
 //! A connection that waits for a permit, or has sent nothing yet, has no memory for encryption. The
@@ -104,7 +104,7 @@ impl Conn {
                 NextStep::Again
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                // If the socket has room again already, this call causes an event.
+                // If the socket is writable again already, this call causes an event.
                 let has_output = self.socket.has_output();
                 if has_output
                     && shared.poller.watch_output(self.socket.descriptor(), self.token.0).is_err()
@@ -143,8 +143,8 @@ fn use_https() -> Response {
     Response { body: super::ResponseBody::Bytes(text.into()), ..reply::plain(400) }
 }
 
-/// Decides which connection may compute the first step of its handshake. The others wait. Each
-/// address in its turn may send one of its connections, in the order in which they came.
+/// Decides which connection may compute the first step of its handshake. The others wait.
+/// Addresses are served round-robin, and the connections of each in the order in which they came.
 pub struct HandshakeQueue {
     max: usize,
     state: Mutex<QueueState>,
@@ -155,7 +155,7 @@ pub struct HandshakeQueue {
 #[derive(Default)]
 struct QueueState {
     taken: usize,
-    /// These were called, but found that another one had taken the turn.
+    /// These were called, but found that another one had taken the permit.
     called: VecDeque<ConnToken>,
     /// The others. Each connection waits at most once.
     waiting: HashMap<Origin, VecDeque<ConnToken>>,
@@ -211,7 +211,7 @@ impl HandshakeQueue {
         HandshakeQueue { max, state: Mutex::default(), begun: AtomicUsize::new(0) }
     }
 
-    /// `true`: it is the turn of this connection, and [`HandshakeQueue::give_back`] must be called
+    /// `true`: this connection has a permit, and [`HandshakeQueue::give_back`] must be called
     /// later. Otherwise the connection gets the signal `RESUME`, and calls this again with
     /// `was_called`.
     fn take(&self, token: ConnToken, address: IpAddr, was_called: bool) -> bool {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn turns_are_in_order_and_pass_over_closed_connections() {
+    fn permits_are_in_order_and_pass_over_closed_connections() {
         let config = EngineConfig { workers_base: 2, ..EngineConfig::default() };
         let shared = EngineShared::new(config, Arc::new(Nothing)).expect("descriptors");
         let tokens: Vec<_> = (0..5).map(|_| shared.slots.take().expect("free")).collect();
@@ -275,18 +275,18 @@ mod tests {
         shared.slots.give_back(tokens[1]);
         handshake_queue.give_back(&shared);
         assert_eq!(called(&shared), Some(tokens[2]), "the first that is still open");
-        // The called one is closed before it takes its turn. Who closes it calls the next.
+        // The called one is closed before it takes its permit. Who closes it calls the next.
         shared.slots.give_back(tokens[2]);
         handshake_queue.call_next(&shared);
         assert_eq!(called(&shared), Some(tokens[3]));
-        // Nobody takes the turn of one that was called.
+        // Nobody takes the permit of one that was called.
         let late = shared.slots.take().expect("free");
         assert!(!handshake_queue.take(late, address, false));
         assert!(handshake_queue.take(tokens[3], address, true));
         handshake_queue.give_back(&shared);
         assert_eq!(called(&shared), Some(tokens[4]));
         assert!(handshake_queue.take(tokens[4], address, true));
-        // Called too early, it keeps its place.
+        // Called too early, it keeps its position.
         handshake_queue.call_next(&shared);
         assert_eq!(called(&shared), Some(late));
         assert!(!handshake_queue.take(late, address, true));

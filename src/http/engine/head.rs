@@ -39,7 +39,7 @@ pub struct Head {
     pub expects_continue: bool,
 }
 
-/// Searches for the end of a head while its bytes arrive. It looks at each byte only once.
+/// Searches for the end of a head while its bytes arrive. It reads each byte only once.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HeadScan {
     /// Number of bytes already checked.

@@ -228,7 +228,7 @@ pub trait Encrypt: Send + Sync + 'static {
     /// There is no memory.
     fn start(&self, stream: TcpStream) -> io::Result<Session>;
 
-    /// Told of each handshake that fails, with the reason. Must not block.
+    /// Called for each handshake that fails, with the reason. Must not block.
     fn failed(&self, peer: SocketAddr, why: &str);
 }
 

@@ -1,5 +1,5 @@
 //! Stores the rest of an answer that the socket did not take at once. It is in memory if there is
-//! room, otherwise in a scratch file, so that slow clients cannot use up the memory.
+//! space, otherwise in a scratch file, so that slow clients cannot use up the memory.
 
 use super::budget::{Charge, ScratchFiles};
 use super::shared::EngineShared;
@@ -38,7 +38,7 @@ impl Output {
     /// file.
     ///
     /// # Errors
-    /// There is no room in memory, and a scratch file cannot be written, or too many workers write
+    /// There is no free memory, and a scratch file cannot be written, or too many workers write
     /// to scratch files already.
     pub fn keep(
         head: &[u8],

@@ -60,7 +60,7 @@ impl Poller {
         Ok(epoll::modify(&self.epoll, source, EventData::new_u64(token), flags)?)
     }
 
-    /// Reports when a connection that this process opens is made, has input, or has room again.
+    /// Reports when a connection that this process opens is made, readable, or writable again.
     ///
     /// # Errors
     /// The kernel has no memory.

@@ -86,7 +86,7 @@ impl Conn {
             }
         }
         if head.expects_continue && worker.input.filled().is_empty() {
-            // The client has read all earlier answers, so that the kernel has room for this line.
+            // The client has read all earlier answers, so that the kernel has space for this line.
             match self.socket.write(CONTINUE, &[]) {
                 Ok(wrote) if wrote == CONTINUE.len() => {}
                 _ => return NextStep::Close,

@@ -22,7 +22,7 @@ pub const ANSWERED: u32 = 1 << 4;
 pub const LATE: u32 = 1 << 5;
 /// The connection can continue what it had to interrupt.
 pub const RESUME: u32 = 1 << 6;
-/// Another connection needs the place: close if idle.
+/// Another connection needs the slot: close if idle.
 pub const EVICT: u32 = 1 << 7;
 /// The engine stops: close if idle.
 pub const STOP: u32 = 1 << 8;
@@ -51,7 +51,7 @@ pub enum Phase {
 /// No deadline.
 pub const NEVER: u64 = u64::MAX;
 
-/// The place of one connection in the table.
+/// The slot of one connection in the table.
 pub struct Slot {
     signals: AtomicU32,
     /// How often the slot was freed. It is a part of the token, so that signals and answers for an

@@ -34,7 +34,7 @@ pub enum Greeting {
 const HANDSHAKE_RECORD: u8 = 22;
 
 impl Socket {
-    /// Looks at the first byte and leaves it where it is.
+    /// Peeks at the first byte and leaves it where it is.
     pub fn greeting(&self) -> Greeting {
         let Socket::Plain(stream) = self else { return Greeting::Tls };
         let mut first = [0u8; 1];
@@ -71,7 +71,7 @@ impl Socket {
         }
     }
 
-    /// Whether a part of the handshake waits until the socket has room.
+    /// Whether a part of the handshake waits until the socket is writable.
     pub fn has_output(&self) -> bool {
         matches!(self, Socket::Tls(session) if session.has_output())
     }

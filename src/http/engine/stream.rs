@@ -4,7 +4,7 @@
 //!
 //! What is sent often comes from a snapshot of the database, which must end when others need it.
 //! So a write that has waited for a moment returns `Interrupted`, and its caller can check whether
-//! to go on. `write_all` goes on without looking.
+//! to go on. `write_all` goes on without a check.
 
 use super::config::Deadlines;
 use super::shared::EngineShared;
@@ -16,7 +16,7 @@ const CHUNK_BYTES: usize = 32 * 1024;
 /// Bytes of the line with a chunk's size, before its data.
 const SIZE_LINE_BYTES: usize = 8;
 /// How long a write waits before it returns `Interrupted`. The deadlines are checked as often.
-const LOOK_UP_MS: u32 = 200;
+const POLL_INTERVAL_MS: u32 = 200;
 
 pub struct StreamWriter<'a> {
     socket: &'a mut Socket,
@@ -120,7 +120,7 @@ impl<'a> StreamWriter<'a> {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.check_deadlines()?;
-                    self.socket.wait_writable(LOOK_UP_MS);
+                    self.socket.wait_writable(POLL_INTERVAL_MS);
                     self.failed = false;
                     return Ok(false);
                 }

@@ -208,7 +208,7 @@ impl Talking {
                     worker.leave_handler();
                     self.output = Some(kept?.0);
                     self.window = None;
-                    // If the socket has room again already, this call causes an event.
+                    // If the socket is writable again already, this call causes an event.
                     return worker
                         .shared
                         .poller

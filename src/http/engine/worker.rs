@@ -214,7 +214,7 @@ impl Worker {
     }
 }
 
-/// A buffer for received bytes. It has room for the longest head.
+/// A buffer for received bytes. It can hold the longest head.
 pub struct InputBuffer {
     bytes: Box<[u8]>,
     start: usize,
@@ -257,7 +257,7 @@ impl InputBuffer {
 
     pub fn add(&mut self, count: usize) {
         self.end += count;
-        assert!(self.end <= self.bytes.len(), "more was received than there was room for");
+        assert!(self.end <= self.bytes.len(), "more was received than the buffer holds");
     }
 
     /// Takes the bytes that the connection stored while no worker worked on it. They still count in

@@ -14,12 +14,12 @@ use crate::http::{errors, headers};
 use std::io::{self, Write};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    let Some(wish) = wish(&call.params) else {
+    let Some(options) = backup_options(&call.params) else {
         return reply.send(reply::text_error(500, "invalid backup format"));
     };
-    let content_type = content_type(&wish.format);
+    let content_type = content_type(&options.format);
     let request = BackupRequest {
-        wish,
+        wish: options,
         no_leader: call.params.has(Flag::NoLeader),
         redirect: call.params.has(Flag::Redirect),
         timeout: call.params.timeout,
@@ -84,7 +84,7 @@ fn content_type(format: &Format) -> &'static str {
 }
 
 /// The options of the backup. `None` if the parameters contradict each other.
-fn wish(params: &Params) -> Option<BackupOptions> {
+fn backup_options(params: &Params) -> Option<BackupOptions> {
     let is = |name: &str| {
         params.format.as_deref().is_some_and(|format| format.eq_ignore_ascii_case(name))
     };
@@ -102,24 +102,24 @@ fn wish(params: &Params) -> Option<BackupOptions> {
 mod tests {
     use super::*;
 
-    fn wished(query: &str) -> Option<BackupOptions> {
-        wish(&Params::parse(query).expect("a valid query"))
+    fn parsed(query: &str) -> Option<BackupOptions> {
+        backup_options(&Params::parse(query).expect("a valid query"))
     }
 
     #[test]
     fn the_query_string_selects_format_tables_and_compression() {
         let of = |format, compress| Some(BackupOptions { format, compress });
-        assert_eq!(wished(""), of(Format::Wal, false));
-        assert_eq!(wished("fmt=bogus&tables=a"), of(Format::Wal, false));
-        assert_eq!(wished("fmt=DELETE&compress"), of(Format::Delete, true));
-        assert_eq!(wished("vacuum&fmt=binary"), of(Format::Vacuumed, false));
+        assert_eq!(parsed(""), of(Format::Wal, false));
+        assert_eq!(parsed("fmt=bogus&tables=a"), of(Format::Wal, false));
+        assert_eq!(parsed("fmt=DELETE&compress"), of(Format::Delete, true));
+        assert_eq!(parsed("vacuum&fmt=binary"), of(Format::Vacuumed, false));
         let tables = vec!["a b".to_owned(), "c".to_owned()];
         assert_eq!(
-            wished("fmt=Sql&tables=%20a%20b,,%20,c&compress=false"),
+            parsed("fmt=Sql&tables=%20a%20b,,%20,c&compress=false"),
             of(Format::Text { tables }, true)
         );
-        assert_eq!(wished("fmt=sql&tables="), of(Format::Text { tables: Vec::new() }, false));
-        assert_eq!(wished("fmt=sql&vacuum"), None);
-        assert_eq!(wished("fmt=delete&vacuum=0"), None);
+        assert_eq!(parsed("fmt=sql&tables="), of(Format::Text { tables: Vec::new() }, false));
+        assert_eq!(parsed("fmt=sql&vacuum"), None);
+        assert_eq!(parsed("fmt=delete&vacuum=0"), None);
     }
 }

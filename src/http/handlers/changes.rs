@@ -192,7 +192,7 @@ struct Changes {
 }
 
 impl Changes {
-    /// Looks into the list once, so that a client learns with the status that it cannot follow.
+    /// Polls the list once, so that a client learns with the status that it cannot follow.
     fn of(call: ApiCall, mut follower: Follower, is_new: bool) -> Result<Box<dyn Feed>, Response> {
         let cursor = follower.cursor();
         // The leader begins the list when it has the flag and everything else runs.
@@ -239,11 +239,11 @@ impl Feed for Changes {
         match self.follower.next(Box::new(move || bell.ring())) {
             Next::Changes(changes) => {
                 self.is_new = false;
-                for placed in &changes {
-                    if self.wants(placed.change.table()) {
-                        write_cursor(out, placed.place);
+                for listed in &changes {
+                    if self.wants(listed.change.table()) {
+                        write_cursor(out, listed.place);
                         out.extend_from_slice(b"data: ");
-                        write_change(out, placed, self.values);
+                        write_change(out, listed, self.values);
                         out.extend_from_slice(b"\n\n");
                         (self.heard, self.knows_cursor) = (Some(now), true);
                     }
@@ -296,7 +296,7 @@ struct Answers {
 impl Answers {
     fn of(call: ApiCall, follower: Follower, sql: String) -> Box<dyn Feed> {
         let request = to_request(&call, vec![Statement { sql, parameters: Vec::new() }]);
-        // Every node answers from its own copy.
+        // Every node answers from its own replica.
         let purpose = ReadPurpose::default();
         let options = ReadOptions { level: Level::None, ..super::read_options(&call, purpose) };
         let interval = call.params.interval.unwrap_or(INTERVAL_DEFAULT).max(INTERVAL_MIN);
@@ -314,7 +314,7 @@ impl Answers {
         })
     }
 
-    /// Answers the query from this node's copy.
+    /// Answers the query from this node's replica.
     fn answer(&self) -> Response {
         let (permit_tx, permit_rx) = crossbeam_channel::bounded(1);
         let done = Box::new(move |permit| drop(permit_tx.send(permit)));

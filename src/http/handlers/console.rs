@@ -89,7 +89,7 @@ struct File {
     content_type: &'static str,
     plain: String,
     compressed: Vec<u8>,
-    /// Browsers ask with it whether their copy is still right.
+    /// Browsers ask with it whether their cached file is current.
     tag: String,
 }
 
@@ -140,10 +140,10 @@ impl File {
     }
 
     fn answer(&self, asked: &Headers) -> Response {
-        let has_copy = asked.get("If-None-Match").is_some_and(|tags| tags.contains(&self.tag));
+        let is_cached = asked.get("If-None-Match").is_some_and(|tags| tags.contains(&self.tag));
         let takes_gzip =
             asked.get("Accept-Encoding").is_some_and(|codings| codings.contains("gzip"));
-        let answer = match (has_copy, takes_gzip) {
+        let answer = match (is_cached, takes_gzip) {
             (true, _) => reply::empty(304),
             (false, true) => reply::with(
                 reply::body(200, self.content_type, self.compressed.clone()),

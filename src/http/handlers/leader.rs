@@ -33,9 +33,7 @@ fn show(call: ApiCall, reply: ApiReply) {
 fn step_down(mut call: ApiCall, reply: ApiReply) {
     let target = match target(&mut call) {
         Ok(target) => target,
-        Err(problem) => {
-            return reply.send(reply::text_error(400, format_args!("invalid JSON: {problem}")));
-        }
+        Err(answer) => return reply.send(answer),
     };
     let (backend, wait, options) =
         (call.api.backend.clone(), call.params.has(Flag::Wait), admin_options(&call));
@@ -59,26 +57,29 @@ fn stepped_down(call: &ApiCall, outcome: Result<Option<String>, Error>) -> Respo
     }
 }
 
+fn invalid(why: impl std::fmt::Display) -> Response {
+    reply::text_error(400, format_args!("invalid JSON: {why}"))
+}
+
 /// The node that should become leader, from the body. The body is ignored unless its type is
 /// exactly `application/json` and the request has a `Content-Length`.
-fn target(call: &mut ApiCall) -> Result<Option<String>, String> {
+fn target(call: &mut ApiCall) -> Result<Option<String>, Response> {
     let headers = &call.request.headers;
     let is_json = headers.get("content-type") == Some("application/json");
     if !is_json || headers.get("content-length").is_none() || call.request.body.is_empty() {
         return Ok(None);
     }
     if call.request.body.len() > SMALL_BODY_BYTES_MAX {
-        return Err(format!("more than {SMALL_BODY_BYTES_MAX} bytes"));
+        return Err(invalid(format_args!("more than {SMALL_BODY_BYTES_MAX} bytes")));
     }
-    let body = call.take_body().map_err(|error| error.to_string())?;
-    match serde_json::from_slice::<Value>(&body).map_err(|error| error.to_string())? {
+    let body = call.take_body().map_err(invalid)?;
+    match serde_json::from_slice::<Value>(&body).map_err(invalid)? {
         Value::Object(members) => match members.get("id") {
             None | Some(Value::Null) => Ok(None),
-            Some(Value::String(id)) if id.is_empty() => Ok(None),
-            Some(Value::String(id)) => Ok(Some(id.clone())),
-            Some(_) => Err("id is not a string".to_owned()),
+            Some(Value::String(id)) => Ok((!id.is_empty()).then(|| id.clone())),
+            Some(_) => Err(invalid("id is not a string")),
         },
         Value::Null => Ok(None),
-        _ => Err("not an object".to_owned()),
+        _ => Err(invalid("not an object")),
     }
 }

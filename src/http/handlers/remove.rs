@@ -32,12 +32,7 @@ fn node_id(call: &mut ApiCall) -> Option<String> {
     if call.request.body.len() > SMALL_BODY_BYTES_MAX {
         return None;
     }
-    let body = call.take_body().ok()?;
-    match serde_json::from_slice(&body).ok()? {
-        Value::Object(members) if members.len() == 1 => match members.get("id")? {
-            Value::String(id) => Some(id.clone()),
-            _ => None,
-        },
-        _ => None,
-    }
+    let body: Value = serde_json::from_slice(&call.take_body().ok()?).ok()?;
+    let members = body.as_object().filter(|members| members.len() == 1)?;
+    members.get("id")?.as_str().map(str::to_owned)
 }

@@ -2,7 +2,7 @@
 //! replaced by values. Nothing is executed, so that the tables in the statements may not exist.
 //!
 //! With the parameter `split`, a string may contain several statements, and each of them has its
-//! own result. So a client can split a text from a user at the right places.
+//! own result. So a client can split a text from a user at the right positions.
 
 use super::json_statements;
 use super::nodes::finish;

@@ -168,7 +168,7 @@ pub(super) fn continues(path: &str, caller: &Credentials, start: &[u8]) -> bool 
 /// Whether a client may have a session: it may read, or write.
 pub(super) fn admission(access: &AccessControl, caller: &Credentials, origin: Origin) -> Verdict {
     let check = |needed: &[Permission]| access.check(caller, Some(origin), needed);
-    // Both come first, so that every password that a session will look at counts as a guess.
+    // Both come first, so that every password that a session will check counts as a guess.
     match check(&[Permission::Query, Permission::Execute]) {
         Verdict::Refused => match check(&[Permission::Query]) {
             Verdict::Refused => check(&[Permission::Execute]),

@@ -63,7 +63,7 @@ pub(super) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
     let exchange = Exchange { streams: Arc::clone(streams), asked, verb, ticket, started };
     let steps = match exchange.steps() {
         Ok(steps) => steps,
-        Err(text) => return back.send(failure(400, "BAD_REQUEST", &text)),
+        Err(answer) => return back.send(answer),
     };
     if verb == Verb::Begin {
         let is_overridable = is_overridable(&exchange.asked.query);
@@ -107,12 +107,13 @@ fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> 
 }
 
 impl Exchange {
-    fn steps(&self) -> Result<Vec<Step>, String> {
-        let mut statements = self.asked.statements().map_err(|error| error.to_string())?;
+    fn steps(&self) -> Result<Vec<Step>, Response> {
+        let mut statements = self.asked.statements().map_err(bad_request)?;
         statements.retain(|statement| !statement.sql.is_empty());
         let first = match self.verb {
             Verb::Commit | Verb::Rollback if !statements.is_empty() => {
-                return Err("commit and rollback take no statements: send them before".to_owned());
+                let text = "commit and rollback take no statements: send them before";
+                return Err(bad_request(text));
             }
             Verb::Begin => Some(begin(&self.asked.query)?),
             Verb::Work => None,
@@ -234,12 +235,18 @@ fn is_overridable(query: &str) -> bool {
         || query.split('&').any(|pair| pair.split('=').next() == Some("overridable"))
 }
 
-fn begin(query: &str) -> Result<&'static str, String> {
+fn bad_request(why: impl ToString) -> Response {
+    failure(400, "BAD_REQUEST", &why.to_string())
+}
+
+fn begin(query: &str) -> Result<&'static str, Response> {
     match mode(query) {
         Some("concurrent") => Ok("BEGIN CONCURRENT"),
         Some("deferred") => Ok("BEGIN DEFERRED"),
         None | Some("immediate") => Ok("BEGIN IMMEDIATE"),
-        Some(other) => Err(format!("mode must be concurrent, deferred or immediate, not {other}")),
+        Some(other) => {
+            Err(bad_request(format!("mode must be concurrent, deferred or immediate, not {other}")))
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 import { ApiError, call } from "./api.js";
 import { confirm, failure, h, say } from "./dom.js";
 import { duration } from "./values.js";
-import { PERIOD_MS, look } from "./watch.js";
+import { PERIOD_MS, poll } from "./watch.js";
 
 /**
  * @typedef {{ id: string, node: string, user: string, state: string, seconds: number, sql: string }} Row
@@ -19,7 +19,7 @@ const HEADINGS = ["Node", "User", "State", "Time", "SQL", "Action"];
 export async function watchActivity(box) {
   if (!box.isConnected) return;
   try {
-    const list = await look("db/activity", { quiet: true });
+    const list = await poll("db/activity", { quiet: true });
     const focused = box.querySelector("button:focus")?.getAttribute("data-id");
     box.replaceChildren(...activityOf(list));
     [...box.querySelectorAll("button")].find((button) => button.dataset.id === focused)?.focus();

@@ -11,7 +11,7 @@ import { showTable } from "./table.js";
 import { prepareSide, showStart } from "./tables.js";
 import { watchNode, whenWatched } from "./watch.js";
 
-/** Each fills the place that it gets, and may return a function for when the reader sees it. */
+/** Each fills the container that it gets, and may return a function for when the reader sees it. */
 const PAGES = {
   "": showStart,
   table: showTable,
@@ -43,17 +43,17 @@ async function showPage() {
   main.setAttribute("aria-busy", "true");
   // The old page stays until the new one is complete. A page that is still loading must not draw
   // over a later one.
-  const place = h("div", { class: "page" });
-  showPage.current = place;
+  const container = h("div", { class: "page" });
+  showPage.current = container;
   let begin = null;
   try {
-    begin = await (PAGES[page] ?? showStart)(place, names, parameters);
+    begin = await (PAGES[page] ?? showStart)(container, names, parameters);
   } catch (error) {
-    place.replaceChildren(failure(error));
+    container.replaceChildren(failure(error));
   }
-  if (showPage.current !== place) return;
+  if (showPage.current !== container) return;
   const focused = main.contains(document.activeElement) ? document.activeElement : null;
-  main.replaceChildren(place);
+  main.replaceChildren(container);
   main.removeAttribute("aria-busy");
   // Who sorts or filters with the keyboard stays where he was.
   if (focused)

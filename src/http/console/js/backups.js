@@ -7,9 +7,9 @@ import { ago, bytes } from "./values.js";
 
 const SINCE_EVER = "0001";
 
-export async function showBackups(place) {
+export async function showBackups(container) {
   const state = h("div", { class: "cards" });
-  place.replaceChildren(
+  container.replaceChildren(
     h("header", { class: "title" }, h("h1", {}, "Backups")),
     h(
       "div",

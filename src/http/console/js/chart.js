@@ -37,10 +37,10 @@ export function chartPanel(columns, rows) {
     kinds.findIndex((kind) => kind === "date" || kind === "text"),
   );
   const names = columns.map((column, at) => [String(at), column]);
-  const place = h("div");
+  const container = h("div");
   const draw = () => {
     const [across, up] = [Number(x.value), Number(y.value)];
-    place.replaceChildren(
+    container.replaceChildren(
       chart(rows, across, up, `${columns[up]} by ${columns[across]}`, form.value === "dots"),
     );
   };
@@ -70,7 +70,7 @@ export function chartPanel(columns, rows) {
       h("label", { class: "inline" }, "by", x),
       h("label", { class: "inline" }, "as", form),
     ),
-    place,
+    container,
   );
 }
 
@@ -85,7 +85,7 @@ export function chart(rows, x, y, title, isDots = false) {
     .slice(0, POINTS_MAX)
     .map((row) => ({
       label: textOf(row[x]),
-      place: kind === "date" ? Date.parse(textOf(row[x])) : Number(textOf(row[x])),
+      position: kind === "date" ? Date.parse(textOf(row[x])) : Number(textOf(row[x])),
       value: Number(textOf(row[y])),
     }));
   if (points.length === 0)
@@ -95,7 +95,7 @@ export function chart(rows, x, y, title, isDots = false) {
       "There is nothing to draw: these columns have no values in the same row.",
     );
   if (kind === "text" && !isDots) return horizontalBars(points, title);
-  if (kind === "text") points.forEach((point, at) => (point.place = at));
+  if (kind === "text") points.forEach((point, at) => (point.position = at));
   const notes =
     rows.length > POINTS_MAX
       ? [h("p", { class: "note" }, `The first ${count(POINTS_MAX)} points.`)]
@@ -144,8 +144,8 @@ function bar(part) {
 function plot(points, title, kind, isDots) {
   const readout = h("figcaption", { "aria-live": "polite" }, title);
   const frame = h("div", { class: "plot" });
-  const isOrdered = points.every((point, at) => at === 0 || point.place >= points[at - 1].place);
-  if (!isOrdered && !isDots) points.sort((a, b) => a.place - b.place);
+  const isOrdered = points.every((point, at) => at === 0 || point.position >= points[at - 1].position);
+  if (!isOrdered && !isDots) points.sort((a, b) => a.position - b.position);
   const draw = () =>
     frame.clientWidth > 0 &&
     frame.replaceChildren(drawing(points, title, kind, isDots, frame.clientWidth, readout));
@@ -161,13 +161,13 @@ function drawing(points, title, kind, isDots, width, readout) {
   const ticks = steps(low, high, 5);
   const left = 12 + 7 * Math.max(...ticks.map((tick) => short(tick).length));
   const [top, right, bottom] = [10, 16, 26];
-  const places = points.map((point) => point.place);
-  const [start, end] = [Math.min(...places), Math.max(...places)];
+  const positions = points.map((point) => point.position);
+  const [start, end] = [Math.min(...positions), Math.max(...positions)];
   const step = isBars ? (width - left - right) / points.length : 0;
   const xOf = (point, at) =>
     isBars
       ? left + step * (at + 0.5)
-      : left + ((point.place - start) / (end - start || 1)) * (width - left - right);
+      : left + ((point.position - start) / (end - start || 1)) * (width - left - right);
   const [first, last] = [Math.min(low, ticks[0]), Math.max(high, ticks.at(-1))];
   const yOf = (value) =>
     top + (1 - (value - first) / (last - first || 1)) * (HEIGHT - top - bottom);
@@ -206,12 +206,12 @@ function drawing(points, title, kind, isDots, width, readout) {
 
   const marksBelow =
     kind === "number" && !isBars
-      ? steps(start, end, Math.min(10, width / 70)).map((place) => ({ place, label: short(place) }))
+      ? steps(start, end, Math.min(10, width / 70)).map((position) => ({ position, label: short(position) }))
       : points;
   const labels = [];
   let free = -Infinity;
   marksBelow.forEach((point, at) => {
-    const text = kind === "date" ? dateLabel(point.place, end - start) : point.label;
+    const text = kind === "date" ? dateLabel(point.position, end - start) : point.label;
     const half = text.length * 3.5 + 8;
     const middle = Math.max(left + half - 16, Math.min(width - half, xOf(point, at)));
     if (middle - half < free) return;
@@ -234,9 +234,9 @@ function drawing(points, title, kind, isDots, width, readout) {
           (best, _, at) => (distance(at) < distance(best) ? at : best),
           0,
         );
-        const place = xOf(points[nearest], nearest);
-        cursor.setAttribute("x1", place);
-        cursor.setAttribute("x2", place);
+        const position = xOf(points[nearest], nearest);
+        cursor.setAttribute("x1", position);
+        cursor.setAttribute("x2", position);
         readout.textContent = `${points[nearest].label}: ${exact(points[nearest].value)}`;
       },
     },

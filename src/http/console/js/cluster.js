@@ -6,7 +6,7 @@ import { json } from "./api.js";
 import { buildFacts } from "./builds.js";
 import { failure, h, svg } from "./dom.js";
 import { bytes, count, duration } from "./values.js";
-import { PERIOD_MS, SAMPLES_MAX, lastStatus, look, samples, whenWatched } from "./watch.js";
+import { PERIOD_MS, SAMPLES_MAX, lastStatus, poll, samples, whenWatched } from "./watch.js";
 
 const MEASURES = [
   { key: "writes", label: "Writes each second", show: (value) => short(value) },
@@ -17,7 +17,7 @@ const MEASURES = [
 const short = (value) =>
   value >= 100 ? count(Math.round(value)) : value.toFixed(value >= 10 || value === 0 ? 0 : 1);
 
-export async function showCluster(place) {
+export async function showCluster(container) {
   const picture = h("div", { class: "picture" });
   const activity = h("div");
   const cards = MEASURES.map((measure) =>
@@ -38,7 +38,7 @@ export async function showCluster(place) {
       (error) => error.message,
     );
   });
-  place.replaceChildren(
+  container.replaceChildren(
     h("header", { class: "title" }, h("h1", {}, "Cluster")),
     h(
       "div",
@@ -63,10 +63,10 @@ export async function showCluster(place) {
   const drawNodes = async () => {
     if (!picture.isConnected) return;
     try {
-      const { nodes } = await look("nodes?ver=2&nonvoters&raft_index&timeout=2s");
-      const links = await look("status?key=links");
+      const { nodes } = await poll("nodes?ver=2&nonvoters&raft_index&timeout=2s");
+      const links = await poll("status?key=links");
       picture.replaceChildren(nodePicture(nodes, lastStatus()?.node_id, links));
-      const pairs = buildFacts(await look("status?key=upgrade"));
+      const pairs = buildFacts(await poll("status?key=upgrade"));
       builds.replaceChildren(
         ...pairs.flatMap(([label, value]) => [h("dt", {}, label), h("dd", {}, value)]),
       );

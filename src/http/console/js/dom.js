@@ -61,10 +61,10 @@ export function empty(title, text, ...actions) {
 
 /** Shows a short message for some seconds. Screen readers read it out. */
 export function say(text) {
-  const place = document.getElementById("messages");
-  place.replaceChildren(h("p", {}, text));
+  const container = document.getElementById("messages");
+  container.replaceChildren(h("p", {}, text));
   clearTimeout(say.timer);
-  say.timer = setTimeout(() => place.replaceChildren(), 5000);
+  say.timer = setTimeout(() => container.replaceChildren(), 5000);
 }
 
 /**

@@ -155,7 +155,7 @@ function caretBox(copy, offset) {
   return copy.getBoundingClientRect();
 }
 
-/** What may follow at a place of the text: `{ text, kind, start }`, the most likely first. */
+/** What may follow at a position of the text: `{ text, kind, start }`, the most likely first. */
 async function suggestionsFor(text, end) {
   const word = /[\p{L}_][\p{L}\p{N}_$]*$|$/u.exec(text.slice(0, end))[0];
   const start = end - word.length;

@@ -46,7 +46,7 @@ export function importButton(text, attributes = {}) {
   return h("span", {}, h("button", { ...attributes, onclick: () => input.click() }, text), input);
 }
 
-/** Looks what a file is, and asks how to import it. */
+/** Detects what a file is, and asks how to import it. */
 export async function importFile(file) {
   try {
     // If it cannot be unpacked here, the node can do it, or says why not.

@@ -45,21 +45,21 @@ export function pager(about, state, where) {
     ]);
     if (result.error) throw new ApiError(result.error);
     return (result.values ?? []).map((values) => ({
-      place: values.slice(0, keys.length),
+      cursor: values.slice(0, keys.length),
       key: values.slice(keys.length - about.key.length, keys.length),
       values: values.slice(keys.length, keys.length + columns.length),
       sizes: values.slice(keys.length + columns.length),
     }));
   }
 
-  /** The rows behind a place, in the order of the page or against it. */
-  async function behind(place, isBackwards, limit) {
+  /** The rows behind a cursor, in the order of the page or against it. */
+  async function behind(cursor, isBackwards, limit) {
     const isDown = isDownwards(state, isBackwards);
     const compare = isDown ? "<" : ">";
-    const after = `(${about.key.join(", ")}) ${compare} (${place.slice(keys.length - about.key.length).join(", ")})`;
+    const after = `(${about.key.join(", ")}) ${compare} (${cursor.slice(keys.length - about.key.length).join(", ")})`;
     if (!state.sort) return read(isBackwards, [after], limit);
     // NULL comes before all values. It cannot be compared, so these rows are read on their own.
-    const [column, value] = [keys[0], place[0]];
+    const [column, value] = [keys[0], cursor[0]];
     const same = value === null ? `${column} IS NULL` : `${column} = ${value}`;
     const rows = await read(isBackwards, [same, after], limit);
     const others =
@@ -72,7 +72,7 @@ export function pager(about, state, where) {
     return rows;
   }
 
-  /** The page behind a place, or the first one if it is `null`. `offset` rows are before it. */
+  /** The page behind a cursor, or the first one if it is `null`. `offset` rows are before it. */
   async function pageAfter(from, offset) {
     const rows = from
       ? await behind(from, false, PAGE_ROWS + 1)
@@ -81,10 +81,10 @@ export function pager(about, state, where) {
     return { rows: rows.slice(0, PAGE_ROWS), from, offset, isFirst: from === null, isLast };
   }
 
-  /** The page before a place, or the last one if it is `null`. It ends with row number `end`. */
+  /** The page before a cursor, or the last one if it is `null`. It ends with row number `end`. */
   async function pageBefore(to, end) {
     const found = to ? await behind(to, true, PAGE_ROWS + 1) : await read(true, [], PAGE_ROWS + 1);
-    const from = found[PAGE_ROWS]?.place ?? null;
+    const from = found[PAGE_ROWS]?.cursor ?? null;
     const rows = found.slice(0, PAGE_ROWS).reverse();
     const offset = from === null ? 0 : end === null ? null : end - rows.length;
     return { rows, from, offset, isFirst: from === null, isLast: to === null };
@@ -105,8 +105,8 @@ export function pager(about, state, where) {
       const previous = Math.max(0, offset - PAGE_ROWS);
       page = await pageAt({ first: 0, previous, again: offset, next, last }[to]);
     } else if (to === "next") {
-      page = await pageAfter(rows.at(-1).place, offset === null ? null : offset + rows.length);
-    } else if (to === "previous") page = await pageBefore(rows[0].place, offset);
+      page = await pageAfter(rows.at(-1).cursor, offset === null ? null : offset + rows.length);
+    } else if (to === "previous") page = await pageBefore(rows[0].cursor, offset);
     else if (to === "last") page = await pageBefore(null, total);
     else if (to === "again") page = await pageAfter(from, offset);
     else page = await pageAfter(null, 0);

@@ -161,8 +161,8 @@ function decisions(report, options, change) {
   return [
     h("div", { class: "controls" }, controls(report, options, change)),
     resets.length > 0 && h("div", { class: "bar" }, resets),
-    cause && h("p", { class: "failure", role: "alert" }, told(cause, change)),
-    ...notes.map((note) => h("p", { class: "remark" }, told(note, change))),
+    cause && h("p", { class: "failure", role: "alert" }, withHints(cause, change)),
+    ...notes.map((note) => h("p", { class: "remark" }, withHints(note, change))),
     preview && firstRows(report, change),
   ].filter(Boolean);
 }
@@ -194,7 +194,7 @@ function controls({ decisions: decided = {}, choices = {} }, options, change) {
  * @param {Message} message
  * @param {Change} change
  */
-function told(message, change) {
+function withHints(message, change) {
   const hints = message.hints.flatMap(({ option, value, effect }) => {
     const onclick = () => change(option, value);
     return [" ", h("button", { type: "button", onclick }, `${option}=${value}`), ` ${effect}.`];

@@ -19,11 +19,11 @@ const BINS = 16;
 const CHARS_MAX = 200;
 
 /**
- * @param {HTMLElement} place
+ * @param {HTMLElement} container
  * @param {{ name: string, columns: Column[] }} about
  * @param {{ filters: string[][], conditions: string[], bar: HTMLElement }} filtering
  */
-export function showProfile(place, about, { filters, conditions, bar }) {
+export function showProfile(container, about, { filters, conditions, bar }) {
   const from = `FROM ${name(about.name)} WHERE ${conditions.join(" AND ") || "1"}`;
   /** @type {Link} */
   const link = (...more) =>
@@ -45,7 +45,7 @@ export function showProfile(place, about, { filters, conditions, bar }) {
       });
     }
   });
-  place.replaceChildren(h("div", { class: "bar" }, bar), h("div", { class: "profile" }, cards));
+  container.replaceChildren(h("div", { class: "bar" }, bar), h("div", { class: "profile" }, cards));
   for (const card of cards) observer.observe(card);
 }
 

@@ -24,7 +24,7 @@ const LEVELS = [
   ["none", "this node's copy"],
 ];
 
-export async function showQuery(place, _, parameters) {
+export async function showQuery(container, _, parameters) {
   const results = h("div", { class: "results", "aria-live": "polite" });
   const level = select({ "aria-label": "How fresh" }, LEVELS, "weak");
   const together = h("input", { type: "checkbox" });
@@ -77,7 +77,7 @@ export async function showQuery(place, _, parameters) {
     await navigator.clipboard?.writeText(location.href);
     say("The address of this page leads to this query. It is copied.");
   };
-  place.replaceChildren(
+  container.replaceChildren(
     h("h1", { class: "hidden" }, "Query"),
     h(
       "div",

@@ -65,8 +65,8 @@ export function filteringOf(about, parameters) {
   return { filters, conditions, bar: filterBar(about, { filters }, go) };
 }
 
-/** `total` is the place for the number of rows. */
-export async function showRows(place, about, parameters, total) {
+/** `total` is the container for the number of rows. */
+export async function showRows(container, about, parameters, total) {
   const state = stateOf(parameters);
   const conditions = state.filters.map((filter) => conditionOf(about, filter));
   const where = conditions.length > 0 ? `WHERE ${conditions.join(" AND ")}` : "";
@@ -87,11 +87,11 @@ export async function showRows(place, about, parameters, total) {
       class: `icon ${to}`,
       "aria-label": label,
       title: label,
-      onclick: () => turn(to),
+      onclick: () => goTo(to),
     }),
   ]);
 
-  async function turn(to) {
+  async function goTo(to) {
     results.setAttribute("aria-busy", "true");
     try {
       const page = await pages(to, known);
@@ -164,10 +164,10 @@ export async function showRows(place, about, parameters, total) {
     );
   }
 
-  const changed = () => (schemaChanged(), turn("again"));
+  const changed = () => (schemaChanged(), goTo("again"));
   const open = (row) => openRow(about, row.key, changed).catch((error) => say(error.message));
   const statement = `SELECT * FROM ${name(about.name)} ${where} ${orderBy(about, state)}`;
-  place.replaceChildren(
+  container.replaceChildren(
     h(
       "div",
       { class: "bar" },
@@ -200,7 +200,7 @@ export async function showRows(place, about, parameters, total) {
       known = rows;
       total.textContent = known === null ? "many rows" : rowsText(known);
     });
-  await turn("first");
+  await goTo("first");
 }
 
 function sortHead(column, state, go) {

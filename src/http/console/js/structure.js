@@ -6,7 +6,7 @@ import { confirm, h, say } from "./dom.js";
 import { referencesTo, schemaChanged } from "./schema.js";
 import { name } from "./values.js";
 
-export async function showStructure(place, about) {
+export async function showStructure(container, about) {
   const yes = (is, text) => (is ? text : "");
   const list = (label, heads, rows) =>
     h(
@@ -69,7 +69,7 @@ export async function showStructure(place, about) {
         say(error.message);
       }
     });
-  place.replaceChildren(
+  container.replaceChildren(
     h(
       "div",
       { class: "structure" },

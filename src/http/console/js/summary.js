@@ -21,12 +21,12 @@ const PERIODS = [
 ];
 
 /** A chart of all rows that pass the filters: "average of delay by month". */
-export async function showSummary(place, about, parameters, { filters, conditions, bar }) {
+export async function showSummary(container, about, parameters, { filters, conditions, bar }) {
   const sample = await rowsOf(
     `SELECT ${about.columns.map((column) => name(column.name)).join(", ")} FROM ${name(about.name)} LIMIT 200`,
   );
   if (sample.length === 0)
-    return place.replaceChildren(empty("Nothing to draw", "This table has no rows yet."));
+    return container.replaceChildren(empty("Nothing to draw", "This table has no rows yet."));
   const kinds = new Map(about.columns.map((column, at) => [column.name, kindOfColumn(sample, at)]));
   const names = about.columns.map((column) => column.name);
   // A column with few different values is the best start. Numbers of rows and the like are not.
@@ -61,7 +61,7 @@ export async function showSummary(place, about, parameters, { filters, condition
   const ofLabel = h("label", { class: "inline" }, "of", of);
   const periodLabel = h("label", { class: "inline" }, "each", period);
   const sqlLink = h("a", { class: "button" }, "Edit as SQL");
-  place.replaceChildren(
+  container.replaceChildren(
     h("div", { class: "bar" }, bar),
     h(
       "div",

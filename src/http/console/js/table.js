@@ -9,7 +9,7 @@ import { showStructure } from "./structure.js";
 import { showSummary } from "./summary.js";
 
 /** Shows a table. `part` is empty for its rows, or `structure`, `profile` or `chart`. */
-export async function showTable(place, [table, part = ""], parameters) {
+export async function showTable(container, [table, part = ""], parameters) {
   const about = await describe(table);
   const filtering = filteringOf(about, parameters);
   const address = (to) => tableAddress(table, to, { filters: filtering.filters });
@@ -17,7 +17,7 @@ export async function showTable(place, [table, part = ""], parameters) {
     h("a", { href: address(to), "aria-current": part === to ? "page" : null }, text);
   const total = h("span", { class: "note", role: "status" });
   const content = h("div", { class: "content" });
-  place.replaceChildren(
+  container.replaceChildren(
     h(
       "header",
       { class: "title" },

@@ -129,10 +129,10 @@ function countText(found) {
 const short = numberFormat({ notation: "compact" });
 
 /** The first page. An empty database says how to begin. */
-export async function showStart(place) {
+export async function showStart(container) {
   const all = await tables();
   if (all.length === 0) {
-    place.replaceChildren(
+    container.replaceChildren(
       empty(
         "This database is empty",
         "Drop a CSV, JSON or xlsx file anywhere on this page, and it becomes a table.",
@@ -153,7 +153,7 @@ export async function showStart(place) {
     return;
   }
   const views = all.filter((table) => table.kind === "view").length;
-  place.replaceChildren(
+  container.replaceChildren(
     h(
       "header",
       { class: "title" },

@@ -1,5 +1,5 @@
 // Watches this node from the start of the page on, so that there is something to see when somebody
-// looks at the cluster.
+// views the cluster.
 
 import { json } from "./api.js";
 
@@ -19,7 +19,7 @@ let isAllowed = true;
 addEventListener("signin", () => (isAllowed = true));
 
 /** Asks for something that changes. A node that hangs must look like one that is down. */
-export function look(path, options) {
+export function poll(path, options) {
   return json(path, { ...options, signal: AbortSignal.timeout(ANSWER_MS_MAX) });
 }
 
@@ -28,8 +28,8 @@ export async function watchNode() {
   if (isAllowed && !document.hidden) {
     try {
       const [vars, store] = await Promise.all([
-        look("debug/vars", { quiet: true }),
-        look("status?key=store", { quiet: true }),
+        poll("debug/vars", { quiet: true }),
+        poll("status?key=store", { quiet: true }),
       ]);
       take(vars, store);
     } catch (error) {

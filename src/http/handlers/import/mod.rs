@@ -29,7 +29,7 @@ const COMMON: [&str; 7] =
     ["pretty", "timings", "timeout", "db_timeout", "redirect", "retries", "level"];
 
 #[derive(Default)]
-struct Wish {
+struct ImportParams {
     table: String,
     /// That of the file.
     name: String,
@@ -39,7 +39,7 @@ struct Wish {
 }
 
 struct Import {
-    wish: Wish,
+    params: ImportParams,
     input: Input,
     /// `Ok(None)`: the file has the rows of one table.
     dump: Result<Option<Dump>, Message>,
@@ -48,39 +48,43 @@ struct Import {
 }
 
 /// A misspelled option is refused: the import would store something else without it.
-fn wish(call: &ApiCall) -> Result<Wish, String> {
+fn import_params(call: &ApiCall) -> Result<ImportParams, Response> {
+    let bad = |text: &str| reply::text_error(400, text);
     if call.request.headers.get("idempotency-key").is_some() {
-        return Err("Idempotency-Key cannot be used here: an import is many writes".to_owned());
+        return Err(bad("Idempotency-Key cannot be used here: an import is many writes"));
     }
     if call.request.headers.get("content-type").is_some_and(|kind| kind.starts_with("multipart/")) {
-        return Err("the body is a form: send the file itself, with --data-binary @FILE".to_owned());
+        return Err(bad("the body is a form: send the file itself, with --data-binary @FILE"));
     }
-    let mut wish = Wish::default();
+    let mut params = ImportParams::default();
     for (name, value) in params::pairs(&call.request.query) {
         match name.as_str() {
-            "table" => wish.table = value,
-            "name" => wish.name = value,
-            "dry_run" => wish.is_dry = true,
-            "progress" => wish.shows_progress = true,
+            "table" => params.table = value,
+            "name" => params.name = value,
+            "dry_run" => params.is_dry = true,
+            "progress" => params.shows_progress = true,
             name if COMMON.contains(&name) => {}
-            name if wish.options.set(name, &value).map_err(|why| format!("{name} {why}"))? => {}
-            name => return Err(format!("unknown parameter {}", quote(name))),
+            name if params
+                .options
+                .set(name, &value)
+                .map_err(|why| bad(&format!("{name} {why}")))? => {}
+            name => return Err(bad(&format!("unknown parameter {}", quote(name)))),
         }
     }
-    Ok(wish)
+    Ok(params)
 }
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
-    let wish = match wish(&call) {
-        Ok(wish) => wish,
-        Err(text) => return reply.send(reply::text_error(400, text)),
+    let params = match import_params(&call) {
+        Ok(params) => params,
+        Err(answer) => return reply.send(answer),
     };
     let input = match std::mem::replace(&mut call.request.body, Body::Memory(Vec::new())) {
         Body::Memory(bytes) => Input::memory(bytes),
         Body::File { file, bytes } => Input::file(file, bytes),
     };
-    let dump = Dump::open(&input, &wish.options);
-    if wish.table.is_empty() && matches!(dump, Ok(None)) {
+    let dump = Dump::open(&input, &params.options);
+    if params.table.is_empty() && matches!(dump, Ok(None)) {
         let text = "the parameter table is missing: /db/import?table=NAME";
         return reply.send(reply::text_error(400, text));
     }
@@ -92,8 +96,8 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     );
     let done = Box::new(move |permit: Result<_, _>| {
         reply.send_with(move || {
-            match permit.and_then(|permit| cluster.columns(&permit, &wish.table)) {
-                Ok(existing) => answer(&call, Import { wish, input, dump, existing, cluster }),
+            match permit.and_then(|permit| cluster.columns(&permit, &params.table)) {
+                Ok(existing) => answer(&call, Import { params, input, dump, existing, cluster }),
                 Err(error) => errors::admin_endpoint(&call, &error, ""),
             }
         });
@@ -105,7 +109,7 @@ fn answer(call: &ApiCall, import: Import) -> Response {
     let Some(permit) = IMPORTS.enter() else {
         return reply::text_error(503, "busy with other imports (2 at a time): try again");
     };
-    if import.wish.shows_progress {
+    if import.params.shows_progress {
         let mut answer =
             reply::with(reply::empty(200), headers::CONTENT_TYPE, "application/x-ndjson");
         answer.body = ResponseBody::Stream(Box::new(move |out| {
@@ -128,8 +132,8 @@ impl Import {
     /// Writes lines of progress to `out`. Gives the status and the report.
     fn run(mut self, out: &mut dyn Write) -> (u16, Value) {
         let mut report = json!({ "rows": 0 });
-        if !self.wish.table.is_empty() {
-            report["table"] = self.wish.table.clone().into();
+        if !self.params.table.is_empty() {
+            report["table"] = self.params.table.clone().into();
         }
         let done = match std::mem::replace(&mut self.dump, Ok(None)) {
             Ok(Some(dump)) => self.import_dump(dump, &mut report, out),
@@ -148,9 +152,9 @@ impl Import {
         out: &mut dyn Write,
     ) -> Result<(), Message> {
         report["decisions"] = json!({ "format": dump.format() });
-        let only = Some(self.wish.table.as_str()).filter(|table| !table.is_empty());
+        let only = Some(self.params.table.as_str()).filter(|table| !table.is_empty());
         let plan = dump.plan(only, &mut self.cluster, &mut progress("reading", out))?;
-        if self.wish.is_dry {
+        if self.params.is_dry {
             report::add_dump(report, &plan, None);
             return plan.obstacle.map_or(Ok(()), Err);
         }
@@ -160,10 +164,10 @@ impl Import {
     }
 
     fn import_table(&mut self, report: &mut Value, out: &mut dyn Write) -> Result<(), Message> {
-        let Wish { table, name, options, is_dry, .. } = &self.wish;
-        let mut source = TableReader::open(self.input.clone(), name, options)?;
-        report::add_choices(report, &source);
-        if options.header.is_none() && source.lacks_line_ends()? {
+        let ImportParams { table, name, options, is_dry, .. } = &self.params;
+        let mut reader = TableReader::open(self.input.clone(), name, options)?;
+        report::add_choices(report, &reader);
+        if options.header.is_none() && reader.lacks_line_ends()? {
             return Err(Message::new(format!("the file has no line ends. {ADVICE_JOINED}")).hint(
                 "header",
                 0,
@@ -171,7 +175,7 @@ impl Import {
             ));
         }
         let plan = Plan::make(
-            &mut source,
+            &mut reader,
             options.clone(),
             table,
             &self.existing,
@@ -179,11 +183,11 @@ impl Import {
         )?;
         report::add_plan(report, &plan);
         if *is_dry {
-            report::add_preview(report, &plan.preview(&mut source)?);
+            report::add_preview(report, &plan.preview(&mut reader)?);
             return plan.obstacle.map_or(Ok(()), Err);
         }
         let outcome =
-            tabular::load(&mut source, &plan, &mut self.cluster, &mut progress("writing", out));
+            tabular::load(&mut reader, &plan, &mut self.cluster, &mut progress("writing", out));
         finish(report, outcome, Some(table))
     }
 }
