@@ -2,12 +2,13 @@
 //! Each has a deadline. Changes wait for each other, because Raft makes one at a time.
 
 use super::ask::RequestError;
-use super::bootstrap_state::refused;
 use super::control::NodeControl;
 use super::peers_json::shown;
 use super::step::{self, Context, POLL_INTERVAL, Step, check, pause, transfer};
 use crate::config::address::split_host_port;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, JoinRequest, NodeInfo};
+use crate::net::call::{
+    Call, CallAnswer, CallFailure, FailureKind, JoinRequest, NodeInfo, refused,
+};
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
 use crate::telemetry::vars;

@@ -60,7 +60,7 @@
 //! voters refuses it, so no node was or will be released from its promise.
 
 use super::identity::{ClusterPlan, FormingRecord, Founder, IdentityError, SavedPromise};
-use crate::net::call::{CallAnswer, CallFailure, Candidate, FailureKind};
+use crate::net::call::{CallAnswer, Candidate, not_ready, refused};
 use raft::{ClusterId, Member, Membership, NodeId, Suffrage};
 use std::collections::BTreeMap;
 
@@ -544,14 +544,6 @@ impl Attempt {
         };
         Membership::new(self.members.iter().map(member).collect())
     }
-}
-
-pub(super) fn not_ready(text: &str) -> CallAnswer {
-    CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text: text.to_owned() })
-}
-
-pub(super) fn refused(text: &str) -> CallAnswer {
-    CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text: text.to_owned() })
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! the state of all nodes and checks it after every step.
 
 use super::*;
+use crate::net::call::{CallFailure, FailureKind};
 use parking_lot::Mutex;
 use raft::Incarnation;
 use std::collections::BTreeSet;

@@ -15,9 +15,8 @@
 //! that it must go, and it may come back.
 
 use super::admit::Changed;
-use super::bootstrap_state::refused;
 use super::step::{Context, Step};
-use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest, Readmission};
+use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest, Readmission, refused};
 use crate::node::handle::AdminError;
 use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, Member, NodeId};

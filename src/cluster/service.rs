@@ -1,10 +1,10 @@
 //! Answers the calls of other nodes about the membership.
 
-use super::bootstrap_state::{BootstrapState, not_ready, refused};
+use super::bootstrap_state::BootstrapState;
 use super::form::is_member;
 use super::identity::ClusterPlan;
 use super::step::{Context, Step};
-use crate::net::call::{Call, CallAnswer, Candidate};
+use crate::net::call::{Call, CallAnswer, Candidate, not_ready, refused};
 use raft::NodeId;
 use std::time::Duration;
 

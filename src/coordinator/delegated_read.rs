@@ -5,7 +5,6 @@
 //! If the leader cannot serve it, the read waits for the follower's own replica after all.
 
 use super::activity::Wanted;
-use super::inbound::not_ready;
 use super::leader::Route;
 use super::{Coordinator, Error, ReadOptions, ReadPermit};
 use crate::activity::Kind;
@@ -16,7 +15,7 @@ use crate::command::{
 };
 use crate::db::TEXT_READ_CANCELLED;
 use crate::net::AnswerSender;
-use crate::net::call::{Call, CallAnswer, ReadCall};
+use crate::net::call::{Call, CallAnswer, ReadCall, not_ready};
 use crate::node::NodeHandle;
 use crate::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
 use crate::sys::{cancel, clock, oneshot, random};

@@ -13,7 +13,7 @@ use crate::command::{Action, Level, codec};
 use crate::db::extensions;
 use crate::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
-    ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep,
+    ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep, not_ready, refused,
 };
 use crate::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
 use crate::node::{NodeError, NodeHandle, snapshot_in, suspect};
@@ -317,12 +317,4 @@ impl Coordinator {
         };
         CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
     }
-}
-
-pub(super) fn not_ready(text: &str) -> CallAnswer {
-    CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text: text.to_owned() })
-}
-
-pub(super) fn refused(text: &str) -> CallAnswer {
-    CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text: text.to_owned() })
 }

@@ -2,10 +2,9 @@
 //! request to any node. What the bytes mean is known only to the front that made them.
 
 use super::Coordinator;
-use super::inbound::not_ready;
 use super::timer::TimerKey;
 use crate::auth::Credentials;
-use crate::net::call::{Call, CallAnswer, FailureKind};
+use crate::net::call::{Call, CallAnswer, FailureKind, not_ready};
 use crate::net::limits::CALL_TIMEOUT_MAX;
 use crate::net::{AnswerSender, CallError};
 use parking_lot::Mutex;

@@ -286,5 +286,13 @@ impl CallFailure {
     }
 }
 
+pub(crate) fn not_ready(text: &str) -> CallAnswer {
+    CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text: text.to_owned() })
+}
+
+pub(crate) fn refused(text: &str) -> CallAnswer {
+    CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text: text.to_owned() })
+}
+
 /// The complete text for a missing permission.
 pub const UNAUTHORIZED: &str = "unauthorized";

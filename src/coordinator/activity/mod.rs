@@ -7,13 +7,12 @@ mod list;
 
 pub(crate) use cancel::{Verdict, Wanted};
 
-use super::inbound::{not_ready, refused};
 use super::{Coordinator, ReadOptions, relay};
 use crate::activity::{Activity, Client, Kind, WriteRef};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::Action;
 use crate::db::applying::Running;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind};
+use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
 use crate::net::{AnswerSender, CallError};
 use crate::node::NodeHandle;
 use serde_json::{Value, json};
