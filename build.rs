@@ -67,7 +67,7 @@ const OPTIONAL_RUST: &str = "ferrolite::tabular ferrolite::backup ferrolite::cha
     ferrolite::client ferrolite::otlp cli::shell cli::bench cluster::disco http::streams \
     coordinator::session db::session db::load db::backup db::builtins calamine zip rawzip tar \
     quick_xml chardetng encoding_rs zlib_rs rustyline indicatif comfy_table hdrhistogram mdns_sd \
-    simple_dns ureq ureq_proto tungstenite argon2 regex_lite";
+    simple_dns ureq ureq_proto tungstenite argon2 regex_lite text::json_config serde_path_to_error";
 const OPTIONAL_C: &str = "fts Fts rtree geopoly ZSTD HUF FSE quic QUIC dtls CMP CMS cms PKCS7 \
     PKCS12 OCSP slh_dsa ml_dsa GF2m";
 

@@ -1,6 +1,5 @@
 //! The time and the random seed that a leader writes into each entry.
 
-use super::applier_thread::now_us;
 use crate::command::{Level, time};
 
 /// Belongs to the consensus machine.
@@ -45,6 +44,7 @@ impl EntryClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::applier_thread::now_us;
 
     #[test]
     fn a_corrected_clock_gives_the_right_time_again() {
