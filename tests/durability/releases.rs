@@ -6,10 +6,12 @@ use crate::support::{Launch, Node, TempDir, poll};
 use ferrolite::backup::continuous::catalog::{BadObjects, Catalog, Moment};
 use ferrolite::backup::continuous::{Place, replay};
 use ferrolite::backup::storage::Location;
+use ferrolite::command::{self, DecodeError};
 use ferrolite::db::hash;
 use ferrolite::sys::cancel::Cancel;
 use raft::Index;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -20,7 +22,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 2] = ["3bd25ad", "5a7f6da"];
+const WITH_SERVICES: [&str; 3] = ["3bd25ad", "5a7f6da", "level-4"];
 
 /// An unpacked archive.
 struct Frozen {
@@ -143,6 +145,11 @@ fn data_directories_of_5a7f6da_open() {
     assert_directories_open("5a7f6da");
 }
 
+#[test]
+fn data_directories_of_level_4_open() {
+    assert_directories_open("level-4");
+}
+
 /// Each kind of backup of each release that has them.
 fn backups() -> impl Iterator<Item = (Frozen, &'static str)> {
     let of = |release| BACKUPS.into_iter().map(move |backup| (Frozen::unpack(release), backup));
@@ -250,4 +257,35 @@ fn level_3_applies_its_recorded_log_unchanged() {
 #[test]
 fn level_4_applies_its_recorded_log_unchanged() {
     assert_log_gives_its_hashes("level-4");
+}
+
+/// If this fails for a new kind of entry, that kind needs a new level with a recorded log.
+#[test]
+fn the_log_of_the_newest_level_has_every_kind_of_entry() {
+    const COMMAND: u8 = 1;
+    let frozen = Frozen::unpack("level-4");
+    let place = place(&frozen.path("continuous"));
+    let (_, backups) = Catalog::read(&*place.storage).unwrap().clusters.pop_first().unwrap();
+    let mut kinds = BTreeMap::new();
+    for segment in &backups.segments {
+        // The layout is in `backup/continuous/segment.rs`. A command's second byte is its kind.
+        let object = fs::read(frozen.path("continuous").join(segment.name.text())).unwrap();
+        let head = object.iter().position(|byte| *byte == b'\n').unwrap();
+        let entries = zstd::decode_all(&object[head + 1..object.len() - 32]).unwrap();
+        let mut rest = &entries[..];
+        while let Some((head, after)) = rest.split_first_chunk::<13>() {
+            let payload;
+            (payload, rest) =
+                after.split_at(u32::from_le_bytes(*head.last_chunk().unwrap()) as usize);
+            if head[8] == COMMAND {
+                kinds.insert(payload[1], payload.to_vec());
+            }
+        }
+    }
+    let mut sample = kinds[&1].clone();
+    let known = (0..=u8::MAX).filter(|kind| {
+        sample[1] = *kind;
+        command::Command::decode(&sample).err() != Some(DecodeError::Tag(*kind))
+    });
+    assert_eq!(kinds.into_keys().collect::<Vec<_>>(), known.collect::<Vec<_>>());
 }
