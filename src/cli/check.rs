@@ -1,8 +1,9 @@
 //! `ferrolite check`: its help, and its report. The steps of a start write to the log, so this
 //! command is their logger.
 
+use super::command::{failed, misused};
 use super::serve;
-use crate::config::command_line::{FAILED, MISUSED, print, say};
+use crate::config::command_line::{FAILED, print, say};
 use crate::config::{Config, ParseError, parse};
 use crate::server;
 use crate::sys::machine::prepare_process;
@@ -34,8 +35,7 @@ pub fn run(arguments: &[String]) -> i32 {
         Ok(raw) => raw,
         Err(ParseError::HelpWanted) => return print(USAGE),
         Err(error) => {
-            complain(format_args!("{error}\n'ferrolite serve -h' explains every flag"));
-            return MISUSED;
+            return misused(format_args!("{error}\n'ferrolite serve -h' explains every flag"));
         }
     };
     let config = match Config::from_flags(&raw) {
@@ -46,13 +46,11 @@ pub fn run(arguments: &[String]) -> i32 {
         }
     };
     if let Some(misuse) = server::misuse(&config) {
-        complain(misuse);
-        return MISUSED;
+        return misused(misuse);
     }
     prepare_process();
     if log::set_logger(&REPORT).is_err() {
-        complain("this process has a logger already");
-        return FAILED;
+        return failed("this process has a logger already");
     }
     log::set_max_level(LevelFilter::Warn);
     serve::warn_of_flags(&raw, &config);

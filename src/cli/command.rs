@@ -22,10 +22,12 @@ pub(crate) fn run<T>(
         }
     };
     prepare_process();
-    work(options).unwrap_or_else(|error| {
-        complain(format_args!("{error:#}"));
-        FAILED
-    })
+    work(options).unwrap_or_else(|error| failed(format_args!("{error:#}")))
+}
+
+pub(super) fn failed(text: impl fmt::Display) -> i32 {
+    complain(text);
+    FAILED
 }
 
 pub(super) fn misused(text: impl fmt::Display) -> i32 {

@@ -1,10 +1,10 @@
 //! `ferrolite hash-password`: prints the hash of a password for the credentials file. Runs on the
 //! main thread.
 
+use super::command::{failed, misused};
 use crate::auth::password::{Password, hash};
 use crate::auth::{CREDENTIAL_BYTES_MAX, Credentials};
-use crate::config::command_line::{FAILED, MISUSED, print};
-use crate::telemetry::logging::complain;
+use crate::config::command_line::print;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::termios::{LocalModes, OptionalActions, Termios, isatty, tcgetattr, tcsetattr};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -27,18 +27,14 @@ pub fn run(arguments: &[String]) -> i32 {
         [word] if ["-h", "-help", "--help"].contains(&word.as_str()) => return print(USAGE),
         // It could be the password. Other users of the machine see it in the list of processes.
         _ => {
-            complain(
+            return misused(
                 "hash-password takes no arguments: it reads the password from the terminal, or from stdin",
             );
-            return MISUSED;
         }
     }
     match read_password().and_then(|password| Ok(hash(&password)?)) {
         Ok(line) => print(&(line + "\n")),
-        Err(error) => {
-            complain(format_args!("{error:#}"));
-            FAILED
-        }
+        Err(error) => failed(format_args!("{error:#}")),
     }
 }
 

@@ -108,12 +108,8 @@ fn words_of_command_line() -> Result<Vec<String>> {
 fn program_name(path: &str) -> &str {
     let file = Path::new(path).file_name().and_then(|file| file.to_str()).unwrap_or(path);
     let file = file.rsplit('\\').next().unwrap_or(file);
-    match file.len().checked_sub(".exe".len()) {
-        Some(stem_len)
-            if file.is_char_boundary(stem_len) && file[stem_len..].eq_ignore_ascii_case(".exe") =>
-        {
-            &file[..stem_len]
-        }
+    match file.split_at_checked(file.len().saturating_sub(".exe".len())) {
+        Some((stem, ending)) if ending.eq_ignore_ascii_case(".exe") => stem,
         _ => file,
     }
 }

@@ -1,5 +1,6 @@
 //! `ferrolite serve`: from the command line to a running node.
 
+use super::command::{failed, misused};
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::config::{
     Config, ConfigError, Launch, ParseError, RawFlags, ServerConfig, build_info, help, parse,
@@ -20,8 +21,7 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
         // The list of flags is not printed: it is longer than a screen, and the error would scroll
         // out of sight.
         Err(error) => {
-            complain(format_args!("{error}\n'{usage_name} -h' explains every flag"));
-            return MISUSED;
+            return misused(format_args!("{error}\n'{usage_name} -h' explains every flag"));
         }
     };
     if raw.bool("version") {
@@ -39,8 +39,7 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
         }
     };
     if let Err(error) = logging::start(log_level) {
-        complain(format_args!("fatal: there is no thread for the log: {error}"));
-        return FAILED;
+        return failed(format_args!("fatal: there is no thread for the log: {error}"));
     }
     let config = match config {
         Ok(config) => config,

@@ -145,12 +145,8 @@ impl<'a> Date<'a> {
         };
         let short = |text: &str| text.parse::<u32>().ok().filter(|_| text.len() <= 2);
         let (month, day) = (short(month).or_else(|| month_named(month))?, short(day)?);
-        let days = match month {
-            2 => 28 + u32::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)),
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        ((1..=12).contains(&month) && (1..=days).contains(&day)).then_some((year, month, day))
+        let exists = jiff::civil::Date::new(year as i16, month as i8, day as i8).is_ok();
+        exists.then_some((year, month, day))
     }
 
     pub fn iso(&self, order: Order) -> Option<String> {

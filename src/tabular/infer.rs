@@ -143,11 +143,7 @@ impl<'a> Inference<'a> {
                 shown(name),
                 counted(*count, "row")
             );
-            self.notes.push(Message::at(*line, text).hint(
-                "type",
-                format!("{name}:TEXT"),
-                "keeps it",
-            ));
+            self.notes.push(Message::at(*line, text).type_hint(name, "TEXT", "keeps it"));
         }
         let type_name = existing.map_or(kind.map_or("", Named::name), |column| &column.type_name);
         let column = Column {
@@ -172,7 +168,7 @@ impl<'a> Inference<'a> {
         let read = number.integer.map_or(format!("{:?}", number.real), |it| it.to_string());
         let note = about(name, value, &format!("is read as the number {read}"));
         self.notes.push(match is_new {
-            true => note.hint("type", format!("{name}:TEXT"), "keeps the text"),
+            true => note.type_hint(name, "TEXT", "keeps the text"),
             false => note,
         });
     }
@@ -195,7 +191,7 @@ impl<'a> Inference<'a> {
         }
         if seen.blobs.any() && type_name != "BLOB" && chosen != Some(Type::Text) {
             let note = about(name, &seen.blobs, "is stored as a BLOB");
-            self.notes.push(note.hint("type", format!("{name}:TEXT"), "keeps the text"));
+            self.notes.push(note.type_hint(name, "TEXT", "keeps the text"));
         }
         if seen.nulls.any() && column.is_required {
             let (name, rows) = (shown(name), counted(seen.nulls.count, "row"));
@@ -248,12 +244,12 @@ impl<'a> Inference<'a> {
         } else {
             if may_be_version && has_mixed_decimals {
                 let note = about(name, &reading.last_zero, "is a number, and loses its last zero");
-                self.notes.push(note.hint("type", format!("{name}:TEXT"), "keeps it"));
+                self.notes.push(note.type_hint(name, "TEXT", "keeps it"));
             }
             return kind;
         };
         let note = about(name, value, &format!("{why}, so the column is TEXT"));
-        let mut note = note.hint("type", format!("{name}:{}", kind.name()), "stores numbers");
+        let mut note = note.type_hint(name, kind.name(), "stores numbers");
         if reading.misfits.any() && !value.sample.contains(|c: char| c.is_ascii_digit()) {
             note = note.hint("null", &value.sample, "makes it NULL");
         }
@@ -278,11 +274,7 @@ impl<'a> Inference<'a> {
         if !value.any() || own_mark(seen).is_some() && !is_mixed {
             // It may also be a list, such as "1,2".
             if mark == Mark::Comma && reading.proof.any() && self.separator != Some(b';') {
-                self.notes.push(read_as(&reading.proof).hint(
-                    "type",
-                    format!("{name}:TEXT"),
-                    "keeps the text",
-                ));
+                self.notes.push(read_as(&reading.proof).type_hint(name, "TEXT", "keeps the text"));
             }
             return;
         }
@@ -321,7 +313,7 @@ impl<'a> Inference<'a> {
         }
         if seen.with_unit.any() && !drops_unit {
             let note = about(name, &seen.with_unit, "has a unit, and stays a text");
-            self.notes.push(note.hint("type", format!("{name}:REAL"), "stores numbers"));
+            self.notes.push(note.type_hint(name, "REAL", "stores numbers"));
         }
     }
 

@@ -3,6 +3,8 @@
 use std::io;
 
 const SAMPLE_CHARS_MAX: usize = 40;
+/// The second pass does not find what the first has seen.
+pub const TEXT_CHANGED: &str = "the file has changed during the import";
 
 /// Where the user writes options.
 #[derive(Clone, Copy)]
@@ -47,6 +49,15 @@ impl Message {
     ) -> Self {
         self.hints.push(Hint { option, value: value.to_string(), effect });
         self
+    }
+
+    /// A hint at the option `type`, for a column or a table.
+    pub fn type_hint(self, name: &str, kind: &str, effect: &'static str) -> Self {
+        self.hint("type", format!("{name}:{kind}"), effect)
+    }
+
+    pub fn encoding_hint(self, example: &str) -> Self {
+        self.hint("encoding", example, "or the like names another encoding")
     }
 
     /// The text and the hints, without the line.

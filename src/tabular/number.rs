@@ -164,13 +164,18 @@ fn keeps_digits(real: f64, text: &str) -> bool {
     if text.len() <= f64::DIGITS as usize && real.is_normal() {
         return true;
     }
-    let significant = |text: &str| {
-        let mantissa = text.chars().take_while(|c| !c.eq_ignore_ascii_case(&'e'));
-        mantissa.filter(char::is_ascii_digit).collect::<String>().trim_matches('0').to_owned()
-    };
-    let digits = significant(text);
-    digits == significant(&format!("{real:e}"))
-        || digits == significant(&format!("{real:.*e}", digits.len().saturating_sub(1)))
+    let digits = significant_digits(text.as_bytes());
+    let has_them = |printed: String| significant_digits(printed.as_bytes()) == digits;
+    has_them(format!("{real:e}")) || has_them(format!("{real:.*e}", digits.len().saturating_sub(1)))
+}
+
+/// The digits of the mantissa, without the zeros at its ends.
+pub fn significant_digits(spelled: &[u8]) -> Vec<u8> {
+    let mantissa = spelled.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+    let digits = mantissa.copied().filter(u8::is_ascii_digit).skip_while(|byte| *byte == b'0');
+    let mut digits: Vec<u8> = digits.collect();
+    while digits.pop_if(|last| *last == b'0').is_some() {}
+    digits
 }
 
 /// Splits `-$3.50`, `12 %` or `4 kg` into what may be a number, and its unit.

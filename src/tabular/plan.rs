@@ -5,7 +5,7 @@ use super::dialect;
 use super::evidence::Evidence;
 use super::infer::{Inference, unanimous};
 use super::layout::{self, Layout, TableColumn};
-use super::message::{Message, shown};
+use super::message::{Message, TEXT_CHANGED, shown};
 use super::options::{Format, Named, Options, Type};
 use super::read::{Dialect, TableReader};
 use super::record::{Record, Visit};
@@ -70,9 +70,9 @@ impl Plan {
             let target = (target.and_then(|at| existing.get(at)))
                 .filter(|target| columns.iter().all(|column| column.name != target.name));
             if target.is_none() && !is_new {
-                let mut error = Message::new(format!("{table} has no column {name}")).hint(
-                    "type",
-                    format!("{name}:skip"),
+                let mut error = Message::new(format!("{table} has no column {name}")).type_hint(
+                    name,
+                    "skip",
                     "leaves it out",
                 );
                 if layout.header > 0 {
@@ -138,7 +138,7 @@ impl Plan {
             }
             Ok(left > 0)
         })?;
-        if left == 0 { Ok(()) } else { Err(Message::new("the file has changed during the import")) }
+        if left == 0 { Ok(()) } else { Err(Message::new(TEXT_CHANGED)) }
     }
 
     pub(super) fn values(&self, record: &Record) -> impl Iterator<Item = Value> {

@@ -5,6 +5,7 @@
 
 use super::histogram::Histogram;
 use super::report::grouped;
+use quick_xml::escape::partial_escape;
 use std::fmt::Write;
 
 const WIDTH: f64 = 800.0;
@@ -45,7 +46,7 @@ pub fn draw(title: &str, lines: &[Line]) -> String {
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\">\n\
          <title>{0}</title>\n<style>{STYLE}</style>\n<text class=\"title\" x=\"{LEFT}\" y=\"26\">{0}</text>\n",
-        escape(title)
+        partial_escape(title)
     );
     for step in 0..=(longest - shortest) as i32 {
         let (time, at) = (shortest + f64::from(step), y(shortest + f64::from(step)));
@@ -83,7 +84,7 @@ pub fn draw(title: &str, lines: &[Line]) -> String {
             "<path class=\"line\" stroke=\"{colour}\" d=\"M{points}\"/>\n\
              <path class=\"line\" stroke=\"{colour}\" d=\"M{legend:.0} 47h18\"/><text x=\"{:.0}\" y=\"51\">{}</text>",
             legend + 24.0,
-            escape(&line.name)
+            partial_escape(&line.name)
         );
         legend += 50.0 + 7.5 * line.name.chars().count() as f64;
     }
@@ -105,10 +106,6 @@ fn share_label(power: i32) -> String {
         2 => "99 %".to_owned(),
         _ => format!("99.{} %", "9".repeat(power as usize - 2)),
     }
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 #[cfg(test)]

@@ -64,9 +64,6 @@ impl<'a> Connection<'a> {
 
     /// Makes the connection, without a request. To be called again after each event until it
     /// returns true.
-    ///
-    /// # Errors
-    /// The server cannot be reached.
     pub fn open(&mut self, poller: &Poller) -> io::Result<bool> {
         match self.try_open(poller) {
             Ok(()) => Ok(true),

@@ -112,9 +112,6 @@ pub struct Load<'a> {
 impl Load<'_> {
     /// Makes the connections, and then sends requests for the time of the settings. `watch` gets
     /// the state from time to time.
-    ///
-    /// # Errors
-    /// The connections cannot be made.
     pub fn run(&self, watch: &mut dyn FnMut(&Tally)) -> Result<Tally> {
         let threads = self.settings.threads.min(self.settings.connections);
         let tallies: Vec<_> = (0..threads).map(|_| Mutex::new(Tally::default())).collect();

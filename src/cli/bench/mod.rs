@@ -128,7 +128,8 @@ fn measure_in_rounds<'a>(
         for (at, server) in servers.iter().enumerate() {
             let settings = &options.load;
             let load = Load { server, requests: &requests[at], settings, stop };
-            let tally = load.run(&mut LiveLine::new(&server.endpoint, servers.len() > 1).show())?;
+            let mut line = LiveLine::new(&server.endpoint, servers.len() > 1);
+            let tally = load.run(&mut |now| line.show(now))?;
             values[at] = report::compared(&tally, settings);
             measured[at].tally.add_round(&tally);
             if stop.load(Ordering::Relaxed) {
@@ -155,10 +156,7 @@ fn in_json(options: &Options, measured: &[Measured], ratio: Option<Ratio>) -> St
     let value = match values.as_slice() {
         [one] => one.clone(),
         // The first server's requests per second divided by the second's; with a rate, the times.
-        _ => json!({
-            "servers": values,
-            "ratio": ratio.map(|ratio| json!({"median": ratio.median, "min": ratio.min, "max": ratio.max})),
-        }),
+        _ => json!({"servers": values, "ratio": ratio}),
     };
     format!("{value:#}\n")
 }
@@ -191,12 +189,9 @@ impl LiveLine {
         LiveLine { prefix, is_watched: io::stderr().is_terminal(), before: Tally::default() }
     }
 
-    fn show(mut self) -> impl FnMut(&Tally) {
-        move |now| {
-            let line = report::live_line(&self.before, now);
-            self.write(&format!("{}{line}", self.prefix));
-            self.before = now.clone();
-        }
+    fn show(&mut self, now: &Tally) {
+        self.write(&format!("{}{}", self.prefix, report::live_line(&self.before, now)));
+        self.before = now.clone();
     }
 
     fn write(&self, text: &str) {

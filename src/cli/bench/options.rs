@@ -76,9 +76,6 @@ const SWITCHES: &[&str] = &["queue", "new-connections", "insecure", "json"];
 
 impl Options {
     /// Reads the words behind `ferrolite bench`. `None`: the help is wanted.
-    ///
-    /// # Errors
-    /// What is wrong, for people.
     pub fn parse(arguments: &[String]) -> Result<Option<Options>> {
         let (mut access, mut sql, mut other) = (Access::default(), SqlWork::default(), None);
         let mut load = LoadSettings::default();

@@ -2,6 +2,8 @@
 
 use super::load::{LoadSettings, Series, Tally};
 use super::workload::{READ, WRITE};
+use indicatif::HumanCount;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::time::Duration;
@@ -156,7 +158,7 @@ pub fn json_of(measured: &Measured, settings: &LoadSettings) -> Value {
 }
 
 /// One value of the first server divided by that of the second, in each round.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Ratio {
     pub median: f64,
     pub min: f64,
@@ -204,15 +206,7 @@ pub fn milliseconds(time_ns: u64) -> String {
 
 /// `1234567` as `1,234,567`.
 pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
+    HumanCount(number).to_string()
 }
 
 #[cfg(test)]

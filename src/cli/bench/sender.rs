@@ -35,9 +35,6 @@ pub struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     /// Makes the connections of thread `number` of `threads`.
-    ///
-    /// # Errors
-    /// The server cannot be reached, or there are no more descriptors.
     pub fn new(load: &'a Load<'a>, number: usize, threads: usize) -> Result<Sender<'a>> {
         let all = load.settings.connections;
         let own = all / threads + usize::from(number < all % threads);

@@ -35,16 +35,12 @@ pub struct Server {
 
 impl Server {
     /// Finds the server and connects to it once.
-    ///
-    /// # Errors
-    /// What is wrong with the URL or the certificates, or why nobody answers.
     pub fn find(url: &str, access: &Access, timeout: Duration) -> Result<Server> {
         // As curl does.
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
         let Target { uri, endpoint, credentials } = Target::parse(&url)?;
         let (host, port) = host_and_port(&uri);
         let host = host.trim_matches(['[', ']']).to_owned();
-        let is_https = uri.scheme_str() == Some("https");
         let settings = ClientSettings {
             tls: access.tls.clone(),
             // A proxy would be measured too.
@@ -53,14 +49,11 @@ impl Server {
             ..ClientSettings::default()
         };
         let credentials = credentials.or_else(|| access.credentials.clone());
-        let address = first_that_accepts(&host, port, timeout);
+        let address = first_that_accepts(&host, port, timeout).context(endpoint.clone())?;
+        let tls = (uri.scheme_str() == Some("https")).then(|| Connector::new(&access.tls));
         Ok(Server {
-            address: address.context(endpoint.clone())?,
-            tls: if is_https {
-                Some(Connector::new(&access.tls).map_err(|error| anyhow!(error))?)
-            } else {
-                None
-            },
+            address,
+            tls: tls.transpose().map_err(|error| anyhow!(error))?,
             client: Client::new(settings)?,
             authorization: credentials.map(|(name, password)| basic(&name, &password)),
             prefix: uri.path().trim_end_matches('/').to_owned(),
@@ -90,15 +83,10 @@ impl Server {
     }
 
     /// Begins a connection. It is not made yet.
-    ///
-    /// # Errors
-    /// There is no descriptor or no port left, or the server refuses at once.
     pub fn open(&self) -> io::Result<Stream> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let family = AddressFamily::from_raw(match self.address {
-            SocketAddr::V4(_) => AddressFamily::INET.as_raw(),
-            SocketAddr::V6(_) => AddressFamily::INET6.as_raw(),
-        });
+        let family =
+            if self.address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
         let socket = TcpStream::from(socket_with(family, SocketType::STREAM, flags, None)?);
         socket.set_nodelay(true)?;
         match connect(&socket, &self.address) {
@@ -120,9 +108,6 @@ impl Server {
     }
 
     /// Runs a query on the replica of this very node.
-    ///
-    /// # Errors
-    /// See [`Server::execute`].
     pub fn query(&self, sql: &str) -> Result<()> {
         self.run("/db/query?level=none", &[sql])
     }

@@ -125,9 +125,6 @@ pub struct OwnTable<'a> {
 impl OwnTable<'_> {
     /// Makes the table, with its rows. Its name is a new one, so that no table of the user and no
     /// other measurement has it.
-    ///
-    /// # Errors
-    /// See [`Server::execute`].
     pub fn create(server: &Server) -> Result<OwnTable<'_>> {
         let number = random::u64()?;
         let name = format!("ferrolite_bench_{number:016x}");

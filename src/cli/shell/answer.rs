@@ -1,9 +1,9 @@
 //! Reads the answer to SQL while it arrives, row by row, so that a result may be larger than the
 //! memory.
 
-use serde::de::value::MapAccessDeserializer;
+use serde::Deserialize;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, de};
 use std::fmt;
 use std::io::{self, BufReader, Read};
 
@@ -54,12 +54,16 @@ pub struct Done {
 }
 
 /// Receives the results of a request in their order. For each statement: perhaps `columns` and any
-/// number of `row`, then `end`.
+/// number of `row`, then `end`. An error of any of them stops the reading.
 pub trait Results {
-    /// # Errors
-    /// No more is wanted; reading stops. This holds for all three.
-    fn columns(&mut self, names: Vec<String>) -> io::Result<()>;
-    fn row(&mut self, values: Vec<Value>) -> io::Result<()>;
+    fn columns(&mut self, _names: Vec<String>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn row(&mut self, _values: Vec<Value>) -> io::Result<()> {
+        Ok(())
+    }
+
     fn end(&mut self, done: Done) -> io::Result<()>;
 }
 
@@ -97,10 +101,8 @@ impl SqlError<'_> {
     }
 }
 
-/// Reads one answer. With `is_exact`, its values are SQL literals.
-///
-/// # Errors
-/// See [`Failure`]. What has arrived before was handed over.
+/// Reads one answer. With `is_exact`, its values are SQL literals. What has arrived before a
+/// failure is handed over.
 pub fn read(body: impl Read, is_exact: bool, results: &mut dyn Results) -> Result<(), Failure> {
     let mut receiver = Receiver { results, is_exact, failure: None };
     let mut json = serde_json::Deserializer::from_reader(BufReader::with_capacity(1 << 16, body));
@@ -269,12 +271,8 @@ impl<'de> Visitor<'de> for AnyValue {
         Ok(Value::Text(text))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut bytes: A) -> Result<Value, A::Error> {
-        let mut blob = Vec::new();
-        while let Some(byte) = bytes.next_element::<u8>()? {
-            blob.push(byte);
-        }
-        Ok(Value::Blob(blob))
+    fn visit_seq<A: SeqAccess<'de>>(self, bytes: A) -> Result<Value, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(bytes)).map(Value::Blob)
     }
 
     /// With all its digits, a number comes as a map that only the library understands.
@@ -283,11 +281,11 @@ impl<'de> Visitor<'de> for AnyValue {
         Ok(Value::Number(number.to_string()))
     }
 
-    fn visit_i64<E: de::Error>(self, value: i64) -> Result<Value, E> {
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
         Ok(Value::Number(value.to_string()))
     }
 
-    fn visit_u64<E: de::Error>(self, value: u64) -> Result<Value, E> {
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
         Ok(Value::Number(value.to_string()))
     }
 }
@@ -306,10 +304,6 @@ struct Collected {
 }
 
 impl Results for Collected {
-    fn columns(&mut self, _: Vec<String>) -> io::Result<()> {
-        Ok(())
-    }
-
     fn row(&mut self, values: Vec<Value>) -> io::Result<()> {
         self.rows.push(values);
         Ok(())

@@ -126,8 +126,6 @@ pub enum Typed {
 }
 
 impl Editor {
-    /// # Errors
-    /// The terminal cannot be used.
     pub fn new(flavor: Flavor, with_colours: bool) -> Result<Editor> {
         let size = std::env::var("RQLITE_HISTFILESIZE").ok().and_then(|size| size.parse().ok());
         let size: i64 = size.unwrap_or(HISTORY_MAX as i64);
@@ -158,8 +156,6 @@ impl Editor {
         Ok(Editor { editor, history })
     }
 
-    /// # Errors
-    /// The terminal is gone.
     pub fn read(&mut self, prompt: &str) -> Result<Typed> {
         match self.editor.readline(prompt) {
             Ok(text) => Ok(Typed::Text(text)),

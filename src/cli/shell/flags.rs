@@ -4,6 +4,7 @@ use super::editor::KEYWORDS;
 use super::format::Mode;
 use crate::config::command_line::Arguments;
 use crate::text::duration;
+use crate::tls::CertificateFiles;
 use anyhow::{Context, Result, bail, ensure};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -59,8 +60,7 @@ pub struct Flags {
     pub user: Option<(String, String)>,
     pub accepts_any_certificate: bool,
     pub authorities: Option<PathBuf>,
-    pub certificate: Option<PathBuf>,
-    pub key: Option<PathBuf>,
+    pub certificate: Option<CertificateFiles>,
     pub timeout: Duration,
     pub mode: Option<Mode>,
     /// The names of the columns are printed.
@@ -85,9 +85,6 @@ const WITH_VALUE: [(&str, &str); 10] = [
 ];
 
 /// Reads the command line. `variable` gives the value of an environment variable.
-///
-/// # Errors
-/// What is wrong with the command line, for a person.
 pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) -> Result<Action> {
     let mut values: [Option<String>; WITH_VALUE.len()] = Default::default();
     let (mut accepts_any, mut stops_at_error, mut mode) = (false, false, None);
@@ -170,8 +167,10 @@ pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) ->
         }
     };
     ensure!(certificate.is_some() == key.is_some(), "a client's certificate needs both -d and -k");
-    let timeout = timeout.unwrap_or_else(|| "30s".to_owned());
-    let timeout = duration::parse_ns(&timeout).ok().and_then(|ns| u64::try_from(ns).ok());
+    let files = certificate.map(PathBuf::from).zip(key.map(PathBuf::from));
+    let certificate = files.map(|(certificate, key)| CertificateFiles { certificate, key });
+    let timeout = timeout.as_deref().unwrap_or("30s");
+    let timeout = duration::parse_ns(timeout).ok().and_then(|ns| u64::try_from(ns).ok());
     let prefix = prefix.unwrap_or_default();
     let prefix = prefix.trim_matches('/');
     Ok(Action::Run(Box::new(Flags {
@@ -180,8 +179,7 @@ pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) ->
         user,
         accepts_any_certificate: accepts_any,
         authorities: ca.map(PathBuf::from),
-        certificate: certificate.map(PathBuf::from),
-        key: key.map(PathBuf::from),
+        certificate,
         timeout: Duration::from_nanos(timeout.context("the timeout is a time such as 30s")?),
         mode,
         with_header,

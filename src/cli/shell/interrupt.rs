@@ -20,9 +20,6 @@ pub struct Interrupt {
 impl Interrupt {
     /// From now on, Ctrl-C no longer ends the process. That of a script still ends at once, unless
     /// it waits for a statement.
-    ///
-    /// # Errors
-    /// There is no thread for the signal.
     pub fn listen(&self, is_script: bool) -> io::Result<()> {
         // As for a job in the background, which the keys of the terminal must not end.
         if is_script && is_ignored() {

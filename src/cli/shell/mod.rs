@@ -30,6 +30,7 @@ mod similar;
 mod transaction;
 mod watch;
 
+use super::command::failed;
 use crate::config::build_info;
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::telemetry::logging::complain;
@@ -67,8 +68,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     let nodes = match Nodes::new(&flags, interrupt.clone()) {
         Ok(nodes) => nodes,
         Err(error) => {
-            complain(format_args!("{error:#}"));
-            return FAILED;
+            return failed(format_args!("{error:#}"));
         }
     };
     let mut session = Session::new(flavor, &flags, nodes, is_interactive);
@@ -150,8 +150,7 @@ fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
     while !session.has_ended {
         session.nodes.begin();
         editor.refresh_names(session);
-        let typed = editor.read(&prompt(session))?;
-        let text = match typed {
+        let text = match editor.read(&prompt(session))? {
             Typed::Text(text) => text,
             Typed::Nothing => continue,
             Typed::End => break,

@@ -5,7 +5,6 @@ use super::interrupt::Interrupt;
 use crate::client::{Answer, Client, ClientSettings, Error, ErrorKind, TlsSettings};
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
-use crate::tls::CertificateFiles;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use std::fs::File;
@@ -30,6 +29,7 @@ const ERROR_BYTES_MAX: u64 = 64 * 1024;
 pub struct Unauthorized;
 
 /// A request to whichever node answers.
+#[derive(Default)]
 pub struct Call<'a> {
     method: &'static str,
     /// Behind the prefix, with the query.
@@ -45,7 +45,9 @@ pub struct Call<'a> {
     silence_max: Option<Duration>,
 }
 
+#[derive(Default)]
 enum Body<'a> {
+    #[default]
     None,
     Text(String),
     File(&'a Path),
@@ -54,17 +56,7 @@ enum Body<'a> {
 impl<'a> Call<'a> {
     fn new(method: &'static str, path: impl Into<String>, body: Body<'a>) -> Call<'a> {
         let content_type = "application/json";
-        let (key, timeout, silence_max) = (None, None, None);
-        Call {
-            method,
-            path: path.into(),
-            body,
-            content_type,
-            key,
-            is_once: false,
-            timeout,
-            silence_max,
-        }
+        Call { method, path: path.into(), body, content_type, ..Call::default() }
     }
 
     pub fn get(path: impl Into<String>) -> Call<'a> {
@@ -118,6 +110,7 @@ impl<'a> Call<'a> {
 }
 
 /// The nodes of the command line, and later the others of their cluster.
+#[derive(Clone)]
 pub struct Nodes {
     urls: Vec<String>,
     /// The one that answered last.
@@ -135,16 +128,12 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// # Errors
-    /// What is wrong with the certificates.
     pub fn new(flags: &Flags, interrupt: Interrupt) -> Result<Nodes> {
         let read = |path| std::fs::read(path).with_context(|| Path::display(path).to_string());
         let authorities_pem = flags.authorities.as_deref().map(read).transpose()?;
-        let certificate = flags.certificate.clone().zip(flags.key.clone());
         let tls = TlsSettings {
             authorities_pem,
-            certificate: certificate
-                .map(|(certificate, key)| CertificateFiles { certificate, key }),
+            certificate: flags.certificate.clone(),
             server_name: None,
             accepts_any: flags.accepts_any_certificate,
         };
@@ -170,9 +159,6 @@ impl Nodes {
     }
 
     /// The same nodes for another thread. Ctrl-C has no effect on it.
-    ///
-    /// # Errors
-    /// What is wrong with the certificates.
     pub fn try_clone(&self) -> Result<Nodes> {
         self.clone_with(Cancel::default())
     }
@@ -184,17 +170,8 @@ impl Nodes {
 
     fn clone_with(&self, cancel: Cancel) -> Result<Nodes> {
         let settings = ClientSettings { cancel, ..self.settings.clone() };
-        Ok(Nodes {
-            urls: self.urls.clone(),
-            prefix: self.prefix.clone(),
-            user: self.user.clone(),
-            client: Client::new(settings.clone())?,
-            settings,
-            interrupt: Interrupt::default(),
-            version: self.version.clone(),
-            last_sent: None,
-            ..*self
-        })
+        let (client, interrupt) = (Client::new(settings.clone())?, Interrupt::default());
+        Ok(Nodes { client, settings, interrupt, last_sent: None, ..self.clone() })
     }
 
     /// Such as `http://localhost:4001`.
@@ -241,27 +218,16 @@ impl Nodes {
     }
 
     /// Sends a request and demands the status 200.
-    ///
-    /// # Errors
-    /// No node answers, or the answer is a refusal. The text is for the user.
     pub fn send(&mut self, call: &Call) -> Result<Answer> {
         let answer = self.ask(call)?;
         match answer.status() {
             200 => Ok(answer),
             401 => bail!(Unauthorized),
-            status => {
-                let mut text = String::new();
-                // The status says enough if the text cannot be read.
-                let _ = answer.take(ERROR_BYTES_MAX).read_to_string(&mut text);
-                bail!("server responded with {status}: {}", text.trim())
-            }
+            status => bail!("server responded with {status}: {}", reason(answer, ERROR_BYTES_MAX)),
         }
     }
 
     /// Sends a request and takes any status.
-    ///
-    /// # Errors
-    /// No node answers.
     pub fn ask(&mut self, call: &Call) -> Result<Answer> {
         let until = Instant::now() + ELECTION_MAX;
         loop {
@@ -317,9 +283,6 @@ impl Nodes {
 
     /// After Ctrl-C: has the statements of the last request cancelled. Their random key names them,
     /// so no other client's can be hit.
-    ///
-    /// # Errors
-    /// Why they were not cancelled, for the user.
     pub fn cancel_last(&mut self, is_brief: bool) -> Result<()> {
         let Some((at, key)) = self.last_sent.take() else { return Ok(()) };
         let call = Call { key: Some(key), ..Call::new("DELETE", "db/activity", Body::None) };
@@ -390,9 +353,6 @@ impl Nodes {
     }
 
     /// Reads a JSON document, such as `status`.
-    ///
-    /// # Errors
-    /// See [`Nodes::send`].
     pub fn json(&mut self, path: impl Into<String>) -> Result<Value> {
         let text = self.send(&Call::get(path))?.text()?;
         serde_json::from_str(&text)
@@ -409,11 +369,7 @@ impl Nodes {
 
     /// Learns the other nodes of the cluster, to ask them when this one goes away.
     pub fn discover(&mut self) {
-        let call = Call::get("nodes?nonvoters&ver=2&timeout=1s");
-        let Ok(text) = self.send(&call).and_then(|answer| Ok(answer.text()?)) else {
-            return;
-        };
-        let found: Value = serde_json::from_str(&text).unwrap_or_default();
+        let Ok(found) = self.json("nodes?nonvoters&ver=2&timeout=1s") else { return };
         let scheme = self.url().split("//").next().unwrap_or_default().to_owned();
         for node in found["nodes"].as_array().into_iter().flatten() {
             let Some(url) = node["api_addr"].as_str() else { continue };
@@ -435,6 +391,13 @@ impl Nodes {
         let answer = self.follow(node, &Call::get(path))?;
         Ok((answer.status(), answer.text()?))
     }
+}
+
+/// The start of a refusal's text. The status says enough if the text cannot be read.
+pub fn reason(answer: Answer, bytes_max: u64) -> String {
+    let mut text = String::new();
+    let _ = answer.take(bytes_max).read_to_string(&mut text);
+    text.trim().to_owned()
 }
 
 fn version_of(answer: &Answer) -> String {

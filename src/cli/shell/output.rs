@@ -12,12 +12,12 @@ const BUFFER_BYTES: usize = 64 * 1024;
 
 pub struct Output {
     stdout: BufWriter<Stdout>,
-    file: Option<Target>,
+    file: Option<Redirect>,
     is_terminal: bool,
     pub with_colours: bool,
 }
 
-struct Target {
+struct Redirect {
     /// `|less` is a program that reads the results.
     name: String,
     /// `None`: the program has not begun.
@@ -47,9 +47,6 @@ impl Output {
 
     /// Writes to a file or a program from now on; `None`: to stdout. The last file gets nothing
     /// more, whatever has become of it.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn redirect(&mut self, name: Option<&str>, is_once: bool) -> io::Result<()> {
         self.close();
         let Some(name) = name else { return Ok(()) };
@@ -58,12 +55,12 @@ impl Output {
             false => Some(BufWriter::with_capacity(BUFFER_BYTES, File::create(name)?)),
         };
         let commands_left = is_once.then_some(2);
-        self.file = Some(Target { name: name.to_owned(), file, program: None, commands_left });
+        self.file = Some(Redirect { name: name.to_owned(), file, program: None, commands_left });
         Ok(())
     }
 
     fn close(&mut self) {
-        if let Some(Target { file, program, .. }) = self.file.take() {
+        if let Some(Redirect { file, program, .. }) = self.file.take() {
             drop(file);
             // It may have the terminal, like `less`.
             let _ = program.map(|mut program| program.wait());
@@ -71,12 +68,9 @@ impl Output {
     }
 
     /// Ends the output of a command.
-    ///
-    /// # Errors
-    /// Not everything could be written.
     pub fn end_command(&mut self) -> io::Result<()> {
         self.flush()?;
-        if let Some(Target { commands_left: Some(left), .. }) = &mut self.file {
+        if let Some(Redirect { commands_left: Some(left), .. }) = &mut self.file {
             *left -= 1;
             if *left == 0 {
                 self.close();
@@ -118,7 +112,7 @@ impl Output {
     }
 }
 
-impl Target {
+impl Redirect {
     /// A program begins with the first result, so that it does not disturb the prompt before.
     fn writer(&mut self) -> io::Result<&mut BufWriter<File>> {
         if self.file.is_none() {

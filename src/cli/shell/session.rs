@@ -212,31 +212,26 @@ impl Session {
             let answer = open.send(&mut self.nodes, &options, json(&[sql]));
             return self.show(answer, &[statement], "");
         }
-        match (word.as_str(), &mut self.transaction) {
+        match (word.as_str(), self.transaction.take()) {
             ("begin", None) => self.begin(sql),
-            ("commit" | "end", Some(statements)) => {
-                let statements = std::mem::take(statements);
-                self.transaction = None;
-                match statements.len() {
-                    0 => Ok(()),
-                    1..=STATEMENTS_MAX => self.send(&statements, true),
-                    count => bail!(self.explain(
-                        &format!(
-                            "a transaction of {count} statements is too long for one request. \
+            ("commit" | "end", Some(statements)) => match statements.len() {
+                0 => Ok(()),
+                1..=STATEMENTS_MAX => self.send(&statements, true),
+                count => bail!(self.explain(
+                    &format!(
+                        "a transaction of {count} statements is too long for one request. \
                              Write it into a file, and load that: .restore FILE"
-                        ),
-                        statements.first(),
-                    )),
-                }
-            }
-            (_, Some(statements)) if is_rollback => {
-                let mut statements = std::mem::take(statements);
-                self.transaction = None;
+                    ),
+                    statements.first(),
+                )),
+            },
+            (_, Some(mut statements)) if is_rollback => {
                 statements.push(statement);
                 self.run_and_roll_back(&statements)
             }
-            (_, Some(statements)) => {
+            (_, Some(mut statements)) => {
                 statements.push(statement);
+                self.transaction = Some(statements);
                 Ok(())
             }
             _ => self.send(&[statement], false),
@@ -433,9 +428,6 @@ impl Session {
     }
 
     /// Prints a table that the shell itself has made.
-    ///
-    /// # Errors
-    /// The results cannot be written.
     pub fn print(&mut self, columns: &[&str], rows: Vec<Vec<Value>>) -> Result<()> {
         let mut format = self.style().format();
         let out = &mut self.out;
@@ -445,9 +437,6 @@ impl Session {
     }
 
     /// Reads the rows of a question that the shell itself has.
-    ///
-    /// # Errors
-    /// Why there is no answer.
     pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<Value>>> {
         let statement: Vec<&str> = [sql].iter().chain(parameters).copied().collect();
         let options = format!("exact&blob_array&level={}", self.settings.consistency);
@@ -461,7 +450,7 @@ impl Session {
 }
 
 /// JSON of texts, and of lists of texts.
-pub fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
+fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
     serde_json::Value::from(items.to_vec()).to_string()
 }
 
@@ -473,7 +462,7 @@ fn may_write(sql: &str) -> bool {
     !is_read(sql) || ["insert", "update", "delete", "into"].iter().any(|word| has_word(sql, word))
 }
 
-fn has_word(sql: &str, wanted: &str) -> bool {
+pub fn has_word(sql: &str, wanted: &str) -> bool {
     Tokens::new(sql).any(|token| token.is(wanted))
 }
 

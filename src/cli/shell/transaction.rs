@@ -2,8 +2,8 @@
 //! seconds, so a thread sends keep-alives while the person thinks.
 
 use super::nodes::{Call, Nodes, Unauthorized};
+use super::session::has_word;
 use crate::client::Answer;
-use crate::db::tokens::Tokens;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
@@ -79,14 +79,13 @@ impl Transaction {
 
 /// The parameters with which a transaction begins as it would with this BEGIN through a driver.
 fn query_of(begin: &str) -> &'static str {
-    let has = |word| Tokens::new(begin).any(|token| token.is(word));
     let queries = [
         ("concurrent", "mode=concurrent"),
         ("exclusive", "mode=immediate"),
         ("immediate", "mode=immediate&overridable"),
         ("readonly", "mode=deferred"),
     ];
-    let found = queries.into_iter().find(|(word, _)| has(word));
+    let found = queries.into_iter().find(|(word, _)| has_word(begin, word));
     found.map_or("mode=deferred&overridable", |(_, query)| query)
 }
 

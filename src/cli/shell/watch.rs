@@ -6,7 +6,7 @@
 use super::commands::encode;
 use super::format::{Mode, without_controls};
 use super::members::Members;
-use super::nodes::{Call, Unauthorized};
+use super::nodes::{Call, Unauthorized, reason};
 use super::session::Session;
 use crate::client::Answer;
 use crate::text::time::{Digits, rfc3339_local};
@@ -14,7 +14,7 @@ use anyhow::{Result, bail};
 use serde::Deserialize;
 use serde_json::Value;
 use std::fmt::Write as _;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// How long to wait before all nodes are asked again.
@@ -53,8 +53,7 @@ impl End {
     }
 }
 
-/// # Errors
-/// Why there is nothing to watch. Ctrl-C is no error.
+/// Ctrl-C ends it without an error.
 pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
     let tables: Vec<&str> = tables.iter().flat_map(|words| words.split(',')).collect();
     let tables: Vec<&str> = tables.into_iter().filter(|table| !table.is_empty()).collect();
@@ -82,12 +81,7 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
             }
             Ok(answer) if answer.status() == 503 => End::Gone,
             Ok(answer) if answer.status() == 401 => bail!(Unauthorized),
-            Ok(answer) => {
-                let mut text = String::new();
-                // The status says enough if the text cannot be read.
-                let _ = answer.take(ERROR_BYTES_MAX).read_to_string(&mut text);
-                End::classify(text.trim().to_owned())
-            }
+            Ok(answer) => End::classify(reason(answer, ERROR_BYTES_MAX)),
             Err(error) if cursor.is_none() && !session.is_interrupted() => return Err(error),
             Err(_) => End::Gone,
         };

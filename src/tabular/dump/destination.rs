@@ -72,7 +72,7 @@ impl Matcher<'_> {
         };
         if table.rows > 0 && columns.iter().all(Option::is_none) {
             let error = Message::at(table.line, format!("{name} has no column to import"));
-            self.refuse(error.hint("type", format!("{name}:skip"), "leaves the table out"));
+            self.refuse(error.type_hint(&name, "skip", "leaves the table out"));
         }
         Destination { name, rows: table.rows, columns, existing }
     }
@@ -122,7 +122,7 @@ impl Matcher<'_> {
             {
                 let text = format!("{path} is TEXT, because {value} would lose digits as a number");
                 let note = Message::at(*line, text);
-                self.notes.push(note.hint("type", format!("{path}:REAL"), "stores numbers"));
+                self.notes.push(note.type_hint(&path, "REAL", "stores numbers"));
                 conversion = Type::Text;
             }
             let own = free_name(&mut taken, &column.name);
@@ -172,7 +172,7 @@ impl Matcher<'_> {
         if table.rows > 0 && !["public", ""].contains(&&*table.name.namespace.schema) {
             let note =
                 Message::at(table.line, format!("the rows of {} go into {name}", table.name));
-            self.notes.push(note.hint("type", format!("{name}:skip"), "leaves them out"));
+            self.notes.push(note.type_hint(name, "skip", "leaves them out"));
         }
         let mut filled = HashSet::new();
         let target = |(position, column): (usize, &Column)| {
@@ -194,7 +194,7 @@ impl Matcher<'_> {
             let Some(own) = at.filter(|at| filled.insert(*at)).map(|at| &all[at]) else {
                 let error =
                     Message::at(table.line, format!("{name} has no column {}", column.name));
-                self.refuse(error.hint("type", format!("{path}:skip"), "leaves it out"));
+                self.refuse(error.type_hint(&path, "skip", "leaves it out"));
                 return None;
             };
             let affinity = Affinity::of(&own.type_name);
@@ -264,18 +264,16 @@ impl Matcher<'_> {
         let expects_numbers = matches!(affinity, Affinity::Integer | Affinity::Real)
             || column.declared.is_some_and(Type::is_number) && conversion.is_number();
         if expects_numbers {
-            self.first(&seen.not_numbers, path, "is no number, and is stored as it is");
-        }
-        self.first(&seen.bad_times, path, "stays a text that SQLite's date functions do not read");
-        if self.first(&seen.undecodable, path, "is not valid text, and is stored as a BLOB")
-            && let Some(note) = self.notes.pop()
-        {
-            self.notes.push(note.hint(
-                "encoding",
-                "windows-1252",
-                "or the like names another encoding",
+            self.notes.extend(first(
+                &seen.not_numbers,
+                path,
+                "is no number, and is stored as it is",
             ));
         }
+        let fate = "stays a text that SQLite's date functions do not read";
+        self.notes.extend(first(&seen.bad_times, path, fate));
+        let note = first(&seen.undecodable, path, "is not valid text, and is stored as a BLOB");
+        self.notes.extend(note.map(|note| note.encoding_hint("windows-1252")));
     }
 
     fn each(&mut self, values: &Values, path: &str, fate: &str) {
@@ -287,12 +285,10 @@ impl Matcher<'_> {
             self.note(*line, format!("{path}: each of {more} later values {fate}"));
         }
     }
+}
 
-    fn first(&mut self, seen: &Sighting, path: &str, fate: &str) -> bool {
-        if seen.any() {
-            let (value, count) = (shown(&seen.sample), counted(seen.count, "such value"));
-            self.note(seen.line, format!("{path}: {value} {fate} ({count})"));
-        }
-        seen.any()
-    }
+/// A note on the first of some values, if there are any.
+fn first(seen: &Sighting, path: &str, fate: &str) -> Option<Message> {
+    let (value, count) = (shown(&seen.sample), counted(seen.count, "such value"));
+    seen.any().then(|| Message::at(seen.line, format!("{path}: {value} {fate} ({count})")))
 }

@@ -7,6 +7,7 @@ use super::value::{Type, is_readable_time, is_uuid, number, zoned};
 use crate::command::Value;
 use crate::tabular::affinity::Affinity;
 use crate::tabular::message::Sighting;
+use crate::tabular::number::significant_digits;
 
 /// The values of one column that a report can name.
 const NAMED_VALUES_MAX: usize = 100;
@@ -162,22 +163,15 @@ impl Evidence {
 /// Whether the REAL, printed, has the digits of the decimal number. An integer that is too large
 /// for INTEGER never counts as exact.
 fn is_exact(spelled: &[u8], real: f64) -> bool {
-    fn digits(spelled: &[u8]) -> Vec<u8> {
-        let mantissa = spelled.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
-        let digits = mantissa.copied().filter(u8::is_ascii_digit).skip_while(|byte| *byte == b'0');
-        let mut digits: Vec<u8> = digits.collect();
-        while digits.pop_if(|last| *last == b'0').is_some() {}
-        digits
-    }
+    let has_same_digits =
+        |printed: String| significant_digits(printed.as_bytes()) == significant_digits(spelled);
     let has = |bytes: &[u8]| spelled.iter().any(|byte| bytes.contains(byte));
     match () {
         () if spelled.ends_with(b"Infinity") => true,
         () if !has(b".eE") || !real.is_finite() => false,
         // A column of numbers turns this REAL into an INTEGER, which shows all its digits.
-        () if (9e15..1e19).contains(&real.abs()) => {
-            digits(spelled) == digits(format!("{real:.0}").as_bytes())
-        }
+        () if (9e15..1e19).contains(&real.abs()) => has_same_digits(format!("{real:.0}")),
         () if spelled.len() <= SAFE_DIGITS && !has(b"eE") => true,
-        () => digits(spelled) == digits(format!("{real:e}").as_bytes()),
+        () => has_same_digits(format!("{real:e}")),
     }
 }

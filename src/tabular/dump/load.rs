@@ -7,7 +7,7 @@ use super::reader::{Head, Item, Literal, OnConflict, Reader, Row};
 use super::value::Type;
 use crate::db::quote::literal;
 use crate::tabular::batches::{Batcher, Insert};
-use crate::tabular::message::{Message, counted};
+use crate::tabular::message::{Message, TEXT_CHANGED, counted};
 use crate::tabular::target::{Database, Target};
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ pub fn read_rows<T: Target>(
     }
     match rows == plan.rows {
         true => Ok(()),
-        false => Err(Message::new("the file has changed during the import")),
+        false => Err(Message::new(TEXT_CHANGED)),
     }
 }
 

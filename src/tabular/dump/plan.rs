@@ -67,8 +67,8 @@ impl DumpPlan {
             notes: matcher.notes,
             continued: HashSet::new(),
         };
-        for (table, destination) in found.schema.tables.iter().zip(&destinations) {
-            destination.iter().for_each(|destination| creator.add(table, destination));
+        for (table, destination) in imported(&found.schema, &destinations) {
+            creator.add(table, destination);
         }
         let Creator { statements, mut notes, continued, .. } = creator;
         if only.is_none() {
@@ -92,17 +92,17 @@ impl DumpPlan {
     }
 }
 
+fn imported<'a>(
+    schema: &'a Schema,
+    destinations: &'a [Option<Destination>],
+) -> impl Iterator<Item = (&'a Table, &'a Destination)> {
+    schema.tables.iter().zip(destinations).filter_map(|(table, it)| Some((table, it.as_ref()?)))
+}
+
 /// What concerns so many columns that it is said once.
 fn general_notes(found: &Definitions, destinations: &[Option<Destination>]) -> Vec<Message> {
     let mut notes = Vec::new();
-    let imported = || {
-        found
-            .schema
-            .tables
-            .iter()
-            .zip(destinations)
-            .filter_map(|(table, it)| Some((table, it.as_ref()?)))
-    };
+    let imported = || imported(&found.schema, destinations);
     let has_limit =
         |column: &Column| column.type_name.contains('(') || column.type_name.ends_with("unsigned");
     if imported().any(|(table, it)| it.is_new() && table.columns.iter().any(has_limit)) {
@@ -193,8 +193,7 @@ fn check_choices(
         )));
     }
     let has_column = |wanted: &str| {
-        let tables = schema.tables.iter().zip(destinations);
-        tables.filter_map(|(table, it)| Some((table, it.as_ref()?))).any(|(table, destination)| {
+        imported(schema, destinations).any(|(table, destination)| {
             let existing =
                 destination.existing.iter().flat_map(|it| &it.columns).map(|it| &it.name);
             let mut columns = table.columns.iter().map(|column| &column.name).chain(existing);

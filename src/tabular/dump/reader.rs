@@ -374,21 +374,20 @@ impl<'a> Reader<'a> {
             Kind::Word => {
                 bytes[start..].make_ascii_lowercase();
                 let (literal, digit) = match &bytes[start..] {
-                    b"null" => (Some(Literal::Null), None),
-                    b"default" => (Some(Literal::Default), None),
-                    b"true" => (Some(Literal::Number), Some(b'1')),
-                    b"false" => (Some(Literal::Number), Some(b'0')),
-                    b"_binary" => (Some(Literal::Binary), None),
-                    _ => (None, None),
+                    b"null" => (Literal::Null, None),
+                    b"default" => (Literal::Default, None),
+                    b"true" => (Literal::Number, Some(b'1')),
+                    b"false" => (Literal::Number, Some(b'0')),
+                    b"_binary" => (Literal::Binary, None),
+                    _ => return Err(self.unexpected(kind)),
                 };
                 bytes.truncate(start);
                 bytes.extend(digit);
-                if literal == Some(Literal::Binary) {
-                    kind = self.lexer.token(bytes)?;
+                if literal != Literal::Binary {
+                    return Ok(literal);
                 }
-                let is_whole =
-                    literal != Some(Literal::Binary) || matches!(kind, Kind::Text | Kind::Binary);
-                if let Some(literal) = literal.filter(|_| is_whole) {
+                kind = self.lexer.token(bytes)?;
+                if matches!(kind, Kind::Text | Kind::Binary) {
                     return Ok(literal);
                 }
             }

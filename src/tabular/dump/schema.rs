@@ -5,7 +5,7 @@ use super::evidence::Evidence;
 use super::reader::{Head, OnConflict};
 use super::value::Type;
 use super::words::Name;
-use crate::tabular::message::{Message, counted};
+use crate::tabular::message::{Message, TEXT_CHANGED, counted};
 use std::collections::HashMap;
 
 /// The columns of all tables. Each takes some hundred bytes of memory.
@@ -68,6 +68,7 @@ pub enum Role {
     View,
 }
 
+#[derive(Default)]
 pub struct Table {
     pub name: Name,
     pub line: u64,
@@ -122,23 +123,7 @@ impl Schema {
 
     pub fn add_table(&mut self, name: Name, line: u64) -> usize {
         self.numbers.insert(name.clone(), self.tables.len());
-        self.tables.push(Table {
-            name,
-            line,
-            role: Role::Table,
-            columns: Vec::new(),
-            defined_columns: None,
-            primary_key: Vec::new(),
-            indexes: Vec::new(),
-            foreign_keys: Vec::new(),
-            last_id: None,
-            omissions: Vec::new(),
-            rows: 0,
-            is_copied: false,
-            is_positional: false,
-            has_unnamed_values: false,
-            on_conflict: OnConflict::Fail,
-        });
+        self.tables.push(Table { name, line, ..Table::default() });
         self.tables.len() - 1
     }
 
@@ -190,7 +175,7 @@ impl Schema {
     }
 
     pub fn route(&self, head: &Head, width: usize, line: u64) -> Result<Route, Message> {
-        let changed = || Message::at(line, "the file has changed during the import");
+        let changed = || Message::at(line, TEXT_CHANGED);
         let own = self.find(&head.table).ok_or_else(changed)?;
         let (table, own) = (self.root(own), &self.tables[own]);
         // COPY writes an empty line for a row of a table without columns.

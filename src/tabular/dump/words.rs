@@ -30,7 +30,7 @@ pub struct Namespace {
 }
 
 /// The name of a table or a sequence in the dump.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Name {
     pub namespace: Namespace,
     pub bare: String,

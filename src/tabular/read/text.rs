@@ -132,11 +132,7 @@ pub fn encoding(
     if is_mostly_right {
         let text =
             format!("some characters are damaged, first in line {line}. They become \u{fffd}");
-        notes.push(Message::new(text).hint(
-            "encoding",
-            "windows-1252",
-            "or the like names another encoding",
-        ));
+        notes.push(Message::new(text).encoding_hint("windows-1252"));
         return Ok(encoding);
     }
     let (guess, letters) = guess(content)?;
@@ -145,7 +141,7 @@ pub fn encoding(
     let name = encoding.name().replace("windows", "Windows");
     let note = Message::new(format!("line {line} is not UTF-8. The file is read as {name}"));
     let other = other.map_or("windows-1250", Encoding::name);
-    notes.push(note.hint("encoding", other, "or the like names another encoding"));
+    notes.push(note.encoding_hint(other));
     Ok(encoding)
 }
 

@@ -13,11 +13,7 @@ use std::fs;
 fn outline(value: &Value, depth: usize, out: &mut String) {
     let indent = "  ".repeat(depth);
     let members: Vec<(String, &Value)> = match value {
-        Value::Object(members) => {
-            let mut members: Vec<_> = members.iter().map(|(key, v)| (key.clone(), v)).collect();
-            members.sort_by(|a, b| a.0.cmp(&b.0));
-            members
-        }
+        Value::Object(members) => members.iter().map(|(key, v)| (key.clone(), v)).collect(),
         Value::Array(items) => {
             items.iter().enumerate().map(|(at, item)| (at.to_string(), item)).collect()
         }
@@ -35,15 +31,19 @@ fn outline(value: &Value, depth: usize, out: &mut String) {
     }
 }
 
+fn print_outline(session: &mut Session, value: &Value) -> Result<()> {
+    let mut text = String::new();
+    outline(value, 0, &mut text);
+    write(session, text.trim_end())
+}
+
 fn print_document(session: &mut Session, path: &str, key: Option<&String>) -> Result<()> {
     let mut document = session.nodes.json(path)?;
     if let Some(key) = key {
         let part = document.get_mut(key).map(Value::take);
         document = json!({ key: part.with_context(|| format!("there is no key {key}"))? });
     }
-    let mut text = String::new();
-    outline(&document, 0, &mut text);
-    write(session, text.trim_end())
+    print_outline(session, &document)
 }
 
 pub fn status(session: &mut Session, arguments: &[String]) -> Result<()> {
@@ -111,9 +111,7 @@ pub fn nodes(session: &mut Session, _: &[String]) -> Result<()> {
 pub fn leader(session: &mut Session, _: &[String]) -> Result<()> {
     let members = members(session)?;
     let leader = members.iter().find(|node| node["leader"] == true).context("no leader found")?;
-    let mut text = String::new();
-    outline(leader, 0, &mut text);
-    write(session, text.trim_end())
+    print_outline(session, leader)
 }
 
 pub fn ready(session: &mut Session, _: &[String]) -> Result<()> {
@@ -157,11 +155,8 @@ pub fn activity(session: &mut Session, _: &[String]) -> Result<()> {
 
 pub fn cancel(session: &mut Session, arguments: &[String]) -> Result<()> {
     let id = arguments.first().context("please specify an ID: .activity lists them")?;
-    send_command(
-        session,
-        &Call::delete(format!("db/activity/{}", super::encode(id)), String::new()),
-    )
-    .map(drop)
+    let path = format!("db/activity/{}", super::encode(id));
+    send_command(session, &Call::delete(path, String::new())).map(drop)
 }
 
 pub fn remove(session: &mut Session, arguments: &[String]) -> Result<()> {

@@ -100,9 +100,6 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Runs a line that begins with a dot.
-///
-/// # Errors
-/// What has gone wrong, for the user.
 pub fn run(session: &mut Session, line: &str) -> Result<()> {
     let words = words(line)?;
     let Some((name, arguments)) = words.split_first() else { return Ok(()) };

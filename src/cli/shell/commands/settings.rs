@@ -63,8 +63,7 @@ pub fn headers(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn consistency(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Some(wanted) = arguments.first() else {
-        let level = session.settings.consistency;
-        return write(session, level);
+        return write(session, session.settings.consistency);
     };
     let level = LEVELS.into_iter().find(|level| level == wanted);
     session.settings.consistency = level.with_context(|| {
@@ -75,8 +74,7 @@ pub fn consistency(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn mode(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Some(wanted) = arguments.first() else {
-        let mode = session.settings.mode.name();
-        return write(session, mode);
+        return write(session, session.settings.mode.name());
     };
     let mode = Mode::named(wanted).with_context(|| match session.flavor {
         Flavor::Rqlite => {
@@ -102,8 +100,7 @@ pub fn null(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn rows_max(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Some(wanted) = arguments.first() else {
-        let rows = session.settings.rows_max;
-        return write(session, &rows.to_string());
+        return write(session, &session.settings.rows_max.to_string());
     };
     session.settings.rows_max =
         wanted.parse().ok().with_context(|| format!("this is no number of rows: {wanted}"))?;

@@ -8,6 +8,7 @@ mod tests;
 
 use super::answer::Value;
 use super::screen::harmless;
+use crate::db::quote;
 use std::borrow::Cow;
 use std::io::{self, Write};
 
@@ -156,12 +157,7 @@ pub fn literal(value: &Value) -> Cow<'_, str> {
         Value::Text(text) if harmless(text) != text.as_str() => {
             Cow::Owned(format!("CAST({} AS TEXT)", hexadecimal(text.as_bytes())))
         }
-        Value::Text(text) => Cow::Owned(format!("'{}'", text.replace('\'', "''"))),
+        Value::Text(text) => Cow::Owned(quote::literal(text)),
         Value::Blob(bytes) => Cow::Owned(hexadecimal(bytes)),
     }
-}
-
-/// A name as SQL.
-pub fn name(text: &str) -> String {
-    format!("\"{}\"", text.replace('"', "\"\""))
 }

@@ -1,9 +1,10 @@
 //! The modes that print each row when it arrives: CSV, JSON, lines, lists, Markdown and
 //! INSERT statements.
 
-use super::{Format, Mode, Style, literal, name, without_controls};
+use super::{Format, Mode, Style, literal, without_controls};
 use crate::cli::shell::answer::Value;
 use crate::cli::shell::screen::Guarded;
+use crate::db::quote::identifier;
 use crate::tabular::is_blob;
 use serde_json::Value as Json;
 use std::borrow::Cow;
@@ -111,7 +112,7 @@ impl Rows {
 
     fn insert(&self, out: &mut dyn Write, values: &[Value]) -> io::Result<()> {
         let values: Vec<_> = values.iter().map(literal).collect();
-        writeln!(out, "INSERT INTO {} VALUES({});", name(&self.style.table), values.join(","))
+        writeln!(out, "INSERT INTO {} VALUES({});", identifier(&self.style.table), values.join(","))
     }
 }
 

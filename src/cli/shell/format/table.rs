@@ -107,16 +107,12 @@ impl Table {
     }
 
     fn note(&self, shown_columns: usize) -> Option<String> {
-        let hidden = self.columns.len() - shown_columns;
-        let columns = match hidden {
-            0 => None,
-            _ => Some(format!("{shown_columns} of {} columns", self.columns.len())),
-        };
-        let rows = match self.count > self.rows.len() as u64 {
-            true => Some(format!("{} of {} rows", self.rows.len(), self.count)),
-            false => None,
-        };
-        let tip = match (hidden > 0, rows.is_some()) {
+        let (all_columns, shown_rows) = (self.columns.len(), self.rows.len() as u64);
+        let columns = (shown_columns < all_columns)
+            .then(|| format!("{shown_columns} of {all_columns} columns"));
+        let rows =
+            (shown_rows < self.count).then(|| format!("{shown_rows} of {} rows", self.count));
+        let tip = match (columns.is_some(), rows.is_some()) {
             (false, false) => return None,
             (true, false) => ".mode line shows all columns",
             (_, true) => ".maxrows N shows more, .once FILE writes all",

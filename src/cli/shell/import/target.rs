@@ -1,6 +1,6 @@
 //! Sends the batches of an import to `/db/execute`.
 
-use crate::cli::shell::answer::{self, Done, Failure, Results, Value as Cell};
+use crate::cli::shell::answer::{self, Done, Failure, Results};
 use crate::cli::shell::format::hexadecimal;
 use crate::cli::shell::nodes::{Call, Nodes, Unauthorized};
 use crate::command::Value;
@@ -66,14 +66,6 @@ fn append(out: &mut Vec<u8>, value: &impl serde::Serialize) {
 struct Counts(Vec<Result<u64, Message>>);
 
 impl Results for Counts {
-    fn columns(&mut self, _: Vec<String>) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn row(&mut self, _: Vec<Cell>) -> io::Result<()> {
-        Ok(())
-    }
-
     fn end(&mut self, done: Done) -> io::Result<()> {
         self.0
             .push(done.error.map(Message::new).map_or(Ok(done.rows_affected.unsigned_abs()), Err));
