@@ -3,9 +3,9 @@
 //! The thread `tabular` prepares the next batch while the database works on the last one. Requests
 //! never overlap, so the rows keep their order, and what is stored is always the start of the file.
 
+use super::first_pass::{NAMED_LINES_MAX, Progress};
 use super::literal::is_blob;
 use super::message::{Message, counted};
-use super::survey::{NAMED_LINES_MAX, Progress};
 use super::target::{Sql, Target};
 use crate::command::Value;
 use crate::db::quote::identifier;

@@ -3,8 +3,8 @@
 
 use super::affinity::Affinity;
 use super::column::{Column, Conversion};
+use super::column_stats::Evidence;
 use super::date::{Date, Order};
-use super::evidence::Evidence;
 use super::layout::TableColumn;
 use super::message::{Message, Sighting, counted, shown};
 use super::number::{self, Doubt, Mark};

@@ -1,10 +1,10 @@
 //! The second pass over a file with one table: creates the table and writes the rows.
 
 use super::batches::{Insert, Outcome, write_rows};
+use super::first_pass::Progress;
 use super::message::Message;
 use super::plan::Plan;
 use super::read::TableReader;
-use super::survey::Progress;
 use super::target::{Target, run_all};
 use crate::db::quote::identifier;
 use std::sync::Arc;

@@ -9,7 +9,7 @@
 //! | `read` | turns the bytes of any format into `record`s |
 //! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
-//! | `survey`, `evidence` | the first pass: which records are rows, and what each column holds |
+//! | `first_pass`, `column_stats` | the first pass: which records are rows, and what each column holds |
 //! | `affinity`, `infer`, `column`, `plan` | the decisions |
 //! | `load`, `batches`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
@@ -17,11 +17,12 @@
 mod affinity;
 mod batches;
 mod column;
+mod column_stats;
 mod date;
 mod dialect;
 mod dump;
 mod escape;
-mod evidence;
+mod first_pass;
 mod fuzz;
 #[cfg(test)]
 mod guess_tests;
@@ -39,7 +40,6 @@ mod property_tests;
 mod read;
 mod record;
 mod sample;
-mod survey;
 mod target;
 #[cfg(test)]
 mod tests;

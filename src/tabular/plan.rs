@@ -1,15 +1,15 @@
 //! All decisions about a file, made before anything is written.
 
 use super::column::{Column, Conversion};
+use super::column_stats::Evidence;
 use super::dialect;
-use super::evidence::Evidence;
+use super::first_pass::{Progress, Role, Survey, roles};
 use super::infer::{Inference, unanimous};
 use super::layout::{self, Layout, TableColumn};
 use super::message::{Message, TEXT_CHANGED, shown};
 use super::options::{Format, Named, Options, Type};
 use super::read::{Dialect, TableReader};
 use super::record::{Record, Visit};
-use super::survey::{Progress, Role, Survey, roles};
 use crate::command::Value;
 use std::collections::HashSet;
 

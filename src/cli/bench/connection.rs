@@ -1,8 +1,8 @@
 //! One connection with at most one request on its way. It never waits.
 
 use super::answer::{Answer, AnswerReader};
+use super::server::Server;
 use super::stream::Stream;
-use super::target::Server;
 use crate::http::engine::Poller;
 use std::fmt::Display;
 use std::io;

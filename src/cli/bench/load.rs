@@ -7,7 +7,7 @@
 
 use super::histogram::Histogram;
 use super::sender::Sender;
-use super::target::Server;
+use super::server::Server;
 use super::workload::{READ, Requests, WRITE};
 use anyhow::{Context, Result};
 use crossbeam_channel::bounded;

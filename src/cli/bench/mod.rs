@@ -5,7 +5,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `options` | the command line |
-//! | `target` | the server that is measured |
+//! | `server` | the server that is measured |
 //! | `workload` | what is sent, and the table for it |
 //! | `load` | one measurement: starts the threads, and adds up what they have measured |
 //! | `sender` | one thread with its connections: sends requests and takes their times |
@@ -21,8 +21,8 @@ mod load;
 mod options;
 mod report;
 mod sender;
+mod server;
 mod stream;
-mod target;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -36,12 +36,12 @@ use load::{Load, Tally};
 use options::Options;
 use report::{Measured, Ratio};
 use serde_json::json;
+use server::Server;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use target::Server;
 use workload::{OwnTable, Requests, Work};
 
 /// Exit status after a second Ctrl-C, as shells report it.

@@ -1,7 +1,7 @@
 //! The command line of `ferrolite bench`. Pure.
 
 use super::load::LoadSettings;
-use super::target::Access;
+use super::server::Access;
 use super::workload::{SqlWork, Work};
 use crate::config::command_line::Arguments;
 use crate::text::duration;

@@ -1,6 +1,6 @@
 //! What is sent: the requests, and the table that they use.
 
-use super::target::{Server, StatementError};
+use super::server::{Server, StatementError};
 use crate::sys::random;
 use anyhow::{Result, anyhow};
 use serde_json::{Value, json};

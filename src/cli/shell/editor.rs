@@ -1,8 +1,8 @@
 //! The prompt: editing, history, and completion of commands, tables, columns and keywords.
 
-use super::answer::Value;
 use super::commands;
 use super::format::Mode;
+use super::results::Value;
 use super::script::Script;
 use super::session::{Flavor, Session};
 use anyhow::{Error, Result};

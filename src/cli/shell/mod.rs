@@ -9,24 +9,24 @@
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | a transaction that is begun at the prompt |
 //! | `nodes` | the node that is asked, and others if it goes away |
-//! | `answer`, `format`, `screen` | results: how they arrive, and how they are printed |
+//! | `results`, `format`, `sanitize` | results: how they arrive, and how they are printed |
 //! | `interrupt` | Ctrl-C |
-//! | `similar` | what a misspelled word may mean |
+//! | `suggest` | what a misspelled word may mean |
 
-mod answer;
 mod commands;
 mod editor;
 mod flags;
 mod format;
 mod import;
 mod interrupt;
-mod members;
 mod nodes;
+mod ordered_object;
 mod output;
-mod screen;
+mod results;
+mod sanitize;
 mod script;
 mod session;
-mod similar;
+mod suggest;
 mod transaction;
 mod watch;
 

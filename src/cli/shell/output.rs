@@ -1,7 +1,7 @@
 //! Where results go: to stdout, or to the file or program of `.output` and `.once`.
 
 use super::format::Mode;
-use super::screen::Guarded;
+use super::sanitize::Guarded;
 use rustix::termios::{isatty, tcgetwinsize};
 use std::fs::File;
 use std::io::{self, BufWriter, Stdout, Write};

@@ -1,15 +1,15 @@
 //! A session: its settings, and how it runs statements and prints their results.
 
-use super::answer::{self, Done, Failure, Results, SqlError, Value};
 use super::commands;
 use super::editor::KEYWORDS;
 use super::flags::Flags;
 use super::format::{Format, Mode, Style};
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
-use super::screen::harmless;
+use super::results::{self, Done, Failure, Results, SqlError, Value};
+use super::sanitize::harmless;
 use super::script::Input;
-use super::similar::closest;
+use super::suggest::closest;
 use super::transaction::{self, Transaction};
 use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
@@ -344,7 +344,7 @@ impl Session {
             format: None,
             error: None,
         };
-        let read = answer::read(answer, is_exact, &mut printer);
+        let read = results::read(answer, is_exact, &mut printer);
         let error = printer.error;
         match read {
             Ok(()) => error.map_or(Ok(()), |(at, text)| {
@@ -445,7 +445,7 @@ impl Session {
             Some(open) => open.send(&mut self.nodes, &options, body)?,
             None => self.nodes.send(&Call::statements(format!("db/query?{options}"), body))?,
         };
-        answer::rows(answer, self.nodes.is_ferrolite())
+        results::rows(answer, self.nodes.is_ferrolite())
     }
 }
 

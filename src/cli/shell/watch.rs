@@ -5,8 +5,8 @@
 
 use super::commands::encode;
 use super::format::{Mode, without_controls};
-use super::members::Members;
 use super::nodes::{Call, Unauthorized, reason};
+use super::ordered_object::Members;
 use super::session::Session;
 use crate::client::Answer;
 use crate::text::time::{Digits, rfc3339_local};

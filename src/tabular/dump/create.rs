@@ -1,11 +1,11 @@
 //! Writes the SQL that creates the missing tables of a dump, and that continues their ids.
 
-use super::definitions::Definitions;
+use super::ddl::Definitions;
 use super::destination::{Destination, Target, free_name};
 use super::engine::Engine;
 use super::schema::{ForeignKey, Index, Table};
+use super::tokens::Name;
 use super::value::Type;
-use super::words::Name;
 use crate::db::quote::{identifier, literal};
 use crate::tabular::layout;
 use crate::tabular::message::Message;

@@ -1,8 +1,8 @@
 //! Decides where the values of one table of a dump go, and as which types.
 
 use super::catalog::Existing;
+use super::column_stats::Values;
 use super::engine::Engine;
-use super::evidence::Values;
 use super::schema::{Column, Table};
 use super::value::Type;
 use crate::tabular::affinity::Affinity;

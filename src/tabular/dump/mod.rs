@@ -7,40 +7,40 @@
 //! | part | what it does |
 //! |---|---|
 //! | `engine`, `charset` | recognise a dump and its encoding |
-//! | `lexer`, `words`, `reader` | turn it into statements and rows |
-//! | `definitions`, `table`, `default`, `schema` | find the tables in the statements |
-//! | `value`, `evidence`, `survey` | the types, and what the first pass learns from the values |
+//! | `lexer`, `tokens`, `reader` | turn it into statements and rows |
+//! | `ddl`, `table_parser`, `column_default`, `schema` | find the tables in the statements |
+//! | `value`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
 //! | `catalog`, `destination`, `create`, `plan` | the decisions |
 //! | `load` | the second pass |
 
 mod catalog;
 mod charset;
+mod column_default;
+mod column_stats;
 mod create;
-mod default;
-mod definitions;
+mod ddl;
 mod destination;
 mod engine;
-mod evidence;
+mod first_pass;
 mod lexer;
 mod load;
 mod plan;
 mod reader;
 mod schema;
-mod survey;
-mod table;
+mod table_parser;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod value;
-mod words;
 
 pub use engine::{Engine, refusal};
 pub use plan::DumpPlan;
 
 use super::batches::{Outcome, write_rows};
+use super::first_pass::Progress;
 use super::message::Message;
 use super::options::{Format, Named, Options};
 use super::read::{self, Choice, Content, Input, Text};
-use super::survey::Progress;
 use super::target::{Database, run_all};
 use crate::text::file::utf16;
 use encoding_rs::{Encoding, UTF_8};
@@ -122,7 +122,7 @@ impl Dump {
     ) -> Result<DumpPlan, Message> {
         let (engine, input, mut notes) = (self.engine, self.input.clone(), self.notes.clone());
         let mut reader = self.reader()?;
-        let found = survey::survey(engine, &mut reader, &mut || {
+        let found = first_pass::survey(engine, &mut reader, &mut || {
             let (done, total) = input.progress();
             progress(done, total)
         })?;

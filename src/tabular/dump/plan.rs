@@ -2,7 +2,7 @@
 
 use super::catalog::Catalog;
 use super::create::Creator;
-use super::definitions::Definitions;
+use super::ddl::Definitions;
 use super::destination::{Destination, Matcher, Target, free_name};
 use super::engine::Engine;
 use super::schema::{Column, Role, Schema, Table};

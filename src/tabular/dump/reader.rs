@@ -4,7 +4,7 @@
 use super::charset;
 use super::engine::Engine;
 use super::lexer::{Kind, Lexer};
-use super::words::{Name, Namespace, Token, Words};
+use super::tokens::{Name, Namespace, Token, Words};
 use crate::tabular::escape::unescape;
 use crate::tabular::message::{Message, shown};
 use crate::tabular::record::{FIELDS_MAX, too_large};

@@ -1,10 +1,10 @@
 //! The tables that a dump defines or fills, as the first pass finds them.
 
-use super::default::DefaultValue;
-use super::evidence::Evidence;
+use super::column_default::DefaultValue;
+use super::column_stats::Evidence;
 use super::reader::{Head, OnConflict};
+use super::tokens::Name;
 use super::value::Type;
-use super::words::Name;
 use crate::tabular::message::{Message, TEXT_CHANGED, counted};
 use std::collections::HashMap;
 

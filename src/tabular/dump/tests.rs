@@ -1,8 +1,8 @@
 //! Recognition, and damaged dumps. `tests/cli/shell/dumps.rs` imports dumps into real nodes.
 
 use super::engine::{Engine, Recognised, recognise};
+use super::first_pass::survey;
 use super::reader::Reader;
-use super::survey::survey;
 use crate::tabular::fuzz_file;
 use std::io::{self, Read};
 

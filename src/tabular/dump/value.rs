@@ -3,7 +3,7 @@
 use super::engine::Engine;
 use super::lexer::Kind;
 use super::reader::{Field, Literal};
-use super::words::Words;
+use super::tokens::Words;
 use crate::command::Value;
 use crate::tabular::escape::unescape;
 use jiff::SignedDuration;

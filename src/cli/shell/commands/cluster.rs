@@ -1,8 +1,8 @@
 //! The commands about nodes: their state, who leads, and who is a member.
 
 use super::write;
-use crate::cli::shell::answer::Value as Cell;
 use crate::cli::shell::nodes::{Call, Unauthorized};
+use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::session::Session;
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};

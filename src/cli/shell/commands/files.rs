@@ -1,7 +1,7 @@
 //! The commands that back up and restore the database, and `.read`.
 
-use crate::cli::shell::answer::Value as Cell;
 use crate::cli::shell::nodes::Call;
+use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::Script;
 use crate::cli::shell::session::{Flavor, Session};
 use crate::coordinator::{is_dump, is_packed};

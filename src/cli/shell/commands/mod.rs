@@ -8,7 +8,7 @@ mod settings;
 pub use files::{encode, run_lines};
 
 use super::session::Session;
-use super::similar::closest;
+use super::suggest::closest;
 use anyhow::{Context, Result, ensure};
 
 struct Command {

@@ -1,8 +1,8 @@
 //! `.tables`, `.indexes` and `.schema`.
 
 use super::write;
-use crate::cli::shell::answer::Value;
 use crate::cli::shell::format::Mode;
+use crate::cli::shell::results::Value;
 use crate::cli::shell::session::{Flavor, Session};
 use anyhow::{Result, ensure};
 

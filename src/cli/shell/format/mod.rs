@@ -6,8 +6,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::answer::Value;
-use super::screen::harmless;
+use super::results::Value;
+use super::sanitize::harmless;
 use crate::db::quote;
 use std::borrow::Cow;
 use std::io::{self, Write};

@@ -2,8 +2,8 @@
 //! INSERT statements.
 
 use super::{Format, Mode, Style, literal, without_controls};
-use crate::cli::shell::answer::Value;
-use crate::cli::shell::screen::Guarded;
+use crate::cli::shell::results::Value;
+use crate::cli::shell::sanitize::Guarded;
 use crate::db::quote::identifier;
 use crate::tabular::is_blob;
 use serde_json::Value as Json;

@@ -2,7 +2,7 @@
 //! are left out, and so are rows after the first ones. A last line says what is missing.
 
 use super::{Format, Mode, Style, without_controls};
-use crate::cli::shell::answer::Value;
+use crate::cli::shell::results::Value;
 use comfy_table::{
     Cell, CellAlignment, ColumnConstraint, ContentArrangement, LineStyle, Width, presets,
 };

@@ -4,7 +4,7 @@
 mod dump;
 mod target;
 
-use super::answer::Value as Cell;
+use super::results::Value as Cell;
 use super::session::Session;
 use crate::command::Value;
 use crate::sys::machine::disk::unnamed_file;

@@ -1,8 +1,8 @@
 //! Sends the batches of an import to `/db/execute`.
 
-use crate::cli::shell::answer::{self, Done, Failure, Results};
 use crate::cli::shell::format::hexadecimal;
 use crate::cli::shell::nodes::{Call, Nodes, Unauthorized};
+use crate::cli::shell::results::{self, Done, Failure, Results};
 use crate::command::Value;
 use crate::tabular::{Database, Message, Sql, Target, WriteError, WriteResult};
 use std::io;
@@ -40,7 +40,7 @@ impl Target for Nodes {
             may_have_run: !error.is::<Unauthorized>(),
         })?;
         let mut counts = Counts(Vec::new());
-        answer::read(answer, false, &mut counts).map_err(|failure| match failure {
+        results::read(answer, false, &mut counts).map_err(|failure| match failure {
             Failure::Request(text) => WriteError::of_text(text),
             other => WriteError { text: other.to_string(), may_have_run: true },
         })?;
@@ -52,7 +52,7 @@ impl Database for Nodes {
     fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
         let body = Self::encode(vec![Sql { text: sql.to_owned(), values: &[] }]);
         let rows = self.send(&Call::statements("db/query", body));
-        let rows = rows.and_then(|answer| answer::rows(answer, false));
+        let rows = rows.and_then(|answer| results::rows(answer, false));
         let rows = rows.map_err(|error| Message::new(format!("{error:#}")))?;
         Ok(rows.into_iter().map(super::texts).collect())
     }

@@ -1,6 +1,6 @@
 //! The first pass over a dump: it follows the definitions and sees every value.
 
-use super::definitions::Definitions;
+use super::ddl::Definitions;
 use super::engine::Engine;
 use super::reader::{Head, Item, Literal, OnConflict, Reader};
 use super::schema::Route;

@@ -1,7 +1,7 @@
 //! The first pass over a file: tells rows from empty lines and a footer, and collects the evidence
 //! of each column.
 
-use super::evidence::Evidence;
+use super::column_stats::Evidence;
 use super::layout::Layout;
 use super::message::{Message, Sighting, counted, shown};
 use super::number::{self, Mark};

@@ -3,8 +3,8 @@
 use super::engine::Engine;
 use super::lexer::Kind;
 use super::reader::{Field, Literal};
+use super::tokens::{Token, Words};
 use super::value::Type;
-use super::words::{Token, Words};
 use crate::command::Value;
 use crate::db::quote;
 

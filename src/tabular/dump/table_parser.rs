@@ -1,11 +1,11 @@
 //! Reads the parts of a table's definition: columns, keys, indexes and foreign keys.
 
-use super::default::DefaultValue;
+use super::column_default::DefaultValue;
 use super::engine::Engine;
 use super::lexer::Kind;
 use super::schema::{Column, ForeignKey, Index, Table};
+use super::tokens::{Name, Namespace, Words};
 use super::value::Type;
-use super::words::{Name, Namespace, Words};
 use std::collections::HashMap;
 
 /// The keywords that end the type or the default of a column.

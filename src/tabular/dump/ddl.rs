@@ -5,9 +5,9 @@ use super::engine::Engine;
 use super::lexer::Kind;
 use super::reader::Statement;
 use super::schema::{Column, Role, Schema};
-use super::table::{Context, steps_by_one};
+use super::table_parser::{Context, steps_by_one};
+use super::tokens::{Name, Namespace, Words};
 use super::value::Type;
-use super::words::{Name, Namespace, Words};
 use crate::tabular::message::{Message, Sighting, counted};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
