@@ -15,6 +15,7 @@ use crate::net::handshake::printable;
 use crate::node::epoch::{Epoch, Mark};
 use raft::{Index, Member, NodeId, Suffrage};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// What another node says of itself.
@@ -110,27 +111,24 @@ impl Context<'_> {
     /// As `inquire`, and also asks the leaders that those nodes name.
     pub(super) fn inquire_with_leaders(
         &self,
-        mut addresses: Vec<String>,
+        addresses: Vec<String>,
         timeout: Duration,
     ) -> Step<Vec<Neighbour>> {
-        addresses.sort();
-        addresses.dedup();
-        addresses.retain(|address| *address != self.settings.address);
-        self.inquire(addresses.clone(), Question::default(), timeout).then(
-            self,
-            move |cx, first| {
-                let mut leaders: Vec<_> = first.iter().filter_map(|it| it.leader.clone()).collect();
-                leaders.sort();
-                leaders.dedup();
-                leaders.retain(|it| !addresses.contains(it) && *it != cx.settings.address);
-                cx.inquire(leaders, Question::default(), timeout).map(cx, move |cx, mut all| {
-                    all.splice(..0, first);
-                    // This node may be among the targets, under another name of its address.
-                    all.retain(|it| it.advertised.as_ref() != Some(&cx.settings.address));
-                    all
-                })
-            },
-        )
+        let mut asked = BTreeSet::from_iter(addresses);
+        asked.remove(&self.settings.address);
+        let first = self.inquire(asked.iter().cloned().collect(), Question::default(), timeout);
+        first.then(self, move |cx, first| {
+            let mut leaders: BTreeSet<_> =
+                first.iter().filter_map(|it| it.leader.clone()).collect();
+            leaders.retain(|it| !asked.contains(it) && *it != cx.settings.address);
+            let more = cx.inquire(Vec::from_iter(leaders), Question::default(), timeout);
+            more.map(cx, move |cx, mut all| {
+                all.splice(..0, first);
+                // This node may be among the targets, under another name of its address.
+                all.retain(|it| it.advertised.as_ref() != Some(&cx.settings.address));
+                all
+            })
+        })
     }
 
     pub(super) fn on_history(&self, question: &str) -> Step<CallAnswer> {

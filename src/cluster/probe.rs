@@ -40,13 +40,8 @@ pub fn first_that_serves_http(ask: &Arc<dyn Ask>, addresses: &[String]) -> Optio
     }
     drop(found_tx);
     let until = Instant::now() + PROBE_TIMEOUT;
-    let mut first: Option<usize> = None;
-    while let Ok((position, serves)) = found_rx.recv_deadline(until) {
-        if serves {
-            first = Some(first.map_or(position, |first| first.min(position)));
-        }
-    }
-    first.map(|position| addresses[position].clone())
+    let found = std::iter::from_fn(|| found_rx.recv_deadline(until).ok());
+    found.filter(|(_, serves)| *serves).min().map(|(position, _)| addresses[position].clone())
 }
 
 fn serves_http(address: &str) -> bool {

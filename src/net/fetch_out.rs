@@ -7,7 +7,7 @@
 
 use super::call::UNAUTHORIZED;
 use super::chunks::unpack;
-use super::frame::{FrameKind, FrameReader};
+use super::frame::{Frame, FrameKind, FrameReader};
 use super::handshake::{Lane, refusal};
 use super::limits::{
     FETCH_CHUNK_BYTES, FETCH_PIECES_MAX, FETCH_PREPARE_MAX, FETCH_SILENCE_MAX, WRITE_STALL_MAX,
@@ -33,7 +33,7 @@ const ACK_INTERVAL: Duration = Duration::from_secs(5);
 /// A large stream from another node that has started. Dropping it ends it.
 pub struct Fetched {
     connection: Connection,
-    pieces_rx: Receiver<Piece>,
+    pieces_rx: Receiver<Result<Piece, NetError>>,
 }
 
 struct Connection {
@@ -51,8 +51,6 @@ enum Piece {
     Started,
     Chunk(Vec<u8>),
     End,
-    /// The sender has failed, or the connection is lost.
-    Broken(NetError),
 }
 
 /// Sends `request` to the node at `address` and waits until the stream starts.
@@ -75,50 +73,53 @@ pub fn open(
         .send(FrameKind::SnapshotOpen, 0, request)
         .map_err(|error| NetError::Lost(error.to_string()))?;
     match pieces_rx.recv_timeout(FETCH_PREPARE_MAX) {
-        Ok(Piece::Started) => Ok(Fetched { connection, pieces_rx }),
-        Ok(Piece::Broken(error)) => {
+        Ok(Ok(Piece::Started)) => Ok(Fetched { connection, pieces_rx }),
+        Ok(Err(error)) => {
             // The sender waits for this before it closes the connection.
             let _ = connection.send(FrameKind::SnapshotDone, 0, &[]);
             Err(error)
         }
-        Ok(Piece::Chunk(_) | Piece::End) => Err(unexpected_frame()),
+        Ok(Ok(_)) => Err(unexpected_frame()),
         Err(_) => Err(NetError::Silent),
     }
 }
 
 /// The thread `fetch`. It ends when the connection ends. `Fetched` closes the connection when it is
 /// dropped.
-fn read(stream: &Arc<Stream>, mut reader: FrameReader, pieces_tx: &Sender<Piece>) {
+fn read(
+    stream: &Arc<Stream>,
+    mut reader: FrameReader,
+    pieces_tx: &Sender<Result<Piece, NetError>>,
+) {
     reader.stall = FETCH_SILENCE_MAX;
     loop {
         // A long deadline, because this end may be slow. `write_to` notices a silent sender.
         let deadline = Instant::now() + FETCH_PREPARE_MAX;
-        let piece = match receive(&mut reader, stream, deadline, |_| FETCH_CHUNK_BYTES, |_| true) {
-            Ok(frame) => match frame.kind {
-                FrameKind::SnapshotResume => Piece::Started,
-                FrameKind::SnapshotChunk | FrameKind::SnapshotChunkZstd => {
-                    match unpack(&frame, FETCH_CHUNK_BYTES) {
-                        Ok(chunk) => Piece::Chunk(chunk.into_owned()),
-                        Err(error) => Piece::Broken(NetError::Failed(error.to_string())),
-                    }
-                }
-                FrameKind::SnapshotEnd => Piece::End,
-                FrameKind::SnapshotFailed if frame.payload == UNAUTHORIZED.as_bytes() => {
-                    Piece::Broken(NetError::Unauthorized)
-                }
-                FrameKind::SnapshotFailed => {
-                    Piece::Broken(NetError::Failed(refusal(frame.payload)))
-                }
-                _ => Piece::Broken(unexpected_frame()),
-            },
-            Err(error) => Piece::Broken(NetError::Lost(error.to_string())),
-        };
-        let is_last = matches!(piece, Piece::End | Piece::Broken(_));
+        let frame = receive(&mut reader, stream, deadline, |_| FETCH_CHUNK_BYTES, |_| true);
+        let piece = frame.map_err(|error| NetError::Lost(error.to_string())).and_then(piece_of);
+        let is_last = matches!(piece, Ok(Piece::End) | Err(_));
         // If the channel is full, the sender has ignored the window. Then this thread ends, and
         // `write_to` sees that the channel is closed.
         if pieces_tx.try_send(piece).is_err() || is_last {
             return;
         }
+    }
+}
+
+fn piece_of(frame: Frame<'_>) -> Result<Piece, NetError> {
+    match frame.kind {
+        FrameKind::SnapshotResume => Ok(Piece::Started),
+        FrameKind::SnapshotChunk | FrameKind::SnapshotChunkZstd => {
+            let chunk = unpack(&frame, FETCH_CHUNK_BYTES);
+            Ok(Piece::Chunk(chunk.map_err(|it| NetError::Failed(it.to_string()))?.into_owned()))
+        }
+        FrameKind::SnapshotEnd => Ok(Piece::End),
+        // The frame has no code, and all releases send this text.
+        FrameKind::SnapshotFailed if frame.payload == UNAUTHORIZED.as_bytes() => {
+            Err(NetError::Unauthorized)
+        }
+        FrameKind::SnapshotFailed => Err(NetError::Failed(refusal(frame.payload))),
+        _ => Err(unexpected_frame()),
     }
 }
 
@@ -144,7 +145,7 @@ impl Fetched {
         loop {
             let received = self.connection.stream.received_bytes();
             match self.pieces_rx.recv_timeout(FETCH_SILENCE_MAX) {
-                Ok(Piece::Chunk(chunk)) => {
+                Ok(Ok(Piece::Chunk(chunk))) => {
                     for slice in chunk.chunks(SLICE_BYTES) {
                         out.write_all(slice)?;
                         taken_bytes += slice.len() as u64;
@@ -156,25 +157,16 @@ impl Fetched {
                     self.connection.send(FrameKind::SnapshotAck, taken_bytes, &[])?;
                     acknowledged = Instant::now();
                 }
-                Ok(Piece::End) => {
-                    // Everything has arrived, so it does not matter whether the sender learns this.
+                Ok(last @ (Ok(Piece::End) | Err(_))) => {
+                    // The outcome is known, so it does not matter whether the sender learns this.
                     let _ = self.connection.send(FrameKind::SnapshotDone, taken_bytes, &[]);
-                    return Ok(());
+                    return last.map(drop).map_err(io::Error::other);
                 }
-                Ok(Piece::Broken(error)) => {
-                    let _ = self.connection.send(FrameKind::SnapshotDone, taken_bytes, &[]);
-                    return Err(io::Error::other(error.to_string()));
-                }
-                Ok(Piece::Started) => return Err(io::Error::other(unexpected_frame().to_string())),
                 // A chunk is still arriving.
                 Err(RecvTimeoutError::Timeout)
                     if self.connection.stream.received_bytes() > received => {}
-                Err(RecvTimeoutError::Timeout) => {
-                    return Err(io::Error::other(NetError::Silent.to_string()));
-                }
-                Err(RecvTimeoutError::Disconnected) => {
-                    return Err(io::Error::other(unexpected_frame().to_string()));
-                }
+                Err(RecvTimeoutError::Timeout) => return Err(io::Error::other(NetError::Silent)),
+                _ => return Err(io::Error::other(unexpected_frame())),
             }
         }
     }

@@ -314,11 +314,7 @@ impl FrameReader {
         self.forget_large();
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
-            let got = read_until(&mut input, &mut self.buffer, deadline, FrameError::Idle)?;
-            if got == 0 {
-                return Err(FrameError::Closed);
-            }
-            self.end = got;
+            self.end = read_until(&mut input, &mut self.buffer, deadline, false)?;
         }
         let stalled = Instant::now() + self.stall;
         self.fill(&mut input, HEADER_BYTES, stalled)?;
@@ -359,12 +355,7 @@ impl FrameReader {
         }
         while self.end - self.start < wanted {
             let stalled = deadline.min(Instant::now() + self.stall);
-            let got =
-                read_until(input, &mut self.buffer[self.end..], stalled, FrameError::Stalled)?;
-            if got == 0 {
-                return Err(FrameError::Cut);
-            }
-            self.end += got;
+            self.end += read_until(input, &mut self.buffer[self.end..], stalled, true)?;
             // Check the deadline here too. If single bytes keep arriving, no read ever times out.
             if self.end - self.start < wanted && Instant::now() >= deadline {
                 return Err(FrameError::Stalled);
@@ -382,22 +373,16 @@ impl FrameReader {
         whole_by: Instant,
     ) -> Result<(), FrameError> {
         let from = self.start + HEADER_BYTES;
-        let mut filled = 0;
-        let had = self.end - from;
-        self.grow_large(length.min(had + READ_BUFFER_BYTES))?;
-        self.large[..had].copy_from_slice(&self.buffer[from..self.end]);
-        filled += had;
+        let mut filled = self.end - from;
+        self.grow_large(length.min(filled + READ_BUFFER_BYTES))?;
+        self.large[..filled].copy_from_slice(&self.buffer[from..self.end]);
         (self.start, self.end) = (0, 0);
         while filled < length {
             if filled == self.large.len() {
                 self.grow_large(length.min(2 * filled))?;
             }
             let deadline = whole_by.min(Instant::now() + self.stall);
-            let got = read_until(input, &mut self.large[filled..], deadline, FrameError::Stalled)?;
-            if got == 0 {
-                return Err(FrameError::Cut);
-            }
-            filled += got;
+            filled += read_until(input, &mut self.large[filled..], deadline, true)?;
             if filled < length && Instant::now() >= whole_by {
                 return Err(FrameError::Stalled);
             }
@@ -426,20 +411,23 @@ impl FrameReader {
     }
 }
 
-/// Reads once, until some bytes arrive or the connection ends (0).
+/// Reads until some bytes arrive. `has_begun`: they continue a frame.
 fn read_until(
     input: &mut impl Read,
     buffer: &mut [u8],
     deadline: Instant,
-    late: FrameError,
+    has_begun: bool,
 ) -> Result<usize, FrameError> {
     loop {
         match input.read(buffer) {
+            Ok(0) => return Err(if has_begun { FrameError::Cut } else { FrameError::Closed }),
             Ok(got) => return Ok(got),
             Err(error) => match error.kind() {
                 io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
                     if Instant::now() < deadline => {}
-                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => return Err(late),
+                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+                    return Err(if has_begun { FrameError::Stalled } else { FrameError::Idle });
+                }
                 io::ErrorKind::Interrupted => {}
                 _ => return Err(FrameError::Io(error)),
             },

@@ -46,18 +46,11 @@ pub enum Lane {
     Fetch,
 }
 
-impl Lane {
-    fn byte(self) -> u8 {
-        match self {
-            Lane::Control => 1,
-            Lane::Bulk => 2,
-            Lane::Calls => 3,
-            Lane::Snapshot => 4,
-            Lane::Probe => 5,
-            Lane::Fetch => 6,
-        }
-    }
+/// In the order of their declaration. The byte in a hello is the position, counted from 1.
+const LANES: [Lane; 6] =
+    [Lane::Control, Lane::Bulk, Lane::Calls, Lane::Snapshot, Lane::Probe, Lane::Fetch];
 
+impl Lane {
     pub fn name(self) -> &'static str {
         match self {
             Lane::Control => "control",
@@ -130,7 +123,7 @@ pub(crate) fn clone_text(node: &NodeId, here: &str, there: &str) -> String {
 impl Hello {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&PROTOCOL.to_le_bytes());
-        out.push(self.lane.byte());
+        out.push(self.lane as u8 + 1);
         out.extend_from_slice(&self.features.to_le_bytes());
         out.extend_from_slice(&self.incarnation.0.to_le_bytes());
         out.extend_from_slice(&self.run.to_le_bytes());
@@ -146,15 +139,9 @@ impl Hello {
     /// The bytes are not exactly one hello of this version.
     pub fn decode(bytes: &[u8]) -> Result<Hello, HelloError> {
         let mut rest = after_protocol(bytes)?;
-        let lane = match rest.u8()? {
-            1 => Lane::Control,
-            2 => Lane::Bulk,
-            3 => Lane::Calls,
-            4 => Lane::Snapshot,
-            5 => Lane::Probe,
-            6 => Lane::Fetch,
-            _ => return Err(HelloError::Malformed("the connection is for an unknown purpose")),
-        };
+        let lane = LANES.get(usize::from(rest.u8()?.wrapping_sub(1)));
+        let lane =
+            *lane.ok_or(HelloError::Malformed("the connection is for an unknown purpose"))?;
         let features = rest.u32()?;
         let incarnation = Incarnation(rest.u64()?);
         let run = rest.u64()?;

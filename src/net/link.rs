@@ -84,6 +84,13 @@ enum Stage {
 /// Calls that have ended, with their results. Their continuations run after the lock is released.
 type Finished = Vec<(Done, Result<CallAnswer, CallError>)>;
 
+impl Waiting {
+    fn fail(self, why: String) -> (Done, Result<CallAnswer, CallError>) {
+        let is_unsent = self.stage == Stage::Queued;
+        (self.done, Err(if is_unsent { CallError::NotSent(why) } else { CallError::Unknown(why) }))
+    }
+}
+
 fn run_continuations(finished: Finished) {
     for (done, outcome) in finished {
         done.finish(outcome);
@@ -181,11 +188,7 @@ impl Link {
                     (Stage::Queued, None) => format!("no connection to {} in time", self.address),
                     _ => format!("{} did not answer in time", self.address),
                 };
-                let error = match waiting.stage {
-                    Stage::Queued => CallError::NotSent(text),
-                    Stage::Writing | Stage::Written(_) => CallError::Unknown(text),
-                };
-                finished.push((waiting.done, Err(error)));
+                finished.push(waiting.fail(text));
             }
             // Every queued call must also be in `calls`.
             state_now.queue.retain(|outgoing| state_now.calls.contains_key(&outgoing.tag));
@@ -201,18 +204,11 @@ impl Link {
 
     /// Ends the link and all its calls.
     pub fn close(&self, why: &str) {
-        let mut finished = Finished::new();
         let mut state = self.state.lock();
         state.is_closed = true;
         state.queue.clear();
         state.queued_bytes = 0;
-        for (_, waiting) in state.calls.drain() {
-            let error = match waiting.stage {
-                Stage::Queued => CallError::NotSent(why.to_owned()),
-                Stage::Writing | Stage::Written(_) => CallError::Unknown(why.to_owned()),
-            };
-            finished.push((waiting.done, Err(error)));
-        }
+        let finished = state.calls.drain().map(|(_, it)| it.fail(why.to_owned())).collect();
         if let Some(stream) = state.stream.take() {
             stream.shutdown();
         }
@@ -259,7 +255,7 @@ impl Link {
             let written = match &batch[..] {
                 [call] if is_paced(call) && stream.has(PACED) => self
                     .write_paced(&stream, generation, &mut pacer, call)
-                    .map_err(|error| (0, error.to_string())),
+                    .map_err(|error| (0, error)),
                 batch => write(&stream, batch, &mut out),
             };
             self.record_written(&mut batch, generation, &stream, written);
@@ -399,7 +395,7 @@ impl Link {
         state.queued_bytes = 0;
         while let Some(outgoing) = state.queue.pop_front() {
             if let Some(waiting) = state.calls.remove(&outgoing.tag) {
-                finished.push((waiting.done, Err(CallError::NotSent(why.to_owned()))));
+                finished.push(waiting.fail(why.to_owned()));
             }
         }
         drop(state);
@@ -442,13 +438,13 @@ impl Link {
         batch: &mut Vec<Outgoing>,
         generation: u64,
         stream: &Stream,
-        written: Result<(), (usize, String)>,
+        written: Result<(), (usize, io::Error)>,
     ) {
         let mut finished = Finished::new();
         let mut state = self.state.lock();
         let (taken, error) = match written {
             Ok(()) => (usize::MAX, None),
-            Err((taken, error)) => (taken, Some(error)),
+            Err((taken, error)) => (taken, Some(error.to_string())),
         };
         if error.is_some() {
             stream.shutdown();
@@ -535,7 +531,6 @@ impl Link {
 
     /// A connection is lost. The calls that were written to it will not be answered.
     fn connection_lost(&self, generation: u64, why: &str) {
-        let mut finished = Finished::new();
         let mut state = self.state.lock();
         state.lost = state.lost.max(generation);
         if state.generation == generation {
@@ -543,12 +538,9 @@ impl Link {
             state.last_error = Some(why.to_owned());
         }
         self.wakeup.notify_one();
-        for (_, waiting) in
-            state.calls.extract_if(|_, waiting| waiting.stage == Stage::Written(generation))
-        {
-            let text = format!("connection to {} lost: {why}", self.address);
-            finished.push((waiting.done, Err(CallError::Unknown(text))));
-        }
+        let text = format!("connection to {} lost: {why}", self.address);
+        let written = state.calls.extract_if(|_, it| it.stage == Stage::Written(generation));
+        let finished = written.map(|(_, waiting)| waiting.fail(text.clone())).collect();
         drop(state);
         run_continuations(finished);
     }
@@ -560,12 +552,11 @@ fn is_paced(call: &Outgoing) -> bool {
 
 /// Writes a batch with few system calls. An error has the number of bytes that the kernel has
 /// accepted.
-fn write(stream: &Stream, batch: &[Outgoing], out: &mut Vec<u8>) -> Result<(), (usize, String)> {
-    let failed = |(taken, error): (usize, std::io::Error)| (taken, error.to_string());
+fn write(stream: &Stream, batch: &[Outgoing], out: &mut Vec<u8>) -> Result<(), (usize, io::Error)> {
     if let [one] = batch {
-        return stream.write_all(&[&one.bytes], WRITE_STALL_MAX).map_err(failed);
+        return stream.write_all(&[&one.bytes], WRITE_STALL_MAX);
     }
     out.clear();
     batch.iter().for_each(|outgoing| out.extend_from_slice(&outgoing.bytes));
-    stream.write_all(&[out], WRITE_STALL_MAX).map_err(failed)
+    stream.write_all(&[out], WRITE_STALL_MAX)
 }

@@ -265,10 +265,7 @@ impl LaneOut {
                 Taken::Some => {}
             }
             while !batch.is_empty() {
-                if matches!(batch.front(), Some(Out::Rest(_))) {
-                    let Some(Out::Rest(rest)) = batch.pop_front() else {
-                        unreachable!("just seen")
-                    };
+                if let Some(Out::Rest(rest)) = batch.pop_front_if(|it| matches!(it, Out::Rest(_))) {
                     sender.finish(rest);
                     continue;
                 }

@@ -125,28 +125,21 @@ impl Discovery for Dns {
             "last_contact": last_contact(last.answered),
             "last_addresses": last.addresses,
         });
-        let mut put = |key: &str, value: Value| status[key] = value;
         if let Some(error) = &last.error {
-            put("last_error", json!(error));
+            status["last_error"] = json!(error);
         }
-        let asked = match &self.question {
+        let (mode, name, (key, value), asked) = match &self.question {
             Question::Services { name, service } => {
-                put("mode", json!("dns-srv"));
-                put("name", json!(name));
-                put("service", json!(service));
-                service_name(name, service)
+                ("dns-srv", name, ("service", json!(service)), service_name(name, service))
             }
             Question::Addresses { name, port } => {
-                put("mode", json!("dns"));
-                put("name", json!(name));
-                put("port", json!(port));
-                name.clone()
+                ("dns", name, ("port", json!(port)), name.clone())
             }
             Question::Listed(_) => return None,
         };
-        put("dns_name", json!(asked));
+        (status["mode"], status["name"], status[key]) = (json!(mode), json!(name), value);
         // rqlite's key has this colon, and scripts may read it.
-        put("dns_name:", json!(asked));
+        (status["dns_name"], status["dns_name:"]) = (json!(asked), json!(asked));
         Some(status)
     }
 }

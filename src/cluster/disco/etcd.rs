@@ -207,18 +207,11 @@ impl Key for Etcd {
     }
 
     fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
-        let mut unchanged = json!({"key": self.key, "result": "EQUAL"});
-        match seen {
-            // A key that does not exist has version 0.
-            None => {
-                unchanged["target"] = json!("VERSION");
-                unchanged["version"] = json!("0");
-            }
-            Some(revision) => {
-                unchanged["target"] = json!("MOD");
-                unchanged["mod_revision"] = json!(revision.to_string());
-            }
-        }
+        // A key that does not exist has version 0.
+        let (target, field, number) =
+            seen.map_or(("VERSION", "version", 0), |revision| ("MOD", "mod_revision", revision));
+        let mut unchanged = json!({"key": self.key, "result": "EQUAL", "target": target});
+        unchanged[field] = json!(number.to_string());
         let put = json!({"request_put": {"key": self.key, "value": STANDARD.encode(value)}});
         let answer = self.ask("kv/txn", &json!({"compare": [unchanged], "success": [put]}));
         Ok(answer.map_err(|error| error.to_string())?["succeeded"] == true)
