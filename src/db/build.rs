@@ -3,8 +3,7 @@
 //! This is checked when a database is opened for writing, so that a wrong build never applies an
 //! entry. Fingerprints tell other nodes and backups which SQLite it is.
 
-use crate::db::sqlite::{Access, Connection, SqliteError};
-use std::path::Path;
+use crate::db::sqlite::{Connection, SqliteError};
 
 /// The parts of the fingerprint of release 0.1.0. They never change.
 const FIRST_PROGRAM: &str = "ferrolite v10.3.0+ferrolite.0.1.0";
@@ -64,8 +63,7 @@ pub fn compile_options() -> Result<Vec<String>, String> {
 }
 
 fn read_options() -> Result<Vec<String>, SqliteError> {
-    Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?
-        .query_texts("PRAGMA compile_options")
+    Connection::in_memory()?.query_texts("PRAGMA compile_options")
 }
 
 /// A line of text that is equal on two nodes only if they have the same SQLite with the same

@@ -26,14 +26,13 @@ pub fn logical_dump(connection: &Connection) -> Result<String, SqliteError> {
 }
 
 fn walk(connection: &Connection, put: &mut dyn FnMut(&[u8])) -> Result<(), SqliteError> {
-    let (statement, _) = connection.prepare(&format!(
+    let mut schema = connection.prepare_internal(&format!(
         "SELECT type, name, tbl_name, coalesce(sql, ''), rootpage FROM sqlite_schema
          WHERE name <> '{RESERVED_TABLE}' ORDER BY type, name"
     ))?;
-    let mut schema = statement.expect("SQL of our own is not empty");
     let mut tables = Vec::new();
     while schema.step()? == Step::Row {
-        let text = |column| String::from_utf8_lossy(schema.column_bytes(column)).into_owned();
+        let text = |column| schema.column_text(column);
         put(format!("{} {} {} {}\n", text(0), text(1), text(2), text(3)).as_bytes());
         // Virtual tables keep their content in ordinary (shadow) tables, which are walked.
         if text(0) == "table" && schema.column_integer(4) != Some(0) {
@@ -60,8 +59,8 @@ fn walk_rows(
     let table = identifier(table);
     let by_rowid = format!("SELECT rowid, * FROM main.{table} NOT INDEXED ORDER BY rowid");
     let by_key = format!("SELECT * FROM main.{table}");
-    let (statement, _) = connection.prepare(&by_rowid).or_else(|_| connection.prepare(&by_key))?;
-    let mut statement = statement.expect("SQL of our own is not empty");
+    let mut statement =
+        connection.prepare_internal(&by_rowid).or_else(|_| connection.prepare_internal(&by_key))?;
     let mut line = String::new();
     while statement.step()? == Step::Row {
         line.clear();

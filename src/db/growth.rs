@@ -18,14 +18,8 @@ pub fn may_grow(action: &Action) -> bool {
         Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
             statements_may_grow(&request.statements)
         }
-        Action::Batch(batch) => batch
-            .steps
-            .iter()
-            .any(|step| statements_may_grow(std::slice::from_ref(&step.statement))),
-        Action::Commit(commit) => commit
-            .steps
-            .iter()
-            .any(|step| statements_may_grow(std::slice::from_ref(&step.statement))),
+        Action::Batch(batch) => batch.steps.iter().any(|step| any_grows(&step.statement)),
+        Action::Commit(commit) => commit.steps.iter().any(|step| any_grows(&step.statement)),
         Action::Vacuum
         | Action::Optimize { .. }
         | Action::LoadChunk(_)
@@ -46,7 +40,11 @@ pub fn may_grow(action: &Action) -> bool {
 
 /// The same for statements.
 pub fn statements_may_grow(statements: &[Statement]) -> bool {
-    statements.iter().any(|statement| split::statements(&statement.sql).into_iter().any(grows))
+    statements.iter().any(any_grows)
+}
+
+fn any_grows(string: &Statement) -> bool {
+    split::each(&string.sql).any(grows)
 }
 
 /// Checks the word that says what a single statement does. It is the first one, or behind WITH

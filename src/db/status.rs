@@ -49,8 +49,7 @@ const PRAGMAS_SHOWN: [&str; 5] =
 /// The values of those pragmas on a connection, in name order.
 pub(super) fn read_pragmas(connection: &Connection) -> Result<Vec<(String, String)>, SqliteError> {
     let value = |name: &str| {
-        let (statement, _) = connection.prepare(&format!("PRAGMA {name}"))?;
-        let mut statement = statement.expect("a pragma is a statement");
+        let mut statement = connection.prepare_internal(&format!("PRAGMA {name}"))?;
         let value = match statement.step()? {
             Step::Row => match statement.column(0) {
                 ValueRef::Integer(i) => i.to_string(),

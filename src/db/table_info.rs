@@ -5,7 +5,7 @@
 //! name, SQLite takes the table, and the query fails.
 
 use super::quote::literal;
-use super::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use super::sqlite::{Connection, PreparedStatement, SqliteError};
 use crate::command::ValueRef;
 
 /// A column of a table.
@@ -33,7 +33,7 @@ pub fn columns_in(
     ask(connection, &format!("{schema}.table_xinfo"), table, |row| {
         let hidden = row.column_integer(6);
         Column {
-            name: String::from_utf8_lossy(row.column_bytes(1)).into_owned(),
+            name: row.column_text(1),
             is_plain: hidden == Some(0),
             is_computed: hidden == Some(2),
             key: row.column_integer(5).unwrap_or(0),
@@ -64,9 +64,7 @@ pub fn has_key_index(connection: &Connection, table: &str) -> Result<bool, Sqlit
 
 /// The tables to which foreign keys of this one point.
 pub fn parents(connection: &Connection, table: &str) -> Result<Vec<String>, SqliteError> {
-    ask(connection, "main.foreign_key_list", table, |row| {
-        String::from_utf8_lossy(row.column_bytes(2)).into_owned()
-    })
+    ask(connection, "main.foreign_key_list", table, |row| row.column_text(2))
 }
 
 /// A foreign key, as its child table declares it.
@@ -85,7 +83,7 @@ pub(crate) fn foreign_keys(
     parent: &str,
 ) -> Result<Vec<ForeignKey>, SqliteError> {
     let parts = ask(connection, "main.foreign_key_list", table, |row| {
-        let name = |at| String::from_utf8_lossy(row.column_bytes(at)).into_owned();
+        let name = |at| row.column_text(at);
         let acts = !matches!(row.column_bytes(6), b"NO ACTION" | b"RESTRICT");
         let target = (row.column(4) != ValueRef::Null).then(|| name(4));
         name(2).eq_ignore_ascii_case(parent).then(|| (row.column_integer(0), name(3), target, acts))
@@ -101,8 +99,7 @@ pub(crate) fn foreign_keys(
 
 /// Whether virtual tables can use this module.
 pub fn is_module(connection: &Connection, name: &str) -> Result<bool, SqliteError> {
-    let modules = connection.query_texts("PRAGMA module_list")?;
-    Ok(modules.iter().any(|module| module.eq_ignore_ascii_case(name)))
+    Ok(connection.modules()?.iter().any(|module| module.eq_ignore_ascii_case(name)))
 }
 
 fn ask<T>(
@@ -111,11 +108,5 @@ fn ask<T>(
     table: &str,
     read: impl Fn(&PreparedStatement) -> T,
 ) -> Result<Vec<T>, SqliteError> {
-    let (rows, _) = connection.prepare(&format!("PRAGMA {pragma}({})", literal(table)))?;
-    let mut rows = rows.expect("SQL of our own is not empty");
-    let mut found = Vec::new();
-    while rows.step()? == Step::Row {
-        found.push(read(&rows));
-    }
-    Ok(found)
+    connection.query_rows(&format!("PRAGMA {pragma}({})", literal(table)), read)
 }

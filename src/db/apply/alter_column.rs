@@ -343,7 +343,7 @@ impl Applier {
         if limit.is_some() && context::with(|c| c.steps_exceeded.get()) {
             return Err(error(TEXT_WRITE_TIMEOUT));
         }
-        let value = || String::from_utf8_lossy(cached.statement.column_bytes(0)).into_owned();
+        let value = || cached.statement.column_text(0);
         Ok((stepped? == Step::Row).then(value))
     }
 }

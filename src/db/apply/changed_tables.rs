@@ -81,11 +81,7 @@ fn read_table(connection: &Connection, name: &str) -> Result<ChangedTable, Fatal
 
 /// Adds a statement that has changed the schema: its first `bytes_max` bytes, if it is longer.
 pub fn encode_statement(records: &mut Vec<u8>, sql: &str, bytes_max: usize) {
-    let mut end = sql.len().min(bytes_max);
-    while !sql.is_char_boundary(end) {
-        end -= 1;
-    }
-    encode_schema(records, &sql[..end]);
+    encode_schema(records, &sql[..sql.floor_char_boundary(bytes_max)]);
 }
 
 /// Adds the newest table, which was made from a query, with its rows. If these need more than
@@ -102,7 +98,7 @@ pub fn encode_copied(
     if newest.step().map_err(failed)? != Step::Row {
         return Ok(None);
     }
-    let text = |column| String::from_utf8_lossy(newest.column_bytes(column)).into_owned();
+    let text = |column| newest.column_text(column);
     let (name, sql) = (text(0), text(1));
     drop(newest);
     encode_statement(records, &sql, bytes_max);

@@ -21,7 +21,7 @@
 //! fail because of what a client writes: without a list, the same entry would succeed.
 
 use crate::command::change::{ChunkHead, encode_replaced, encode_schema, split_record};
-use crate::command::{KeepChanges, ValueRef, time};
+use crate::command::{KeepChanges, time};
 use crate::db::apply::changed_tables::{self, ChangedTables};
 use crate::db::apply::entry_changes::{DOING, EntryChanges, Listed, damaged, failed};
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
@@ -138,9 +138,10 @@ impl Changes {
         }
         let capacity = ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes);
         context::with(|c| c.captured.replace(Captured::with_limit(capacity)));
+        let copies = info.noticed.creates_table_as_select();
         Ok(Began {
             total_changes: connection.total_changes(),
-            schema: if copies(info) { schema_version(connection)? } else { 0 },
+            schema: if copies { schema_version(connection)? } else { 0 },
         })
     }
 
@@ -170,7 +171,7 @@ impl Changes {
             if has_failed || statement.is_explain() || analyzes || info.noticed.temporary {
                 return Ok(());
             }
-            if !copies(info) {
+            if !info.noticed.creates_table_as_select() {
                 changed_tables::encode_statement(&mut records, statement.sql(), capacity);
             } else if schema_version(connection)? != began.schema {
                 let unlisted = changed_tables::encode_copied(connection, &mut records, capacity)?;
@@ -244,13 +245,11 @@ impl Changes {
         let mut chunks =
             Chunks::between(from, ROW_CHUNK_FIRST, ROW_CHUNK_BEHIND).map_err(failed)?;
         while let Some((row, chunk)) = chunks.next().map_err(failed)? {
-            let row = [ValueRef::Integer(row), ValueRef::Blob(chunk)];
-            own_table::run_with(&mut put, &row, DOING)?;
+            own_table::write_row(&mut put, row, chunk, DOING)?;
         }
         let mut chunk = ChunkHead { first: 0, time_us }.encode().to_vec();
         encode_replaced(&mut chunk);
-        let row = [ValueRef::Integer(row_of(index, 0)), ValueRef::Blob(&chunk)];
-        own_table::run_with(&mut put, &row, DOING)?;
+        own_table::write_row(&mut put, row_of(index, 0), &chunk, DOING)?;
         let bytes = list.setting.bytes + chunk.len() as u64;
         write_setting(&mut put, &Setting { bytes, ..list.setting })
     }
@@ -302,8 +301,7 @@ impl List {
         }
         let head = ChunkHead { first: chunk.first, time_us: entry.time_us };
         let value = [&head.encode()[..], &chunk.records].concat();
-        let row = [ValueRef::Integer(row_of(entry.index, chunk.number)), ValueRef::Blob(&value)];
-        own_table::run_with(&mut self.put, &row, DOING)?;
+        own_table::write_row(&mut self.put, row_of(entry.index, chunk.number), &value, DOING)?;
         self.setting.bytes += (value.len() - chunk.written_bytes) as u64;
         (chunk.written_bytes, chunk.is_complete) = (value.len(), true);
         Ok(())
@@ -373,18 +371,12 @@ fn remains(
     Ok(is_doubtful && changed_tables::are_in_force(connection, records)?)
 }
 
-/// Whether it is CREATE TABLE AS SELECT.
-fn copies(info: StatementInfo) -> bool {
-    info.noticed.creates_table && info.noticed.selects
-}
-
 fn schema_version(connection: &Connection) -> Result<i64, Fatal> {
     own_table::number(connection, "PRAGMA schema_version")
 }
 
 fn write_setting(put: &mut PreparedStatement, setting: &Setting) -> Result<(), Fatal> {
-    let row = [ValueRef::Integer(ROW_SETTING), ValueRef::Blob(&setting.encode())];
-    own_table::run_with(put, &row, DOING)
+    own_table::write_row(put, ROW_SETTING, &setting.encode(), DOING)
 }
 
 impl Observer for Changes {

@@ -380,18 +380,7 @@ impl Applier {
                 self.observers.schema.note_new_statistics();
                 Outcome { request_error, ..Outcome::default() }
             }
-            Action::Barrier
-            | Action::Hash
-            | Action::Verdict { .. }
-            | Action::Skip { .. }
-            | Action::Decide(_)
-            | Action::Reserve(_)
-            | Action::LoadChunk(_)
-            | Action::LoadCommit(_)
-            | Action::KeepChanges(_)
-            | Action::UseExtensions(_)
-            | Action::Configure(_)
-            | Action::ChangesSent(_) => {
+            _ => {
                 return Err(Fatal::new(format!(
                     "entry {id} could not be applied in a transaction"
                 )));

@@ -8,13 +8,14 @@
 //! u64, entry time of the last part i64, integers little-endian). Part number `n` is the row
 //! [`ROW_PART_FIRST`] `+ n`.
 
-use crate::command::{LoadChunk, LoadCommit, ValueRef};
+use crate::command::{LoadChunk, LoadCommit};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::own_table::changes::ROW_CHUNK_BEHIND;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use raft::bytes::Reader;
 
 const ROW_LOAD: i64 = 6;
 const ROW_LOAD_BYTES: usize = 36;
@@ -86,16 +87,9 @@ impl LoadParts {
             ..before
         };
         self.is_changed = true;
-        let row = [
-            ValueRef::Integer(ROW_PART_FIRST + i64::from(chunk.number)),
-            ValueRef::Blob(&chunk.bytes),
-        ];
-        own_table::run_with(&mut self.put, &row, DOING)?;
-        own_table::run_with(
-            &mut self.put,
-            &[ValueRef::Integer(ROW_LOAD), ValueRef::Blob(&now.encode())],
-            DOING,
-        )?;
+        let row = ROW_PART_FIRST + i64::from(chunk.number);
+        own_table::write_row(&mut self.put, row, &chunk.bytes, DOING)?;
+        own_table::write_row(&mut self.put, ROW_LOAD, &now.encode(), DOING)?;
         self.under_way = Some(now);
         Ok(None)
     }
@@ -188,8 +182,7 @@ pub fn for_each(
 /// The part with this number.
 pub fn part(connection: &Connection, number: u32) -> Result<Option<Vec<u8>>, Fatal> {
     let row = ROW_PART_FIRST + i64::from(number);
-    let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {row}");
-    own_table::read_bytes(connection, &sql, "reading a part of a load")
+    own_table::read_row(connection, row, "reading a part of a load")
 }
 
 /// Removes the parts before this one inside the open transaction.
@@ -200,8 +193,7 @@ pub fn remove_before(connection: &Connection, number: u32) -> Result<(), Fatal> 
 }
 
 fn read(connection: &Connection) -> Result<Option<UnderWay>, Fatal> {
-    let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {ROW_LOAD}");
-    let Some(row) = own_table::read_bytes(connection, &sql, "looking for a load")? else {
+    let Some(row) = own_table::read_row(connection, ROW_LOAD, "looking for a load")? else {
         return Ok(None);
     };
     UnderWay::decode(&row)
@@ -220,15 +212,10 @@ impl UnderWay {
     }
 
     fn decode(row: &[u8]) -> Option<UnderWay> {
-        let row: &[u8; ROW_LOAD_BYTES] = row.try_into().ok()?;
-        let (load, rest) = row.split_first_chunk()?;
-        let (chunks, rest) = rest.split_first_chunk()?;
-        let (bytes, time_us) = rest.split_first_chunk()?;
-        Some(UnderWay {
-            load: u128::from_le_bytes(*load),
-            chunks: u32::from_le_bytes(*chunks),
-            bytes: u64::from_le_bytes(*bytes),
-            time_us: i64::from_le_bytes(time_us.try_into().ok()?),
-        })
+        let mut input = Reader::<()>::new(row);
+        let load = u128::from_le_bytes(input.array().ok()?);
+        let (chunks, bytes, time_us) = (input.u32().ok()?, input.u64().ok()?, input.i64().ok()?);
+        input.end().ok()?;
+        Some(UnderWay { load, chunks, bytes, time_us })
     }
 }

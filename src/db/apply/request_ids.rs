@@ -37,6 +37,7 @@ use crate::db::own_table::changes::ROW_CHUNK_FIRST;
 use crate::db::own_table::record::{ROW_TRIMMED, TRIMMED_BYTES};
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::collections::hash_map::{Entry, RandomState};
 use std::collections::{HashMap, VecDeque};
@@ -196,18 +197,15 @@ struct Row<'a> {
 
 impl<'a> Row<'a> {
     fn decode(value: &'a [u8]) -> Option<Row<'a>> {
-        let (head, rest) = value.split_first_chunk::<4>()?;
-        let [VERSION, is_kept, key_0, key_1] = *head else { return None };
-        let (key, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes([key_0, key_1])))?;
-        let (fingerprint, rest) = rest.split_first_chunk()?;
-        let (term, rest) = rest.split_first_chunk()?;
-        let (time_us, outcome) = rest.split_first_chunk()?;
+        let mut input = Reader::<()>::new(value);
+        let [VERSION, is_kept] = input.array().ok()? else { return None };
+        let key_bytes = usize::from(input.u16().ok()?);
         Some(Row {
-            key,
-            fingerprint: u64::from_le_bytes(*fingerprint),
-            term: Term(u64::from_le_bytes(*term)),
-            time_us: i64::from_le_bytes(*time_us),
-            outcome: (is_kept == 1).then_some(outcome),
+            key: input.take(key_bytes).ok()?,
+            fingerprint: input.u64().ok()?,
+            term: Term(input.u64().ok()?),
+            time_us: input.i64().ok()?,
+            outcome: (is_kept == 1).then_some(input.rest()),
         })
     }
 
@@ -246,19 +244,11 @@ impl RequestIds {
 
     /// For a connection that applies no entries.
     pub fn unread(connection: &Connection) -> Result<RequestIds, Fatal> {
+        let prepare = |sql: String| own_table::prepare(connection, &sql);
         Ok(RequestIds {
-            insert: own_table::prepare(
-                connection,
-                &format!("INSERT INTO {RESERVED_TABLE} VALUES(?1, ?2)"),
-            )?,
-            select: own_table::prepare(
-                connection,
-                &format!("SELECT value FROM {RESERVED_TABLE} WHERE id = ?1"),
-            )?,
-            delete: own_table::prepare(
-                connection,
-                &format!("DELETE FROM {RESERVED_TABLE} WHERE id = ?1"),
-            )?,
+            insert: own_table::prepare_insert(connection)?,
+            select: prepare(format!("SELECT value FROM {RESERVED_TABLE} WHERE id = ?1"))?,
+            delete: prepare(format!("DELETE FROM {RESERVED_TABLE} WHERE id = ?1"))?,
             known: Known::default(),
             on_disk: None,
             trimmed_to: [Index(0); 2],
@@ -271,13 +261,10 @@ impl RequestIds {
         let failed = |error| Fatal::sqlite("reading the request ids", &error);
         self.select.bind(1, ValueRef::Integer(ROW_TRIMMED)).map_err(failed)?;
         if self.select.step().map_err(failed)? == Step::Row {
-            let bytes: [u8; TRIMMED_BYTES] =
-                self.select.column_bytes(0).try_into().map_err(|_| unreadable())?;
-            let (server, client) = bytes.split_at(8);
-            let number = |bytes: &[u8]| {
-                Index(u64::from_le_bytes(bytes.try_into().expect("half of sixteen bytes")))
+            let ([server, client], []) = self.select.column_bytes(0).as_chunks() else {
+                return Err(unreadable());
             };
-            self.trimmed_to = [number(server), number(client)];
+            self.trimmed_to = [server, client].map(|bytes| Index(u64::from_le_bytes(*bytes)));
         }
         self.select.reset();
         self.trimmed_to_before = self.trimmed_to;
@@ -377,8 +364,8 @@ impl RequestIds {
             return on_disk.keep(id, entry, time_us, outcome);
         }
         let (row, outcome_bytes) = self.row(id, entry, time_us, outcome);
-        let parameters = [ValueRef::Integer(rowid_of(entry.index)), ValueRef::Blob(&row)];
-        own_table::run_with(&mut self.insert, &parameters, "keeping a request id")?;
+        let rowid = rowid_of(entry.index);
+        own_table::write_row(&mut self.insert, rowid, &row, "keeping a request id")?;
         let hash = self.known.hasher.hash_one(id.key());
         let class = Class::of(id.is_from_client());
         self.known.push_back(class, Kept { index: entry.index, time_us, hash, outcome_bytes });
@@ -401,10 +388,8 @@ impl RequestIds {
             return copied.committing();
         }
         let (row, _) = self.row(id, entry, time_us, Some(outcome));
-        let mut insert =
-            own_table::prepare(other, &format!("INSERT INTO {RESERVED_TABLE} VALUES(?1, ?2)"))?;
-        let parameters = [ValueRef::Integer(rowid_of(entry.index)), ValueRef::Blob(&row)];
-        own_table::run_with(&mut insert, &parameters, "keeping a request id")
+        let mut insert = own_table::prepare_insert(other)?;
+        own_table::write_row(&mut insert, rowid_of(entry.index), &row, "keeping a request id")
     }
 
     /// A row's value, and how many bytes of it are the outcome's.

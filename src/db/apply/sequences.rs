@@ -45,7 +45,7 @@ fn tables(connection: &Connection) -> Result<BTreeMap<i64, String>, Fatal> {
     let sql = "SELECT rowid, name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0";
     let (mut rows, mut tables) = (own_table::prepare(connection, sql)?, BTreeMap::new());
     while rows.step().map_err(failed)? == Step::Row {
-        let name = String::from_utf8_lossy(rows.column_bytes(1)).into_owned();
+        let name = rows.column_text(1);
         tables.insert(rows.column_integer(0).unwrap_or_default(), name);
     }
     Ok(tables)

@@ -79,12 +79,7 @@ impl Applier {
             self.restore_counters(&before);
             ran = Ran::failed(&text);
             self.begin()?;
-            if let Some(text) = self.commit_statement(run, &ran)? {
-                return Err(Fatal::new(format!(
-                    "committing the progress of entry {}: {text}",
-                    run.entry.index
-                )));
-            }
+            self.commit_progress(run, &ran)?;
         }
         Ok(ran)
     }
@@ -100,7 +95,7 @@ impl Applier {
         if self.observers.counters.uses_changes && (!run.changes_set || run.stands_alone()) {
             self.reset_changes()?;
         }
-        let copies = cached.meta.noticed.creates_table && cached.meta.noticed.selects;
+        let copies = cached.meta.noticed.creates_table_as_select();
         let undoable = self.needs_savepoint(run, cached);
         let before = self.save_counters();
         if undoable {
@@ -197,8 +192,14 @@ impl Applier {
         }
         self.begin()?;
         catalogue::write(&self.connection, catalogue::move_to_front)?;
-        match self.commit_statement(run, &ran)? {
-            None => Ok(ran),
+        self.commit_progress(run, &ran)?;
+        Ok(ran)
+    }
+
+    /// As [`Applier::commit_statement`], where every failure is one of the machine.
+    fn commit_progress(&mut self, run: &Run<'_>, ran: &Ran) -> Result<(), Fatal> {
+        match self.commit_statement(run, ran)? {
+            None => Ok(()),
             Some(text) => Err(Fatal::new(format!(
                 "committing the progress of entry {}: {text}",
                 run.entry.index

@@ -64,8 +64,7 @@ pub fn calibrate(connection: &Connection) -> Result<(), Fatal> {
         return Ok(());
     }
     let failed = |error| Fatal::sqlite("measuring a statement", &error);
-    let (statement, _) = connection.prepare(SOME_STEPS).map_err(failed)?;
-    let mut statement = statement.expect("SQL of our own is not empty");
+    let mut statement = connection.prepare_internal(SOME_STEPS).map_err(failed)?;
     DEPTHS.set((usize::MAX, 0));
     connection.set_progress_handler(1, note_depth);
     let last = loop {

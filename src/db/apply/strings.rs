@@ -222,7 +222,7 @@ impl Applier {
             self.observers.schema.has_set_option |= shadow::may_set_option(cached.statement.sql());
         }
         match run.entry.is_alone {
-            false if noticed.creates_table && noticed.selects => Ok(Ran::NeedsAlone),
+            false if noticed.creates_table_as_select() => Ok(Ran::NeedsAlone),
             // ANALYZE visits the tables in an order that depends on what SQLite remembers of the
             // schema.
             false if gathers => {

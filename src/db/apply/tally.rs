@@ -53,20 +53,7 @@ impl Tally {
                 self.errors += u64::from(outcome.results.iter().any(StatementResult::is_error));
                 return;
             }
-            Action::Barrier
-            | Action::Vacuum
-            | Action::Optimize { .. }
-            | Action::Hash
-            | Action::Verdict { .. }
-            | Action::Skip { .. }
-            | Action::Decide(_)
-            | Action::Reserve(_)
-            | Action::LoadChunk(_)
-            | Action::LoadCommit(_)
-            | Action::KeepChanges(_)
-            | Action::UseExtensions(_)
-            | Action::Configure(_)
-            | Action::ChangesSent(_) => return,
+            _ => return,
         };
         *statements +=
             request.statements.iter().filter(|statement| !statement.sql.is_empty()).count() as u64;

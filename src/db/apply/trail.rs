@@ -13,7 +13,7 @@
 //! how it ended u8: 0 without rows, 1 with rows that are not kept, 2 with rows (length u32 and an
 //! outcome), 3 with an error and its text, 4 the same for a read.
 
-use crate::command::{Outcome, StatementResult, ValueRef};
+use crate::command::{Outcome, StatementResult};
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::apply::request_ids::OUTCOME_BYTES_MAX;
 use crate::db::apply::result::{PendingRows, Ran, Rows};
@@ -97,15 +97,10 @@ pub struct Within {
 
 impl Trail {
     pub fn prepare(connection: &Connection) -> Result<Trail, Fatal> {
+        let delete = format!("DELETE FROM {RESERVED_TABLE} WHERE id < 0");
         Ok(Trail {
-            insert: own_table::prepare(
-                connection,
-                &format!("INSERT INTO {RESERVED_TABLE} VALUES(?1, ?2)"),
-            )?,
-            delete: own_table::prepare(
-                connection,
-                &format!("DELETE FROM {RESERVED_TABLE} WHERE id < 0"),
-            )?,
+            insert: own_table::prepare_insert(connection)?,
+            delete: own_table::prepare(connection, &delete)?,
             of_entry: EntryTrail::default(),
             next_row: None,
         })
@@ -179,8 +174,7 @@ impl Observer for Trail {
 
     fn committing(&mut self, _: &Connection) -> Result<(), Fatal> {
         let Some((id, row)) = &self.next_row else { return Ok(()) };
-        let row = [ValueRef::Integer(*id), ValueRef::Blob(row)];
-        own_table::run_with(&mut self.insert, &row, "recording a statement")
+        own_table::write_row(&mut self.insert, *id, row, "recording a statement")
     }
 
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {

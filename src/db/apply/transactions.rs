@@ -258,8 +258,7 @@ impl Applier {
                 if !run.entry.request.transaction {
                     self.roll_back()?;
                     run.client.transaction_ended();
-                }
-                if run.entry.request.transaction {
+                } else {
                     // As after any other error, this is the last result.
                     outcome.results.truncate(open.results.outcome);
                     outcome.results.push(StatementResult::Error {

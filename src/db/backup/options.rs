@@ -4,6 +4,8 @@
 //! options = version u8 = 1, format u8, compress u8, for each table: length u32 LE, name
 //! ```
 
+use raft::bytes::Reader;
+
 const VERSION: u8 = 1;
 const WAL: u8 = 1;
 const DELETE: u8 = 2;
@@ -53,14 +55,10 @@ impl BackupOptions {
     /// `None`: these bytes are not valid options.
     pub fn decode(bytes: &[u8]) -> Option<BackupOptions> {
         let [VERSION, format, compress @ (0 | 1), rest @ ..] = bytes else { return None };
-        let mut rest = rest;
+        let mut input = Reader::<()>::new(rest);
         let mut tables = Vec::new();
-        while !rest.is_empty() {
-            let (length, behind) = rest.split_first_chunk()?;
-            let (name, behind) =
-                behind.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)?;
-            tables.push(String::from_utf8(name.to_vec()).ok()?);
-            rest = behind;
+        while input.end().is_err() {
+            tables.push(input.text().ok()?);
         }
         let format = match *format {
             TEXT => Format::Text { tables },

@@ -12,23 +12,14 @@ use crate::db::table_info;
 use std::io::{self, BufWriter, Write};
 
 /// Why something could not be written completely.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
     /// The stream to the client has failed.
-    Stream(io::Error),
+    #[error(transparent)]
+    Stream(#[from] io::Error),
     /// The database cannot be read.
-    Database(SqliteError),
-}
-
-impl From<io::Error> for Fault {
-    fn from(error: io::Error) -> Fault {
-        Fault::Stream(error)
-    }
-}
-
-impl From<SqliteError> for Fault {
-    fn from(error: SqliteError) -> Fault {
-        Fault::Database(error)
-    }
+    #[error(transparent)]
+    Database(#[from] SqliteError),
 }
 
 pub(super) struct Rows<'a, 'o> {
@@ -53,7 +44,7 @@ impl<'a, 'o> Rows<'a, 'o> {
         may_go_on: &'a MayGoOn,
         out: &'o mut (dyn Write + 'o),
     ) -> Result<Rows<'a, 'o>, SqliteError> {
-        let real = prepare(connection, "SELECT quote(?1)")?;
+        let real = connection.prepare_internal("SELECT quote(?1)")?;
         Ok(Rows { out: BufWriter::with_capacity(BUFFER_BYTES, out), connection, may_go_on, real })
     }
 
@@ -92,7 +83,7 @@ impl<'a, 'o> Rows<'a, 'o> {
     }
 
     fn each(&mut self, sql: &str, head: &str) -> Result<(), Fault> {
-        let mut rows = prepare(self.connection, sql)?;
+        let mut rows = self.connection.prepare_internal(sql)?;
         while rows.step()? == Step::Row {
             self.row(head, &rows, 0)?;
         }
@@ -129,7 +120,7 @@ impl<'a, 'o> Rows<'a, 'o> {
         last: &mut Option<i64>,
         upto: Option<i64>,
     ) -> Result<(), Fault> {
-        let mut rows = prepare(self.connection, sql)?;
+        let mut rows = self.connection.prepare_internal(sql)?;
         while rows.step()? == Step::Row {
             let rowid = rows.column_integer(0);
             if upto.is_some() && rowid <= upto {
@@ -211,8 +202,4 @@ impl<'a, 'o> Rows<'a, 'o> {
         }
         self.out.write_all(b"'")
     }
-}
-
-fn prepare(connection: &Connection, sql: &str) -> Result<PreparedStatement, SqliteError> {
-    Ok(connection.prepare(sql)?.0.expect("SQL of our own is not empty"))
 }

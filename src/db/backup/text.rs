@@ -16,8 +16,7 @@ use super::rows::{Fault, Rows};
 use super::{MayGoOn, depends};
 use crate::command::ValueRef;
 use crate::db::own_table;
-use crate::db::policy::authorizer::RESERVED_TABLE;
-use crate::db::policy::authorizer::belongs_to_sqlite;
+use crate::db::policy::authorizer::{RESERVED_TABLE, belongs_to_sqlite};
 use crate::db::policy::shadow::Names;
 use crate::db::quote::literal;
 use crate::db::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
@@ -137,8 +136,7 @@ impl Dump<'_, '_> {
             .map_err(|fatal| io::Error::other(fatal.text))?;
         let mut made = Vec::new();
         while statement.step().map_err(unreadable)? == Step::Row {
-            let text =
-                |column| String::from_utf8_lossy(statement.column_bytes(column)).into_owned();
+            let text = |column| statement.column_text(column);
             let sql =
                 if self.names.is_virtual(&text(1)) { text(3) } else { self.requoted(text(3)) };
             made.push(CatalogueRow { kind: text(0), name: text(1), table: text(2), sql });

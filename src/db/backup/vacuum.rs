@@ -8,7 +8,7 @@ use super::pages::Stripped;
 use super::{BUFFER_BYTES, MayGoOn};
 use crate::db::disk;
 use crate::db::fatal::Fatal;
-use crate::db::transfer::swap::dir_of;
+use crate::db::transfer::swap::{dir_of, with_suffix};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -38,10 +38,8 @@ struct Scratch(PathBuf);
 impl Drop for Scratch {
     fn drop(&mut self) {
         for suffix in ["", "-journal"] {
-            let mut path = self.0.clone().into_os_string();
-            path.push(suffix);
             // The file may not exist. If it cannot be removed now, the next start removes it.
-            let _ = std::fs::remove_file(path);
+            let _ = std::fs::remove_file(with_suffix(&self.0, suffix));
         }
     }
 }

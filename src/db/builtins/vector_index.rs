@@ -181,7 +181,7 @@ impl Index {
         let sql = format!(
             "SELECT tbl_name, sql FROM main.sqlite_schema WHERE type = 'index' AND {condition} ORDER BY rowid DESC"
         );
-        let mut row = prepare(connection, &sql)?;
+        let mut row = connection.prepare_internal(&sql)?;
         if row.step()? == Step::Done {
             return Ok(None);
         }
@@ -190,7 +190,7 @@ impl Index {
         let table = format!("main.{}", identifier(&name));
         let qualified = |column: &str| format!("{table}.{}", identifier(column));
         let (column, key) = (qualified(&definition.column), qualified(&key_of(connection, &name)?));
-        let vectors = prepare(connection, &format!("SELECT {column} FROM {table}"))?;
+        let vectors = connection.prepare_internal(&format!("SELECT {column} FROM {table}"))?;
         let dimensions = declared_dimensions(vectors.column_decl_type(0).unwrap_or_default())?;
         Ok(Some(Index { definition, table, column, key, dimensions }))
     }
@@ -206,10 +206,6 @@ fn key_of(connection: &Connection, table: &str) -> Result<String, SqliteError> {
         columns.pop().filter(|_| columns.is_empty()).map(|column| column.name)
     };
     key.ok_or_else(|| invalid("unsupported for tables without ROWID and composite primary key"))
-}
-
-fn prepare(connection: &Connection, sql: &str) -> Result<PreparedStatement, SqliteError> {
-    Ok(connection.prepare(sql)?.0.expect("SQL of our own is not empty"))
 }
 
 /// If the statement `sql` has just created a vector index, checks that it can be searched.
@@ -259,7 +255,7 @@ fn search(
         "SELECT {key} FROM {table} WHERE {column} NOT NULL AND ({condition}) \
          ORDER BY {distance}({column}, ?1) NULLS LAST, {key} LIMIT ?2"
     );
-    let mut rows = prepare(connection, &sql)?;
+    let mut rows = connection.prepare_internal(&sql)?;
     rows.bind(1, ValueRef::Blob(query.as_flattened()))?;
     rows.bind(2, ValueRef::Integer(k))?;
     Ok(rows)

@@ -24,9 +24,7 @@ mod loaded;
 use crate::command::{Extension, Extensions};
 use crate::config::ExtensionsConfig;
 use crate::db::builtins;
-use crate::db::sqlite::{
-    Access, Connection, Function, Library, Message, SqliteError, replaced_collations,
-};
+use crate::db::sqlite::{Connection, Function, Library, Message, SqliteError, replaced_collations};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -64,7 +62,7 @@ struct Brought {
 impl Brought {
     /// Inspects an empty database before and after the libraries are added.
     fn by(libraries: &[Library]) -> Result<Brought, SqliteError> {
-        let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?;
+        let connection = Connection::in_memory()?;
         let (functions, modules) = (connection.functions()?, connection.modules()?);
         libraries.iter().try_for_each(|library| connection.extend(*library))?;
         let replaces = |new: &Function| {

@@ -16,8 +16,7 @@ use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
 use crate::db::policy::functions;
 use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::literal;
-use crate::db::sqlite::{Access, Connection, SqliteError, Step, code};
-use std::path::Path;
+use crate::db::sqlite::{Connection, SqliteError, Step, code};
 
 /// Tables that SQLite itself keeps in a database, and their definitions.
 const OF_SQLITE: [(&str, &str); 5] = [
@@ -115,8 +114,7 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
 /// The catalogue in its own order.
 fn read(connection: &Connection) -> Result<Vec<Object>, LoadError> {
     let sql = "SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY rowid";
-    let (statement, _) = connection.prepare(sql)?;
-    let mut rows = statement.expect("a query of our own is not empty");
+    let mut rows = connection.prepare_internal(sql)?;
     let mut objects = Vec::new();
     while rows.step()? == Step::Row {
         let text = |column| match std::str::from_utf8(rows.column_bytes(column)) {
@@ -151,7 +149,7 @@ fn recreate(
     names: &Names,
     extensions: &Extensions,
 ) -> Result<Vec<Object>, LoadError> {
-    let empty = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?;
+    let empty = Connection::in_memory()?;
     limits::set_all(&empty, 0);
     empty.harden(false)?;
     let refused = extensions::add_for_writes(&empty, extensions)?;

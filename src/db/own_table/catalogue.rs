@@ -55,8 +55,7 @@ pub fn settle(connection: &Connection) -> Result<(), Fatal> {
 pub fn hide(connection: &Connection, noticed: &Noticed, ddl: bool) -> Result<Option<Row>, Fatal> {
     // Other statements that change the schema read the catalogue only for SQLite, and may have to
     // read all of it again.
-    let copies = noticed.creates_table && noticed.selects;
-    if !noticed.reads_catalogue || ddl && !copies {
+    if !noticed.reads_catalogue || ddl && !noticed.creates_table_as_select() {
         return Ok(None);
     }
     let failed = |error| Fatal::sqlite("taking our own table out of the catalogue", &error);

@@ -59,24 +59,22 @@ impl Setting {
     }
 
     fn decode(row: &[u8]) -> Option<Setting> {
-        let row: &[u8; SETTING_BYTES] = row.try_into().ok()?;
-        let (bytes_max, rest) = row.split_first_chunk()?;
-        let (age_us_max, rest) = rest.split_first_chunk()?;
-        let (bytes, rest) = rest.split_first_chunk()?;
-        let (after, sent) = rest.split_first_chunk()?;
+        let ([bytes_max, age_us_max, bytes, after, sent], []) = row.as_chunks() else {
+            return None;
+        };
         Some(Setting {
             bytes_max: u64::from_le_bytes(*bytes_max),
             age_us_max: i64::from_le_bytes(*age_us_max),
             bytes: u64::from_le_bytes(*bytes),
             after: Index(u64::from_le_bytes(*after)),
-            sent: Index(u64::from_le_bytes(sent.try_into().ok()?)),
+            sent: Index(u64::from_le_bytes(*sent)),
         })
     }
 
     /// `None`: no changes are kept.
     pub fn read(connection: &Connection) -> Result<Option<Setting>, SqliteError> {
         let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {ROW_SETTING}");
-        let mut row = own_statement(connection, &sql)?;
+        let mut row = connection.prepare_internal(&sql)?;
         match row.step()? {
             Step::Row => Setting::decode(row.column_bytes(0)).map(Some).ok_or_else(unreadable),
             Step::Done => Ok(None),
@@ -116,7 +114,7 @@ impl Chunks {
         let sql = format!(
             "SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 AND id < ?2 ORDER BY id"
         );
-        let mut statement = own_statement(connection, &sql)?;
+        let mut statement = connection.prepare_internal(&sql)?;
         statement.bind(1, ValueRef::Integer(first))?;
         statement.bind(2, ValueRef::Integer(behind))?;
         Ok(Chunks(statement))
@@ -130,10 +128,6 @@ impl Chunks {
             Step::Done => Ok(None),
         }
     }
-}
-
-fn own_statement(connection: &Connection, sql: &str) -> Result<PreparedStatement, SqliteError> {
-    Ok(connection.prepare(sql)?.0.expect("SQL of our own is not empty"))
 }
 
 /// The error for rows that this program has not written.

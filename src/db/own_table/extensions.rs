@@ -3,7 +3,7 @@
 //!
 //! Row 9: index of the entry u64, then [`Extensions`]. Any thread, on a connection of its own.
 
-use crate::command::{Extensions, ValueRef};
+use crate::command::Extensions;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
@@ -25,8 +25,7 @@ impl InForce {
     /// The database cannot be read.
     pub fn read(connection: &Connection) -> Result<InForce, Fatal> {
         const DOING: &str = "reading which extensions are used";
-        let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {ROW_EXTENSIONS}");
-        let Some(bytes) = own_table::read_bytes(connection, &sql, DOING)? else {
+        let Some(bytes) = own_table::read_row(connection, ROW_EXTENSIONS, DOING)? else {
             return Ok(InForce::default());
         };
         let decode = || {
@@ -49,7 +48,7 @@ impl InForce {
         }
         let mut bytes = self.since.0.to_le_bytes().to_vec();
         bytes.extend_from_slice(&self.extensions.encode());
-        let row = [ValueRef::Integer(ROW_EXTENSIONS), ValueRef::Blob(&bytes)];
-        own_table::run_with(&mut own_table::prepare_put(connection)?, &row, DOING)
+        let mut put = own_table::prepare_put(connection)?;
+        own_table::write_row(&mut put, ROW_EXTENSIONS, &bytes, DOING)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A row is a list of: mark i64, length of the name u32, name (little-endian, UTF-8).
 
-use crate::command::{DecodeError, ValueRef};
+use crate::command::DecodeError;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
@@ -82,7 +82,7 @@ impl Marks {
         if !tables.is_empty() {
             self.0.insert(row, tables);
         }
-        let values = [ValueRef::Integer(ROW_FIRST + i64::from(row)), ValueRef::Blob(&bytes)];
-        own_table::run_with(put, &values, "writing the mark of reserved rowids")
+        let id = ROW_FIRST + i64::from(row);
+        own_table::write_row(put, id, &bytes, "writing the mark of reserved rowids")
     }
 }

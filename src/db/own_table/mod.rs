@@ -19,16 +19,30 @@ use crate::db::sqlite::{Connection, PreparedStatement, Step};
 
 /// Prepares one statement.
 pub fn prepare(connection: &Connection, sql: &str) -> Result<PreparedStatement, Fatal> {
-    match connection.prepare(sql) {
-        Ok((statement, _)) => Ok(statement.expect("SQL of our own is not empty")),
-        Err(error) => Err(Fatal::sqlite("preparing SQL of our own", &error)),
-    }
+    connection
+        .prepare_internal(sql)
+        .map_err(|error| Fatal::sqlite("preparing SQL of our own", &error))
 }
 
 /// Prepares the statement that writes one row. Its parameters are the id and the value. A row with
 /// this id is replaced.
 pub fn prepare_put(connection: &Connection) -> Result<PreparedStatement, Fatal> {
     prepare(connection, &format!("INSERT OR REPLACE INTO {RESERVED_TABLE} VALUES(?1, ?2)"))
+}
+
+/// Like [`prepare_put`], but the statement fails if the row exists.
+pub fn prepare_insert(connection: &Connection) -> Result<PreparedStatement, Fatal> {
+    prepare(connection, &format!("INSERT INTO {RESERVED_TABLE} VALUES(?1, ?2)"))
+}
+
+/// Writes one row with a statement from [`prepare_put`] or [`prepare_insert`].
+pub fn write_row(
+    statement: &mut PreparedStatement,
+    id: i64,
+    value: &[u8],
+    doing: &str,
+) -> Result<(), Fatal> {
+    run_with(statement, &[ValueRef::Integer(id), ValueRef::Blob(value)], doing)
 }
 
 /// Runs a statement that answers no rows, with these parameters.
@@ -60,13 +74,10 @@ pub fn number<T: TryFrom<i64>>(connection: &Connection, pragma: &str) -> Result<
         .ok_or_else(|| Fatal::new(format!("{pragma}: no number")))
 }
 
-/// The bytes in the first column of the first row, if there is one.
-pub fn read_bytes(
-    connection: &Connection,
-    sql: &str,
-    doing: &str,
-) -> Result<Option<Vec<u8>>, Fatal> {
-    let mut statement = prepare(connection, sql)?;
+/// The value of a row, if it exists.
+pub fn read_row(connection: &Connection, id: i64, doing: &str) -> Result<Option<Vec<u8>>, Fatal> {
+    let mut statement =
+        prepare(connection, &format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {id}"))?;
     match statement.step().map_err(|error| Fatal::sqlite(doing, &error))? {
         Step::Row => Ok(Some(statement.column_bytes(0).to_vec())),
         Step::Done => Ok(None),

@@ -150,10 +150,7 @@ impl Record {
         Ok(Record {
             level: Level((format - 1) as u8).max(Level::FIRST),
             cluster: ClusterId(u128::from_le_bytes(take(&mut rest))),
-            applied: {
-                let index = Index(u64::from_le_bytes(take(&mut rest)));
-                LogId { index, term: Term(u64::from_le_bytes(take(&mut rest))) }
-            },
+            applied: decode_id(&take(&mut rest)),
             time_us: i64::from_le_bytes(take(&mut rest)),
             changed: Index(u64::from_le_bytes(take(&mut rest))),
             last_insert_id: i64::from_le_bytes(take(&mut rest)),
@@ -338,21 +335,15 @@ pub fn write_skipped(connection: &Connection, id: LogId) -> Result<(), Fatal> {
     ids.push(id);
     let bytes: Vec<u8> =
         ids[ids.len().saturating_sub(SKIPPED_MAX)..].iter().flat_map(|id| encode_id(*id)).collect();
-    own_table::run_with(
-        &mut own_table::prepare_put(connection)?,
-        &[ValueRef::Integer(ROW_SKIPPED), ValueRef::Blob(&bytes)],
-        "noting an entry that is passed over",
-    )
+    let mut put = own_table::prepare_put(connection)?;
+    own_table::write_row(&mut put, ROW_SKIPPED, &bytes, "noting an entry that is passed over")
 }
 
 /// Marks the database as copied up to this entry.
 pub fn write_installed(connection: &Connection, installed: LogId) -> Result<(), Fatal> {
     let bytes = encode_id(installed);
-    own_table::run_with(
-        &mut own_table::prepare_put(connection)?,
-        &[ValueRef::Integer(ROW_INSTALLED), ValueRef::Blob(&bytes)],
-        "marking a copied database",
-    )
+    let mut put = own_table::prepare_put(connection)?;
+    own_table::write_row(&mut put, ROW_INSTALLED, &bytes, "marking a copied database")
 }
 
 /// Reads row 1 of a database that some other connection writes, or that was copied. `None`: there
@@ -377,8 +368,7 @@ pub fn prepare_read(connection: &Connection) -> Result<PreparedStatement, Fatal>
 }
 
 fn read_row(connection: &Connection, row: i64) -> Result<Option<Vec<u8>>, Fatal> {
-    let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {row}");
-    own_table::read_bytes(connection, &sql, "reading the applied row")
+    own_table::read_row(connection, row, "reading the applied row")
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> [u8; N] {

@@ -89,9 +89,12 @@ impl Noticed {
         setting: None,
         affects_later_statements: false,
     };
-}
 
-impl Noticed {
+    /// The statement is CREATE TABLE AS SELECT.
+    pub fn creates_table_as_select(&self) -> bool {
+        self.creates_table && self.selects
+    }
+
     /// Planner statistics are gathered again, or may be.
     pub fn gathers_statistics(&self) -> bool {
         self.statistics || self.optimize.is_some()

@@ -6,11 +6,8 @@
 //! memory that is used for nothing else.
 
 use crate::command::ValueRef;
-use crate::db::sqlite::{
-    Access, Arguments, Connection, PreparedStatement, SqliteError, Step, Volatility,
-};
+use crate::db::sqlite::{Arguments, Connection, PreparedStatement, SqliteError, Step, Volatility};
 use std::cell::RefCell;
-use std::path::Path;
 
 /// Bytes of a polygon before its coordinates, which are `f32` in the machine's order.
 const HEADER_BYTES: usize = 4;
@@ -28,12 +25,9 @@ struct Originals {
 
 impl Originals {
     fn open() -> Result<Originals, SqliteError> {
-        let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?;
-        let prepare = |sql| {
-            Ok::<_, SqliteError>(connection.prepare(sql)?.0.expect("our own SQL is a statement"))
-        };
-        let transform = prepare("SELECT geopoly_xform(?, ?, ?, ?, ?, ?, ?)")?;
-        let regular = prepare("SELECT geopoly_regular(?, ?, ?, ?)")?;
+        let connection = Connection::in_memory()?;
+        let transform = connection.prepare_internal("SELECT geopoly_xform(?, ?, ?, ?, ?, ?, ?)")?;
+        let regular = connection.prepare_internal("SELECT geopoly_regular(?, ?, ?, ?)")?;
         Ok(Originals { transform, regular, _connection: connection })
     }
 }
@@ -99,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_polygon_with_nan_has_the_same_bytes_on_every_processor() {
-        let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();
+        let connection = Connection::in_memory().unwrap();
         let original = |sql| ask(&connection, sql);
         let ordinary = [
             "geopoly_xform('[[1,1],[2,1],[2,2],[1,1]]', 1, 0.5, 0, 1, 3, 4)",

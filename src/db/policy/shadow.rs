@@ -207,14 +207,8 @@ pub fn takes_parents(connection: &Connection, sql: &str) -> Result<bool, Fatal> 
     if parents.is_empty() {
         return Ok(false);
     }
-    let names = Tokens::new(sql).filter_map(|token| match token {
-        Token::Word(name) => Some(name.to_owned()),
-        Token::Quoted(name) => {
-            Some(["\"", "'", "`"].iter().fold(name.to_owned(), |n, q| n.replace(&q.repeat(2), q)))
-        }
-        Token::Symbol(_) => None,
-    });
-    let names: Vec<_> = names.collect();
+    let names = Tokens::new(sql).filter(|token| !matches!(token, Token::Symbol(_)));
+    let names: Vec<_> = names.map(|token| token.name()).collect();
     for parent in parents {
         let Some((name, ending)) = parent.rsplit_once('_') else { continue };
         let is_ending =

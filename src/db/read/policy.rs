@@ -6,7 +6,7 @@
 //! statement, and the connection is opened read-only with `query_only`.
 
 use crate::db::policy::authorizer::{
-    RESERVED_TABLE, TEXT_ATTACH, TEXT_PHYSICAL, TEXT_PRAGMA, TEXT_RESERVED,
+    TEXT_ATTACH, TEXT_PHYSICAL, TEXT_PRAGMA, TEXT_RESERVED, is_reserved,
 };
 use crate::db::policy::pragma::{Rule, rule};
 use crate::db::policy::random::Random;
@@ -26,22 +26,45 @@ const RAW_PAGES_TABLE: &str = "sqlite_dbpage";
 thread_local! {
     /// Why the authorizer refused, if SQLite's own text would say too little.
     static REFUSAL: Cell<Option<&'static str>> = const { Cell::new(None) };
-    /// `PRAGMA journal_mode` was compiled without a value.
-    static READS_JOURNAL_MODE: Cell<bool> = const { Cell::new(false) };
-    /// A pragma was ignored that does something when it goes through the log.
-    static HAS_IGNORED_PRAGMA: Cell<bool> = const { Cell::new(false) };
-    /// BEGIN, COMMIT or the like was compiled; it does nothing.
-    static IS_CONTROL: Cell<bool> = const { Cell::new(false) };
-    /// A check of the content was compiled.
-    static CHECKS_CONTENT: Cell<bool> = const { Cell::new(false) };
-    /// The compiled SQL reads a table or pragma that lists our own table.
-    static READS_CATALOGUE: Cell<bool> = const { Cell::new(false) };
+    static NOTICED: Cell<Noticed> = const { Cell::new(Noticed::NOTHING) };
     /// What the compiled SQL reads, if somebody wants to know.
     static DEPENDENCIES: RefCell<Option<Dependencies>> = const { RefCell::new(None) };
     /// Set while a reader runs internal SQL.
     static IS_OURS: Cell<bool> = const { Cell::new(false) };
     /// This thread's random numbers; the seed comes from the operating system.
     static RANDOM: RefCell<Random> = RefCell::new(Random::new(random_key()));
+}
+
+/// What the authorizer has noticed while SQL was compiled.
+#[derive(Clone, Copy)]
+pub struct Noticed {
+    /// `PRAGMA journal_mode`. SQLite does not call it read-only, because the same opcode can change
+    /// the mode. Without an argument it only reads.
+    pub reads_journal_mode: bool,
+    /// It does nothing here, but would do something through the log (`PRAGMA optimize`).
+    pub acts_if_logged: bool,
+    /// BEGIN, COMMIT or the like, which does nothing here.
+    pub is_control: bool,
+    /// `PRAGMA integrity_check` or `quick_check`, also as a table in a query.
+    pub checks_content: bool,
+    /// It reads a table or pragma that lists our own table.
+    pub reads_catalogue: bool,
+}
+
+impl Noticed {
+    const NOTHING: Noticed = Noticed {
+        reads_journal_mode: false,
+        acts_if_logged: false,
+        is_control: false,
+        checks_content: false,
+        reads_catalogue: false,
+    };
+}
+
+fn notice(change: impl FnOnce(&mut Noticed)) {
+    let mut noticed = NOTICED.get();
+    change(&mut noticed);
+    NOTICED.set(noticed);
 }
 
 /// What a statement reads.
@@ -92,9 +115,8 @@ pub fn without_client_policy<T>(f: impl FnOnce() -> T) -> T {
 
 /// Forgets what was noticed about statements that this thread prepared before.
 pub fn forget() {
-    let _ =
-        (take_refusal(), take_has_ignored_pragma(), take_reads_journal_mode(), take_is_control());
-    let _ = (take_checks_content(), take_reads_catalogue());
+    REFUSAL.set(None);
+    NOTICED.set(Noticed::NOTHING);
 }
 
 /// Why the last statement that was prepared on this thread was refused, if it was. Then forgets it.
@@ -102,32 +124,9 @@ pub fn take_refusal() -> Option<&'static str> {
     REFUSAL.take()
 }
 
-/// Whether BEGIN, COMMIT or the like was compiled since the last call.
-pub fn take_is_control() -> bool {
-    IS_CONTROL.take()
-}
-
-/// Whether a pragma was ignored since the last call that changes the database when it goes through
-/// the log.
-pub fn take_has_ignored_pragma() -> bool {
-    HAS_IGNORED_PRAGMA.take()
-}
-
-/// Whether SQL was compiled since the last call whose result would name our own table.
-pub fn take_reads_catalogue() -> bool {
-    READS_CATALOGUE.take()
-}
-
-/// Whether `PRAGMA journal_mode` was compiled since the last call. SQLite does not call it
-/// read-only, because the same opcode can change the mode. Without an argument it only reads.
-pub fn take_reads_journal_mode() -> bool {
-    READS_JOURNAL_MODE.take()
-}
-
-/// Whether `PRAGMA integrity_check` or `quick_check` was compiled since the last call, also as a
-/// table in a query.
-pub fn take_checks_content() -> bool {
-    CHECKS_CONTENT.take()
+/// What was noticed on this thread since the last call.
+pub fn take_noticed() -> Noticed {
+    NOTICED.replace(Noticed::NOTHING)
 }
 
 fn refuse(text: &'static str) -> Verdict {
@@ -156,10 +155,9 @@ fn authorize(request: &AuthRequest<'_>) -> Verdict {
             Some(table) if is_reserved(table) => refuse(TEXT_RESERVED),
             Some(table) if is(table, RAW_PAGES_TABLE) => refuse(TEXT_PHYSICAL),
             Some(table) => {
-                READS_CATALOGUE.set(
-                    READS_CATALOGUE.get()
-                        || LISTING_TABLES.iter().any(|listing| is(table, listing)),
-                );
+                if LISTING_TABLES.iter().any(|listing| is(table, listing)) {
+                    notice(|n| n.reads_catalogue = true);
+                }
                 let (start, pragma) = table.split_at_checked("pragma_".len()).unwrap_or_default();
                 if is(start, "pragma_") {
                     notice_check(pragma);
@@ -174,17 +172,12 @@ fn authorize(request: &AuthRequest<'_>) -> Verdict {
         code::SQLITE_PRAGMA => judge_pragma(request.first.unwrap_or(""), request.second),
         // A client's BEGIN would hold a snapshot on a connection that the next client gets.
         code::SQLITE_TRANSACTION | code::SQLITE_SAVEPOINT => {
-            IS_CONTROL.set(true);
+            notice(|n| n.is_control = true);
             Verdict::Ignore
         }
         code::SQLITE_ATTACH | code::SQLITE_DETACH => refuse(TEXT_ATTACH),
         _ => Verdict::Allow,
     }
-}
-
-/// Every name that begins like the reserved table's is reserved.
-fn is_reserved(table: &str) -> bool {
-    table.get(..RESERVED_TABLE.len()).is_some_and(|start| is(start, RESERVED_TABLE))
 }
 
 fn is(name: &str, other: &str) -> bool {
@@ -218,7 +211,7 @@ const ACTING: [&str; 2] = ["optimize", "shrink_memory"];
 
 fn notice_check(pragma: &str) {
     if is(pragma, "integrity_check") || is(pragma, "quick_check") {
-        CHECKS_CONTENT.set(true);
+        notice(|n| n.checks_content = true);
     }
 }
 
@@ -230,16 +223,16 @@ fn judge_pragma(name: &str, argument: Option<&str>) -> Verdict {
     let has_argument = argument.is_some();
     notice_check(name);
     if is(name, "optimize") {
-        HAS_IGNORED_PRAGMA.set(true);
+        notice(|n| n.acts_if_logged = true);
     }
     if argument.is_some_and(is_reserved) {
         return Verdict::Ignore;
     }
     if is(name, "table_list") {
-        READS_CATALOGUE.set(true);
+        notice(|n| n.reads_catalogue = true);
     }
     if is(name, "journal_mode") {
-        READS_JOURNAL_MODE.set(true);
+        notice(|n| n.reads_journal_mode = true);
     }
     let is_plain = !has_argument && !among(&ACTING) && rule(name) != Rule::Never;
     if among(&WRITING) || among(&INSPECTING) || is_plain {

@@ -101,14 +101,7 @@ unsafe impl Send for Reader {}
 struct Meta {
     /// EXPLAIN, or SQLite says that it changes nothing.
     is_read: bool,
-    /// Does nothing here, but would do something through the log (`PRAGMA optimize`).
-    acts_if_logged: bool,
-    /// `PRAGMA integrity_check` or `quick_check`, also as a table in a query.
-    checks_content: bool,
-    /// It could see our own table.
-    reads_catalogue: bool,
-    /// BEGIN, COMMIT or the like, which does nothing here.
-    is_control: bool,
+    noticed: policy::Noticed,
     columns: Vec<Column>,
     /// The columns with the names of their tables. They are computed when they are first needed.
     qualified: Option<Vec<Column>>,
@@ -211,8 +204,8 @@ impl Reader {
         extensions::add_for_reads(&connection, &options.extensions)?;
         policy::install(&connection)?;
         connection.set_progress_handler(STEPS_PER_CHECK, |_| must_stop());
-        let (snapshot, _) = policy::without_client_policy(|| connection.prepare(HOLD_SNAPSHOT))?;
-        let snapshot = snapshot.expect("our own SQL is a statement");
+        let snapshot =
+            policy::without_client_policy(|| connection.prepare_internal(HOLD_SNAPSHOT))?;
         let cache = StatementCache::new(CACHED_STATEMENTS_MAX);
         Ok(Reader {
             cache,
@@ -375,7 +368,9 @@ impl Reader {
                 };
                 let only_reads = is_known
                     && parts.iter().all(|part| {
-                        part.meta.is_read && !part.meta.acts_if_logged && !part.meta.is_control
+                        part.meta.is_read
+                            && !part.meta.noticed.acts_if_logged
+                            && !part.meta.noticed.is_control
                     });
                 self.put_back(parts);
                 only_reads
@@ -466,14 +461,14 @@ impl Reader {
         let mut parts = std::mem::take(&mut self.parts);
         let outcome = self.prepare(&sql.sql, &mut parts, false).and_then(|()| {
             let is_any = |what: fn(&Meta) -> bool| parts.iter().any(|part| what(&part.meta));
-            let checks_content = is_any(|meta| meta.checks_content);
+            let checks_content = is_any(|meta| meta.noticed.checks_content);
             if checks_content && !is_schema_fresh {
                 parts.clear();
                 return Err(Failure::SchemaInUse);
             }
             // A check of the content needs a catalogue that lists all tables.
             if self.lists_own_table
-                && is_any(|meta| meta.reads_catalogue)
+                && is_any(|meta| meta.noticed.reads_catalogue)
                 && !checks_content
                 && !is_any(|meta| !meta.is_read)
             {
@@ -549,7 +544,7 @@ impl Reader {
         if parts.iter().any(|part| !part.meta.is_read) {
             return Err(Failure::Client(WRITE_REFUSED.to_owned()));
         }
-        if parts.iter().any(|part| part.meta.is_control) && !HOLDS_TRANSACTIONS.get() {
+        if parts.iter().any(|part| part.meta.noticed.is_control) && !HOLDS_TRANSACTIONS.get() {
             return Err(Failure::Client(TEXT_OPEN.to_owned()));
         }
         if let (Form::Session, [part]) = (form, &mut *parts) {
@@ -702,23 +697,11 @@ fn is_damage(error: &SqliteError) -> bool {
 
 impl Meta {
     fn of(statement: &PreparedStatement) -> Meta {
-        let reads_journal_mode = policy::take_reads_journal_mode();
-        let is_read = statement.is_explain() || statement.is_readonly() || reads_journal_mode;
-        let acts_if_logged = policy::take_has_ignored_pragma();
-        let checks_content = policy::take_checks_content();
-        let reads_catalogue = policy::take_reads_catalogue();
-        let is_control = policy::take_is_control();
+        let noticed = policy::take_noticed();
+        let is_read =
+            statement.is_explain() || statement.is_readonly() || noticed.reads_journal_mode;
         let columns = if is_read { read_columns(statement, false) } else { Vec::new() };
-        Meta {
-            is_read,
-            acts_if_logged,
-            checks_content,
-            reads_catalogue,
-            is_control,
-            columns,
-            qualified: None,
-            of_session: None,
-        }
+        Meta { is_read, noticed, columns, qualified: None, of_session: None }
     }
 
     fn columns(&mut self, form: Form, statement: &PreparedStatement) -> &[Column] {

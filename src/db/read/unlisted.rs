@@ -37,10 +37,9 @@ impl Unlisted {
     ) -> Result<Unlisted, SqliteError> {
         let page_bytes = usize::try_from(ask(connection, "PRAGMA page_size")?.unwrap_or_default())
             .unwrap_or_default();
-        let (source, _) = without_client_policy(|| {
-            connection.prepare("SELECT data FROM sqlite_dbpage WHERE pgno = ?1")
+        let mut source = without_client_policy(|| {
+            connection.prepare_internal("SELECT data FROM sqlite_dbpage WHERE pgno = ?1")
         })?;
-        let mut source = source.expect("SQL of our own is not empty");
         let read = move |page, out: &mut [u8]| read_page(&mut source, page, out);
         let overlay = Overlay::new(page_bytes, pages(connection)?, Box::new(read));
         let options = ConnectionOptions {
@@ -105,11 +104,7 @@ fn pages(connection: &Connection) -> Result<u32, SqliteError> {
 }
 
 /// Reads a page with a statement on `sqlite_dbpage`.
-pub fn read_page(
-    source: &mut PreparedStatement,
-    page: u32,
-    out: &mut [u8],
-) -> Result<(), SqliteError> {
+fn read_page(source: &mut PreparedStatement, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
     source.bind(1, ValueRef::Integer(i64::from(page)))?;
     let step = without_client_policy(|| source.step());
     let is_whole = matches!(step, Ok(Step::Row)) && source.column_bytes(0).len() == out.len();

@@ -2,8 +2,8 @@
 //!
 //! Used by one thread at a time; may be moved between threads together with its statements.
 
-use super::Message;
-use super::{PreparedStatement, SqliteError, Step, hooks};
+use super::error::checked;
+use super::{Message, PreparedStatement, SqliteError, Step, hooks};
 use crate::db::quote::identifier;
 use rusqlite::ffi;
 use std::ffi::{CStr, CString, c_int, c_void};
@@ -91,6 +91,11 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Opens an empty database in memory.
+    pub(crate) fn in_memory() -> Result<Connection, SqliteError> {
+        Connection::open(Path::new(":memory:"), Access::ReadWrite, None)
+    }
+
     fn owning(db: *mut ffi::sqlite3) -> Connection {
         let interrupt = Arc::new(InterruptTarget {
             db: parking_lot::Mutex::new(SharedPointer(db)),
@@ -149,6 +154,11 @@ impl Connection {
     pub fn prepare(&self, sql: &str) -> Result<(Option<PreparedStatement>, usize), SqliteError> {
         let text = CString::new(sql).map_err(|_| nul_in_sql())?;
         self.prepare_nul_terminated(&text, false)
+    }
+
+    /// Prepares one statement of our own.
+    pub(crate) fn prepare_internal(&self, sql: &str) -> Result<PreparedStatement, SqliteError> {
+        Ok(self.prepare(sql)?.0.expect("SQL of our own is not empty"))
     }
 
     /// Like [`Connection::prepare`], but without a copy of the text. `long_lived` tells SQLite that
@@ -257,8 +267,7 @@ impl Connection {
 
     /// Runs one internal statement and gives the integer in the first column of its first row.
     pub fn query_integer(&self, sql: &str) -> Result<Option<i64>, SqliteError> {
-        let (statement, _) = self.prepare(sql)?;
-        let mut statement = statement.expect("a query of our own is not empty");
+        let mut statement = self.prepare_internal(sql)?;
         match statement.step()? {
             Step::Row => Ok(statement.column_integer(0)),
             Step::Done => Ok(None),
@@ -267,13 +276,21 @@ impl Connection {
 
     /// Runs one internal statement and gives every row's first column as text.
     pub fn query_texts(&self, sql: &str) -> Result<Vec<String>, SqliteError> {
-        let (statement, _) = self.prepare(sql)?;
-        let mut statement = statement.expect("a query of our own is not empty");
-        let mut texts = Vec::new();
+        self.query_rows(sql, |row| row.column_text(0))
+    }
+
+    /// Runs one internal statement and gives what `read` makes of each row.
+    pub(crate) fn query_rows<T>(
+        &self,
+        sql: &str,
+        read: impl Fn(&PreparedStatement) -> T,
+    ) -> Result<Vec<T>, SqliteError> {
+        let mut statement = self.prepare_internal(sql)?;
+        let mut rows = Vec::new();
         while statement.step()? == Step::Row {
-            texts.push(String::from_utf8_lossy(statement.column_bytes(0)).into_owned());
+            rows.push(read(&statement));
         }
-        Ok(texts)
+        Ok(rows)
     }
 
     /// True when no transaction is open.
@@ -462,10 +479,7 @@ impl Connection {
     /// Writes the changed pages of the open transaction, so that the cache can give them up.
     pub(crate) fn flush_cache(&self) -> Result<(), SqliteError> {
         // SAFETY: `db` is open.
-        match unsafe { ffi::sqlite3_db_cacheflush(self.db) } {
-            ffi::SQLITE_OK => Ok(()),
-            rc => Err(SqliteError::from_code(rc)),
-        }
+        checked(unsafe { ffi::sqlite3_db_cacheflush(self.db) })
     }
 
     /// True if the open transaction violates a deferred foreign key constraint at this moment.

@@ -28,8 +28,8 @@ impl Connection {
             ffi::sqlite3_test_control(ffi::SQLITE_TESTCTRL_INTERNAL_FUNCTIONS, self.db)
         };
         toggle();
-        let prepared = self.prepare("SELECT sqlite_rename_quotefix('main', ?1)");
+        let prepared = self.prepare_internal("SELECT sqlite_rename_quotefix('main', ?1)");
         toggle();
-        Ok(prepared?.0.expect("SQL of our own is not empty"))
+        prepared
     }
 }

@@ -5,7 +5,7 @@
 //! while a cluster changes from one to the other. So the libraries are opened here, each for
 //! itself. They stay open until the process ends: what they have registered may be used until then.
 
-use super::{Access, Connection, PreparedStatement, SqliteError, Step};
+use super::{Connection, SqliteError};
 use rusqlite::ffi;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::io;
@@ -143,7 +143,7 @@ fn api() -> Result<*const ffi::sqlite3_api_routines, SqliteError> {
     if API.load(Ordering::Acquire).is_null() {
         // SAFETY: `keep` may be called for any connection that is opened meanwhile.
         let rc = unsafe { ffi::sqlite3_auto_extension(Some(keep)) };
-        let opened = Connection::open(Path::new(":memory:"), Access::ReadWrite, None);
+        let opened = Connection::in_memory();
         // SAFETY: it removes what was added above.
         unsafe { ffi::sqlite3_cancel_auto_extension(Some(keep)) };
         opened?;
@@ -181,7 +181,7 @@ pub fn replaced_collations(libraries: &[Library]) -> Result<Vec<String>, SqliteE
         unsafe { &*is_replaced.cast::<AtomicBool>() }.store(true, Ordering::Release);
     }
     let are_replaced = [const { AtomicBool::new(false) }; COLLATIONS.len()];
-    let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None)?;
+    let connection = Connection::in_memory()?;
     for (name, is_replaced) in COLLATIONS.iter().zip(&are_replaced) {
         for encoding in [ffi::SQLITE_UTF8, ffi::SQLITE_UTF16LE, ffi::SQLITE_UTF16BE] {
             let is_replaced = ptr::from_ref(is_replaced).cast_mut().cast();
@@ -240,35 +240,20 @@ impl Connection {
 
     /// All functions that SQL can call.
     pub fn functions(&self) -> Result<Vec<Function>, SqliteError> {
-        let mut functions = Vec::new();
-        self.each_row("PRAGMA function_list", |row| {
+        self.query_rows("PRAGMA function_list", |row| {
             let number = |column| row.column_integer(column).unwrap_or_default();
-            functions.push(Function {
+            Function {
                 name: String::from_utf8_lossy(row.column_bytes(0)).to_lowercase(),
                 arguments: number(4),
                 is_deterministic: number(5) & FLAG_DETERMINISTIC != 0,
                 is_built_in: number(1) != 0,
-            });
-        })?;
-        Ok(functions)
+            }
+        })
     }
 
     /// The names of all kinds of virtual tables.
     pub fn modules(&self) -> Result<Vec<String>, SqliteError> {
         self.query_texts("PRAGMA module_list")
-    }
-
-    fn each_row(
-        &self,
-        sql: &str,
-        mut take: impl FnMut(&PreparedStatement),
-    ) -> Result<(), SqliteError> {
-        let (statement, _) = self.prepare(sql)?;
-        let mut statement = statement.expect("SQL of our own is not empty");
-        while statement.step()? == Step::Row {
-            take(&statement);
-        }
-        Ok(())
     }
 
     /// Makes the connection forget a function that an extension has added.

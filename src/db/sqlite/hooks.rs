@@ -5,6 +5,7 @@
 //! (see `policy::context`), so there is nothing that must stay in memory for them. They must not
 //! use the connection that calls them. A panic in them aborts the process.
 
+use super::error::checked;
 use super::statement::value_of;
 use super::{Connection, PreparedStatement, SqliteError};
 use crate::command::ValueRef;
@@ -132,10 +133,7 @@ impl Arguments<'_> {
     pub fn bind_to(&self, statement: &mut PreparedStatement) -> Result<(), SqliteError> {
         for (value, index) in self.values.iter().zip(1..) {
             // SAFETY: the statement and the value are valid, and SQLite copies the value.
-            let rc = unsafe { ffi::sqlite3_bind_value(statement.raw(), index, *value) };
-            if rc != ffi::SQLITE_OK {
-                return Err(SqliteError::from_code(rc));
-            }
+            checked(unsafe { ffi::sqlite3_bind_value(statement.raw(), index, *value) })?;
         }
         Ok(())
     }

@@ -200,6 +200,11 @@ impl PreparedStatement {
         }
     }
 
+    /// The same as a string, with invalid UTF-8 replaced.
+    pub(crate) fn column_text(&self, index: usize) -> String {
+        String::from_utf8_lossy(self.column_bytes(index)).into_owned()
+    }
+
     /// Whether the statement makes no direct change to the database file, according to SQLite. True
     /// also for BEGIN, ATTACH and `PRAGMA optimize`. False for EXPLAIN of a write.
     pub fn is_readonly(&self) -> bool {

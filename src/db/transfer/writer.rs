@@ -213,12 +213,9 @@ impl SnapshotWriter {
         // resumed.
         remove_if_there(&dir.join(PROGRESS_FILE)).map_err(on_disk)?;
         step(&dir);
-        match mark(&path, &meta) {
-            Ok(()) => {}
-            Err(fatal) => {
-                let _ = discard(&dir);
-                return Err(format!("{}: {fatal}", path.display()));
-            }
+        if let Err(fatal) = mark(&path, &meta) {
+            let _ = discard(&dir);
+            return Err(format!("{}: {fatal}", path.display()));
         }
         step(&dir);
         settle(&path).map_err(on_disk)?;

@@ -29,6 +29,7 @@ use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use index::{HashIndex, STEP_KEYS, Sweep};
+use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::ops::Range;
 
@@ -131,18 +132,13 @@ impl<'a> KeyRecord<'a> {
     }
 
     fn decode(value: &'a [u8]) -> Option<KeyRecord<'a>> {
-        let (digest, rest) = value.split_first_chunk()?;
-        let (fingerprint, rest) = rest.split_first_chunk()?;
-        let (index, rest) = rest.split_first_chunk()?;
-        let (term, rest) = rest.split_first_chunk()?;
-        let (time_us, outcome) = rest.split_first_chunk()?;
-        let (index, term) = (Index(u64::from_le_bytes(*index)), Term(u64::from_le_bytes(*term)));
+        let mut input = Reader::<()>::new(value);
         Some(KeyRecord {
-            digest: *digest,
-            fingerprint: u64::from_le_bytes(*fingerprint),
-            entry: LogId { index, term },
-            time_us: i64::from_le_bytes(*time_us),
-            outcome,
+            digest: input.array().ok()?,
+            fingerprint: input.u64().ok()?,
+            entry: LogId { index: Index(input.u64().ok()?), term: Term(input.u64().ok()?) },
+            time_us: input.i64().ok()?,
+            outcome: input.rest(),
         })
     }
 
@@ -199,8 +195,8 @@ impl ClientKeys {
     /// Reads only the newest records: see `index`.
     pub fn open(connection: &Connection, keys_max: u64) -> Result<ClientKeys, Fatal> {
         let prepare = |sql: String| own_table::prepare(connection, &sql);
-        let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {ROW_STATE}");
-        let state = match own_table::read_bytes(connection, &sql, "reading the keys of clients")? {
+        let row = own_table::read_row(connection, ROW_STATE, "reading the keys of clients")?;
+        let state = match row {
             Some(bytes) => State::decode(&bytes).ok_or_else(unreadable)?,
             None => State::default(),
         };
@@ -278,8 +274,7 @@ impl ClientKeys {
         let (digest, fingerprint) = (digest_of(id), id.fingerprint);
         let record = KeyRecord { digest, fingerprint, entry, time_us, outcome: &outcome };
         let (number, value) = (state.kept.end, record.encode());
-        let parameters = [ValueRef::Integer(row_of(number)), ValueRef::Blob(&value)];
-        own_table::run_with(&mut self.put, &parameters, "keeping the key of a client")?;
+        own_table::write_row(&mut self.put, row_of(number), &value, "keeping the key of a client")?;
         state.kept.end += 1;
         state.outcomes_bytes += outcome.len() as u64;
         state.long_outcomes_bytes += record.long_outcome_bytes();
@@ -327,8 +322,7 @@ impl ClientKeys {
             return Ok(());
         }
         let value = self.state.encode();
-        let parameters = [ValueRef::Integer(ROW_STATE), ValueRef::Blob(&value)];
-        own_table::run_with(&mut self.put, &parameters, "counting the keys of clients")
+        own_table::write_row(&mut self.put, ROW_STATE, &value, "counting the keys of clients")
     }
 
     pub fn committed(&mut self) {
