@@ -49,9 +49,6 @@ impl RequestId {
     pub(crate) const ASKS: u64 = u64::MAX - 1;
 
     /// The id of a request for which the client chose the key.
-    ///
-    /// # Errors
-    /// The key is empty or too long.
     pub fn from_client(
         key: &[u8],
         issued_after: Index,

@@ -55,9 +55,6 @@ pub fn check() -> Result<(), String> {
 }
 
 /// `PRAGMA compile_options`, in SQLite's order.
-///
-/// # Errors
-/// SQLite cannot open a database in memory.
 pub fn compile_options() -> Result<Vec<String>, String> {
     read_options().map_err(|error| error.to_string())
 }
@@ -68,9 +65,6 @@ fn read_options() -> Result<Vec<String>, SqliteError> {
 
 /// A line of text that is equal on two nodes only if they have the same SQLite with the same
 /// options.
-///
-/// # Errors
-/// The errors of [`compile_options`].
 pub fn fingerprint() -> Result<String, String> {
     describe_sqlite().map_err(|error| error.to_string())
 }
@@ -102,9 +96,6 @@ pub(crate) fn fingerprint_for_peers() -> String {
 
 /// The same for the whole program: at one feature level, two nodes compute the same results if this
 /// is equal. It does not change with the version, so release 0.1.0 can restore backups of level 1.
-///
-/// # Errors
-/// The errors of [`compile_options`].
 pub fn fingerprint_of_program() -> Result<String, String> {
     Ok(format!("{FIRST_PROGRAM} {}", engine().map_err(|error| error.to_string())?))
 }

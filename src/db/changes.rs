@@ -104,9 +104,6 @@ impl Writer {
 }
 
 /// `None`: no changes are kept.
-///
-/// # Errors
-/// The database cannot be read now.
 pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
     Ok(readers.ask(Setting::read)?.map(|setting| Kept {
         limits: KeepChanges {
@@ -118,9 +115,6 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
 }
 
 /// Reads the changes behind `cursor`, until they have about `bytes_max` bytes.
-///
-/// # Errors
-/// The database cannot be read now.
 pub fn read(
     readers: &Readers,
     cursor: Cursor,

@@ -57,9 +57,6 @@ pub enum Pace {
 impl HashSource {
     /// Takes the snapshot. Must be called between batches: a snapshot of a half-applied entry has
     /// no hash.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn pin(path: &Path) -> Result<HashSource, Fatal> {
         let (connection, record) = snapshot::pin(path)?;
         if record.progress.statements > 0 {
@@ -80,9 +77,6 @@ impl HashSource {
     }
 
     /// Reads everything once. `None`: it was cancelled.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn hash(self, cancelled: &AtomicBool) -> Result<Option<LogicalHash>, Fatal> {
         of_snapshot(&self.connection, self.pace, &|| !cancelled.load(Ordering::Relaxed))
     }
@@ -90,9 +84,6 @@ impl HashSource {
 
 /// The hash of the state that a connection sees, as long as `may_go_on` is true. `None`: it was
 /// not.
-///
-/// # Errors
-/// The database cannot be read.
 pub(super) fn of_snapshot(
     connection: &Connection,
     pace: Pace,
@@ -110,9 +101,6 @@ pub(super) fn of_snapshot(
 }
 
 /// The hash of the state that a connection sees.
-///
-/// # Errors
-/// The database cannot be read.
 pub fn of_connection(connection: &Connection) -> Result<LogicalHash, Fatal> {
     let hash = of_snapshot(connection, Pace::Background, &|| true)?;
     Ok(hash.expect("nothing ends it early"))

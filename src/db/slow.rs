@@ -83,9 +83,6 @@ fn note(sql: &str, took: Duration, is_write: bool) {
 impl Readers {
     /// How SQLite would run the statements of `sql` now: a text for each step of the plan. Blocks
     /// for a connection of the pool.
-    ///
-    /// # Errors
-    /// No connection could be had, or the SQL cannot be prepared.
     pub fn plan(&self, sql: &str) -> Result<Vec<String>, ReadError> {
         self.ask(|connection| {
             let mut steps = Vec::new();
@@ -104,9 +101,6 @@ impl Readers {
     }
 
     /// The names of all tables, indexes and columns, in lower case.
-    ///
-    /// # Errors
-    /// No connection could be had, or the schema cannot be read.
     pub fn names(&self) -> Result<HashSet<String>, ReadError> {
         self.ask(|connection| {
             let mut names = connection.query_texts("SELECT name FROM sqlite_schema")?;

@@ -66,9 +66,6 @@ pub(super) fn read_pragmas(connection: &Connection) -> Result<Vec<(String, Strin
 impl Readers {
     /// What the database file leaves free, and what it will still take. Blocks for a connection of
     /// the pool.
-    ///
-    /// # Errors
-    /// No connection could be had, or the database cannot be read.
     pub(crate) fn file_space(&self) -> Result<FileSpace, ReadError> {
         let (reusable, needed) = self.ask(|connection| {
             let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
@@ -83,9 +80,6 @@ impl Readers {
     /// Everything that `/status` says of the database. `pragmas_rw` are those of the writer's
     /// connection (see `read_pragmas`), which only the applier may use. Blocks for a connection of
     /// the pool.
-    ///
-    /// # Errors
-    /// No connection could be had, or the database cannot be read.
     pub fn database_status(
         &self,
         pragmas_rw: Vec<(String, String)>,

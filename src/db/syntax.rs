@@ -49,9 +49,6 @@ impl SyntaxChecker {
     /// Checks one statement after the other. Stops at the first that fails for another reason than
     /// its syntax, such as a missing table: SQLite notices that only after it has read the whole
     /// statement.
-    ///
-    /// # Errors
-    /// The syntax error.
     pub fn check(&self, sql: &str) -> Result<(), SyntaxError> {
         let _budget = Budget::begin();
         let mut statements = rusqlite::Batch::new(&self.connection, sql);

@@ -69,9 +69,6 @@ impl Writer {
 
     /// Like [`Writer::open`], but only if `agree` accepts the last entry that is applied to the
     /// database. A refused file is not changed. `agree` may be called twice.
-    ///
-    /// # Errors
-    /// The errors of [`Writer::open`] and those of `agree`.
     pub fn open_if<E: From<Fatal>>(
         path: &Path,
         options: &WriterOptions,
@@ -117,17 +114,11 @@ impl Writer {
 
     /// The membership in force at the applied index, as the log carried it. Empty if there was
     /// none.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn membership(&self) -> Result<Vec<u8>, Fatal> {
         record::read_membership(self.connection())
     }
 
     /// The index of the entry that holds that membership; 0: not known.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn membership_index(&self) -> Result<Index, Fatal> {
         record::read_membership_index(self.connection())
     }
@@ -135,9 +126,6 @@ impl Writer {
     /// The entry up to which this database was copied from another node, if it was copied. While
     /// that is still the applied entry, the log may end before it: the snapshot has replaced the
     /// missing entries.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn installed_snapshot(&self) -> Result<Option<LogId>, Fatal> {
         record::read_installed(self.connection())
     }
@@ -288,17 +276,11 @@ impl Writer {
     }
 
     /// Whether this entry was skipped here. Only the last skipped entries are known.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn has_skipped(&self, id: LogId) -> Result<bool, Fatal> {
         Ok(self.skipped()?.contains(&id))
     }
 
     /// The last entries that were skipped here, oldest first.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn skipped(&self) -> Result<Vec<LogId>, Fatal> {
         record::read_skipped(self.connection())
     }
@@ -382,9 +364,6 @@ impl Writer {
     }
 
     /// Name and value of the pragmas that `/status` shows of this connection.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn pragmas(&self) -> Result<Vec<(String, String)>, Fatal> {
         status::read_pragmas(self.connection())
             .map_err(|error| Fatal::sqlite("reading the pragmas", &error))

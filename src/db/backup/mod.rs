@@ -69,9 +69,6 @@ enum Content {
 impl Backup {
     /// Takes the snapshot of the database at `path`. For the vacuumed format this also makes the
     /// file, which takes long.
-    ///
-    /// # Errors
-    /// The database cannot be read, or the disk is full.
     pub fn open(path: &Path, options: &BackupOptions, may_go_on: MayGoOn) -> Result<Backup, Fatal> {
         let connection = pin(path, &may_go_on)?;
         let stripped = |connection| Stripped::new(connection, &may_go_on);

@@ -23,9 +23,6 @@ use crate::db::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
 use std::io::{self, Write};
 
 /// Writes the text. `only` names the tables; if it is empty, all tables are written.
-///
-/// # Errors
-/// The errors of `out`, or something cannot be read.
 pub(super) fn write(
     connection: &Connection,
     only: &[String],

@@ -18,9 +18,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const FILE_PREFIX: &str = "db.sqlite.backup-";
 
 /// Removes files in `dir` that remain if a process died while it created them.
-///
-/// # Errors
-/// A file exists and cannot be removed.
 pub fn discard(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;

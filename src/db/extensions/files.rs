@@ -64,9 +64,6 @@ impl Origins {
 }
 
 /// Makes the directory of extensions anew, and gives the names and hashes of what is in it.
-///
-/// # Errors
-/// What is wrong with which path.
 pub fn gather(
     data_dir: &Path,
     paths: &[PathBuf],

@@ -34,9 +34,6 @@ const STRINGS_AT: usize = 320;
 
 /// Loads `source` so that it can use the symbols of `providers`, which are loaded. The system binds
 /// a file only once, so this takes a short-lived `copy` whose name is unique to these libraries.
-///
-/// # Errors
-/// It cannot be loaded even so.
 pub fn load_with(
     source: &Path,
     name: &str,

@@ -121,9 +121,6 @@ pub fn offer(data_dir: &Path, wanted: &ExtensionsConfig) -> Result<(), String> {
 }
 
 /// As [`offer`], for a replay of the log, which says which functions are trusted.
-///
-/// # Errors
-/// What is wrong with the files.
 pub fn provide(
     data_dir: &Path,
     paths: &[PathBuf],
@@ -228,9 +225,6 @@ fn libraries_of(extensions: &Extensions) -> Vec<Library> {
 }
 
 /// Adds everything to a connection that only reads, and then the built-in functions.
-///
-/// # Errors
-/// A library cannot be used.
 pub fn add_for_reads(connection: &Connection, extensions: &Extensions) -> Result<(), SqliteError> {
     libraries_of(extensions).into_iter().try_for_each(|library| connection.extend(library))?;
     builtins::add_for_reads(connection, extensions)
@@ -238,9 +232,6 @@ pub fn add_for_reads(connection: &Connection, extensions: &Extensions) -> Result
 
 /// Adds to a connection what may be used in writes. The result depends only on the libraries. Gives
 /// the names of the functions and tables that were left out.
-///
-/// # Errors
-/// A library cannot be used.
 pub fn add_for_writes(
     connection: &Connection,
     extensions: &Extensions,

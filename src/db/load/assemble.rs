@@ -26,9 +26,6 @@ const ADVICE_FULL: &str =
     "free space on its disk, then start the node again: nothing that was acknowledged is lost";
 
 /// Removes the files that a process has left in `dir` when it died during a load.
-///
-/// # Errors
-/// A file exists and cannot be removed.
 pub fn discard(dir: &Path) -> io::Result<()> {
     remove(dir, FILE)?;
     remove(dir, super::dump_file::FILE)

@@ -55,9 +55,6 @@ pub(super) fn has_own_table(connection: &Connection) -> Result<bool, LoadError> 
 }
 
 /// Checks the whole schema, which may need `extensions`. Our own table must already be removed.
-///
-/// # Errors
-/// What is wrong with it.
 pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<(), LoadError> {
     let objects = read(connection)?;
     let names = Names::read(connection)?;

@@ -27,9 +27,6 @@ pub(crate) fn is_packed(start: &[u8]) -> bool {
 }
 
 /// The content of a stream, unpacked if it is a gzip stream.
-///
-/// # Errors
-/// The stream cannot be read.
 pub fn unpacked_stream<'a>(mut stream: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut start = Vec::new();
     stream.by_ref().take(GZIP_MAGIC.len() as u64).read_to_end(&mut start)?;

@@ -172,17 +172,11 @@ pub struct Upload {
 impl Upload {
     /// Checks the whole file, which may take long for a large one. The database may need the
     /// extensions of SQLite that the flags of this process name.
-    ///
-    /// # Errors
-    /// Why the file is not suitable, or why it could not be checked.
     pub fn check(source: LoadSource) -> Result<Upload, String> {
         Upload::check_with(source, extensions::offered())
     }
 
     /// The same for other extensions.
-    ///
-    /// # Errors
-    /// Those of [`Upload::check`].
     pub fn check_with(source: LoadSource, extensions: Arc<Extensions>) -> Result<Upload, String> {
         let bytes = source.bytes();
         let mut start = [0; START_BYTES];
@@ -229,9 +223,6 @@ impl Upload {
     }
 
     /// The hash of the content, as [`Backup::hash`](crate::db::backup::Backup::hash) tells it.
-    ///
-    /// # Errors
-    /// The file cannot be read.
     pub fn hash(&self) -> Result<LogicalHash, String> {
         let connection = connect(&self.overlay, &self.extensions).map_err(shown)?;
         hash::of_connection(&connection).map_err(shown)
@@ -249,9 +240,6 @@ impl Upload {
     }
 
     /// The next part of the file: [`LOAD_CHUNK_BYTES`], or what is left. `None` at the end.
-    ///
-    /// # Errors
-    /// The file cannot be read.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, String> {
         let per_chunk =
             u32::try_from(LOAD_CHUNK_BYTES / self.page_bytes).expect("a part has few pages");

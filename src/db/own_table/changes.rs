@@ -103,9 +103,6 @@ pub struct Chunks(PreparedStatement);
 
 impl Chunks {
     /// All chunks with rowids from `first` to before `behind`.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn between(
         connection: &Connection,
         first: i64,
@@ -120,8 +117,6 @@ impl Chunks {
         Ok(Chunks(statement))
     }
 
-    /// # Errors
-    /// The database cannot be read.
     pub fn next(&mut self) -> Result<Option<(i64, &[u8])>, SqliteError> {
         match self.0.step()? {
             Step::Row => Ok(Some((self.0.column_integer(0).unwrap_or(0), self.0.column_bytes(1)))),

@@ -21,8 +21,6 @@ pub struct InForce {
 }
 
 impl InForce {
-    /// # Errors
-    /// The database cannot be read.
     pub fn read(connection: &Connection) -> Result<InForce, Fatal> {
         const DOING: &str = "reading which extensions are used";
         let Some(bytes) = own_table::read_row(connection, ROW_EXTENSIONS, DOING)? else {
@@ -37,9 +35,6 @@ impl InForce {
     }
 
     /// Writes the row inside the open transaction.
-    ///
-    /// # Errors
-    /// The machine's.
     pub fn write(&self, connection: &Connection) -> Result<(), Fatal> {
         const DOING: &str = "noting which extensions are used";
         if self.extensions.is_empty() {

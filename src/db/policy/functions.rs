@@ -11,9 +11,6 @@ use crate::db::sqlite::{Arguments, Connection, SqliteError, Volatility};
 pub const NO_ROWID: i64 = i64::MIN + 0x5eed_f00d;
 
 /// Registers all of them.
-///
-/// # Errors
-/// SQLite refuses a registration.
 pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     geopoly::install(connection)?;
     connection.create_function(c"random", 0, Volatility::PerRow, random)?;

@@ -33,9 +33,6 @@ impl Originals {
 }
 
 /// Registers both in place of SQLite's own.
-///
-/// # Errors
-/// SQLite refuses a registration.
 pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.create_function(c"geopoly_xform", 7, Volatility::Constant, |arguments| {
         answer(arguments, |originals| &mut originals.transform);

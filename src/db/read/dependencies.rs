@@ -12,9 +12,6 @@ use crate::db::tables::TableSet;
 use crate::db::tokens::{Token, Tokens};
 
 /// The tables that the statements of a string read. The connection holds a snapshot.
-///
-/// # Errors
-/// SQLite's message if it refuses the SQL.
 pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, SqliteError> {
     let mut script = Script::new(sql);
     let (prepared, Dependencies { tables, is_unclear }) = policy::noting_dependencies(|| {

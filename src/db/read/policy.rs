@@ -135,9 +135,6 @@ fn refuse(text: &'static str) -> Verdict {
 }
 
 /// Installs the policy and functions on a new connection.
-///
-/// # Errors
-/// SQLite refuses to register a function.
 pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.set_authorizer(authorize);
     geopoly::install(connection)?;

@@ -316,9 +316,6 @@ impl Readers {
     }
 
     /// Lends a connection for internal queries about the database itself.
-    ///
-    /// # Errors
-    /// No connection was available in time, or the error that SQLite reports.
     pub fn ask<T>(
         &self,
         ask: impl FnOnce(&Connection) -> Result<T, SqliteError>,

@@ -226,9 +226,6 @@ impl Reader {
     }
 
     /// Runs an internal query (`/status`), without the policy for clients.
-    ///
-    /// # Errors
-    /// Those of `ask`.
     pub fn ask<T>(
         &mut self,
         ask: impl FnOnce(&Connection) -> Result<T, SqliteError>,

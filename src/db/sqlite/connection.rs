@@ -163,9 +163,6 @@ impl Connection {
 
     /// Like [`Connection::prepare`], but without a copy of the text. `long_lived` tells SQLite that
     /// the statement will be cached.
-    ///
-    /// # Errors
-    /// SQLite's message if it refuses the SQL.
     pub fn prepare_nul_terminated(
         &self,
         sql: &CStr,
@@ -347,9 +344,6 @@ impl Connection {
     /// in SQL off, double-quoted strings on (as clients of rqlite expect). In a definition, SQLite
     /// reads such a string as a column as soon as the table has a column of that name: see
     /// `added_column`.
-    ///
-    /// # Errors
-    /// SQLite does not know one of these options.
     pub fn harden(&self, foreign_keys: bool) -> Result<(), SqliteError> {
         self.configure(ffi::SQLITE_DBCONFIG_ENABLE_FKEY, foreign_keys)?;
         self.configure(ffi::SQLITE_DBCONFIG_DEFENSIVE, true)?;
@@ -371,17 +365,11 @@ impl Connection {
 
     /// Turns the enforcement of foreign keys on or off, from the next statement on. If this
     /// changes, SQLite compiles all prepared statements again.
-    ///
-    /// # Errors
-    /// SQLite does not know this option.
     pub fn set_foreign_keys(&self, on: bool) -> Result<(), SqliteError> {
         self.configure(ffi::SQLITE_DBCONFIG_ENABLE_FKEY, on)
     }
 
     /// Whether triggers fire. Temporary ones always do.
-    ///
-    /// # Errors
-    /// SQLite does not know this option.
     pub fn set_triggers(&self, on: bool) -> Result<(), SqliteError> {
         self.configure(ffi::SQLITE_DBCONFIG_ENABLE_TRIGGER, on)
     }
@@ -389,18 +377,12 @@ impl Connection {
     /// Makes query plans independent of the values that are bound to a statement (SQLite's "query
     /// planner stability guarantee"). So it does not matter which values a cached statement had
     /// before.
-    ///
-    /// # Errors
-    /// SQLite does not know this option.
     pub fn plan_without_values(&self) -> Result<(), SqliteError> {
         self.configure(ffi::SQLITE_DBCONFIG_ENABLE_QPSG, true)
     }
 
     /// Whether the last connection to a database moves the WAL into the database file when it
     /// closes. SQLite's default is yes.
-    ///
-    /// # Errors
-    /// SQLite does not know this option.
     pub fn set_checkpoint_on_close(&self, on: bool) -> Result<(), SqliteError> {
         self.configure(ffi::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, !on)
     }
@@ -417,9 +399,6 @@ impl Connection {
 
     /// Whether SQLite keeps clients from writing to this table, because a virtual table has its
     /// data there.
-    ///
-    /// # Errors
-    /// SQLite does not know the option for this.
     pub fn protects(&self, table: &str) -> Result<bool, SqliteError> {
         let mut was_on: c_int = 0;
         // SAFETY: this option takes an int and a pointer to int; -1 only asks.

@@ -17,9 +17,6 @@ impl Connection {
     /// string if no column has that name. But not every build does so, and a column of that name
     /// may be added later. The statement fails for a definition that does not fit the rest of the
     /// schema.
-    ///
-    /// # Errors
-    /// SQLite does not know this function.
     pub fn prepare_requoting(&self) -> Result<PreparedStatement, SqliteError> {
         // SAFETY: this control takes an open connection. Each call turns the internal functions on
         // or off, in turn. SQLite checks only while it prepares a statement whether the statement

@@ -158,9 +158,6 @@ fn api() -> Result<*const ffi::sqlite3_api_routines, SqliteError> {
 ///
 /// SQLite does not list that. But it tells the owner of a collation that it is not needed any more.
 /// So each gets a new owner first.
-///
-/// # Errors
-/// A library cannot be used.
 pub fn replaced_collations(libraries: &[Library]) -> Result<Vec<String>, SqliteError> {
     unsafe extern "C" fn compare(
         _: *mut c_void,
@@ -209,9 +206,6 @@ pub fn replaced_collations(libraries: &[Library]) -> Result<Vec<String>, SqliteE
 
 impl Connection {
     /// Adds what the library brings to this connection.
-    ///
-    /// # Errors
-    /// The library says why it cannot be used.
     pub fn extend(&self, library: Library) -> Result<(), SqliteError> {
         let api = api()?;
         let mut text = ptr::null_mut();

@@ -255,9 +255,6 @@ impl Connection {
     }
 
     /// Registers a SQL function with this number of arguments. It replaces an existing one.
-    ///
-    /// # Errors
-    /// SQLite refuses the registration.
     pub fn create_function(
         &self,
         name: &CStr,

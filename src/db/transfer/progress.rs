@@ -27,8 +27,6 @@ pub struct TransferProgress {
 }
 
 impl TransferProgress {
-    /// # Errors
-    /// The directory cannot be written.
     pub fn create(dir: &Path) -> io::Result<TransferProgress> {
         let file = OpenOptions::new()
             .write(true)
@@ -63,9 +61,6 @@ impl TransferProgress {
 
     /// Notes that `received` bytes are on disk, and the running checksum there. The note itself
     /// need not survive a power cut, so it is not synced. But the bytes must be on disk before.
-    ///
-    /// # Errors
-    /// The disk refuses.
     pub fn note(
         &mut self,
         meta: &SnapshotHeader,

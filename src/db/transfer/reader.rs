@@ -148,9 +148,6 @@ pub struct SnapshotReader {
 
 impl SnapshotReader {
     /// Takes a snapshot of the whole database as it is now.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn open(path: &Path) -> Result<SnapshotReader, Fatal> {
         let (connection, record) = snapshot::pin(path)?;
         let copy_id =
@@ -192,9 +189,6 @@ impl SnapshotReader {
     /// Replaces the content of `out` with pages from `from_page` on (counted from 0):
     /// `READ_BYTES_MAX`, or what is left, or nothing at the end. Returns the number of pages. The
     /// same page always gives the same bytes.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn read(&mut self, from_page: u64, out: &mut Vec<u8>) -> Result<usize, Fatal> {
         // The checksum must cover all pages, even if another node has sent the ones before.
         while self.hashed < from_page.min(self.meta.pages) {
@@ -234,9 +228,6 @@ impl SnapshotReader {
     /// The hash of the content, by which nodes compare their databases. SQLite reads everything
     /// once more for it, so it also tells of pages that were changed on their way into the
     /// snapshot. `None`: `may_go_on` has ended it.
-    ///
-    /// # Errors
-    /// The database cannot be read.
     pub fn content(&self, may_go_on: &dyn Fn() -> bool) -> Result<Option<LogicalHash>, Fatal> {
         hash::of_snapshot(&self.connection, Pace::Background, may_go_on)
     }

@@ -54,9 +54,6 @@ impl Incoming {
 }
 
 /// Removes the files that earlier snapshots have left in `dir`.
-///
-/// # Errors
-/// A file exists and cannot be removed.
 pub fn discard(dir: &Path) -> io::Result<()> {
     remove_if_there(&dir.join(PROGRESS_FILE))?;
     remove_database(&dir.join(INCOMING_FILE))
@@ -64,9 +61,6 @@ pub fn discard(dir: &Path) -> io::Result<()> {
 
 impl SnapshotWriter {
     /// Begins a snapshot in `dir` and removes any other.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
     pub fn create(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
         discard(dir)?;
         let file = OpenOptions::new().write(true).create_new(true).open(dir.join(INCOMING_FILE))?;

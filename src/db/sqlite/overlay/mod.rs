@@ -49,9 +49,6 @@ impl Overlay {
 
     /// A connection that reads the database and changes the overlay. Drop it before you read pages
     /// from the overlay.
-    ///
-    /// # Errors
-    /// SQLite has no memory.
     pub fn connect(&self) -> Result<Connection, SqliteError> {
         Connection::open(Path::new(&self.name.path()), Access::ReadWrite, Some(vfs::register()))
     }
@@ -64,8 +61,6 @@ impl Overlay {
 
     /// Forgets all changes. Call it when the source reads another state of the database, which now
     /// has `pages` pages. A connection notices the change when it begins to read.
-    /// # Errors
-    /// The error of the source.
     pub fn reset(&self, pages: u32) -> Result<(), SqliteError> {
         self.content.lock().reset(pages)
     }
@@ -113,9 +108,6 @@ impl Overlay {
 
     /// Reads the current content of a page (counted from 1) into `out`. `out` must have the size of
     /// a page.
-    ///
-    /// # Errors
-    /// The error of the source.
     pub fn read_page(&self, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
         self.content.lock().read_page(page, out)
     }
