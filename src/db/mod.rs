@@ -88,8 +88,8 @@ mod applying_tests;
 #[cfg(test)]
 mod hash_tests;
 #[cfg(test)]
-mod squashing_tests;
-#[cfg(test)]
 mod tables_tests;
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(test)]
+mod wal_squashing_tests;

@@ -8,7 +8,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
 use crate::db::apply::client_keys::KeyRetention;
 use crate::db::apply::item::Item;
-use crate::db::apply::squashing::Squashing;
+use crate::db::apply::wal_squashing::Squashing;
 use crate::db::extensions;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;

@@ -8,7 +8,7 @@ use crate::command::Code;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::run::Run;
 use crate::db::apply::statement::{TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
-use crate::db::apply::steps::STEPS_PER_PORTION;
+use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::context::{self, Authority, AuthorityGuard};

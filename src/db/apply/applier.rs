@@ -11,14 +11,14 @@ use crate::db::apply::disk_limit;
 use crate::db::apply::load_parts::LoadParts;
 use crate::db::apply::observer::Observer;
 use crate::db::apply::observers::Observers;
+use crate::db::apply::partial_results::PartialResults;
 use crate::db::apply::request_ids::RequestIds;
 use crate::db::apply::restored_tables::RestoredTables;
 use crate::db::apply::rowids::{self, FullTables};
 use crate::db::apply::schema::SchemaMemory;
-use crate::db::apply::steps;
-use crate::db::apply::tally::Tally;
-use crate::db::apply::trail::Trail;
-use crate::db::apply::written::Written;
+use crate::db::apply::statement_metrics::StatementMetrics;
+use crate::db::apply::step_budget;
+use crate::db::apply::written_tables::WrittenTables;
 use crate::db::builtins;
 use crate::db::extensions::add_for_writes;
 use crate::db::fatal::{Fatal, refusal};
@@ -223,12 +223,12 @@ impl Applier {
             true => (RequestIds::open(&connection)?, ChangeList::open(&connection)?),
             false => (RequestIds::unread(&connection)?, ChangeList::default()),
         };
-        let trail = Trail::prepare(&connection)?;
+        let partial_results = PartialResults::prepare(&connection)?;
         let load_parts = LoadParts::open(&connection)?;
         connection.harden(foreign_keys).map_err(failed)?;
         connection.plan_without_values().map_err(failed)?;
         functions::install(&connection).map_err(failed)?;
-        steps::calibrate(&connection)?;
+        step_budget::calibrate(&connection)?;
         connection.set_authorizer(authorizer::authorize_write);
         connection.set_write_hook(rowids::on_write);
         connection.set_wal_hook(|pages| context::with(|c| c.wal_pages.set(pages)));
@@ -245,14 +245,14 @@ impl Applier {
                     true => FullTables::open(&connection)?,
                     false => FullTables::of_layer(&connection)?,
                 },
-                trail,
+                partial_results,
                 request_ids,
                 load_parts,
                 restored: RestoredTables::default(),
-                tally: Tally::default(),
+                metrics: StatementMetrics::default(),
                 schema: SchemaMemory::open(&connection)?,
                 changes,
-                written: Written::default(),
+                written: WrittenTables::default(),
                 checkpoints: Checkpoints::open(&connection)?,
             },
             record,

@@ -12,7 +12,7 @@ use crate::db::fatal::Fatal;
 use crate::db::limits::COLUMNS_MAX;
 use crate::db::own_table;
 use crate::db::own_table::changes::CHUNK_BYTES;
-use crate::db::policy::captured::Captured;
+use crate::db::policy::captured_rows::Captured;
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, Step};
 use crate::db::table_info;

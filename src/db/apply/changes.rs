@@ -7,7 +7,7 @@
 //!
 //! # How a change gets into the list
 //!
-//! 1. While a statement runs, the hook notes its rows in `policy::captured`.
+//! 1. While a statement runs, the hook notes its rows in `policy::captured_rows`.
 //! 2. When it has ended, [`Changes::statement_ended`] adds the columns' names and keeps the records
 //!    in memory, where savepoints can undo them.
 //! 3. With the commit, or at the end of the entry, they are packed into chunks, and the chunks are
@@ -33,7 +33,7 @@ use crate::db::own_table::changes::{
     row_behind, row_of,
 };
 use crate::db::policy::authorizer::RESERVED_TABLE;
-use crate::db::policy::captured::{Captured, on_row};
+use crate::db::policy::captured_rows::{Captured, on_row};
 use crate::db::policy::context;
 use crate::db::sqlite::{Connection, PreparedStatement};
 use raft::Index;

@@ -4,8 +4,8 @@
 
 use crate::command::{Code, Commit, Outcome, SqlError};
 use crate::db::apply::applier::Applier;
+use crate::db::apply::reserved_rowids::Supply;
 use crate::db::apply::session::{SessionRun, Stepped};
-use crate::db::apply::supply::Supply;
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
 use crate::db::session::statement::{conflict, has_digest};

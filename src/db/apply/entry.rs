@@ -8,12 +8,12 @@ use crate::db::apply::disk_limit::{self, Bytes};
 use crate::db::apply::item::Item;
 use crate::db::apply::load_parts::TEXT_GIVEN_UP;
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
+use crate::db::apply::partial_results::{self, Lost, Within};
 use crate::db::apply::result::End;
 use crate::db::apply::run::Run;
 use crate::db::apply::schema::may_fail_partly;
 use crate::db::apply::statement::TEXT_FOREIGN_KEY;
 use crate::db::apply::supervision;
-use crate::db::apply::trail::{self, Lost, Within};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, EntryProgress};
@@ -267,13 +267,13 @@ impl Applier {
                 return Ok(Some((outcome, true)));
             }
             match slow::watched(&string.sql, true, || self.run_string(run, string))? {
-                End::Nothing => self.observers.trail.string_ended(None),
+                End::Nothing => self.observers.partial_results.string_ended(None),
                 End::Result(result) => {
-                    self.observers.trail.string_ended(Some(&result));
+                    self.observers.partial_results.string_ended(Some(&result));
                     outcome.results.push(result);
                 }
                 End::Failed(error) => {
-                    self.observers.trail.string_ended(Some(&error));
+                    self.observers.partial_results.string_ended(Some(&error));
                     outcome.results.push(error);
                     if request.transaction {
                         return Ok(Some((outcome, true)));
@@ -284,7 +284,7 @@ impl Applier {
                     return Ok(None);
                 }
             }
-            run.correct_results(&mut outcome, &mut self.observers.trail);
+            run.correct_results(&mut outcome, &mut self.observers.partial_results);
         }
         let is_unfinished = self.end_request(run, &mut outcome)?;
         if run.entry.is_script {
@@ -298,12 +298,12 @@ impl Applier {
         let Some(resumed) = run.resumed.take() else { return Ok(0) };
         let mut done = resumed.strings;
         outcome.results = resumed.results;
-        self.observers.trail.resume(resumed.lost);
+        self.observers.partial_results.resume(resumed.lost);
         run.used.result_bytes = resumed.result_bytes;
         match resumed.within {
             Some(Within { failed: Some((text, is_read)), .. }) => {
                 let error = StatementResult::Error { text, is_read };
-                self.observers.trail.string_ended(Some(&error));
+                self.observers.partial_results.string_ended(Some(&error));
                 outcome.results.push(error);
                 done += 1;
             }
@@ -345,7 +345,7 @@ impl Applier {
                 run.used.steps = progress.steps_used;
                 run.used.bytes = Bytes::begin(progress.bytes_written());
                 if progress.statements > 0 {
-                    run.resumed = Some(trail::resume(&self.connection)?);
+                    run.resumed = Some(partial_results::resume(&self.connection)?);
                 }
                 let outcome = if request.transaction {
                     self.run_as_transaction(&mut run)?
@@ -386,7 +386,7 @@ impl Applier {
                 )));
             }
         };
-        let lost = self.observers.trail.lost();
+        let lost = self.observers.partial_results.lost();
         let how = if is_cancelled { How::Cancelled(lost) } else { How::Applied(lost) };
         let changed = self.record.changed;
         if let Some(text) = self.commit_alone(id, command, &outcome, how)? {
@@ -413,7 +413,7 @@ impl Applier {
     ) -> Result<Option<String>, Fatal> {
         // Only an entry that is alone has these rows, so nobody may notice that they go.
         let before = self.save_counters();
-        self.with_foreign_keys_off(|applier| applier.observers.trail.remove_rows())?;
+        self.with_foreign_keys_off(|applier| applier.observers.partial_results.remove_rows())?;
         self.restore_counters(&before);
         self.note_change(id, Some(command), outcome);
         self.end_entry(id, Some(command), outcome, how)?;
@@ -435,7 +435,7 @@ impl Applier {
         self.note_change(id, command, &outcome);
         self.with_foreign_keys_off(|applier| {
             if is_begun {
-                applier.observers.trail.remove_all_rows()?;
+                applier.observers.partial_results.remove_all_rows()?;
             }
             record::write_skipped(&applier.connection, id)
         })?;

@@ -5,14 +5,14 @@ use crate::db::apply::checkpoints::Checkpoints;
 use crate::db::apply::counters::Counters;
 use crate::db::apply::load_parts::LoadParts;
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
+use crate::db::apply::partial_results::PartialResults;
 use crate::db::apply::request_ids::RequestIds;
 use crate::db::apply::restored_tables::RestoredTables;
 use crate::db::apply::rowids::FullTables;
 use crate::db::apply::schema::SchemaMemory;
 use crate::db::apply::sequences::Sequences;
-use crate::db::apply::tally::Tally;
-use crate::db::apply::trail::Trail;
-use crate::db::apply::written::Written;
+use crate::db::apply::statement_metrics::StatementMetrics;
+use crate::db::apply::written_tables::WrittenTables;
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::Connection;
 
@@ -21,14 +21,14 @@ pub struct Observers {
     pub counters: Counters,
     pub full_tables: FullTables,
     pub(crate) sequences: Sequences,
-    pub trail: Trail,
+    pub partial_results: PartialResults,
     pub request_ids: RequestIds,
     pub load_parts: LoadParts,
     pub restored: RestoredTables,
-    pub tally: Tally,
+    pub metrics: StatementMetrics,
     pub schema: SchemaMemory,
     pub changes: Changes,
-    pub written: Written,
+    pub written: WrittenTables,
     pub checkpoints: Checkpoints,
 }
 
@@ -39,11 +39,11 @@ impl Observers {
             &mut self.counters,
             &mut self.full_tables,
             &mut self.sequences,
-            &mut self.trail,
+            &mut self.partial_results,
             &mut self.request_ids,
             &mut self.load_parts,
             &mut self.restored,
-            &mut self.tally,
+            &mut self.metrics,
             &mut self.schema,
             &mut self.changes,
             &mut self.written,

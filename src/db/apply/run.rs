@@ -2,10 +2,10 @@
 
 use crate::command::{Action, Command, Ending, Outcome, Request, StatementResult};
 use crate::db::apply::disk_limit::{Bytes, TEXT_DISK_LIMIT, bytes_max};
+use crate::db::apply::partial_results::{PartialResults, Position, Resumed, Within};
 use crate::db::apply::result::{PendingRows, Rows};
-use crate::db::apply::script::ScriptRun;
+use crate::db::apply::script_errors::ScriptRun;
 use crate::db::apply::statement::TEXT_WRITE_TIMEOUT;
-use crate::db::apply::trail::{Position, Resumed, Trail, Within};
 use crate::db::own_table::record::STEPS_MAX;
 use raft::LogId;
 
@@ -141,11 +141,11 @@ pub struct OpenTransaction {
     pub around: usize,
 }
 
-/// How many results there were: in the outcome, and in the trail.
+/// How many results there were: in the outcome, and in the partial results.
 #[derive(Clone, Copy)]
 pub struct ResultPosition {
     pub outcome: usize,
-    pub trail: usize,
+    pub partial_results: usize,
 }
 
 /// Results from a position on that must become errors with this text.
@@ -231,11 +231,11 @@ impl<'a> Run<'a> {
         self.entry.rows_from_reads.then(|| Rows { columns: Vec::new(), rows: Vec::new() })
     }
 
-    /// Turns the results of undone statements into errors, in the outcome and in the trail.
-    pub fn correct_results(&mut self, outcome: &mut Outcome, trail: &mut Trail) {
+    /// Turns the results of undone statements into errors, also among the partial results.
+    pub fn correct_results(&mut self, outcome: &mut Outcome, partial_results: &mut PartialResults) {
         let Some(UndoneResults { from, text }) = self.client.undone.take() else { return };
         let of_outcome = outcome.results.iter_mut().skip(from.outcome);
-        for result in of_outcome.chain(trail.results_from(from.trail)) {
+        for result in of_outcome.chain(partial_results.results_from(from.partial_results)) {
             if !result.is_error() {
                 *result = StatementResult::Error { text: text.to_owned(), is_read: false };
             }

@@ -8,10 +8,10 @@
 use crate::command::{Code, Level, Outcome, Reservation, SqlError, Statement, ValueRef};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::observer::Observer;
+use crate::db::apply::reserved_rowids::{ROWID_MAX, Supply};
 use crate::db::apply::session::{SessionRun, Stepped};
-use crate::db::apply::supply::{ROWID_MAX, Supply};
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::own_table::{self, marks::Marks};
+use crate::db::own_table::{self, rowid_marks::Marks};
 use crate::db::policy::context;
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};

@@ -14,16 +14,16 @@ use crate::db::apply::alter_column::AlterColumn;
 use crate::db::apply::applier::{Applier, SavepointStep};
 use crate::db::apply::disk_limit::TEXT_DISK_LIMIT;
 use crate::db::apply::drop_table::{DropPlan, DropTable, Dropped};
+use crate::db::apply::reserved_rowids::Supply;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::{Run, RunEntry, Used};
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::statement::{
     TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE, TEXT_WRITE_TIMEOUT,
 };
-use crate::db::apply::steps::STEPS_PER_PORTION;
+use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::apply::supervision;
-use crate::db::apply::supply::Supply;
-use crate::db::apply::temporary::Ending;
+use crate::db::apply::temporary_objects::Ending;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::policy::context::{self, Changes, Noticed};
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};

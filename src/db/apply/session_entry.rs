@@ -7,7 +7,7 @@ use crate::command::{
 };
 use crate::db::apply::applier::Applier;
 use crate::db::apply::session::{SessionRun, Stepped};
-use crate::db::apply::temporary::Ending;
+use crate::db::apply::temporary_objects::Ending;
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
 use crate::db::session::kind::Control;

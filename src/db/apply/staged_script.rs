@@ -1,7 +1,8 @@
 //! Runs SQL whose parts were stored (`command::script`). The entry is alone.
 //!
 //! One section at a time is in memory. It runs like the one string of a script, with a budget of
-//! its own, and a transaction may span any number of them. For the trail, each part is a string.
+//! its own, and a transaction may span any number of them. For `partial_results`, each part is
+//! a string.
 
 use crate::command::{
     Command, LoadScript, Outcome, Repeat, Request, ScriptPart, Statement, StatementResult,
@@ -9,10 +10,10 @@ use crate::command::{
 use crate::db::apply::applier::Applier;
 use crate::db::apply::disk_limit::Bytes;
 use crate::db::apply::load_parts::{self, TEXT_DAMAGED};
+use crate::db::apply::partial_results::{self, Lost, Within};
 use crate::db::apply::result::End;
 use crate::db::apply::run::{ClientState, Run};
-use crate::db::apply::script::ScriptRun;
-use crate::db::apply::trail::{self, Lost, Within};
+use crate::db::apply::script_errors::ScriptRun;
 use crate::db::fatal::Fatal;
 use raft::LogId;
 use std::time::Instant;
@@ -59,9 +60,9 @@ impl Applier {
         let (started, progress) = (Instant::now(), self.record.progress);
         let (mut part, mut within) = (0, None);
         if progress.statements > 0 {
-            let resumed = trail::resume(&self.connection)?;
+            let resumed = partial_results::resume(&self.connection)?;
             // Only the last section has a result, so none can be lost.
-            self.observers.trail.resume(Lost::Nothing);
+            self.observers.partial_results.resume(Lost::Nothing);
             (part, within) = (resumed.strings as u32, resumed.within);
         }
         let mut carried = Carried { statements: progress.statements, ..Carried::default() };
@@ -87,7 +88,7 @@ impl Applier {
             if result.is_error() || !run.script.has_later {
                 return self.end_script(&mut run, result, started);
             }
-            (part..next).for_each(|_| self.observers.trail.string_ended(None));
+            (part..next).for_each(|_| self.observers.partial_results.string_ended(None));
             part = next;
             run.script.leave(&request.statements[0].sql);
             if run.has_begun() {

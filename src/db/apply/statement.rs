@@ -9,7 +9,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::Run;
 use crate::db::apply::schema::StatementInfo;
-use crate::db::apply::steps::{Limit, STEPS_PER_PORTION, UNLIMITED};
+use crate::db::apply::step_budget::{Limit, STEPS_PER_PORTION, UNLIMITED};
 use crate::db::apply::{added_column, disk_limit, new_trigger, rowids, supervision};
 use crate::db::builtins::vector_index;
 use crate::db::extensions;
@@ -211,7 +211,7 @@ impl Applier {
     /// rolls back and gives SQLite's message.
     pub fn commit_statement(&mut self, run: &Run<'_>, ran: &Ran) -> Result<Option<String>, Fatal> {
         let (position, result_bytes) = (run.string.position, run.used.result_bytes);
-        self.observers.trail.statement_ended(run.statements, ran, position, result_bytes);
+        self.observers.partial_results.statement_ended(run.statements, ran, position, result_bytes);
         let base = context::with(|c| c.total_changes_base.get());
         disk_limit::count_growth(&self.connection)?;
         self.record.progress = EntryProgress {

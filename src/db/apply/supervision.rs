@@ -9,7 +9,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::counters::Saved;
 use crate::db::apply::result::Ran;
 use crate::db::apply::run::Run;
-use crate::db::apply::steps::STEPS_PER_PORTION;
+use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::applying::{Applying, LONG_STEPS};
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::code;

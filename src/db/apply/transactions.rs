@@ -13,12 +13,12 @@
 
 use crate::command::{Outcome, StatementResult};
 use crate::db::apply::applier::{Applier, SavepointStep};
+use crate::db::apply::partial_results::PartialResults;
 use crate::db::apply::result::{PendingRows, Ran};
 use crate::db::apply::run::{
     ClientTransaction, OpenTransaction, ResultPosition, Run, UndoneResults, Used,
 };
 use crate::db::apply::statement::TEXT_FOREIGN_KEY;
-use crate::db::apply::trail::Trail;
 use crate::db::fatal::Fatal;
 use crate::db::policy::context::Control;
 use crate::db::policy::settings::PragmaSettings;
@@ -30,9 +30,11 @@ pub const TEXT_SKIPPED: &str = "not run: the transaction that it was to be part 
 pub const TEXT_AFTER_REFUSAL: &str = "not run: a statement before it was refused";
 
 impl Run<'_> {
-    fn open(&self, by_savepoint: bool, trail: &Trail) -> ClientTransaction {
-        let results =
-            ResultPosition { outcome: self.string.results_before, trail: trail.results() };
+    fn open(&self, by_savepoint: bool, partial_results: &PartialResults) -> ClientTransaction {
+        let results = ResultPosition {
+            outcome: self.string.results_before,
+            partial_results: partial_results.results(),
+        };
         let around = self.client.savepoints.len();
         ClientTransaction::Open(OpenTransaction { results, by_savepoint, around })
     }
@@ -79,7 +81,7 @@ impl Applier {
                 Ok(Ran::failed("cannot start a transaction within a transaction"))
             }
             (Control::Begin, _) => {
-                let block = run.open(false, &self.observers.trail);
+                let block = run.open(false, &self.observers.partial_results);
                 let ran = match run.entry.request.transaction {
                     true => self.set_client_savepoint(run, None)?,
                     false => self.begin_transaction(run)?,
@@ -104,7 +106,7 @@ impl Applier {
             (Control::Savepoint, block) => {
                 run.client.transaction = block;
                 if !run.in_transaction() {
-                    let block = run.open(true, &self.observers.trail);
+                    let block = run.open(true, &self.observers.partial_results);
                     self.begin_transaction(run)?;
                     run.client.transaction = block;
                 }
@@ -268,7 +270,7 @@ impl Applier {
                 }
                 run.client.undone =
                     Some(UndoneResults { from: open.results, text: TEXT_UNFINISHED });
-                run.correct_results(outcome, &mut self.observers.trail);
+                run.correct_results(outcome, &mut self.observers.partial_results);
                 true
             }
             ClientTransaction::None | ClientTransaction::Failed(_) => false,

@@ -13,7 +13,6 @@
 
 #[cfg(test)]
 mod any_content_tests;
-mod depends;
 mod options;
 mod pages;
 mod rows;
@@ -21,6 +20,7 @@ mod rows;
 mod tests;
 mod text;
 mod vacuum;
+mod view_dependencies;
 
 use super::fatal::Fatal;
 use super::hash::LogicalHash;

@@ -13,7 +13,7 @@
 //! cut off.
 
 use super::rows::{Fault, Rows};
-use super::{MayGoOn, depends};
+use super::{MayGoOn, view_dependencies};
 use crate::command::ValueRef;
 use crate::db::own_table;
 use crate::db::policy::authorizer::{RESERVED_TABLE, belongs_to_sqlite};
@@ -210,7 +210,7 @@ impl Dump<'_, '_> {
     }
 
     fn reads_chosen_only(&self, view: &str, views: &[&str]) -> bool {
-        let Some(read) = depends::of_view(self.connection, view) else { return false };
+        let Some(read) = view_dependencies::of_view(self.connection, view) else { return false };
         read.iter().all(|table| views.contains(&&**table) || self.is_chosen(table))
     }
 

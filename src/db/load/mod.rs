@@ -20,9 +20,9 @@
 //! a file (`dump_file`).
 
 mod assemble;
+mod curl_damage;
 mod dump_file;
 mod error;
-mod joined;
 mod schema;
 #[cfg(test)]
 mod script_tests;
@@ -36,8 +36,8 @@ pub(crate) mod upload;
 #[doc(hidden)]
 pub use crate::released::db::load::*;
 pub use assemble::discard;
+pub use curl_damage::{ADVICE as ADVICE_JOINED, is_joined_database, is_joined_text};
 pub(crate) use dump_file::is_dump;
-pub use joined::{ADVICE as ADVICE_JOINED, is_joined_database, is_joined_text};
 pub(crate) use sections::Sections;
 pub(crate) use staging::Staging;
 pub use unpack::{PACKED_START_BYTES, UNPACKED_BYTES_MAX, unpacked_start, unpacked_stream};

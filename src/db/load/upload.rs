@@ -5,8 +5,8 @@
 //! (`sqlite::overlay`), only on connections of this module. The bytes may be an attack: whatever is
 //! wrong with them must end in an error text for the client.
 
+use super::curl_damage::{ADVICE, is_joined_database};
 use super::error::{LoadError, invalid};
-use super::joined::{ADVICE, is_joined_database};
 use super::schema;
 use crate::command::{Extensions, LOAD_CHUNK_BYTES};
 use crate::db::builtins::vector_index;

@@ -5,7 +5,7 @@
 //! those have the same rowids as without it. While a client's statement runs that reads the
 //! catalogue, the row is removed. It is put back afterwards, inside the same transaction. SQLite
 //! needs the row only to read the schema, and it has done so by then. Statements that only read use
-//! another way (`read::unlisted`).
+//! another way (`read::catalogue_overlay`).
 
 use crate::db::fatal::Fatal;
 use crate::db::policy::authorizer::RESERVED_TABLE;

@@ -6,8 +6,8 @@
 pub mod catalogue;
 pub mod changes;
 pub mod extensions;
-pub(crate) mod marks;
 pub mod record;
+pub(crate) mod rowid_marks;
 pub mod settings;
 #[cfg(test)]
 mod tests;

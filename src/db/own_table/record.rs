@@ -12,9 +12,9 @@
 //! - 7 lists the last skipped entries (index u64, term u64 each). It is missing if there were none.
 //! - 5 and the rows from 1024 on: see `apply::request_ids`. 8 and the rows from 2^61 on: see
 //!   `own_table::changes`. 9: see `own_table::extensions`. 6 and the rows from 2^62 on: see `apply::load_parts`. Rows below 0: see
-//!   `apply::trail`.
+//!   `apply::partial_results`.
 //! - 10: see `own_table::settings`. 11 and the rows from 2^52 on: see `apply::client_keys`.
-//! - 256 to 511: see `own_table::marks`.
+//! - 256 to 511: see `own_table::rowid_marks`.
 
 use crate::command::{Level, ValueRef};
 use crate::db::fatal::Fatal;

@@ -5,7 +5,7 @@
 //! applier fills it for each statement. On all other threads it keeps its defaults: real time, and
 //! internal authority unless another is set.
 
-use crate::db::policy::captured::Captured;
+use crate::db::policy::captured_rows::Captured;
 use crate::db::policy::random::Random;
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::policy::shadow::Names;

@@ -2,7 +2,7 @@
 
 pub mod authorizer;
 pub mod callable;
-pub mod captured;
+pub mod captured_rows;
 pub mod clock;
 pub mod context;
 pub mod functions;

@@ -1,8 +1,8 @@
 //! Reads of clients: a pool of read-only connections.
 
+pub mod catalogue_overlay;
 mod dependencies;
 pub mod policy;
 pub mod pool;
 pub mod reader;
 mod step;
-pub mod unlisted;

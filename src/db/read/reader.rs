@@ -13,9 +13,9 @@ use crate::db::bind::{BindError, Binder};
 use crate::db::extensions;
 use crate::db::limits;
 use crate::db::policy::work;
+use crate::db::read::catalogue_overlay::CatalogueOverlay;
 use crate::db::read::pool::ReadError;
 use crate::db::read::step::StepSink;
-use crate::db::read::unlisted::Unlisted;
 use crate::db::read::{dependencies, policy};
 use crate::db::session::statement as of_session;
 use crate::db::slow;
@@ -85,9 +85,9 @@ pub struct Reader {
     parts: Vec<Cached<Meta>>,
     row: Vec<ValueRef<'static>>,
     /// Our own table is in the catalogue. So statements that read the catalogue must run on
-    /// `unlisted`, which is made when it is first needed.
+    /// `overlay`, which is made when it is first needed.
     pub lists_own_table: bool,
-    unlisted: Option<Box<Unlisted>>,
+    overlay: Option<Box<CatalogueOverlay>>,
     options: ConnectionOptions,
     connection: Connection,
 }
@@ -215,7 +215,7 @@ impl Reader {
             parts: Vec::new(),
             row: Vec::new(),
             lists_own_table: true,
-            unlisted: None,
+            overlay: None,
             options: options.clone(),
             connection,
         })
@@ -430,7 +430,7 @@ impl Reader {
                     is_schema_fresh = true;
                 }
                 Err(Failure::ReadsCatalogue) => {
-                    let answered = self.answer_unlisted(sql, form, sink);
+                    let answered = self.answer_on_overlay(sql, form, sink);
                     return answered.or_else(|error| send_error(Failure::Sqlite(error), sink));
                 }
                 Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
@@ -478,23 +478,23 @@ impl Reader {
     }
 
     /// Runs a string that reads the catalogue, on the same snapshot without our own table.
-    fn answer_unlisted(
+    fn answer_on_overlay(
         &mut self,
         sql: &command::Statement,
         form: Form,
         sink: &mut dyn ResultSink,
     ) -> Result<(), SqliteError> {
-        let mut unlisted = match self.unlisted.take() {
-            Some(unlisted) => unlisted,
-            None => Box::new(Unlisted::new(&self.connection, &self.options)?),
+        let mut overlay = match self.overlay.take() {
+            Some(overlay) => overlay,
+            None => Box::new(CatalogueOverlay::new(&self.connection, &self.options)?),
         };
-        let answered = unlisted
+        let answered = overlay
             .follow(&self.connection, self.statistics)
-            .and_then(|()| unlisted.reader.begin())
-            .and_then(|()| unlisted.reader.answer(sql, form, sink));
-        unlisted.reader.end();
-        answered.map_err(|error| unlisted.cause(error))?;
-        self.unlisted = Some(unlisted);
+            .and_then(|()| overlay.reader.begin())
+            .and_then(|()| overlay.reader.answer(sql, form, sink));
+        overlay.reader.end();
+        answered.map_err(|error| overlay.cause(error))?;
+        self.overlay = Some(overlay);
         Ok(())
     }
 

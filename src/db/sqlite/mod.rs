@@ -23,7 +23,7 @@ pub(crate) mod read_files;
 mod rowid_hook;
 mod statement;
 mod table_function;
-mod temporary;
+mod temp_dir;
 mod vfs;
 pub(crate) mod wal;
 mod wal_index;
@@ -40,7 +40,7 @@ pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Vola
 pub(crate) use message::Message;
 pub use statement::{PreparedStatement, Step};
 pub(crate) use table_function::TableFunction;
-pub(crate) use temporary::keep_temporary_files_in;
+pub(crate) use temp_dir::keep_temporary_files_in;
 #[cfg(test)]
 pub(crate) use vfs::HAS_SYNCED;
 pub use vfs::{

@@ -33,10 +33,10 @@ const ENDED_ROWS: u8 = 2;
 const ENDED_ERROR: u8 = 3;
 const ENDED_ERROR_OF_READ: u8 = 4;
 
-pub struct Trail {
+pub struct PartialResults {
     insert: PreparedStatement,
     delete: PreparedStatement,
-    of_entry: EntryTrail,
+    of_entry: EntryResults,
     /// The row for the statement that has just ended: its number and value. It is written with the
     /// next commit.
     next_row: Option<(i64, Vec<u8>)>,
@@ -55,7 +55,7 @@ pub enum Lost {
 
 /// What is gathered of the entry that runs.
 #[derive(Default)]
-struct EntryTrail {
+struct EntryResults {
     /// The entry has a request id, so its results may be asked for after a crash.
     keeps_results: bool,
     lost: Lost,
@@ -95,13 +95,13 @@ pub struct Within {
     pub failed: Option<(String, bool)>,
 }
 
-impl Trail {
-    pub fn prepare(connection: &Connection) -> Result<Trail, Fatal> {
+impl PartialResults {
+    pub fn prepare(connection: &Connection) -> Result<PartialResults, Fatal> {
         let delete = format!("DELETE FROM {RESERVED_TABLE} WHERE id < 0");
-        Ok(Trail {
+        Ok(PartialResults {
             insert: own_table::prepare_insert(connection)?,
             delete: own_table::prepare(connection, &delete)?,
-            of_entry: EntryTrail::default(),
+            of_entry: EntryResults::default(),
             next_row: None,
         })
     }
@@ -163,12 +163,12 @@ impl Trail {
     }
 }
 
-impl Observer for Trail {
+impl Observer for PartialResults {
     fn entry_began(&mut self, _: &Connection, entry: &EntryStart<'_>) -> Result<(), Fatal> {
         let is_repeatable = entry.is_alone && entry.command.request.is_some();
         let keeps_results = is_repeatable
             && entry.command.action.request().is_some_and(|request| !request.transaction);
-        self.of_entry = EntryTrail { keeps_results, ..EntryTrail::default() };
+        self.of_entry = EntryResults { keeps_results, ..EntryResults::default() };
         Ok(())
     }
 
@@ -192,7 +192,7 @@ impl Observer for Trail {
     }
 }
 
-impl EntryTrail {
+impl EntryResults {
     /// The row for a statement that has just ended.
     fn row(&self, ran: &Ran, position: Position, result_bytes: usize) -> Vec<u8> {
         let mut out = self.strings.to_le_bytes().to_vec();

@@ -4,8 +4,8 @@
 
 use crate::command::{Level, Outcome, StatementResult};
 use crate::db::apply::applier::Applier;
+use crate::db::apply::partial_results;
 use crate::db::apply::run::Run;
-use crate::db::apply::trail;
 use crate::db::fatal::Fatal;
 use crate::db::split;
 use crate::db::tokens::{self, Token, Tokens};
@@ -89,7 +89,8 @@ impl Applier {
         }
         if run.script.statement_at.is_none() {
             // The failure was committed before a crash.
-            let end = trail::resume(&self.connection)?.within.map_or(0, |it| it.position.bytes);
+            let end =
+                partial_results::resume(&self.connection)?.within.map_or(0, |it| it.position.bytes);
             let last = sql.get(..end).and_then(|done| split::each(done).last());
             run.note_script_position(last.map_or(0, |it| it.as_ptr().addr() - sql.as_ptr().addr()));
             run.script.kept = run.statements.saturating_sub(1);

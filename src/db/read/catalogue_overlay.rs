@@ -17,7 +17,7 @@ use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 /// well.
 const CACHE_KIB_MAX: u32 = 256;
 
-pub struct Unlisted {
+pub struct CatalogueOverlay {
     /// A reader on the layer.
     pub reader: Reader,
     overlay: Overlay,
@@ -29,12 +29,12 @@ pub struct Unlisted {
     schema: Option<(i64, u64)>,
 }
 
-impl Unlisted {
+impl CatalogueOverlay {
     /// Makes a layer over the snapshots that the connection will hold.
     pub fn new(
         connection: &Connection,
         options: &ConnectionOptions,
-    ) -> Result<Unlisted, SqliteError> {
+    ) -> Result<CatalogueOverlay, SqliteError> {
         let page_bytes = usize::try_from(ask(connection, "PRAGMA page_size")?.unwrap_or_default())
             .unwrap_or_default();
         let mut source = without_client_policy(|| {
@@ -54,7 +54,7 @@ impl Unlisted {
         };
         let mut reader = open().map_err(|error| overlay.failure().unwrap_or(error))?;
         reader.lists_own_table = false;
-        Ok(Unlisted { reader, overlay, data_version: None, schema: None })
+        Ok(CatalogueOverlay { reader, overlay, data_version: None, schema: None })
     }
 
     /// Moves the layer to the snapshot that the connection holds now. `statistics` is the number of

@@ -1,7 +1,8 @@
 //! Tells the readers which tables each commit has written, for queries that are watched.
 //!
 //! Everything that can change the answer to a query passes here: each statement of a client
-//! (`statement`), and the few that we run ourselves for the content (`maintenance`, `restored`).
+//! (`statement`), and the few that we run ourselves for the content (`maintenance`,
+//! `dump_catalogue`).
 
 use crate::db::apply::observer::Observer;
 use crate::db::fatal::Fatal;
@@ -11,13 +12,13 @@ use crate::db::tables::TableSet;
 use std::sync::Arc;
 
 #[derive(Default)]
-pub struct Written {
+pub struct WrittenTables {
     /// Since the last commit. What was rolled back stays: one answer too many does no harm.
     tables: TableSet,
     readers: Option<Arc<Readers>>,
 }
 
-impl Written {
+impl WrittenTables {
     pub fn attach_readers(&mut self, readers: Arc<Readers>) {
         self.readers = Some(readers);
     }
@@ -28,7 +29,7 @@ impl Written {
     }
 }
 
-impl Observer for Written {
+impl Observer for WrittenTables {
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
         let tables = std::mem::take(&mut self.tables);
         if let Some(readers) = &self.readers {

@@ -2,11 +2,11 @@
 
 use crate::command::{self, Level, StatementResult};
 use crate::db::apply::applier::Applier;
+use crate::db::apply::partial_results::Position;
 use crate::db::apply::result::{End, PendingRows, Ran, Rows};
 use crate::db::apply::run::{ClientTransaction, Run, RunEntry};
 use crate::db::apply::schema::StatementInfo;
-use crate::db::apply::script::TEXT_ROLLED_BACK;
-use crate::db::apply::trail::Position;
+use crate::db::apply::script_errors::TEXT_ROLLED_BACK;
 use crate::db::apply::transactions::{TEXT_AFTER_REFUSAL, TEXT_SKIPPED};
 use crate::db::bind::{BindError, Binder};
 use crate::db::fatal::{Blame, Fatal, blame};
@@ -120,7 +120,7 @@ impl Applier {
                 StatementResult::Rows { columns, rows, time }
             }
             PendingRows::NotKept => {
-                self.observers.trail.note_lost_rows();
+                self.observers.partial_results.note_lost_rows();
                 StatementResult::Rows { columns: Vec::new(), rows: Vec::new(), time }
             }
             PendingRows::None if any => StatementResult::Write {

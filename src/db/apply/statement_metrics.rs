@@ -13,7 +13,7 @@ use crate::telemetry::vars::db as vars;
 /// The numbers of the entries in the open transaction. They are counted only when it is committed,
 /// since it may be rolled back and run again.
 #[derive(Default)]
-pub struct Tally {
+pub struct StatementMetrics {
     executions: u64,
     execute_transactions: u64,
     requests: u64,
@@ -21,7 +21,7 @@ pub struct Tally {
     errors: u64,
 }
 
-impl Tally {
+impl StatementMetrics {
     fn count(&mut self, command: &Command, outcome: &Outcome) {
         if outcome.repeat != Repeat::First {
             return;
@@ -62,7 +62,7 @@ impl Tally {
     }
 }
 
-impl Observer for Tally {
+impl Observer for StatementMetrics {
     fn entry_ended(&mut self, _: &Connection, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
         if let Some(command) = entry.command
             && !entry.is_skipped
@@ -73,17 +73,17 @@ impl Observer for Tally {
     }
 
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
-        let tally = std::mem::take(self);
-        vars::EXECUTIONS.add(tally.executions);
-        vars::EXECUTE_TRANSACTIONS.add(tally.execute_transactions);
-        vars::REQUESTS.add(tally.requests);
-        vars::REQUEST_TRANSACTIONS.add(tally.request_transactions);
-        vars::EXECUTION_ERRORS.add(tally.errors);
+        let counted = std::mem::take(self);
+        vars::EXECUTIONS.add(counted.executions);
+        vars::EXECUTE_TRANSACTIONS.add(counted.execute_transactions);
+        vars::REQUESTS.add(counted.requests);
+        vars::REQUEST_TRANSACTIONS.add(counted.request_transactions);
+        vars::EXECUTION_ERRORS.add(counted.errors);
         Ok(())
     }
 
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
-        *self = Tally::default();
+        *self = StatementMetrics::default();
         Ok(())
     }
 }
