@@ -3,9 +3,9 @@
 //!
 //! Reading order: `flags` (the table of flags), `parse` (Go's grammar of flags), `resolve` (the
 //! meaning of empty and zero values), `validate` (all checks), `warnings`, this file and
-//! `server` (the typed result), `help` (the help text), `build_info` and `launch` (facts about the binary and the
-//! process), `address` (splits `host:port`), `command_line` (the reader of flags that all commands
-//! share).
+//! `server` (the typed result), `help` (the help text), `build_info` and `launch` (facts about the
+//! binary and the process), `address` (splits `host:port`), `command_line` (the reader of flags
+//! that all commands share).
 //!
 //! The configuration is read on the main thread, before any other thread is started. Nothing here
 //! ends the process or opens a port, and only `command_line` prints.

@@ -12,8 +12,8 @@ use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
 
 /// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
-/// each other with it (snapshots and hashes of the database), or because everybody may know the answer
-/// (who leads). `is_voter` says whether the member of this name votes.
+/// each other with it (snapshots and hashes of the database), or because everybody may know the
+/// answer (who leads). `is_voter` says whether the member of this name votes.
 pub(super) fn operation(
     call: &Call,
     is_voter: impl Fn(&str) -> bool,

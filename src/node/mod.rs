@@ -1,10 +1,10 @@
 //! One replica. Two state machines decide: `consensus` what is committed, and `applier` how it gets
 //! into SQLite. Threads drive them, and a third writes the log to disk.
 //!
-//! Reading order: [`handle`] (the only way in), `shared` and [`state`] (what the parts show), `consensus`,
-//! `applier`, [`open`] (the start). The drivers are [`raft_thread`], [`wal_thread`] and
-//! [`applier_thread`]. They talk through bounded channels; `docs/design.md` says which thread may
-//! wait for which.
+//! Reading order: [`handle`] (the only way in), `shared` and [`state`] (what the parts show),
+//! `consensus`, `applier`, [`open`] (the start). The drivers are [`raft_thread`], [`wal_thread`]
+//! and [`applier_thread`]. They talk through bounded channels; `docs/design.md` says which thread
+//! may wait for which.
 
 pub mod applied;
 mod applier;

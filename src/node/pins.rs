@@ -1,5 +1,5 @@
-//! Counts the snapshots of the database that are held for long, for transfers, backups and hashes. All
-//! of them must end before the database is replaced.
+//! Counts the snapshots of the database that are held for long, for transfers, backups and hashes.
+//! All of them must end before the database is replaced.
 
 use crate::db::SnapshotReader;
 use parking_lot::{Condvar, Mutex};

@@ -377,8 +377,8 @@ fn check_agreement(
     )))
 }
 
-/// And on to where it ends, or further. But a snapshot that was just installed stands for a log that
-/// is not there yet: the replica resets its own behind it.
+/// And on to where it ends, or further. But a snapshot that was just installed stands for a log
+/// that is not there yet: the replica resets its own behind it.
 fn check_no_entry_lost(
     found: &raft::wal::RecoveredLog,
     writer: &Writer,

@@ -53,8 +53,8 @@ pub struct Facts {
 #[derive(Default)]
 pub struct RaftState {
     pub is_leader: AtomicBool,
-    /// The first entry of the term in which this node leads. Until it is applied, the replica may lack
-    /// what earlier leaders have acknowledged. 0: it lacks nothing.
+    /// The first entry of the term in which this node leads. Until it is applied, the replica may
+    /// lack what earlier leaders have acknowledged. 0: it lacks nothing.
     pub leads_from: AtomicU64,
     /// This node's term. It is written before anything that is committed in the term can be
     /// applied.

@@ -2,7 +2,8 @@
 //!
 //! - [`machine`]: memory, disk and thread priority
 //! - `access`: owners and permissions of files
-//! - [`admission`]: bounds the memory for large work, with `semaphore`, `reservations` and `capacity`
+//! - [`admission`]: bounds the memory for large work, with `semaphore`, `reservations` and
+//!   `capacity`
 //! - `budget`: the memory budget, and its shares
 //! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash

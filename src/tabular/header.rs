@@ -175,7 +175,7 @@ pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool 
             || cell.text == "NULL" && rows.iter().any(|row| row.get(*column).text == "NULL")
     });
     let values = count(Vote::Value) + nulls.count();
-    // A word with digits may be a value with a slip. Any other settles the question.
+    // A word with digits may be a value with a typo. Any other settles the question.
     let has_name = votes.iter().any(|(vote, text)| *vote == Vote::Name && !has_digit(text));
     let is_row = values >= (names + labels).max(years).max(1)
         || names + labels + years == 0 && record.filled().all(|(_, text)| is_typed(text));

@@ -21,7 +21,7 @@ pub trait Discovery: Send + Sync + 'static {
         None
     }
 
-    /// The node stops. It may have told others where it is.
+    /// The node stops. It may have announced its address.
     fn stop(&self) {}
 
     /// What `/status` shows under `disco`. `None`: nothing.

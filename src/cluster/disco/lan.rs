@@ -23,7 +23,7 @@ const TARGET: &str = "disco-lan";
 const LISTEN_TIME: Duration = Duration::from_secs(1);
 /// How soon a cancelled lookup ends.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a stop waits until the others are told.
+/// How long a stop waits until the others are notified.
 const GOOD_BYE_TIME_MAX: Duration = Duration::from_millis(500);
 /// New networks are noticed after so many seconds.
 const NETWORK_CHECK_S: u32 = 2;

@@ -4,7 +4,7 @@
 //! larger rowid than every insert that was acknowledged in between.
 
 use crate::command::{Reservation, RowidRange, StatementResult};
-use crate::db::session::Supply;
+use crate::db::session::RowidPool;
 
 /// A write that still lacks rowids after so many reservations takes the write lock instead.
 const ATTEMPTS_MAX: u32 = 4;
@@ -21,19 +21,19 @@ pub struct Rowids {
 }
 
 impl Rowids {
-    pub fn supply(&self) -> Supply {
-        Supply::new(self.spare.clone())
+    pub fn supply(&self) -> RowidPool {
+        RowidPool::new(self.spare.clone())
     }
 
     /// The write has run. Gives the rowids that it has used.
-    pub fn settle(&mut self, supply: Supply) -> Vec<RowidRange> {
+    pub fn settle(&mut self, supply: RowidPool) -> Vec<RowidRange> {
         (self.spare, self.attempts) = (supply.available, 0);
         self.spare.retain(|range| range.count > 0);
         supply.used
     }
 
     /// The write lacks rowids. `steps_left` includes it.
-    pub fn want(&mut self, supply: Supply, steps_left: usize) {
+    pub fn want(&mut self, supply: RowidPool, steps_left: usize) {
         // A request with many inserts reserves for ever more of them, and wastes at most half.
         let writes = (1 << self.reservations.min(16)).min(steps_left).min(WRITES_AHEAD_MAX);
         let factor = (writes as u32) << self.attempts;

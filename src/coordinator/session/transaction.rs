@@ -1,4 +1,5 @@
-//! An open transaction: its steps so far, what its client has observed, and the layer that they run on.
+//! An open transaction: its steps so far, what its client has observed, and the layer that they run
+//! on.
 //!
 //! It gets its layer only at the first statement after BEGIN. If it takes the write lock later than
 //! that, it moves to a new snapshot, and runs its reads again if anything was written in between.

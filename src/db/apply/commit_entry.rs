@@ -4,7 +4,7 @@
 
 use crate::command::{Code, Commit, Outcome, SqlError};
 use crate::db::apply::applier::Applier;
-use crate::db::apply::reserved_rowids::Supply;
+use crate::db::apply::reserved_rowids::RowidPool;
 use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
@@ -73,7 +73,7 @@ impl Applier {
             // An earlier COMMIT has failed for the client, and must not succeed now.
             session.may_commit = at + 1 == commit.steps.len();
             (session.statements, session.used.result_bytes) = (step.number.into(), 0);
-            (session.supply, session.state.ignores_rows) = (Supply::of(step), step.ignores_rows);
+            (session.supply, session.state.ignores_rows) = (RowidPool::of(step), step.ignores_rows);
             let stepped = self.run_step(session, &step.statement)?;
             if session.supply.take().is_some_and(|supply| !supply.missing.is_empty()) {
                 agreement = agreement.max(Agreement::OtherResult);

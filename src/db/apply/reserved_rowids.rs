@@ -7,7 +7,7 @@ use crate::command::{CommitStep, RowidRange};
 pub(super) const ROWID_MAX: i64 = 1 << 62;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Supply {
+pub(crate) struct RowidPool {
     /// In the order in which they are taken.
     pub available: Vec<RowidRange>,
     pub used: Vec<RowidRange>,
@@ -20,14 +20,14 @@ pub(crate) struct Supply {
     stand_ins: Vec<i64>,
 }
 
-impl Supply {
-    pub fn new(available: Vec<RowidRange>) -> Supply {
-        Supply { available, is_first_run: true, ..Supply::default() }
+impl RowidPool {
+    pub fn new(available: Vec<RowidRange>) -> RowidPool {
+        RowidPool { available, is_first_run: true, ..RowidPool::default() }
     }
 
     /// For a step that runs again: the rowids that it has used.
-    pub fn of(step: &CommitStep) -> Option<Supply> {
-        step.rowids.clone().map(|available| Supply { available, ..Supply::default() })
+    pub fn of(step: &CommitStep) -> Option<RowidPool> {
+        step.rowids.clone().map(|available| RowidPool { available, ..RowidPool::default() })
     }
 
     /// The next rowid for a table in which SQLite would choose `natural`.
@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn rowids_are_taken_in_order_and_the_missing_ones_are_counted() {
-        let mut supply = Supply::new(vec![range("a", 7, 2), range("b", 3, 5), range("a", 20, 1)]);
+        let mut supply =
+            RowidPool::new(vec![range("a", 7, 2), range("b", 3, 5), range("a", 20, 1)]);
         let taken = ["a", "b", "a", "a"].map(|table| supply.take(table, 1));
         assert_eq!(taken, [7, 3, 8, 20]);
         assert_eq!(supply.used, [range("a", 7, 2), range("b", 3, 1), range("a", 20, 1)]);

@@ -2,13 +2,13 @@
 //! into the same table.
 //!
 //! A [`Reservation`] hands out rowids, and raises the table's high-water mark to the last of them.
-//! The write that has asked for them takes them from its [`Supply`]. Every other insert gets a
+//! The write that has asked for them takes them from its [`RowidPool`]. Every other insert gets a
 //! rowid above both the mark and the largest rowid. A table without a mark behaves as in SQLite.
 
 use crate::command::{Code, Level, Outcome, Reservation, SqlError, Statement, ValueRef};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::observer::Observer;
-use crate::db::apply::reserved_rowids::{ROWID_MAX, Supply};
+use crate::db::apply::reserved_rowids::{ROWID_MAX, RowidPool};
 use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::own_table::{self, rowid_marks::Marks};
@@ -27,7 +27,7 @@ pub(crate) struct Sequences {
     /// The open transaction has changed a mark.
     is_changed: bool,
     /// Of the step that runs.
-    supply: Option<Supply>,
+    supply: Option<RowidPool>,
     read: Option<PreparedStatement>,
     put: Option<PreparedStatement>,
     /// By table, the query for the largest rowid that it has or has had.
@@ -230,7 +230,7 @@ impl Applier {
         &mut self,
         session: &mut SessionRun,
         step: &Statement,
-        supply: Supply,
+        supply: RowidPool,
     ) -> Result<Stepped, Fatal> {
         let is_undoable = supply.is_first_run;
         // Virtual tables notice a savepoint, so with those every run of the step needs one.

@@ -14,7 +14,7 @@ use crate::db::apply::alter_column::AlterColumn;
 use crate::db::apply::applier::{Applier, SavepointStep};
 use crate::db::apply::disk_limit::TEXT_DISK_LIMIT;
 use crate::db::apply::drop_table::{DropPlan, DropTable, Dropped};
-use crate::db::apply::reserved_rowids::Supply;
+use crate::db::apply::reserved_rowids::RowidPool;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::run::{Run, RunEntry, Used};
 use crate::db::apply::schema::StatementInfo;
@@ -62,7 +62,7 @@ pub struct SessionRun {
     /// are an interactive transaction.
     pub(super) is_whole: bool,
     /// Set if the step that runs takes its rowids from a reservation.
-    pub(crate) supply: Option<Supply>,
+    pub(crate) supply: Option<RowidPool>,
 }
 
 /// What a write changes in its session.

@@ -3,7 +3,7 @@
 //! A client may never come back, so its layer can be taken away at any time: when a limit is
 //! reached, or before the database is replaced.
 
-use super::Supply;
+use super::RowidPool;
 use super::kind::{Control, Kind};
 use super::layer::Layer;
 pub use super::layer::Start;
@@ -302,7 +302,7 @@ pub struct OpenLayer {
     /// The last step may have changed data.
     has_just_written: bool,
     /// Set it before a write that takes its rowids from a reservation, and take it afterwards.
-    pub supply: Option<Supply>,
+    pub supply: Option<RowidPool>,
     /// The next steps are part of a script. Before feature level 4, they answer rows nevertheless.
     pub ignores_rows: bool,
     /// These three are as after the last step.
@@ -409,7 +409,7 @@ impl OpenLayer {
 
     /// Runs a recorded step again, and says whether its result is the same.
     pub fn repeat(&mut self, step: &CommitStep) -> Result<bool, SqlError> {
-        (self.number, self.supply) = (step.number, Supply::of(step));
+        (self.number, self.supply) = (step.number, RowidPool::of(step));
         self.ignores_rows = step.ignores_rows;
         let result = self.run(&step.statement)?;
         let has_rowids = self.supply.take().is_none_or(|supply| supply.missing.is_empty());

@@ -12,7 +12,7 @@
 //!
 //! `apply::session` runs the steps, on a layer and in the applier alike.
 
-pub(crate) use super::apply::reserved_rowids::Supply;
+pub(crate) use super::apply::reserved_rowids::RowidPool;
 
 pub mod kind;
 mod layer;

@@ -1,6 +1,6 @@
 //! The leader's verdict holds on every replica, which applies a commit without its reads.
 
-use super::Supply;
+use super::RowidPool;
 use super::kind::Kind;
 use super::layers::{OpenLayer, Start};
 use super::validation::Validation;
@@ -127,7 +127,7 @@ impl Leader {
         let reserves = self.reservations.is_some() && Kind::of(&statement.sql) == Kind::Write;
         let mut reserved = Vec::new();
         loop {
-            layer.supply = reserves.then(|| Supply::new(reserved.clone()));
+            layer.supply = reserves.then(|| RowidPool::new(reserved.clone()));
             let (result, step) = layer.record(statement.clone()).unwrap();
             let wanted = match layer.supply.take() {
                 Some(supply) if !supply.missing.is_empty() && !layer.is_autocommit => {

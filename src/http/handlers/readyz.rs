@@ -156,7 +156,7 @@ fn check_database(
 
 fn ready(call: &ApiCall, mut lines: Vec<String>) -> Response {
     lines.push("[+]db ok".to_owned());
-    // Still 200: the node serves reads, and the deletes that make room.
+    // Still 200: the node serves reads, and the deletes that free space.
     let shortage = call.api.backend.shortage();
     lines.extend(shortage.map(|why| format!("[-]disk: {}", why.replace('\n', " "))));
     answer(200, lines)

@@ -1,5 +1,5 @@
-//! How much free space a disk has, files without a name, and how the program starts again when there is
-//! enough. Any thread.
+//! How much free space a disk has, files without a name, and how the program starts again when
+//! there is enough. Any thread.
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;

@@ -148,10 +148,11 @@ pub fn greet(text: String) {
 /// `act` does not run.
 fn run_with_timeout(limit: Duration, act: impl FnOnce() + Send + 'static) {
     let (done_tx, done_rx) = bounded(1);
-    let spawned = Builder::new().name("words".into()).stack_size(128 * 1024).spawn(move || {
-        act();
-        let _ = done_tx.send(());
-    });
+    let spawned =
+        Builder::new().name("log-direct".into()).stack_size(128 * 1024).spawn(move || {
+            act();
+            let _ = done_tx.send(());
+        });
     if spawned.is_ok() {
         let _ = done_rx.recv_timeout(limit);
     }
