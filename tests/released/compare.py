@@ -82,6 +82,9 @@ class Crate:
         if "id" in value and "path" in value:
             last = self.foreign.get(str(value["id"]), {}).get("path", [value["path"]])[-1]
             return [self.names.get(value["id"], RENAMED.get(last, last)), self.shape(value["args"])]
+        if str(value.get("name")).startswith("impl "):
+            # The name of such a parameter is its source text. Its bounds are compared.
+            value = value | {"name": "impl"}
         if "is_c_variadic" in value:
             value = value | {"inputs": [declared for _, declared in value["inputs"]]}
         return {key: self.shape(part) for key, part in value.items()}
