@@ -57,16 +57,6 @@ pub trait ServeLoads {
     /// `/boot`: works only on a node that is alone and leads. The file goes through the log like a
     /// load; afterwards the log before it is dropped.
     fn boot(&self, source: LoadSource, callers: Callers) -> BootStart;
-
-    /// Whether [`ServeLoads::load_script`] works. Otherwise SQL must fit into one log entry.
-    fn stages_scripts(&self) -> bool {
-        false
-    }
-
-    /// `/db/load` with SQL of any size, which is not compressed.
-    fn load_script(&self, _source: LoadSource, _options: ReadOptions, done: LoadDone) {
-        done(Err(Error::Request("SQL cannot be loaded in parts".to_owned())));
-    }
 }
 
 impl ServeLoads for Coordinator {
@@ -104,20 +94,22 @@ impl ServeLoads for Coordinator {
             Ok(())
         })
     }
+}
 
-    fn stages_scripts(&self) -> bool {
+impl Coordinator {
+    /// Whether [`Self::load_script`] works. Otherwise SQL must fit into one log entry.
+    pub(crate) fn stages_scripts(&self) -> bool {
         self.node().is_ok_and(|node| node.level() >= Level::FOURTH)
     }
 
-    fn load_script(&self, source: LoadSource, options: ReadOptions, done: LoadDone) {
+    /// `/db/load` with SQL of any size, which is not compressed.
+    pub(crate) fn load_script(&self, source: LoadSource, options: ReadOptions, done: LoadDone) {
         let redirect = options.redirect.then_some(options.timeout);
         let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();
         done(Ok(Box::new(move || coordinator.stage_script(&source, &options))));
     }
-}
 
-impl Coordinator {
     /// `None`: the load does not begin here, and `done` has got the reason.
     fn admit_load(&self, redirect: Option<Duration>, done: LoadDone) -> Option<LoadDone> {
         let (route, done) = self.route_for_client(redirect, done)?;

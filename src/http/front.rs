@@ -7,7 +7,7 @@
 use super::basic;
 use super::engine::config::SCRATCH_BYTES_MAX;
 use super::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
-use super::handlers::{activity, metrics, readyz};
+use super::handlers::{activity, load, metrics, readyz};
 use super::headers::{self, CommonHeaders};
 use super::https::Https;
 use super::params::{self, Flag, Params};
@@ -216,13 +216,20 @@ fn dispatch(streams: &Arc<Streams>, route: &'static Route, call: ApiCall, reply:
         streams.handle(route, call, reply);
     } else if route.is_activity() {
         activity::handle(coordinator, call, reply);
-    } else if route.path == router::READYZ {
-        readyz::check(call, reply, coordinator.is_draining());
-    } else if route.path == router::METRICS {
-        metrics::report(call, reply, coordinator.is_draining());
     } else {
-        (route.handle)(call, reply);
+        // These need more of the coordinator than `Backend` offers.
+        match route.path {
+            router::READYZ => readyz::check(call, reply, coordinator.is_draining()),
+            router::METRICS => metrics::report(call, reply, coordinator.is_draining()),
+            router::LOAD_PATH => load::serve(call, reply, Some(coordinator)),
+            _ => (route.handle)(call, reply),
+        }
     }
+}
+
+/// Whether requests in progress may be waiting for this one: see `Engine::prioritize`.
+pub(crate) fn is_urgent(path: &str, headers: &Headers, start: &[u8]) -> bool {
+    streams::continues(path, &basic::caller(headers), start)
 }
 
 impl Refused {
@@ -256,10 +263,6 @@ impl Handler for Front {
             Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
             _ => 0,
         })
-    }
-
-    fn is_urgent(&self, path: &str, headers: &Headers, start: &[u8]) -> bool {
-        streams::continues(path, &basic::caller(headers), start)
     }
 
     fn handle(&self, request: HttpRequest, responder: Responder) {

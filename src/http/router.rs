@@ -108,6 +108,7 @@ pub fn takes_database(path: &str) -> bool {
 
 /// Its body is a file that is never in memory as a whole, like a database.
 pub(super) const IMPORT: &str = "/db/import";
+pub(super) const LOAD_PATH: &str = "/db/load";
 pub(super) const READYZ: &str = "/readyz";
 pub(super) const METRICS: &str = "/metrics";
 
@@ -177,7 +178,7 @@ static ROUTES: &[Route] = &[
     route("/db/request", Prefix, POST, &[Query, Execute], request::handle).typed(JSON).counted(&vars::http::REQUESTS).measured(&REQUEST),
     route("/db/backup", Prefix, GET, &[Backup], backup::handle).counted(&vars::http::BACKUPS).measured(&BACKUP),
     route("/db/changes", Exact, GET, &[Changes], changes::handle).typed(JSON),
-    route("/db/load", Prefix, POST, &[Load], load::handle).counted(&vars::http::LOADS).measured(&LOAD),
+    route(LOAD_PATH, Prefix, POST, &[Load], load::handle).counted(&vars::http::LOADS).measured(&LOAD),
     route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
     route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),
     route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),

@@ -33,7 +33,7 @@ use crate::coordinator::{Coordinator, CoordinatorSettings};
 use crate::db::{build, extensions, limits};
 use crate::http::Streams;
 use crate::http::engine::{Engine, EngineConfig};
-use crate::http::front::{Api, Front};
+use crate::http::front::{Api, Front, is_urgent};
 use crate::http::https::Https;
 use crate::json::DEFAULT_RESULT_BYTES_MAX;
 use crate::net::{Net, NetOptions};
@@ -352,6 +352,7 @@ fn start(
     let front = front.with_streams(Arc::clone(&streams));
     let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
         .context("failed to start HTTP server")?;
+    engine.prioritize(is_urgent);
     streams.attach(engine.executor());
     log::info!(target: "http", "service listening on {}", config.http.addr);
     log::info!(

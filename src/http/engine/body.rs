@@ -12,7 +12,7 @@ use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// How much of a body [`Handler::is_urgent`](super::Handler::is_urgent) gets.
+/// How much of a body `IsUrgent` gets.
 pub(crate) const BODY_START_BYTES: usize = 256;
 
 pub struct BodySink {

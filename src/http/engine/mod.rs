@@ -211,14 +211,11 @@ pub trait Handler: Send + Sync + 'static {
     fn body_bytes_max(&self, _path: &str, others_max: u64) -> u64 {
         others_max
     }
-
-    /// Whether requests in progress may be waiting for this one, so that it must not wait for their
-    /// memory. `start` is the start of its body. Must not block.
-    #[doc(hidden)]
-    fn is_urgent(&self, _path: &str, _headers: &Headers, _start: &[u8]) -> bool {
-        false
-    }
 }
+
+/// Says whether requests in progress may be waiting for this one, so that it must not wait for
+/// their memory. It gets the path, the headers and the start of the body, and must not block.
+pub(crate) type IsUrgent = fn(&str, &Headers, &[u8]) -> bool;
 
 /// Encrypts connections. The engine knows nothing of certificates.
 pub trait Encrypt: Send + Sync + 'static {

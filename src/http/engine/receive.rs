@@ -134,8 +134,11 @@ impl Conn {
         }
         if intake::COUNTED_BYTES.contains(&reading.sink.bytes()) {
             let (shared, Reading { head, sink, intake, .. }) = (&worker.shared, &mut **reading);
-            let is_urgent =
-                !has_waited && shared.handler.is_urgent(&head.path, &head.headers, &sink.start());
+            let is_urgent = !has_waited
+                && shared
+                    .is_urgent
+                    .get()
+                    .is_some_and(|it| it(&head.path, &head.headers, &sink.start()));
             self.body_holds.0 = intake::admit(shared, self.token, sink, is_urgent, intake);
             if self.body_holds.0.is_none() {
                 if !has_waited {

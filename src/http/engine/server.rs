@@ -77,6 +77,12 @@ impl Engine {
         Executor::of(&self.shared)
     }
 
+    /// Lets urgent requests pass those that wait for memory.
+    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
+    pub(crate) fn prioritize(&self, is_urgent: super::IsUrgent) {
+        let _ = self.shared.is_urgent.set(is_urgent);
+    }
+
     /// Begins a drain: from now on, each response ends its connection.
     #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     pub(crate) fn end_keep_alive(&self) {

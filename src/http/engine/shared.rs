@@ -5,7 +5,6 @@
 //! no limit: it has at most one answer and a few signals for each connection, and the number of
 //! connections is limited.
 
-use super::Handler;
 use super::budget::{ByteBudget, ScratchFiles};
 use super::config::{
     Counters, DISK_WRITERS_MAX, EngineConfig, REFUSALS_MAX, SCRATCH_BYTES_MAX, count,
@@ -19,12 +18,13 @@ use super::pool::WorkerPool;
 use super::responder::Answer;
 use super::slots::{ConnToken, EVICT, NEVER, Phase, RESUME, Slots};
 use super::spare::Spare;
+use super::{Handler, IsUrgent};
 use crate::sys::budget;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 /// The number under which the poller reports the queue of jobs. No connection has this number.
@@ -43,6 +43,7 @@ pub struct EngineShared {
     pub config: EngineConfig,
     pub counters: Arc<Counters>,
     pub handler: Arc<dyn Handler>,
+    pub(super) is_urgent: OnceLock<IsUrgent>,
     pub poller: Poller,
     pub slots: Slots,
     pub memory: Arc<ByteBudget>,
@@ -82,6 +83,7 @@ impl EngineShared {
         Ok(EngineShared {
             counters: Arc::new(Counters::default()),
             handler,
+            is_urgent: OnceLock::new(),
             poller,
             slots: Slots::new(config.connections_max + REFUSALS_MAX),
             memory: ByteBudget::common(budget::get().common_bytes / 3 * 2),

@@ -79,6 +79,9 @@ impl Engine {
         super::Executor::default()
     }
 
+    /// No request waits for memory here.
+    pub(crate) fn prioritize(&self, _: super::IsUrgent) {}
+
     /// The crate gives no access to its connections, so they end only with the stop.
     pub(crate) fn end_keep_alive(&self) {}
 

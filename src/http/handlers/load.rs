@@ -4,8 +4,8 @@
 use super::{body, cannot_read_body, foreign_dump, source, start, write_options};
 use crate::command::{Request, Statement};
 use crate::coordinator::{
-    ADVICE_JOINED, Error, LoadRequest, LoadSource, LoadStart, Written, is_database, is_joined_text,
-    is_packed,
+    ADVICE_JOINED, Coordinator, Error, LoadRequest, LoadSource, LoadStart, Written, is_database,
+    is_joined_text, is_packed,
 };
 use crate::http::engine::{Body, Response};
 use crate::http::errors;
@@ -17,13 +17,18 @@ use crate::text::script;
 /// Longer SQL goes through the log in parts. Shorter SQL is one entry, and waits for no other load.
 const ENTRY_SQL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-pub fn handle(mut call: ApiCall, reply: ApiReply) {
+pub fn handle(call: ApiCall, reply: ApiReply) {
+    serve(call, reply, None);
+}
+
+/// Without a `coordinator`, SQL must fit into one log entry.
+pub(crate) fn serve(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
     match start(&call.request.body).map(|start| is_database(&start)) {
         Ok(true) => {
             let source = source(&mut call);
             load_file(call, source, reply);
         }
-        Ok(false) => load_sql(call, reply),
+        Ok(false) => load_sql(call, reply, coordinator),
         Err(error) => reply.send(cannot_read_body(&error)),
     }
 }
@@ -55,7 +60,7 @@ fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
     backend.load_file(request, done);
 }
 
-fn load_sql(mut call: ApiCall, reply: ApiReply) {
+fn load_sql(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
     if let Some(refusal) = foreign_dump(&call.request.body) {
         return reply.send(refusal);
     }
@@ -70,19 +75,20 @@ fn load_sql(mut call: ApiCall, reply: ApiReply) {
         };
     }
     let entry_bytes_max = ENTRY_SQL_BYTES_MAX.min(call.api.config.http.body_bytes_max);
-    if call.request.body.len() <= entry_bytes_max || !call.api.backend.stages_scripts() {
+    let is_long = call.request.body.len() > entry_bytes_max;
+    let Some(coordinator) = coordinator.filter(|it| is_long && it.stages_scripts()) else {
         return load_text(call, reply);
-    }
+    };
     let options = match write_options(&call) {
         Ok(options) => options,
         Err(answer) => return reply.send(answer),
     };
-    let (source, backend) = (source(&mut call), call.api.backend.clone());
+    let source = source(&mut call);
     let done = Box::new(move |start: Result<LoadStart, _>| {
         // As for a file, this runs on a worker.
         reply.send_with(move || text_loaded(&call, start.and_then(|start| start())));
     });
-    backend.load_script(source, options, done);
+    coordinator.load_script(source, options, done);
 }
 
 fn load_text(mut call: ApiCall, reply: ApiReply) {
