@@ -206,10 +206,13 @@ impl Consensus {
         self.proposals.waits_until = self.gathers_until().filter(|_| !is_begun);
         let mut at = 0;
         while at < self.proposals.held.len() {
+            let payload = &self.proposals.held[at].payload;
             // Validation gathers concurrent transactions by itself.
-            if self.proposals.waits_until.is_some()
-                && !codec::is_concurrent_commit(&self.proposals.held[at].payload)
-            {
+            if self.proposals.waits_until.is_some() && !codec::is_concurrent_commit(payload) {
+                // Its transaction has held the write lock, so no later commit may overtake it.
+                if codec::lock_id(payload).is_some() {
+                    break;
+                }
                 at += 1;
                 continue;
             }

@@ -178,6 +178,25 @@ fn the_lock_is_granted_when_the_writes_before_it_are_committed_and_holds_later_o
 }
 
 #[test]
+fn no_concurrent_commit_overtakes_the_lock_holder_while_a_batch_is_gathered() {
+    let mut bench = Bench::new();
+    let base = bench.ask_for_lock(7).try_recv().unwrap().unwrap();
+    let Action::Commit(mut concurrent) = commit(8, base, false) else { unreachable!() };
+    (concurrent.is_concurrent, concurrent.steps[0].rowids) = (true, Some(Vec::new()));
+    bench.propose(&Action::Commit(concurrent));
+    // The lock does not hold back a barrier. The holder's commit comes 1 ms later, and must wait.
+    bench.propose(&Action::Barrier);
+    bench.now -= Duration::from_millis(4);
+    bench.propose(&commit(7, base, false));
+    assert_eq!(bench.seeds(), [0]);
+    bench.round([]);
+    assert_eq!(bench.seeds(), [0, 7]);
+    bench.sync();
+    bench.apply();
+    assert_eq!(bench.groups, [[8]]);
+}
+
+#[test]
 fn the_lease_runs_from_the_grant_and_from_each_renewal() {
     let mut bench = Bench::new();
     bench.propose(&write());
