@@ -5,6 +5,7 @@
 use crate::net::call::{CallAnswer, not_ready};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How many requests may run at once. There are more only if other nodes do not wait for their
 /// answers.
@@ -17,16 +18,25 @@ pub type Answered = Box<dyn FnOnce(CallAnswer) + Send>;
 /// Runs requests, each on its own thread.
 #[derive(Default)]
 pub struct AdminThreads {
-    /// Each running request holds a clone, which is dropped also after a panic.
-    running: Arc<()>,
+    running_count: Arc<AtomicUsize>,
+}
+
+/// One running request. It no longer counts when this is dropped, also after a panic.
+struct RunningRequest(Arc<AtomicUsize>);
+
+impl Drop for RunningRequest {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
 }
 
 impl AdminThreads {
     /// Runs `work` on a thread and passes its answer on. Answers "not ready" if too many requests
     /// are running.
     pub fn run(&self, answered: Answered, work: impl FnOnce() -> CallAnswer + Send + 'static) {
-        let running = Arc::clone(&self.running);
-        if Arc::strong_count(&running) - 1 > REQUESTS_MAX {
+        let before = self.running_count.fetch_add(1, Ordering::AcqRel);
+        let running = RunningRequest(Arc::clone(&self.running_count));
+        if before >= REQUESTS_MAX {
             return answered(not_ready("too many requests about the membership at once"));
         }
         // Shared with the thread, so that there is still an answer if the thread cannot be started.

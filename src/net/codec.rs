@@ -142,7 +142,9 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
         Call::Remove { id } => put_text(tagged(out, 6), id)?,
         Call::StepDown { target, wait } => {
             out.push(7);
-            put_presence(out, target).map_or(Ok(()), |target| put_text(out, target))?;
+            if let Some(target) = put_presence(out, target) {
+                put_text(out, target)?;
+            }
             out.push(u8::from(*wait));
         }
         Call::Write(WriteCall { payload }) => put_bytes(tagged(out, 8), payload),
@@ -216,7 +218,9 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
             put_u64(out, commit_index.0);
             out.push(u8::from(*is_leader));
             for cluster in [cluster, recovering] {
-                put_presence(out, cluster).inspect(|cluster| put_cluster(out, **cluster));
+                if let Some(cluster) = put_presence(out, cluster) {
+                    put_cluster(out, *cluster);
+                }
             }
             put_u64(out, term.0);
             put_log_id(out, *log_end);
@@ -229,11 +233,15 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
         CallAnswer::Readable { term, index, logged } => {
             put_u64(tagged(out, 5), term.0);
             put_u64(out, index.0);
-            put_presence(out, logged).inspect(|index| put_u64(out, index.0));
+            if let Some(index) = put_presence(out, logged) {
+                put_u64(out, index.0);
+            }
         }
         CallAnswer::Hash(hash) => {
             out.push(6);
-            put_presence(out, hash).inspect(|hash| out.extend_from_slice(*hash));
+            if let Some(hash) = put_presence(out, hash) {
+                out.extend_from_slice(hash);
+            }
         }
         CallAnswer::Fate(fate) => out.extend_from_slice(&[
             10,

@@ -125,21 +125,28 @@ impl Discovery for Dns {
             "last_contact": last_contact(last.answered),
             "last_addresses": last.addresses,
         });
+        let mut put = |key: &str, value: Value| status[key] = value;
         if let Some(error) = &last.error {
-            status["last_error"] = json!(error);
+            put("last_error", json!(error));
         }
-        let (mode, name, (key, value), asked) = match &self.question {
+        let asked = match &self.question {
             Question::Services { name, service } => {
-                ("dns-srv", name, ("service", json!(service)), service_name(name, service))
+                put("mode", json!("dns-srv"));
+                put("name", json!(name));
+                put("service", json!(service));
+                service_name(name, service)
             }
             Question::Addresses { name, port } => {
-                ("dns", name, ("port", json!(port)), name.clone())
+                put("mode", json!("dns"));
+                put("name", json!(name));
+                put("port", json!(port));
+                name.clone()
             }
             Question::Listed(_) => return None,
         };
-        (status["mode"], status["name"], status[key]) = (json!(mode), json!(name), value);
+        put("dns_name", json!(asked));
         // rqlite's key has this colon, and scripts may read it.
-        (status["dns_name"], status["dns_name:"]) = (json!(asked), json!(asked));
+        put("dns_name:", json!(asked));
         Some(status)
     }
 }
