@@ -36,6 +36,8 @@ pub struct Operation {
     pub ids: Vec<(i64, i64)>,
     /// It must see all that any client had seen before it began.
     pub is_linearizable: bool,
+    /// It must see all writes that were acknowledged before it began.
+    pub sees_acknowledged: bool,
     /// It must see this value.
     pub follows: Option<Item>,
 }
@@ -63,12 +65,17 @@ pub fn check(history: &[Operation], items: &[Item]) -> Result<(), String> {
     moments.sort_by_key(|(moment, _)| *moment);
     // How many values some client has seen, and for each operation how many it will have seen.
     let (mut seen, mut sees) = (0, BTreeMap::new());
+    // A replica may show a committed write before the leader has applied and acknowledged it.
+    let mut acknowledged = 0;
     for (moment, operation) in moments {
         if moment == operation.began {
-            let count = order.position(operation, seen);
+            let count = order.position(operation, seen, acknowledged);
             sees.insert(operation.began, count.map_err(|why| format!("{why}: {operation:?}"))?);
         } else if operation.outcome == Outcome::Succeeded {
             seen = seen.max(sees[&operation.began]);
+            if !operation.writes.is_empty() {
+                acknowledged = acknowledged.max(sees[&operation.began]);
+            }
         }
     }
     Ok(())
@@ -95,8 +102,13 @@ pub fn check_rowids(history: &[Operation], rows: &[(i64, i64)]) -> Result<(), St
 
 impl Order<'_> {
     /// The least number of values that the database had after the operation. When it began, some
-    /// client had seen `seen` values.
-    fn position(&self, operation: &Operation, seen: usize) -> Result<usize, &'static str> {
+    /// client had seen `seen` values, and writes up to `acknowledged` had their answer.
+    fn position(
+        &self,
+        operation: &Operation,
+        seen: usize,
+        acknowledged: usize,
+    ) -> Result<usize, &'static str> {
         let positions: Vec<_> = operation.writes.iter().map(|it| self.positions.get(it)).collect();
         let first = positions.first().copied().flatten().copied();
         if positions.iter().zip(0..).any(|(it, n)| it.copied() != first.map(|first| first + n)) {
@@ -121,7 +133,11 @@ impl Order<'_> {
             (Outcome::Succeeded, None) => {
                 let own =
                     operation.follows.and_then(|it| self.positions.get(&it)).map_or(0, |at| at + 1);
-                let needed = if operation.is_linearizable { seen } else { own };
+                let needed = match (operation.is_linearizable, operation.sees_acknowledged) {
+                    (true, _) => seen,
+                    (false, true) => acknowledged,
+                    (false, false) => own,
+                };
                 match least.max(needed) {
                     _ if least > most => Err("serializability: the reads are of no single state"),
                     count if count > most => Err("linearizability: a read is stale"),
@@ -176,6 +192,11 @@ fn each_anomaly_is_named_and_a_sound_history_has_none() {
         (operation(20, &[(0, &[1, 5])], &[]), &[a], "not committed"),
         (operation(20, &[(0, &[]), (1, &[2])], &[]), &[a, b], "no single state"),
         (stale.clone(), &[a], "stale"),
+        (
+            Operation { is_linearizable: false, sees_acknowledged: true, ..stale.clone() },
+            &[a],
+            "stale",
+        ),
         (Operation { is_linearizable: false, follows: Some(a), ..stale }, &[a], "stale"),
     ] {
         let found = judge(second, items);

@@ -109,8 +109,8 @@ struct Client {
 
 pub struct Workload {
     clients: Vec<Client>,
-    /// Nothing is wrong with the cluster. Then weak reads are linearizable too, and nothing may
-    /// fail but a transaction that began without the write lock.
+    /// Nothing is wrong with the cluster. Then weak reads see all acknowledged writes, and nothing
+    /// may fail but a transaction that began without the write lock.
     is_calm: bool,
     /// The longest time between two requests of a client.
     think: Duration,
@@ -235,8 +235,8 @@ impl Client {
         ]);
         let written = self.written.filter(|_| level == None && world.rng.percent(50));
         self.operation.follows = written.map(|(item, _)| item);
-        self.operation.is_linearizable =
-            matches!(level, Linearizable | Strong) || (is_calm && level == Weak);
+        self.operation.is_linearizable = matches!(level, Linearizable | Strong);
+        self.operation.sees_acknowledged = is_calm && level == Weak;
         // The list that has just been written is the likeliest to be stale.
         let list = match self.written {
             Some(((list, _), _)) if world.rng.percent(70) => list,
