@@ -337,13 +337,15 @@ fn stop_and_skip_an_endless_write(level: u8) {
 fn replaying_a_long_log_uses_little_memory() {
     const VALUE_BYTES: usize = 500_000;
     const VALUES: usize = 110;
-    const RSS_BYTES_MAX: u64 = 48 << 20;
+    const GROWTH_BYTES_MAX: u64 = 24 << 20;
     let dir = TempDir::new("replay-memory");
     let data = dir.path().join("data");
     // The page cache follows the budget.
     let flags = ["-raft-snap=1000000", "-raft-snap-wal-size=0", "-memory-budget=64MB"];
     let launch = Launch::new(&data, &flags);
     let mut node = launch.start();
+    // Most of this is the program's code, whose size depends on the build.
+    let empty = node.usage().peak_rss_bytes;
     node.execute(r#"["CREATE TABLE t(n INTEGER PRIMARY KEY, x TEXT)"]"#);
     let mut client = node.client();
     for n in 0..VALUES {
@@ -358,13 +360,13 @@ fn replaying_a_long_log_uses_little_memory() {
         std::fs::remove_file(data.join(file)).expect("the file was there");
     }
     let node = launch.start();
-    let peak = node.usage().peak_rss_bytes;
+    let growth = node.usage().peak_rss_bytes.saturating_sub(empty);
     assert_eq!(node.number("SELECT sum(length(x)) FROM t"), (VALUE_BYTES * VALUES) as i64);
     println!(
-        "{} MB of log replayed in {:?}, at most {} MB",
+        "{} MB of log replayed in {:?}, with {} MB more memory",
         (VALUES * VALUE_BYTES) >> 20,
         node.ready_after,
-        peak >> 20
+        growth >> 20
     );
-    assert!(peak < RSS_BYTES_MAX, "the replay took {} MB", peak >> 20);
+    assert!(growth < GROWTH_BYTES_MAX, "the replay took {} MB", growth >> 20);
 }
