@@ -10,9 +10,9 @@ use crate::command::Action;
 use crate::node::NodeHandle;
 pub use crate::node::epoch::{EntryHash, Mark, kind_byte};
 use crate::node::log_read::LogReadError;
+use crate::sys::oneshot;
 use crate::text::size::friendly;
 use crate::text::time::utc_us;
-use crossbeam_channel::bounded;
 use raft::{Index, LogId, LogRange, Term};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -104,8 +104,8 @@ fn confirm_leader(node: &NodeHandle) -> Option<Term> {
 
 /// Waits until this node has applied everything that any leader has committed, if it leads.
 pub fn apply_committed(node: &NodeHandle) -> Result<(), BackupError> {
-    let (done_tx, done_rx) = bounded(1);
-    node.apply_committed(Box::new(move |index| drop(done_tx.send(index))));
+    let (done, done_rx) = oneshot::channel();
+    node.apply_committed(done);
     match done_rx.recv_timeout(QUORUM_TIME_MAX) {
         Ok(applied) => applied.map(drop).map_err(BackupError::other),
         Err(_) => Err(BackupError::Failed("no majority of the nodes answers".into())),
@@ -115,8 +115,8 @@ pub fn apply_committed(node: &NodeHandle) -> Result<(), BackupError> {
 /// Appends an entry that changes nothing. Without it, an idle cluster would look like an ancestor
 /// of its clone.
 pub fn distinguish(node: &NodeHandle) {
-    let (done_tx, done_rx) = bounded(1);
-    node.propose(Action::Barrier, Box::new(move |outcome| drop(done_tx.send(outcome))));
+    let (done, done_rx) = oneshot::channel();
+    node.propose(Action::Barrier, done);
     // If it fails, the alarm stays.
     let _ = done_rx.recv_timeout(QUORUM_TIME_MAX);
 }

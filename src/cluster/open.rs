@@ -59,13 +59,6 @@ impl<E: Into<StoreError>> From<E> for StartError {
     }
 }
 
-/// Released signatures have a text as their error.
-impl From<StartError> for String {
-    fn from(error: StartError) -> String {
-        error.to_string()
-    }
-}
-
 /// The log and the database of a node.
 pub(crate) trait Files: Send {
     /// Opens them, or creates them.

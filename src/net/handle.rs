@@ -16,6 +16,7 @@ use super::shared::NetState;
 use super::snapshot_out::{self, SnapshotSender};
 use super::traffic::LinkFigures;
 use crate::auth::Callers;
+use crate::sys::oneshot;
 use crate::tls::NodeTls;
 use raft::{Envelope, NodeId};
 use std::collections::HashMap;
@@ -180,9 +181,8 @@ impl NetHandle {
         call: impl Into<CallWithCredentials>,
         timeout: Duration,
     ) -> Result<CallAnswer, CallError> {
-        let (outcome_tx, outcome_rx) = crossbeam_channel::bounded(1);
-        let done = move |outcome| drop(outcome_tx.send(outcome));
-        self.call(address, call, timeout, Box::new(done));
+        let (done, outcome_rx) = oneshot::channel();
+        self.call(address, call, timeout, done);
         outcome_rx
             .recv()
             .unwrap_or_else(|_| Err(CallError::Unknown("the call was given up".to_owned())))

@@ -20,6 +20,7 @@ use crate::node::NodeHandle;
 use crate::node::epoch::Cause;
 use crate::sys::cancel::Cancel;
 use crate::sys::durable;
+use crate::sys::oneshot;
 use crate::telemetry::vars;
 use crate::text::duration;
 use crossbeam_channel::{RecvTimeoutError, bounded};
@@ -237,8 +238,8 @@ fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<
         idempotency_key: None,
         is_first: true,
     };
-    let (tx, rx) = bounded(1);
-    coordinator.load_file(request, Box::new(move |start| drop(tx.send(start))));
+    let (done, rx) = oneshot::channel();
+    coordinator.load_file(request, done);
     let start = rx.recv().map_err(BackupError::other)?.map_err(BackupError::other)?;
     let (tx, rx) = bounded(1);
     Builder::new().name("restore".into()).spawn(move || drop(tx.send(start())))?;

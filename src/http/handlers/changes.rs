@@ -19,6 +19,7 @@ use crate::http::reply::{self, ApiReply};
 use crate::http::{headers, results};
 use crate::json::{Values, write_change};
 use crate::node::change_list;
+use crate::sys::oneshot;
 use raft::Index;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -316,8 +317,7 @@ impl Answers {
 
     /// Answers the query from this node's replica.
     fn answer(&self) -> Response {
-        let (permit_tx, permit_rx) = crossbeam_channel::bounded(1);
-        let done = Box::new(move |permit| drop(permit_tx.send(permit)));
+        let (done, permit_rx) = oneshot::channel();
         self.call.api.backend.permit_read(&self.options, done);
         match permit_rx.try_recv() {
             Ok(permit) => results::read(&self.call, permit, &self.request, &self.options),

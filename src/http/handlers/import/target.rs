@@ -2,8 +2,8 @@
 
 use crate::command::{Parameter, Request, Statement, StatementResult, Value};
 use crate::coordinator::{Backend, Error, ReadOptions, ReadPermit};
+use crate::sys::oneshot;
 use crate::tabular::{Database, Message, Sql, TableColumn, Target, WriteError, WriteResult};
-use crossbeam_channel::bounded;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -68,8 +68,8 @@ impl Cluster {
 impl Database for Cluster {
     fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
         self.wait_for_leader();
-        let (permit_tx, permit_rx) = bounded(1);
-        self.backend.permit_read(&self.options, Box::new(move |it| drop(permit_tx.send(it))));
+        let (done, permit_rx) = oneshot::channel();
+        self.backend.permit_read(&self.options, done);
         let permit = permit_rx.recv().unwrap_or_else(|_| Err(stopping()));
         let sql = Sql { text: sql.to_owned(), values: &[] };
         let rows = permit.and_then(|permit| self.read(&permit, sql));
@@ -98,8 +98,7 @@ impl Target for Cluster {
 
     fn write(&mut self, request: Request, transaction: bool) -> WriteResult {
         self.wait_for_leader();
-        let (done_tx, done_rx) = bounded(1);
-        let done = Box::new(move |written| drop(done_tx.send(written)));
+        let (done, done_rx) = oneshot::channel();
         self.backend.execute(Request { transaction, ..request }, &self.options, done);
         let written = done_rx.recv().unwrap_or_else(|_| Err(stopping()));
         let count = |result| match result {
