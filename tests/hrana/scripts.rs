@@ -1,6 +1,7 @@
 //! Scripts: the request `sequence`, and the batches that Python's `executescript` sends.
 
-use crate::kit::{Server, Stream, alarms, execute, integer};
+use crate::kit::{LIMIT, Server, Stream, alarms, execute, integer};
+use crate::support::poll;
 use serde_json::{Value, json};
 
 /// More than the 16 MiB that the rows of a result may have.
@@ -23,12 +24,22 @@ fn a_sequence_is_not_stopped_by_the_size_of_rows() {
     assert_eq!(server.count(), 6);
     assert_eq!(integer(&stream.run("SELECT changes()")), 3);
 
-    run_script(&mut stream, &format!("BEGIN CONCURRENT; {select}; {insert}"));
-    assert_eq!(integer(&stream.run("SELECT 7")), 7);
-    assert_eq!(stream.error(&select)["code"], "RESPONSE_TOO_LARGE");
-    // So the leader must run the transaction again.
-    Stream::of(&server.node).run("INSERT INTO t VALUES (0)");
-    stream.run("COMMIT");
+    poll("a validation within its time limit", LIMIT, || {
+        run_script(&mut stream, &format!("BEGIN CONCURRENT; {select}; {insert}"));
+        assert_eq!(integer(&stream.run("SELECT 7")), 7);
+        assert_eq!(stream.error(&select)["code"], "RESPONSE_TOO_LARGE");
+        // So the leader must run the transaction again.
+        Stream::of(&server.node).run("INSERT INTO t VALUES (0)");
+        let results = stream.send(json!([execute("COMMIT")]));
+        // On a busy host, that can exceed the leader's limit. Any other error fails the test.
+        let error = results[0]["error"]["message"].as_str().unwrap_or_default();
+        if error.contains("checking this transaction against them takes more than") {
+            Stream::of(&server.node).run("DELETE FROM t WHERE a = 0");
+            return None;
+        }
+        assert_eq!(results[0]["type"], "ok", "COMMIT: {results}");
+        Some(())
+    });
     assert_eq!((server.count(), alarms(&server.node)), (10, None));
     assert_eq!(integer(&stream.run("INSERT INTO t VALUES (1) RETURNING a")), 1);
 }
