@@ -142,8 +142,9 @@ impl Write {
         match answer {
             Ok(CallAnswer::Written { id, outcome }) => match Outcome::decode(&outcome) {
                 Ok(outcome) => self.applied(AppliedEntry { id, outcome }, Some(leader)),
-                Err(error) => self
-                    .fail(Error::Request(format!("the leader's answer cannot be read: {error}"))),
+                Err(error) => {
+                    self.misunderstood(format!("the leader's answer cannot be read: {error}"))
+                }
             },
             Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
             Ok(CallAnswer::Failed(failure)) => match failure.kind {
@@ -157,9 +158,7 @@ impl Write {
                 FailureKind::NotReady => self.later(now, Error::Request(failure.text)),
                 FailureKind::Unknown => self.lost(now, Error::Request(failure.text)),
             },
-            Ok(_) => {
-                self.fail(Error::Request("the leader gave an answer to another question".into()))
-            }
+            Ok(_) => self.misunderstood("the leader gave an answer to another question".into()),
             Err(CallError::NotSent(text)) => self.later(now, Error::Request(text)),
             Err(CallError::Unknown(text)) => self.lost(now, Error::Request(text)),
         }
@@ -207,6 +206,12 @@ impl Write {
             return Step::DrawId { after: self.began_at };
         }
         self.later(now, why)
+    }
+
+    /// The leader may have applied the write. Another attempt would get the same useless answer.
+    fn misunderstood(&mut self, why: String) -> Step {
+        self.open = true;
+        self.fail(Error::Request(why))
     }
 
     /// Tries again soon. If no time is left, fails with `why`.

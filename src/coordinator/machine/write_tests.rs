@@ -59,6 +59,18 @@ fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
 }
 
 #[test]
+fn an_unreadable_answer_makes_the_outcome_unknown() {
+    let now = Instant::now();
+    let mut write = write(now, Some(b"k"));
+    forward(&mut write, now);
+    let id = LogId { term: Term(1), index: Index(90) };
+    let answer = Ok(CallAnswer::Written { id, outcome: Vec::new() });
+    let text = error(write.answered(now, answer, String::new()));
+    assert!(text.starts_with("the leader's answer cannot be read: "), "{text}");
+    assert!(text.ends_with("(outcome unknown: ask again with Idempotency-Key k)"), "{text}");
+}
+
+#[test]
 fn an_id_that_is_too_old_is_replaced_only_if_no_attempt_may_have_been_applied() {
     let now = Instant::now();
     let mut write = write(now, None);
