@@ -39,6 +39,9 @@ program=$work/ferrolite-$arch
     # Zig strips everything or nothing, and backtraces need the symbol table.
     OPENSSL_NO_VENDOR=0 CARGO_PROFILE_RELEASE_STRIP=none CFLAGS="-g0 ${CFLAGS-}" \
         cargo zigbuild --locked --release --target "$target.$glibc" --target-dir "$work/cargo"
-    "$gnu-strip" --strip-debug -o "$program" "$work/cargo/$target/release/ferrolite"
+    linked=$work/cargo/$target/release/ferrolite
+    # A backtrace names only functions. The symbols of data would add half a megabyte.
+    "$gnu-readelf" --syms --wide "$linked" | awk '$4 == "FUNC" { print $8 }' >"$program.functions"
+    "$gnu-objcopy" --strip-all --keep-symbols="$program.functions" "$linked" "$program"
 } >&2
 echo "$program"
