@@ -19,8 +19,10 @@ impl Level {
     pub const THIRD: Level = Level(3);
     /// The leader alone decides whether a transaction commits.
     pub const FOURTH: Level = Level(4);
+    /// The result of an entry depends only on the entry and the database.
+    pub const FIFTH: Level = Level(5);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: Level = Level::FOURTH;
+    pub const NEWEST: Level = Level::FIFTH;
 }
 
 impl Default for Level {
