@@ -168,7 +168,7 @@ pub const FLAGS: &[Flag] = &[
     ours("db-read-timeout", Duration(5 * MINUTE), Sqlite,
         "Statement timeout of reads, also when the client sets none; 0 means no limit."),
     ours("db-write-timeout", Duration(0), Sqlite,
-        "Statement timeout of writes, in wall-clock time; 0 means no limit. Loads are exempt. The leader's value applies."),
+        "Longest time for which a write or transaction may run SQL while it holds up other writes; 0 means no limit. Loads are exempt."),
     row("disco-config", Text(""), Discovery, Active,
         "Configuration of the discovery service: JSON text, or the path of a file that holds it."),
     row("disco-key", Text("rqlite"), Discovery, Active,

@@ -4,7 +4,8 @@
 //! From feature level 4 on, a statement is long once it has taken [`LONG_STEPS`] steps of its own,
 //! which is the same on all replicas. It then commits only after the leader has logged that it is
 //! done, and the leader may log that it is cancelled instead (`node::consensus::decisions`).
-//! `apply::supervision` is the applier's side.
+//! From level 5 on, inner steps count too, and so do some of an entry's short statements, which
+//! serve as cancellation points. `apply::supervision` is the applier's side, and has these rules.
 
 use super::slow::beginning;
 use crate::command::{Decision, Ending, RequestId, StatementId};
@@ -26,6 +27,22 @@ const SQL_BYTES_MAX: usize = 1024;
 /// How often a replica reminds the leader that it waits for a decision.
 pub(crate) const REMINDER_INTERVAL: Duration = Duration::from_secs(3);
 
+/// What a request to cancel, or a timeout, refers to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Scope {
+    #[default]
+    Statement,
+    /// It takes effect at the entry's next statement that can be cancelled.
+    Entry,
+}
+
+/// How an entry is supervised.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Terms {
+    pub cancellation: Scope,
+    pub timeout: Option<Scope>,
+}
+
 /// The statement that the applier runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Running {
@@ -36,8 +53,9 @@ pub(crate) struct Running {
     /// When its entry began.
     pub entry_since: Instant,
     pub sql: String,
-    /// It is long, and has no decision yet.
+    /// The leader can cancel it, or its entry has cancellation points.
     pub is_cancellable: bool,
+    pub cancellation: Scope,
 }
 
 /// A long statement that has no committed decision.
@@ -46,6 +64,8 @@ pub(crate) struct OpenCase {
     pub statement: StatementId,
     pub has_ended: bool,
     pub is_unwanted: bool,
+    /// Its entry had used up `-db-write-timeout` before it began.
+    pub is_late: bool,
     /// When `-db-write-timeout` is over.
     pub deadline: Option<Instant>,
 }
@@ -72,6 +92,8 @@ pub(crate) enum Cancellation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
+    /// No steps are counted for it.
+    Uncounted,
     Short,
     Long,
     /// It is long, and waits for its decision.
@@ -82,14 +104,17 @@ enum Phase {
 struct Statement {
     id: StatementId,
     since: Instant,
+    entry_since: Instant,
     phase: Phase,
+    /// It is so long that every replica waits for its decision.
+    is_cancellable: bool,
 }
 
 #[derive(Default)]
 struct State {
     entry: LogId,
     request: Option<RequestId>,
-    has_timeout: bool,
+    terms: Terms,
     entry_since: Option<Instant>,
     running: Option<Statement>,
     sql: String,
@@ -118,7 +143,31 @@ impl State {
     }
 
     fn undecided(&self) -> Option<Statement> {
-        self.running.filter(|it| it.phase != Phase::Short && self.ending(it.id).is_none())
+        let is_long = |it: &Statement| matches!(it.phase, Phase::Long | Phase::Ended);
+        self.running.filter(|it| is_long(it) && self.ending(it.id).is_none())
+    }
+
+    /// The statements at which a request to cancel this one can take effect.
+    fn reach(&self, id: StatementId) -> RangeInclusive<StatementId> {
+        match self.terms.cancellation {
+            Scope::Statement => id..=id,
+            Scope::Entry => id..=StatementId { number: u32::MAX, ..id },
+        }
+    }
+
+    fn has_cancelled(&self, reach: &RangeInclusive<StatementId>) -> bool {
+        self.cancellations.iter().any(|it| reach.contains(&it.statement))
+    }
+
+    /// A request cancels one statement: the rest of an entry of queued writes belongs to others.
+    fn is_unwanted(&self, id: StatementId) -> bool {
+        let reach = self.unwanted.map(|unwanted| self.reach(unwanted));
+        reach.is_some_and(|reach| reach.contains(&id) && !self.has_cancelled(&reach))
+    }
+
+    /// The last long statement, if it belongs to the current entry.
+    fn long_of_entry(&self) -> Option<&Statement> {
+        self.last_long.as_ref().filter(|it| it.id.entry == self.entry.index)
     }
 
     fn next(&mut self) -> Next {
@@ -159,34 +208,41 @@ impl Applying {
         self.is_replay
     }
 
-    pub(super) fn entry_begins(&self, id: LogId, request: Option<&RequestId>, has_timeout: bool) {
+    pub(super) fn entry_begins(&self, id: LogId, request: Option<&RequestId>, terms: Terms) {
         let mut state = self.state.lock();
-        if state.entry != id {
-            state.entry_since = None;
+        if std::mem::replace(&mut state.entry, id) != id {
+            state.entry_since = state.long_of_entry().map(|it| it.entry_since);
         }
-        (state.entry, state.has_timeout, state.running) = (id, has_timeout, None);
+        (state.terms, state.running) = (terms, None);
         state.request = request.cloned();
     }
 
-    pub(super) fn statement_begins(&self, sql: &str, number: u32) -> StatementId {
+    /// Shows an entry whose work is no SQL, and cannot be cancelled.
+    pub fn show(&self, id: LogId, request: Option<&RequestId>, work: &str) {
+        self.entry_begins(id, request, Terms::default());
+        self.statement_begins(work, 0, false);
+    }
+
+    pub(super) fn statement_begins(&self, sql: &str, number: u32, is_counted: bool) -> StatementId {
         let mut state = self.state.lock();
         let id = StatementId { entry: state.entry.index, number };
         let earlier = state.last_long.filter(|it| it.id == id);
         let since = earlier.map_or_else(clock::now, |it| it.since);
-        state.entry_since.get_or_insert(since);
-        state.running = Some(Statement { id, since, phase: Phase::Short });
+        let entry_since = *state.entry_since.get_or_insert(since);
+        let phase = if is_counted { Phase::Short } else { Phase::Uncounted };
+        state.running = Some(Statement { id, since, entry_since, phase, is_cancellable: false });
         state.sql.clear();
         state.sql.push_str(beginning(sql, SQL_BYTES_MAX));
         id
     }
 
-    pub(super) fn statement_is_long(&self) {
-        self.enter(Phase::Long);
+    pub(super) fn statement_is_long(&self, is_cancellable: bool) {
+        self.advance(|it| (it.phase, it.is_cancellable) = (Phase::Long, is_cancellable));
     }
 
-    fn enter(&self, phase: Phase) {
+    fn advance(&self, change: impl FnMut(&mut Statement)) {
         let mut state = self.state.lock();
-        state.running.iter_mut().for_each(|running| running.phase = phase);
+        state.running.iter_mut().for_each(change);
         state.last_long = state.running;
         self.is_eventful.store(true, Ordering::Release);
         drop(state);
@@ -231,7 +287,7 @@ impl Applying {
     }
 
     pub fn end_statement(&self) {
-        self.enter(Phase::Ended);
+        self.advance(|it| it.phase = Phase::Ended);
     }
 
     pub(super) fn suspend(&self, id: StatementId) {
@@ -277,14 +333,18 @@ impl Applying {
 
     pub fn current(&self) -> Option<Running> {
         let state = self.state.lock();
+        let cancellation = state.terms.cancellation;
+        let has_points = cancellation == Scope::Entry && state.long_of_entry().is_some();
         state.running.map(|running| Running {
             entry: state.entry,
             statement: running.id.number,
             request: state.request.clone(),
             since: running.since,
-            entry_since: state.entry_since.unwrap_or(running.since),
+            entry_since: running.entry_since,
             sql: state.sql.clone(),
-            is_cancellable: state.undecided().is_some(),
+            is_cancellable: state.undecided().is_some_and(|it| it.is_cancellable)
+                || has_points && running.phase != Phase::Uncounted,
+            cancellation,
         })
     }
 
@@ -295,12 +355,19 @@ impl Applying {
 
     pub fn open_case(&self) -> Option<OpenCase> {
         let state = self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock())?;
-        let timeout = state.timeout.filter(|_| state.has_timeout);
-        state.undecided().map(|running| OpenCase {
+        let running = state.undecided()?;
+        let since =
+            state.terms.timeout.filter(|_| running.is_cancellable).map(|scope| match scope {
+                Scope::Statement => running.since,
+                Scope::Entry => running.entry_since,
+            });
+        let deadline = since.and_then(|since| since.checked_add(state.timeout?));
+        Some(OpenCase {
             statement: running.id,
             has_ended: running.phase == Phase::Ended,
-            is_unwanted: state.unwanted == Some(running.id),
-            deadline: timeout.and_then(|timeout| running.since.checked_add(timeout)),
+            is_unwanted: running.is_cancellable && state.is_unwanted(running.id),
+            is_late: deadline.is_some_and(|deadline| deadline <= running.since),
+            deadline,
         })
     }
 
@@ -352,34 +419,41 @@ impl Applying {
         self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock().reminded.take())?
     }
 
-    /// Asks the leader's raft thread to cancel the statement as soon as it is long.
+    /// Asks the leader's raft thread to cancel the statement as soon as it can.
     pub fn ask_to_cancel(&self, id: StatementId) {
         let mut state = self.state.lock();
-        if state.running.is_some_and(|it| it.id == id) {
+        let reach = state.reach(id);
+        if state.running.is_some_and(|it| reach.contains(&it.id)) && !state.has_cancelled(&reach) {
             state.unwanted = Some(id);
             self.wake_raft.get().inspect(|wake| wake(()));
         }
     }
 
-    /// The same, and waits for the result: up to `patience` while the statement is short, and up
-    /// to `timeout` in all.
+    /// The same, and waits for the result: up to `patience` while one statement stays short, and
+    /// up to `timeout` in all. After [`Cancellation::Undecided`] the request stands.
     pub fn cancel(&self, id: StatementId, patience: Duration, timeout: Duration) -> Cancellation {
         self.ask_to_cancel(id);
         let (began, mut state) = (Instant::now(), self.state.lock());
+        let reach = state.reach(id);
         loop {
-            match (state.ending(id), state.running) {
-                (Some(Ending::Done), _) => return Cancellation::NotRunning,
-                (Some(_), _) => return Cancellation::Committed,
+            if state.has_cancelled(&reach) {
+                return Cancellation::Committed;
+            }
+            if state.ending(*reach.end()).is_some() {
+                return Cancellation::NotRunning;
+            }
+            let is_open = |it: Statement| reach.contains(&it.id) && state.ending(it.id).is_none();
+            let is_asked = state.unwanted.is_some_and(|it| state.reach(it).end() == reach.end());
+            match state.running {
+                _ if state.last_long.is_some_and(is_open) => {}
                 // Statements before it run again if its entry is applied alone.
-                (None, Some(running)) if state.unwanted == Some(id) && running.id <= id => {
-                    let has_been_long = state.last_long.is_some_and(|it| it.id == id);
-                    if !has_been_long && began.elapsed() >= patience {
+                Some(running) if is_asked && running.id <= *reach.end() => {
+                    if began.max(running.since).elapsed() >= patience {
                         state.unwanted = None;
                         return Cancellation::TooFewSteps;
                     }
                 }
-                (None, _) if state.last_long.is_some_and(|it| it.id == id) => {}
-                (None, _) => return Cancellation::NotRunning,
+                _ => return Cancellation::NotRunning,
             }
             if began.elapsed() >= timeout {
                 return Cancellation::Undecided;

@@ -10,7 +10,7 @@ use crate::command::{
 use raft::{Index, LogId, Term};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const SCHEMA: [&str; 7] = [
     "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, n)",
@@ -151,4 +151,70 @@ fn work_without_steps_cannot_be_cancelled() {
     let id = StatementId { entry: running.entry.index, number: running.statement };
     let ended = applying.cancel(id, Duration::ZERO, Duration::from_secs(60));
     assert_eq!(ended, Cancellation::TooFewSteps);
+}
+
+/// Applies the action as a leader does, with a `-db-write-timeout` that is over at once. Gives its
+/// results, and the statements that needed a decision.
+fn lead(node: &mut Node, action: &Action) -> (Vec<String>, Vec<Decision>) {
+    let (applying, entries) = (Arc::new(Applying::default()), entries(node, vec![action.clone()]));
+    applying.set_timeout(Some(Duration::ZERO));
+    std::thread::scope(|scope| {
+        let applier = scope.spawn(|| {
+            let _supervised = Supervised::by(&applying);
+            show(&node.writer.apply_batch_when(&entries, &|| ()).unwrap()[0])
+        });
+        let mut decisions = Vec::new();
+        while !applier.is_finished() {
+            std::thread::sleep(Duration::from_millis(1));
+            let Some(case) = applying.open_case() else { continue };
+            let ending = match case.deadline {
+                Some(deadline) if deadline <= Instant::now() => Ending::TimedOut,
+                _ if case.has_ended => Ending::Done,
+                _ => continue,
+            };
+            decisions.push(Decision { statement: case.statement, ending });
+            applying.decided(decisions.last().copied());
+        }
+        (applier.join().unwrap(), decisions)
+    })
+}
+
+#[test]
+fn inner_steps_and_many_short_statements_are_cancelled_alike_on_all_replicas_from_level_5_on() {
+    let short = "INSERT INTO log SELECT sum(n) FROM big WHERE rowid < 300";
+    let alternating = [short, BEFORE].repeat(300);
+    let index = "CREATE VIRTUAL TABLE found USING fts5(n, content = big)";
+    for action in [
+        execute(&["INSERT INTO found(found) VALUES('rebuild')"]),
+        execute(&["INSERT INTO log SELECT n FROM found LIMIT 1 OFFSET 300"; 200]),
+        execute(&alternating),
+        transaction(&alternating),
+        batch(&alternating),
+        transaction(&["INSERT INTO log VALUES(1)"; 12_000]),
+    ] {
+        let [mut old, mut leader, mut follower] =
+            [Level::FOURTH, Level::FIFTH, Level::FIFTH].map(|level| {
+                let mut node = replica(level);
+                node.execute(&[index]);
+                node
+            });
+        assert_eq!(lead(&mut old, &action).1, []);
+        let (results, decisions) = lead(&mut leader, &action);
+        assert!(results.concat().contains("-db-write-timeout"), "{:?}", results.last());
+        assert!(decisions.len() < 20, "{decisions:?}");
+
+        let applying = Arc::new(Applying::default());
+        applying.decided(decisions);
+        applying.blind_polls.store(u64::MAX, Ordering::Release);
+        let _supervised = Supervised::by(&applying);
+        let entries = entries(&follower, vec![action]);
+        assert_eq!(show(&follower.writer.apply_batch_when(&entries, &|| ()).unwrap()[0]), results);
+        let hash = |node: &Node| hash::of_connection(node.writer.connection()).unwrap();
+        assert_eq!(hash(&leader), hash(&follower));
+    }
+}
+
+#[test]
+fn an_ordinary_bulk_request_needs_no_decision() {
+    assert_eq!(lead(&mut replica(Level::FIFTH), &transaction(&[BEFORE; 5000])).1, []);
 }

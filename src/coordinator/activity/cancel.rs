@@ -9,7 +9,7 @@ use crate::auth::Callers;
 use crate::command::{Level, StatementId};
 use crate::coordinator::leader::Route;
 use crate::coordinator::{Coordinator, Error};
-use crate::db::applying::{Cancellation, Running};
+use crate::db::applying::{Cancellation, Running, Scope};
 use crate::node::NodeHandle;
 use crate::sys::{clock, oneshot};
 use crossbeam_channel::bounded;
@@ -35,15 +35,16 @@ const STEPS_WAIT_MAX: Duration = Duration::from_secs(1);
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A write that has run for so long, and is at a short statement, is taken to consist of such.
+/// Below feature level 5, it cannot be cancelled.
 const SHORT_STATEMENTS_TIME: Duration = Duration::from_secs(2);
 
 const TEXT_SHORT: &str = "the write cannot be cancelled: it is being applied, and consists of \
                           statements that end too quickly";
-const TEXT_FEW_STEPS: &str = "the statement cannot be cancelled: that takes a million steps of its \
-    own, and work such as VACUUM or the rebuild of a full-text index counts none";
+const TEXT_FEW_STEPS: &str = "the statement cannot be cancelled: that takes a million steps, and \
+                              work such as VACUUM or the load of a database file counts none";
 const TEXT_LEVEL: &str = "writes can be cancelled from feature level 4 on: upgrade all nodes";
-const TEXT_UNDECIDED: &str =
-    "outcome unknown: the cancellation is not committed yet; the cluster may lack a quorum";
+const TEXT_UNDECIDED: &str = "outcome unknown: the cancellation is not committed yet; the cluster may lack a quorum, or the \
+     write has not reached a point at which it can be cancelled";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
@@ -98,6 +99,12 @@ pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
     let id = applying_id(node, &running);
     let names_entry = refs_of(&running).iter().any(|it| it.name() == name);
     let entry_of = |id: &str| id.rsplit_once('-').map(|(entry, _)| entry.to_owned());
+    if running.cancellation == Scope::Entry && (names_entry || entry_of(&id) == entry_of(name)) {
+        // The statement that was listed may have ended long ago.
+        let listed = name.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
+        let statement = running.statement.min(listed.unwrap_or(u32::MAX));
+        return cancel_on_all_replicas(node, &Running { statement, ..running });
+    }
     let has_short_statements = !running.is_cancellable
         && clock::since(running.since) < POLL_INTERVAL
         && clock::since(running.entry_since) >= SHORT_STATEMENTS_TIME;

@@ -484,7 +484,7 @@ impl Applier {
         progress: EntryProgress,
         is_alone: bool,
     ) -> Result<(), Fatal> {
-        supervision::entry_begins(id, command);
+        supervision::entry_begins(id, command, self.record.level);
         self.note_time(command.unix_time_us);
         // A session puts its own in force, and a reservation needs none.
         if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {

@@ -332,6 +332,8 @@ impl Applier {
     /// Replaces the database with a loaded one, if this entry asks for it and all parts are there.
     /// `false`: apply the entry like any other.
     fn exchange_for(&mut self, id: LogId, item: &Item) -> bool {
+        let request = item.command().and_then(|command| command.request.as_ref());
+        self.state.applying.show(id, request, "-- loading a database");
         let incoming = self.writer.take_load(id, item).unwrap_or_else(|fatal| self.stop(&fatal));
         let Some(incoming) = incoming else { return false };
         let applied = self.exchange(incoming);

@@ -76,12 +76,14 @@ impl Consensus {
         if let Some(entry) = reminder {
             self.log_decision(StatementId { entry, number: u32::MAX }, Ending::Done);
         }
-        let Some(OpenCase { statement, has_ended, is_unwanted, deadline }) = case else { return };
+        let Some(OpenCase { statement, has_ended, is_unwanted, is_late, deadline }) = case else {
+            return;
+        };
         if is_unwanted {
             self.log_decision(statement, Ending::Cancelled);
-        } else if has_ended {
+        } else if has_ended && !is_late {
             self.log_decision(statement, Ending::Done);
-        } else if deadline.is_some_and(|deadline| deadline <= self.now.at) {
+        } else if is_late || deadline.is_some_and(|deadline| deadline <= self.now.at) {
             self.log_decision(statement, Ending::TimedOut);
         } else {
             self.skips.decisions.due_at = deadline;
