@@ -117,4 +117,9 @@ impl SqlError {
     pub fn new(code: Code, message: impl Into<String>) -> SqlError {
         SqlError { code, message: message.into() }
     }
+
+    /// Only with such an error does SQL ask for a rollback: `OR ROLLBACK` or `RAISE(ROLLBACK)`.
+    pub(crate) fn is_constraint(&self) -> bool {
+        self.code.0 & 0xff == Code::CONSTRAINT.0
+    }
 }

@@ -4,6 +4,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod aborts;
 mod cluster;
 mod concurrent;
 mod descriptors;

@@ -16,6 +16,7 @@ use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
 use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written, access};
 use crate::db::session::kind::{Control, Kind};
+use crate::db::session::layers::rolled_back;
 use crate::db::session::statement::no_transaction;
 use crate::node::NodeHandle;
 use crate::sys::clock;
@@ -751,7 +752,12 @@ impl Job {
                 return Err(Stop::Needs(Need::Commit));
             }
             (true, Ok(_)) => self.end(Ending::Committed),
-            (true, Err(_)) => self.end(Ending::RolledBack),
+            (true, Err(error)) if error.is_constraint() => self.end(Ending::RolledBack),
+            // The client has not asked for this rollback, and may not notice it.
+            (true, Err(error)) => {
+                self.abort(rolled_back(error.code, &error.message));
+                return self.step(at);
+            }
         }
         Ok(result?)
     }

@@ -135,7 +135,7 @@ impl Held {
     }
 }
 
-pub(super) fn rolled_back(code: Code, why: &str) -> SqlError {
+pub(crate) fn rolled_back(code: Code, why: &str) -> SqlError {
     SqlError::new(code, format!("the transaction is rolled back: {why}"))
 }
 
