@@ -141,3 +141,18 @@ fn a_commit_whose_key_has_expired_is_called_unknown() {
     post(node, &format!("{new}/rollback"), "");
     assert_eq!((post(node, &format!("{new}/commit"), "").status, server.count()), (409, 1));
 }
+
+#[test]
+fn a_concurrent_request_wastes_no_more_rowids_than_it_uses() {
+    let server = Server::start(&[]);
+    let small = ["INSERT INTO t VALUES(NULL)"; 200];
+    let large = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 10000) \
+                 INSERT INTO t SELECT NULL FROM c";
+    let body = json!([&small[..], &[large], &small].concat()).to_string();
+    let path = begin(&server.node, "?mode=concurrent", &body);
+    let committed = post(&server.node, &format!("{path}/commit?raft_index"), "").json();
+    assert!(committed["raft_index"].as_u64().is_some_and(|entries| entries < 40), "{committed}");
+    server.node.execute(&json!([small[0]]).to_string());
+    assert_eq!(server.count(), 10_401);
+    assert!(server.node.number("SELECT max(rowid) FROM t") <= 2 * 10_401);
+}

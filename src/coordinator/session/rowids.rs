@@ -5,6 +5,7 @@
 
 use crate::command::{Reservation, RowidRange, StatementResult};
 use crate::db::session::RowidPool;
+use std::collections::BTreeMap;
 
 /// A write that still lacks rowids after so many reservations takes the write lock instead.
 const ATTEMPTS_MAX: u32 = 4;
@@ -15,9 +16,10 @@ const WRITES_AHEAD_MAX: usize = 4096;
 pub struct Rowids {
     spare: Vec<RowidRange>,
     wanted: Reservation,
-    /// The reservations of the current write, and those of the request.
+    /// The reservations of the current write.
     attempts: u32,
-    reservations: u32,
+    /// How many rowids of each table the request has used.
+    used: BTreeMap<String, u32>,
 }
 
 impl Rowids {
@@ -29,19 +31,26 @@ impl Rowids {
     pub fn settle(&mut self, supply: RowidPool) -> Vec<RowidRange> {
         (self.spare, self.attempts) = (supply.available, 0);
         self.spare.retain(|range| range.count > 0);
+        for RowidRange { table, count, .. } in &supply.used {
+            let used = self.used.entry(table.clone()).or_default();
+            *used = used.saturating_add(*count);
+        }
         supply.used
     }
 
     /// The write lacks rowids. `steps_left` includes it.
     pub fn want(&mut self, supply: RowidPool, steps_left: usize) {
-        // A request with many inserts reserves for ever more of them, and wastes at most half.
-        let writes = (1 << self.reservations.min(16)).min(steps_left).min(WRITES_AHEAD_MAX);
-        let factor = (writes as u32) << self.attempts;
-        let more =
-            |range: RowidRange| RowidRange { count: range.count.saturating_mul(factor), ..range };
+        let later_writes = steps_left.clamp(1, WRITES_AHEAD_MAX) as u32 - 1;
+        let more = |range: RowidRange| {
+            // A request with many inserts reserves for ever more of them, but never more rowids
+            // ahead than it has used. So it wastes at most half.
+            let used = self.used.get(&range.table).copied().unwrap_or(0);
+            let ahead = range.count.saturating_mul(later_writes).min(used);
+            let count = range.count.saturating_mul(1 << self.attempts).saturating_add(ahead);
+            RowidRange { count, ..range }
+        };
         self.wanted = Reservation { wanted: supply.missing.into_iter().map(more).collect() };
         self.attempts += 1;
-        self.reservations += 1;
     }
 
     pub fn reservation(&self) -> Reservation {
