@@ -16,6 +16,17 @@ const KIND_SERVER: u8 = 1;
 /// The key is from a client. Because of the kind, it is never equal to a key from a node.
 const KIND_CLIENT: u8 = 2;
 
+/// Begins the name of a transaction in a key. No key in a header has a line break.
+const TRANSACTION_MARK: &[u8] = b"\ntransaction ";
+type TransactionId = [u8; 16];
+
+/// The key of a transaction's commit from feature level 5 on. The verdict is kept under the name of
+/// the transaction, which no other request can use. `client_key`, which may be empty, only keeps a
+/// second transaction with the same key from committing.
+pub(crate) fn commit_key(client_key: &[u8], transaction: &TransactionId) -> Box<[u8]> {
+    [client_key, TRANSACTION_MARK, transaction].concat().into()
+}
+
 /// The answer to a request whose id is older than the stored ones.
 pub(crate) const TEXT_EXPIRED: &str = "outcome unknown: the time to ask again has passed, and the request was not applied a second time";
 
@@ -76,6 +87,16 @@ impl RequestId {
     /// The key, beginning with its kind.
     pub fn key(&self) -> &[u8] {
         &self.key
+    }
+
+    /// For a [`commit_key`] that has a client's key: the ids of the transaction and of that key.
+    pub(crate) fn split(&self) -> Option<(RequestId, RequestId)> {
+        let at = self.key.len().checked_sub(TRANSACTION_MARK.len() + size_of::<TransactionId>())?;
+        let (of_client, name) = self.key.split_at(at);
+        (at >= KEY_BYTES_MIN && name.starts_with(TRANSACTION_MARK)).then(|| {
+            let transaction = RequestId { key: [&[KIND_CLIENT], name].concat().into(), ..*self };
+            (transaction, RequestId { key: of_client.into(), ..*self })
+        })
     }
 
     /// Whether a client chose the key.

@@ -1,6 +1,6 @@
 //! `/db/transactions` on one node.
 
-use crate::kit::{Server, open_transactions};
+use crate::kit::{Server, execute, open_transactions};
 use crate::support::{Node, Reply};
 use ferrolite::db::sqlite::{Access, Connection};
 use serde_json::json;
@@ -155,4 +155,57 @@ fn a_concurrent_request_wastes_no_more_rowids_than_it_uses() {
     server.node.execute(&json!([small[0]]).to_string());
     assert_eq!(server.count(), 10_401);
     assert!(server.node.number("SELECT max(rowid) FROM t") <= 2 * 10_401);
+}
+
+/// The status of a commit. `key` may be empty.
+fn commit(node: &Node, path: &str, key: &str) -> u16 {
+    let headers = Vec::from_iter((!key.is_empty()).then_some(("Idempotency-Key", key)));
+    node.client().call("POST", &format!("{path}/commit"), &headers, b"").expect("an answer").status
+}
+
+#[test]
+fn a_commit_keeps_its_verdict_whatever_else_uses_its_key() {
+    let mut server = Server::start(&[]);
+    let (node, key) = (&server.node, &*"k".repeat(200));
+    let open = || {
+        begin(
+            node,
+            "?mode=concurrent",
+            r#"["SELECT count(*) FROM t", "INSERT INTO t VALUES(NULL)"]"#,
+        )
+    };
+    let conflicted = open();
+    node.execute(r#"["INSERT INTO t VALUES(1)"]"#);
+    assert_eq!([(); 2].map(|()| commit(node, &conflicted, key)), [409; 2]);
+    let duplicate = begin(node, "?mode=concurrent", r#"["INSERT INTO t VALUES(2)"]"#);
+    let retry = open();
+    assert_eq!([&retry, &duplicate].map(|path| commit(node, path, key)), [200, 409]);
+    let without_key = open();
+    assert_eq!(commit(node, &without_key, ""), 200);
+    let undone = open();
+    post(node, &format!("{undone}/rollback"), "");
+
+    server.node.terminate();
+    server.node = Node::launch(&server.node).clone().start();
+    let node = &server.node;
+    for key in [key, "", "another"] {
+        let all = [&retry, &without_key, &conflicted, &duplicate, &undone];
+        assert_eq!(all.map(|path| commit(node, path, key)), [200, 200, 409, 409, 409], "{key}");
+    }
+    assert_eq!(server.count(), 3);
+    // In Hrana, nothing says which transaction a repeated COMMIT means.
+    let body = json!({"requests": [execute("COMMIT")]}).to_string();
+    let reply =
+        node.client().call("POST", "/v3/pipeline", &[("Idempotency-Key", key)], body.as_bytes());
+    assert_eq!(reply.expect("an answer").json()["results"][0]["error"]["code"], "OUTCOME_UNKNOWN");
+}
+
+#[test]
+fn at_level_4_a_commit_does_not_take_the_verdict_of_an_earlier_transaction() {
+    let server = Server::start(&["-feature-level-max=4"]);
+    for status in [200, 409] {
+        let path = begin(&server.node, "", r#"["INSERT INTO t VALUES(NULL)"]"#);
+        assert_eq!([(); 2].map(|()| commit(&server.node, &path, "k")), [status; 2]);
+    }
+    assert_eq!(server.count(), 1);
 }

@@ -148,7 +148,7 @@ impl Write {
             },
             Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
             Ok(CallAnswer::Failed(failure)) => match failure.kind {
-                FailureKind::Refused => self.finish(Err(Error::Request(failure.text))),
+                FailureKind::Refused => self.fail(Error::Request(failure.text)),
                 FailureKind::NoSpace => self.fail(Error::NoSpace(failure.text)),
                 // An earlier attempt may have reached a leader that knows the caller.
                 FailureKind::Unauthorized => {
@@ -261,7 +261,9 @@ pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
 
 /// The key as the client sent it.
 fn client_key(request: &RequestId) -> Option<String> {
-    request.is_from_client().then(|| String::from_utf8_lossy(&request.key()[1..]).into_owned())
+    // What a node adds to it follows a line break.
+    let key = request.key()[1..].split(|byte| *byte == b'\n').next()?;
+    (request.is_from_client() && !key.is_empty()).then(|| String::from_utf8_lossy(key).into_owned())
 }
 
 #[cfg(test)]

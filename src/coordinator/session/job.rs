@@ -18,7 +18,6 @@ use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Writ
 use crate::db::session::kind::{Control, Kind};
 use crate::db::session::layers::rolled_back;
 use crate::db::session::statement::no_transaction;
-use crate::node::NodeHandle;
 use crate::sys::clock;
 use crate::telemetry::metrics::Ending;
 use raft::Index;
@@ -296,8 +295,7 @@ impl Job {
                 Action::Reserve(reservation)
             }
             Need::Commit => {
-                let level = self.session.coordinator.node().map(NodeHandle::level);
-                let level = level.unwrap_or_default();
+                let level = self.session.level();
                 let timeout = self.options.timeout.saturating_add(self.transaction().commit_time());
                 // A timeout of zero has a meaning of its own.
                 extended = (!self.options.timeout.is_zero())
@@ -316,7 +314,7 @@ impl Job {
         match &options.idempotency_key {
             Some(key) if self.need == Need::Question => {
                 // With index 0, a key that has expired would count as one that was never used.
-                let since = self.session.asks_since.max(Index(1));
+                let since = self.session.asks_since.unwrap_or_default().max(Index(1));
                 let id = RequestId::from_client(key, since, &action);
                 coordinator.write_with_id(action, id, options, done);
             }
@@ -334,9 +332,7 @@ impl Job {
             statement: statement.clone(),
         };
         let steps = self.steps[self.results.len()..end].iter().map(step).collect();
-        let knows_scripts = |node: &NodeHandle| node.level() >= command::Level::FOURTH;
-        let ignores_rows =
-            self.ignores_rows && self.session.coordinator.node().is_ok_and(knows_scripts);
+        let ignores_rows = self.ignores_rows && self.session.level() >= command::Level::FOURTH;
         let state = SessionState { ignores_rows, ..self.session.state };
         Batch { steps, state, vm_steps_max: self.vm_steps_max(), told: None }
     }
@@ -388,7 +384,11 @@ impl Job {
             (Need::Question, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
                 self.push(Some(Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.to_string()))));
             }
-            (Need::Vacuum | Need::Question, answer) => {
+            (Need::Question, answer) => {
+                let result = self.only_result(answer).and_then(|_| self.earlier_commit());
+                self.push(Some(result));
+            }
+            (Need::Vacuum, answer) => {
                 let result = self.only_result(answer);
                 self.push(Some(result));
             }
@@ -426,6 +426,17 @@ impl Job {
         match <[_; 1]>::try_from(self.batch_result(answer)?.steps) {
             Ok([Some(result)]) => result,
             _ => Err(used_key()),
+        }
+    }
+
+    /// The answer to a repeated COMMIT whose key belongs to a write that has succeeded.
+    fn earlier_commit(&self) -> StepResult {
+        let text = "outcome unknown: no transaction is active, and the write that has used this \
+                    idempotency key may be another one. Read the data to find out";
+        match self.session.asks_since {
+            Some(began) if self.session.raft_index > Some(began) => done(),
+            Some(_) => Err(used_key()),
+            None => Err(SqlError::new(Code::OUTCOME_UNKNOWN, text)),
         }
     }
 

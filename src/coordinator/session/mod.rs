@@ -20,7 +20,7 @@ pub use progress::{Answer, Progress, Ready, Waiting};
 
 use super::{Coordinator, ReadOptions};
 use crate::auth::AccessControl;
-use crate::command::{Condition, SessionState, SqlError, Statement, Step};
+use crate::command::{Condition, Level, SessionState, SqlError, Statement, Step};
 use crate::db::split;
 use job::Job;
 use raft::Index;
@@ -35,8 +35,9 @@ pub struct Session {
     state: SessionState,
     stage: Stage,
     raft_index: Option<Index>,
-    /// A COMMIT about which the session is asked lies behind this index of the log.
-    asks_since: Index,
+    /// Set if the session is asked about the COMMIT of a certain transaction, which lies behind
+    /// this index of the log.
+    asks_since: Option<Index>,
     /// False: BEGIN means what it says, whatever `-transaction-mode` is.
     uses_transaction_mode: bool,
     /// Of the steps of the last call.
@@ -57,7 +58,7 @@ impl Session {
         access: Arc<AccessControl>,
         state: SessionState,
     ) -> Session {
-        let (stage, asks_since) = (Stage::Autocommit, Index(0));
+        let (stage, asks_since) = (Stage::Autocommit, None);
         let (raft_index, uses_transaction_mode) = (None, true);
         Session {
             coordinator,
@@ -79,7 +80,7 @@ impl Session {
     /// For a session that repeats the COMMIT of a transaction which began after `index`. It can
     /// tell that nothing was committed only if no idempotency key since then has expired.
     pub(crate) fn asking_since(self, index: Index) -> Session {
-        Session { asks_since: index, ..self }
+        Session { asks_since: Some(index), ..self }
     }
 
     /// Runs the steps in order, as far as `options.callers` may. Ends with [`Answer::Steps`].
@@ -117,6 +118,11 @@ impl Session {
     /// No transaction is open. Then any node can go on with a new session that has the same state.
     pub fn is_autocommit(&self) -> bool {
         matches!(self.stage, Stage::Autocommit)
+    }
+
+    /// The feature level, as far as this node knows it.
+    pub(crate) fn level(&self) -> Level {
+        self.coordinator.node().map(|node| node.level()).unwrap_or_default()
     }
 
     pub fn state(&self) -> SessionState {

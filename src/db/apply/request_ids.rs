@@ -28,7 +28,7 @@
 //! removed.
 
 use crate::command::request_id::TEXT_EXPIRED;
-use crate::command::{Level, Outcome, Repeat, RequestId, ValueRef, time};
+use crate::command::{Commit, Level, Outcome, Repeat, RequestId, ValueRef, time};
 use crate::db::apply::client_keys::{self, ClientKeys, KeyRetention};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
@@ -315,6 +315,11 @@ impl RequestIds {
 
     /// The answer to a repeated request. `None`: the request is new.
     pub fn answer(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
+        if let Some((transaction, of_client)) = id.split() {
+            return self
+                .answer(&transaction)?
+                .map_or_else(|| self.answer(&of_client), |it| Ok(Some(it)));
+        }
         let hash = self.known.hasher.hash_one(id.key());
         let candidates: Vec<_> = self.known.candidates(hash).collect();
         for index in candidates {
@@ -361,7 +366,14 @@ impl RequestIds {
         outcome: Option<&Outcome>,
     ) -> Result<(), Fatal> {
         if let Some(on_disk) = self.on_disk.as_mut().filter(|_| id.is_from_client()) {
-            return on_disk.keep(id, entry, time_us, outcome);
+            let Some((transaction, of_client)) = id.split() else {
+                return on_disk.keep(id, entry, time_us, outcome);
+            };
+            // After a refusal, the client may run its transaction again under the same key.
+            if outcome.is_some_and(Commit::has_succeeded) {
+                on_disk.keep(&of_client, entry, time_us, outcome)?;
+            }
+            return on_disk.keep(&transaction, entry, time_us, outcome);
         }
         let (row, outcome_bytes) = self.row(id, entry, time_us, outcome);
         let rowid = rowid_of(entry.index);

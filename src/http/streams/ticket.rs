@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! ticket = kind u8, holder (8 bytes), id (16 bytes), details, check (8 bytes)
-//! details = sequence u32, session state (a baton), or index u64 (a transaction)
+//! details = sequence u32, session state (a baton), or index u64 and, from feature level 5 on,
+//!           the byte 1 (a transaction)
 //! ```
 //!
 //! The id is random, and it alone guards an open transaction. The check needs no secret, so that
@@ -40,6 +41,8 @@ pub(super) struct Ticket {
     pub state: SessionState,
     /// Of a transaction: an index of the log that lies before its commit.
     pub began_after: Index,
+    /// Of a transaction: its verdict is kept under its id, whatever key its commit has.
+    pub has_own_verdict: bool,
 }
 
 impl Ticket {
@@ -50,6 +53,7 @@ impl Ticket {
         bytes.extend_from_slice(&self.id);
         if self.kind == Kind::Transaction {
             bytes.extend_from_slice(&self.began_after.0.to_le_bytes());
+            bytes.extend(self.has_own_verdict.then_some(1));
         } else {
             bytes.extend_from_slice(&self.sequence.to_le_bytes());
             bytes.extend_from_slice(&self.state.encode());
@@ -70,16 +74,19 @@ impl Ticket {
         let kind = kinds.into_iter().find(|known| *known as u8 == *kind)?;
         let (holder, rest) = rest.split_first_chunk()?;
         let (id, rest) = rest.split_first_chunk()?;
-        let (sequence, state, index) = match kind {
+        let (sequence, state, index, has_own_verdict) = match kind {
             Kind::Transaction => {
-                (0, SessionState::native(), u64::from_le_bytes(rest.try_into().ok()?))
+                let (index, mark @ ([] | [1])) = rest.split_first_chunk()? else { return None };
+                (0, SessionState::native(), u64::from_le_bytes(*index), !mark.is_empty())
             }
             Kind::Free | Kind::Held => {
                 let (sequence, state) = rest.split_first_chunk()?;
-                (u32::from_le_bytes(*sequence), SessionState::decode(state.try_into().ok()?), 0)
+                let state = SessionState::decode(state.try_into().ok()?);
+                (u32::from_le_bytes(*sequence), state, 0, false)
             }
         };
-        Some(Ticket { kind, holder: *holder, id: *id, sequence, state, began_after: Index(index) })
+        let (holder, id, began_after) = (*holder, *id, Index(index));
+        Some(Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict })
     }
 }
 
@@ -104,6 +111,7 @@ mod tests {
                 sequence: 3,
                 state,
                 began_after: Index(4),
+                has_own_verdict: true,
             };
             let text = ticket.encode(&user("ann"));
             let read = Ticket::decode(&text, &user("ann")).unwrap();

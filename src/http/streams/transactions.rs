@@ -8,8 +8,9 @@ use super::hrana::Texts;
 use super::registry::{Lease, Refusal, SILENCE_MAX, Stream};
 use super::ticket::{Kind, Ticket};
 use super::{Asked, Back, Streams, relay, when_done};
+use crate::command::request_id::commit_key;
 use crate::command::{
-    Code, Condition, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
+    Code, Condition, Level, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
 };
 use crate::coordinator::{Answer, ReadOptions, Session, split_statements};
 use crate::http::engine::Response;
@@ -90,8 +91,9 @@ fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> 
     if rest.is_empty() {
         let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
         let (kind, holder, state) = (Kind::Transaction, streams.own, SessionState::native());
-        let began_after = streams.coordinator.applied_index();
-        return Ok((Verb::Begin, Ticket { kind, holder, id, sequence: 0, state, began_after }));
+        let (began_after, has_own_verdict) = (streams.coordinator.applied_index(), false);
+        let ticket = Ticket { kind, holder, id, sequence: 0, state, began_after, has_own_verdict };
+        return Ok((Verb::Begin, ticket));
     }
     let rest = rest.strip_prefix('/').ok_or_else(|| reply::empty(404))?;
     let (id, verb) = match rest.split_once('/') {
@@ -132,6 +134,10 @@ impl Exchange {
     /// Every commit has a key, so that every commit can be repeated.
     fn options(&self) -> ReadOptions {
         let mut options = self.asked.options();
+        if self.ticket.has_own_verdict {
+            let of_client = options.idempotency_key.unwrap_or_default();
+            options.idempotency_key = Some(commit_key(&of_client, &self.ticket.id));
+        }
         let key = || format!("transaction-{:032x}", u128::from_be_bytes(self.ticket.id));
         options.idempotency_key.get_or_insert_with(|| key().into_bytes().into());
         options
@@ -155,7 +161,9 @@ impl Exchange {
     }
 
     /// Without its transaction, a COMMIT asks the log what has become of its key.
-    fn inquire(self, steps: Vec<Step>, back: Back) {
+    fn inquire(mut self, steps: Vec<Step>, back: Back) {
+        // The client's key may stand for another request.
+        self.asked.key.take_if(|_| self.ticket.has_own_verdict);
         let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
         self.run(session, None, steps, back);
     }
@@ -169,7 +177,7 @@ impl Exchange {
     }
 
     fn finish(
-        self,
+        mut self,
         session: Session,
         lease: Option<Lease>,
         results: Vec<Option<StepResult>>,
@@ -183,6 +191,9 @@ impl Exchange {
         let raft_index = session.raft_index().filter(|_| self.asked.params.has(Flag::RaftIndex));
         let is_open = !session.is_autocommit();
         if is_open {
+            // Only now: a node that has just started learns the level while it serves the request.
+            self.ticket.has_own_verdict |=
+                self.verb == Verb::Begin && session.level() >= Level::FIFTH;
             let stream = Stream { session, texts: Texts::new(&self.streams.texts) };
             let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
             if let Err(full) = held {

@@ -316,7 +316,8 @@ impl Pipeline {
         };
         let kind = if is_free { Kind::Free } else { Kind::Held };
         let (holder, state) = (self.streams.own, session.state());
-        let ticket = Ticket { kind, holder, id, sequence, state, began_after: Index(0) };
+        let (began_after, has_own_verdict) = (Index(0), false);
+        let ticket = Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict };
         if !is_free {
             let stream = Stream { session, texts: self.texts };
             let held = self.streams.registry.hold(&ticket, &self.caller, stream, lease);
