@@ -33,6 +33,8 @@ pub(crate) enum Kind {
     AwaitsLock,
     /// Its COMMIT has been sent, and is registered as a write.
     Committing,
+    /// The leader validates a commit, which the node of its client lists as a write.
+    Validation,
 }
 
 /// Who has sent a request.
@@ -193,26 +195,29 @@ impl Registry {
         slots.find(|slot| slot.write.as_ref().is_some_and(is_same)).map(|slot| slot.user.clone())
     }
 
-    /// At most `max` activities, and how many more there are. Transactions come first, then the
-    /// oldest.
+    /// At most `max` activities, and how many more there are. A validation comes first, then
+    /// transactions, then the oldest.
     pub fn list(&self, max: usize) -> (Vec<Listed>, usize) {
         let state = self.state.lock();
         let mut slots: Vec<&Slot> = state.slots.iter().filter(|slot| slot.is_listed()).collect();
-        slots.sort_by_key(|slot| (matches!(slot.kind, Kind::Read | Kind::Write), slot.serial));
-        let listed = slots.iter().take(max).map(|slot| Listed {
-            serial: slot.serial,
-            kind: slot.kind,
-            user: slot.user.clone(),
-            sql: slot.sql.clone(),
-            age: slot.since.map(|since| since.elapsed()).unwrap_or_default(),
-            is_cancelled: slot.is_cancelled.load(Ordering::Relaxed),
-            write: slot.write.clone(),
-            lock: slot.lock,
+        slots.sort_by_key(|slot| {
+            (
+                slot.kind != Kind::Validation,
+                matches!(slot.kind, Kind::Read | Kind::Write),
+                slot.serial,
+            )
         });
+        let listed = slots.iter().take(max).map(|slot| slot.listed());
         (listed.collect(), slots.len().saturating_sub(max))
     }
 
-    /// Cancels a read or a transaction, or finds a write.
+    /// The validation that runs. There is one at a time.
+    pub fn validation(&self) -> Option<Listed> {
+        let is_it = |slot: &&Slot| slot.kind == Kind::Validation && slot.is_listed();
+        self.state.lock().slots.iter().find(is_it).map(Slot::listed)
+    }
+
+    /// Cancels a read, a transaction or a validation, or finds a write.
     pub fn cancel(&self, target: Target<'_>) -> Found {
         let (serial, owner) = match target {
             Target::Serial(serial) => (Some(serial), None),
@@ -236,10 +241,27 @@ impl Registry {
 }
 
 impl Slot {
+    fn listed(&self) -> Listed {
+        Listed {
+            serial: self.serial,
+            kind: self.kind,
+            user: self.user.clone(),
+            sql: self.sql.clone(),
+            age: self.since.map(|since| since.elapsed()).unwrap_or_default(),
+            is_cancelled: self.is_cancelled.load(Ordering::Relaxed),
+            write: self.write.clone(),
+            lock: self.lock,
+        }
+    }
+
     fn is_listed(&self) -> bool {
         self.since.is_some()
             && match self.kind {
-                Kind::Read | Kind::Write | Kind::Transaction | Kind::AwaitsLock => true,
+                Kind::Read
+                | Kind::Write
+                | Kind::Transaction
+                | Kind::AwaitsLock
+                | Kind::Validation => true,
                 // It only waits to give its client the error.
                 Kind::IdleTransaction => !self.is_cancelled.load(Ordering::Relaxed),
                 Kind::Forwarded | Kind::Committing => false,

@@ -60,7 +60,7 @@ fn of_store(node: &NodeHandle) -> Vec<Raised> {
         (Alarm::Deviation, state.result_mismatch.alarm()),
         (Alarm::ReplicasDiffer, state.replica_mismatch.alarm()),
         (Alarm::EntryWithheld, state.copy.suspect.lock().map(withheld)),
-        (Alarm::LongWrite, long_write(node)),
+        (Alarm::LongWrite, long_write(node).or_else(|| long_validation(state))),
         (Alarm::OutsideReader, node.readers().is_wal_held_outside().then(|| TEXT_WAL.to_owned())),
     ];
     let states = states.into_iter().filter_map(|(alarm, detail)| Some(alarm.with(detail?)));
@@ -75,6 +75,13 @@ fn long_write(node: &NodeHandle) -> Option<String> {
         let seconds = time.as_secs();
         format!("a write has run for {seconds} s and holds up all others: see {id} in /db/activity")
     })
+}
+
+fn long_validation(state: &SharedState) -> Option<String> {
+    let seconds = state.activity.validation().filter(|it| it.age >= LONG_WRITE)?.age.as_secs();
+    Some(format!(
+        "the validation of a write has run for {seconds} s and holds up all others: see /db/activity"
+    ))
 }
 
 /// Also while nobody writes, when they lack no entries and so are not stalled.

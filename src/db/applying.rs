@@ -353,6 +353,10 @@ impl Applying {
         self.state.lock().timeout = timeout;
     }
 
+    pub fn timeout(&self) -> Option<Duration> {
+        self.state.lock().timeout
+    }
+
     pub fn open_case(&self) -> Option<OpenCase> {
         let state = self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock())?;
         let running = state.undecided()?;

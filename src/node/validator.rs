@@ -1,18 +1,22 @@
 //! The thread `validate`: on the leader it runs the transactions that `consensus::commits` sends
-//! it, and answers with their verdicts. Writes wait meanwhile, so it has a time budget.
+//! it, and answers with their verdicts. Writes wait meanwhile, so each validation is an
+//! activity that can be cancelled, and has a time limit.
 
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
 use super::shared::SharedState;
-use crate::command::{Code, Commit, Rejection, SqlError};
+use crate::activity::{Client, Kind};
+use crate::auth::Callers;
+use crate::command::{Code, Commit, Rejection, RequestId, SqlError};
 use crate::db::Readers;
-use crate::db::session::layers::SPARE_TIME;
+use crate::db::session::layers::{SPARE_TIME, cancelled, timed_out};
 use crate::db::session::validation::Validation;
 use crate::sys::{cancel, clock};
 use crossbeam_channel::Receiver;
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// After this time no further transaction of a group is begun. They go first in the next one.
 const GROUP_TIME_MAX: Duration = Duration::from_millis(50);
@@ -20,19 +24,18 @@ const GROUP_TIME_MAX: Duration = Duration::from_millis(50);
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Transactions in the order in which they are to commit.
-pub(crate) type Group = Vec<Arc<Commit>>;
+pub(crate) type Group = Vec<(Arc<Commit>, Option<RequestId>)>;
 
 thread_local! {
     static NODE: OnceCell<Arc<SharedState>> = const { OnceCell::new() };
-    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-fn is_late() -> bool {
-    DEADLINE.get().is_some_and(|deadline| clock::now() >= deadline)
-}
-
+/// Whether nobody would use the verdicts.
 fn is_unwanted() -> bool {
-    is_late() || NODE.with(|node| node.get().is_some_and(|node| node.is_stopping()))
+    let is_over = |node: &Arc<SharedState>| {
+        node.is_stopping() || !node.raft.is_leader.load(Ordering::Acquire)
+    };
+    NODE.with(|node| node.get().is_some_and(is_over))
 }
 
 /// Ends when the raft thread has ended.
@@ -42,11 +45,11 @@ pub(super) fn run(
     readers: &Arc<Readers>,
     state: Arc<SharedState>,
 ) {
-    NODE.with(|node| drop(node.set(state)));
+    NODE.with(|node| drop(node.set(Arc::clone(&state))));
     cancel::let_work_end(is_unwanted);
     let mut next = groups.recv().ok();
     while let Some(group) = next {
-        let _ = raft_tx.send(RaftInput::Validated(validate(readers, group)));
+        let _ = raft_tx.send(RaftInput::Validated(validate(&state, readers, group)));
         next = groups.recv_timeout(SPARE_TIME).ok().or_else(|| {
             readers.layers().close_spares(clock::now());
             groups.recv().ok()
@@ -55,19 +58,41 @@ pub(super) fn run(
 }
 
 /// The verdicts of the first transactions of the group; at least one.
-pub(crate) fn validate(readers: &Arc<Readers>, group: Group) -> Vec<Result<(), Rejection>> {
+pub(crate) fn validate(
+    state: &SharedState,
+    readers: &Arc<Readers>,
+    group: Group,
+) -> Vec<Result<(), Rejection>> {
     let (began, mut validation) = (clock::now(), Validation::new(readers));
     let mut verdicts = Vec::with_capacity(group.len());
-    for commit in group {
+    let timeout = state.applying.timeout();
+    for (commit, request) in group {
         let now = clock::now();
         if !verdicts.is_empty() && now - began >= GROUP_TIME_MAX {
             break;
         }
-        DEADLINE.set((!commit.has_asked_for_lock).then(|| now + TRANSACTION_TIME_MAX));
-        verdicts.push(match validation.judge(&commit) {
+        let client = Client { callers: &Callers::default(), key: None };
+        let statements = commit.steps.iter().map(|step| step.statement.sql.as_str());
+        let activity = state.activity.begin(Kind::Validation, client, statements);
+        request.inspect(|request| activity.sent_as(request));
+        let optimistic = (!commit.has_asked_for_lock).then_some(TRANSACTION_TIME_MAX);
+        let limit = optimistic.into_iter().chain(timeout).min();
+        let _watching = activity.watch().until(limit.and_then(|limit| now.checked_add(limit)));
+        let verdict = validation.judge(&commit);
+        if !activity.commits() {
+            // The layer may hold its effects, so the others need a new one.
+            verdicts.push(Err(cancelled().into()));
+            break;
+        }
+        verdicts.push(match verdict {
             None => break,
-            Some(Err(it)) if it.error.code == Code::INTERRUPT && is_late() => {
-                Err(Rejection { error: too_slow(), step: commit.steps.len().saturating_sub(1) })
+            Some(Err(it)) if it.error.code == Code::INTERRUPT && cancel::is_late() => {
+                let step = commit.steps.len().saturating_sub(1);
+                Err(if limit == optimistic {
+                    Rejection { error: too_slow(), step }
+                } else {
+                    timed_out().into()
+                })
             }
             Some(verdict) => verdict,
         });

@@ -238,7 +238,8 @@ impl Process {
             }
             Thread::Validator => {
                 let group = parts.groups.try_recv().expect("it was woken for one");
-                let verdicts = validator::validate(self.node.shared_readers(), group);
+                let verdicts =
+                    validator::validate(self.node.shared(), self.node.shared_readers(), group);
                 assert!(self.node.raft_tx.try_send(RaftInput::Validated(verdicts)).is_ok());
             }
             Thread::Timer => self.timer.take_due(clock::now()).into_iter().for_each(|job| job()),

@@ -1,12 +1,13 @@
 //! Ends waiting: when a signal arrives while the cluster is being formed, or when the process
 //! stops. Ends long work when its client has gone. Any thread may use it.
 
+use super::clock;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Nothing is ever sent. The channel closes when it is cancelled.
 type Nothing = std::convert::Infallible;
@@ -50,6 +51,8 @@ thread_local! {
     static IS_UNWANTED: Cell<Option<fn() -> bool>> = const { Cell::new(None) };
     /// See [`watch`].
     static WATCHED: RefCell<Option<Arc<AtomicBool>>> = const { RefCell::new(None) };
+    /// See [`Watching::until`].
+    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// See [`watch`].
@@ -62,10 +65,24 @@ pub(crate) fn watch(is_cancelled: Arc<AtomicBool>) -> Watching {
     Watching(())
 }
 
+impl Watching {
+    /// The work also ends at this time.
+    pub fn until(self, deadline: Option<Instant>) -> Watching {
+        DEADLINE.set(deadline);
+        self
+    }
+}
+
 impl Drop for Watching {
     fn drop(&mut self) {
         WATCHED.set(None);
+        DEADLINE.set(None);
     }
+}
+
+/// Whether the deadline of the work that this thread watches has passed.
+pub(crate) fn is_late() -> bool {
+    DEADLINE.get().is_some_and(|deadline| clock::now() >= deadline)
 }
 
 /// Whether the flag that this thread watches is set.
@@ -81,7 +98,7 @@ pub fn let_work_end(is_unwanted: fn() -> bool) {
 
 /// Whether nobody waits for the result of what this thread does. To be asked now and then.
 pub fn is_work_unwanted() -> bool {
-    is_cancelled() || IS_UNWANTED.get().is_some_and(|is_unwanted| is_unwanted())
+    is_cancelled() || is_late() || IS_UNWANTED.get().is_some_and(|is_unwanted| is_unwanted())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 mod support;
 
 mod aborts;
+mod blockers;
 mod cluster;
 mod concurrent;
 mod descriptors;

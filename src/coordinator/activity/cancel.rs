@@ -93,8 +93,15 @@ impl Verdict {
 }
 
 /// On the leader: cancels the statement that is being applied, if `name` is its id or names its
-/// entry. Blocks until that is committed.
+/// entry. Blocks until that is committed. `name` may also be that of a commit that is validated.
 pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
+    let registry = &node.shared().activity;
+    if let Some(validation) = registry.validation()
+        && validation.write.is_some_and(|write| write.name() == name)
+        && registry.cancel(Target::Serial(validation.serial)) == Found::Cancelled
+    {
+        return Verdict::Cancelled;
+    }
     let Some(running) = node.shared().applying.current() else { return Verdict::NotRunning };
     let id = applying_id(node, &running);
     let names_entry = refs_of(&running).iter().any(|it| it.name() == name);

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 /// Of one node. Further ones are only counted.
 const ROWS_MAX: usize = 1000;
+const VALIDATING: &str = "validating";
 
 /// A node's id, and its report or why there is none.
 type Report = (String, Result<Value, NoReport>);
@@ -75,6 +76,7 @@ impl Coordinator {
                 Kind::Transaction => "in transaction",
                 Kind::AwaitsLock => "waiting for write lock",
                 Kind::IdleTransaction => "idle in transaction",
+                Kind::Validation => VALIDATING,
             };
             json!({
                 "id": format!("{prefix}{}", listed.serial),
@@ -171,9 +173,15 @@ fn merge(reports: Vec<Report>) -> Value {
             applied.push((shown(node, applying), writes));
         }
     }
+    // The same holds for a commit that is validated.
+    for (node, report) in &answered {
+        let validated = items(&report["rows"]).iter().filter(|row| row["state"] == VALIDATING);
+        applied
+            .extend(validated.map(|row| (shown(node, row), std::slice::from_ref(&row["write"]))));
+    }
     let mut rows = Vec::new();
     for (node, report) in &answered {
-        for row in items(&report["rows"]) {
+        for row in items(&report["rows"]).iter().filter(|row| row["state"] != VALIDATING) {
             let same = applied.iter_mut().find(|(_, writes)| writes.contains(&row["write"]));
             if let Some((applying, _)) = same {
                 applying["user"] = row["user"].clone();

@@ -16,14 +16,14 @@ use crate::command::{
 };
 use crate::coordinator::Coordinator;
 use crate::db::session::kind::{Kind, Mode};
-use crate::db::session::layers::{Base, OpenLayer, Start};
+use crate::db::session::layers::{Base, OpenLayer, Start, cancelled, timed_out};
 use crate::db::session::statement::conflict;
 use crate::db::session::steps::KeptSteps;
 use crate::db::tokens::{self, Leading};
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
 use crate::sys::mutant::mutant;
-use crate::sys::{clock, random};
+use crate::sys::{cancel, clock, random};
 use crate::telemetry::metrics::{self, Ending, OpenTransaction};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -53,6 +53,8 @@ pub struct Transaction {
     steps: KeptSteps,
     /// How long they have taken here.
     work: Duration,
+    /// What its SQL has left of `-db-write-timeout`, once it has asked for the write lock.
+    time_left: Option<Duration>,
     began: Instant,
     commit_waits_since: Option<Instant>,
     pub rowids: Rowids,
@@ -69,10 +71,6 @@ pub struct Transaction {
     pub is_fresh: bool,
     pub ending: Ending,
     pub activity: Activity,
-}
-
-fn cancelled() -> SqlError {
-    SqlError::new(Code::INTERRUPT, "the transaction is rolled back: it was cancelled")
 }
 
 /// Whether a write leaves the schema, the statistics and the file's settings as they are.
@@ -108,6 +106,7 @@ impl Transaction {
                 rowids: None,
             }),
             work: Duration::ZERO,
+            time_left: None,
             began: clock::now(),
             commit_waits_since: None,
             rowids: Rowids::default(),
@@ -170,6 +169,7 @@ impl Transaction {
         let write_lock = WriteLock::new(Arc::clone(coordinator), self.start.seed, callers.clone());
         self.activity.locks(self.start.seed, write_lock.releaser());
         self.write_lock = Some(write_lock);
+        self.time_left = coordinator.node().ok().and_then(|node| node.shared().applying.timeout());
     }
 
     /// Whether it must ask for the write lock before it runs this step.
@@ -210,7 +210,27 @@ impl Transaction {
         ignores_rows: bool,
         steps_left: usize,
     ) -> Result<Option<(StepResult, &OpenLayer)>, SqlError> {
-        let _watching = self.activity.watch();
+        let deadline = self.time_left.and_then(|left| clock::now().checked_add(left));
+        let _watching = self.activity.watch().until(deadline);
+        let ran =
+            self.run_on_layer(coordinator, callers, statement, kind, ignores_rows, steps_left);
+        self.time_left = deadline.map(|deadline| deadline.saturating_duration_since(clock::now()));
+        if cancel::is_late() {
+            self.leave_layer();
+            return Err(timed_out());
+        }
+        Ok(ran?.zip(self.layer.as_ref().ok()))
+    }
+
+    fn run_on_layer(
+        &mut self,
+        coordinator: &Coordinator,
+        callers: &Callers,
+        statement: Statement,
+        kind: &Kind,
+        ignores_rows: bool,
+        steps_left: usize,
+    ) -> Result<Option<StepResult>, SqlError> {
         if kind.writes() && self.may_have_outdated_reads(coordinator) {
             self.layer = Err(OpenTransaction::new());
         }
@@ -241,7 +261,7 @@ impl Transaction {
         self.number = layer.number;
         self.work += clock::since(began);
         self.steps.push(step, layer.spill())?;
-        Ok(Some((result, layer)))
+        Ok(Some(result))
     }
 
     /// Whether a concurrent transaction has only read so far, and this replica has advanced since.
@@ -288,6 +308,10 @@ impl Transaction {
         (self.start.time_us, self.start.is_new) = (layer.time_us, false);
         let reads_hold = layer.base.reads_like(&self.base);
         self.steps.try_for_each(|step| {
+            // A short statement ends before it looks at these.
+            if cancel::is_cancelled() || cancel::is_late() {
+                return Err(cancelled());
+            }
             if step.is_read && reads_hold || layer.repeat(step)? && !layer.is_autocommit {
                 return Ok(());
             }

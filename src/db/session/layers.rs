@@ -139,6 +139,14 @@ pub(crate) fn rolled_back(code: Code, why: &str) -> SqlError {
     SqlError::new(code, format!("the transaction is rolled back: {why}"))
 }
 
+pub(crate) fn cancelled() -> SqlError {
+    rolled_back(Code::INTERRUPT, "it was cancelled")
+}
+
+pub(crate) fn timed_out() -> SqlError {
+    rolled_back(Code::INTERRUPT, "it held up other writes for longer than -db-write-timeout")
+}
+
 impl Layers {
     /// Sets the budget of the transactions and where they spill. Call it before the first one.
     pub fn use_spill(&self, spill: Arc<Spill>) {

@@ -244,7 +244,8 @@ impl Consensus {
         }
         // The verdicts of a database that has diverged would be worthless.
         if commits.has_validator && !self.state.copy.quarantine.is_on() {
-            let group = commits.waiting.iter().map(|it| Arc::clone(&it.commit)).collect();
+            let member = |it: &Candidate| (Arc::clone(&it.commit), it.request.clone());
+            let group = commits.waiting.iter().map(member).collect();
             self.effects.push(Effect::Validate(group));
             commits.window =
                 Window::Validating { base, group: commits.waiting.drain(..).collect() };

@@ -86,7 +86,7 @@ impl Bench {
                 }
                 Effect::Apply(ApplierInput::Committed(entries)) => self.unapplied.extend(entries),
                 Effect::Validate(group) => {
-                    self.groups.push(group.iter().map(|it| it.seed).collect())
+                    self.groups.push(group.iter().map(|it| it.0.seed).collect())
                 }
                 Effect::Answer(answer) => answer(),
                 _ => {}

@@ -75,7 +75,7 @@ alarms! {
         "A write that crashed the nodes was made to fail."
         => "Find the client that sent it, and do not let it repeat the write.";
     LongWrite("long_write", "store", None)
-        "This node has been applying one write for more than 5 s, and all other writes wait for it."
+        "This node has been applying or validating one write for more than 5 s, and all others wait."
         => "[Find the statement](activity.md). Cancel it, or let it finish.";
     QueueDropped("queue_dropped", "queue", DAY)
         "Queued writes were accepted and then dropped, or their outcome is unknown."
