@@ -122,6 +122,9 @@ impl Service for Inbound {
             }
             Call::Hash { index } => {
                 let node = self.coordinator.node.get();
+                if let Some(leader) = node.filter(|it| it.is_leader() && index <= it.applied()) {
+                    leader.shared().result_mismatch.doubt(index);
+                }
                 let hashes = node.map(|node| (&node.shared().copy.hashes, node.applied()));
                 reply.send(match hashes {
                     Some((hashes, applied)) if hashes.will_never_come(index, applied) => {

@@ -8,6 +8,7 @@
 use super::pins::Pin;
 use super::quarantine::Hash;
 use super::replica_mismatch::Comparison;
+use super::result_mismatch::FollowUp;
 use super::shared::SharedState;
 use super::state::NodeState;
 use super::upgrade::{Roster, Transition};
@@ -495,6 +496,7 @@ fn run(
     let mut heal_next = Instant::now();
     let mut transition = Transition::default();
     let mut comparison = Comparison::default();
+    let mut follow_up = FollowUp::default();
     loop {
         let asked = match rx.recv_timeout(POLL_INTERVAL) {
             Ok(VerifyInput::Check { deadline, done }) => Some((deadline, done)),
@@ -512,6 +514,7 @@ fn run(
             heal(node, net, own_id);
         }
         comparison.poll(node, net, now);
+        let follows_deviation = follow_up.poll(node, net, now);
         let roster = poll(node, net, own_id, &mut transition);
         prompt_old_leader(node, net, &roster, &mut transition);
         if !node.is_leader() || node.shared().raft.members.lock().len() < 2 {
@@ -530,7 +533,7 @@ fn run(
         // While builds are mixed, each repair would otherwise start the next check at once.
         let is_wanted = !roster.has_mixed_engines()
             && node.shared().signals.verify_wanted.swap(false, Ordering::AcqRel);
-        let soon = is_wanted || transition.is_due(&roster, is_reachable);
+        let soon = is_wanted || follows_deviation || transition.is_due(&roster, is_reachable);
         if !soon && interval.is_none_or(|interval| now.duration_since(since) < interval) {
             continue;
         }
@@ -541,6 +544,9 @@ fn run(
             log::warn!(target: "store", "the divergence check was not made: {error}");
         }
         transition.pause(now.elapsed());
+        if follows_deviation {
+            follow_up.back_off(now, Instant::now());
+        }
     }
 }
 

@@ -209,3 +209,20 @@ fn at_level_3_every_replica_still_validates() {
     assert_orders(&group, &[1]);
     assert_eq!((0..3).map(|at| calls(group.node(at))).sum::<u64>(), 1 + 3);
 }
+
+#[test]
+fn a_deviation_on_any_replica_starts_a_divergence_check() {
+    for is_on_leader in [true, false] {
+        let dir = TempDir::new("verdicts-check");
+        let group = three(&dir, &[]);
+        let (leader, follower) = (group.leader(), group.follower());
+        let odd = group.node(if is_on_leader { leader } else { follower });
+        let is_odd = format!("unstable() / 1000000 = {}", odd.pid());
+        let mut stream = Stream::of(group.node(3 - leader - follower));
+        for sql in ["BEGIN", &format!("INSERT INTO orders VALUES({is_odd}) RETURNING n"), "COMMIT"]
+        {
+            stream.run(sql);
+        }
+        odd.wait_for_log("differs from the majority's");
+    }
+}

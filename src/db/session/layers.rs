@@ -363,7 +363,10 @@ impl OpenLayer {
             let layer = begin().map_err(|fatal| unavailable(&fatal.text))?;
             open.time_us = layer.time_us;
             let record = layer.record();
-            let version = (record.changed, open.slot.generation);
+            // At level 4, a commit whose outcome is unknown can have effects that `changed` omits.
+            let changed =
+                if record.level == Level::FOURTH { record.applied.index } else { record.changed };
+            let version = (changed, open.slot.generation);
             let version = (record.progress.statements == 0).then_some(version);
             open.base = Base { index: record.applied.index, level: record.level, version };
             let _ = open.slot.interrupter.set(layer.interrupter());

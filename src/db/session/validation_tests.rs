@@ -358,3 +358,17 @@ fn a_rebuild_loses_against_a_new_child_of_a_row_that_it_leaves_out() {
     assert_eq!(leader.node.writer.take_deviation(), None);
     assert_eq!(leader.node.integer("SELECT count(*) FROM late JOIN account ON id = account"), 1);
 }
+
+#[test]
+fn reads_do_not_hold_across_a_commit_that_has_effects_and_an_unknown_outcome() {
+    let mut leader = Leader::new();
+    let script = ["UPDATE account SET n = 7", "INSERT INTO account VALUES (4, 1, 'd')"];
+    let entry = leader.commit(&script).without_reads(None);
+    leader.node.execute(&["UPDATE account SET name = 'd' WHERE id = 1"]);
+    let start = Start { state: entry.state, seed: 0, vm_steps_max: 0, time_us: 0, is_new: true };
+    let base = || OpenLayer::begin(&leader.readers, "", start).unwrap().base;
+    let before = base();
+    assert!(base().reads_like(&before));
+    assert_eq!(verdict(&leader.node.one(Action::Commit(entry))), Err(Code::OUTCOME_UNKNOWN));
+    assert!(!base().reads_like(&before));
+}

@@ -399,7 +399,9 @@ impl Applier {
         let state = &self.state;
         let applied = self.writer.applied();
         state.applier.last_entry_time_us.store(applied.time_us, Ordering::Relaxed);
-        state.applier.changed_index.store(applied.changed.0, Ordering::Relaxed);
+        // At level 4, a commit that deviates can have effects that `changed` omits.
+        let changed = applied.changed.max(state.result_mismatch.newest());
+        state.applier.changed_index.store(changed.0, Ordering::Relaxed);
         state.applier.last_vacuum_us.store(applied.vacuum_us, Ordering::Relaxed);
         state.applier.last_optimize_us.store(applied.optimize_us, Ordering::Relaxed);
         state.applier.created_us.store(applied.created_us, Ordering::Relaxed);
