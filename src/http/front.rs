@@ -120,9 +120,7 @@ impl Front {
     /// Runs the checks. It changes nothing, because it may be called twice for a request.
     fn admit(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
         self.check(head).map_err(|Refused { route, answer }| {
-            match params::decode_path(head.path)
-                .and_then(|path| router::find_for(head.method, &path))
-            {
+            match params::decode_path(head.path).and_then(|path| router::find_for(head, &path)) {
                 Some(asked) => Refused { route, answer: streams::readable(asked, answer) },
                 None => Refused { route, answer },
             }
@@ -139,7 +137,7 @@ impl Front {
         let Some(path) = params::decode_path(head.path) else {
             return Err(without_route(reply::text_error(400, "invalid path")));
         };
-        let Some(route) = router::find_for(head.method, &path) else {
+        let Some(route) = router::find_for(head, &path) else {
             return Err(without_route(reply::empty(404)));
         };
         let (http, access) = (&self.api.config.http, &self.api.access);

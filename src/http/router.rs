@@ -1,5 +1,6 @@
 //! The table of the API's paths.
 
+use super::engine::HeadView;
 use super::front::ApiCall;
 use super::handlers::{
     activity, admin, backup, boot, changes, console, debug, execute, import, leader, licenses,
@@ -96,9 +97,10 @@ pub fn find(path: &str) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.matches(path))
 }
 
-/// The same for a request with this method. Only `/` has a route that depends on it.
-pub(super) fn find_for(method: &str, path: &str) -> Option<&'static Route> {
-    if (method, path) == ("POST", "/") { Some(&STATEMENTS) } else { find(path) }
+/// The same for a request with this head. Only `/` has a route that depends on it.
+pub(super) fn find_for(head: &HeadView<'_>, path: &str) -> Option<&'static Route> {
+    let has_statements = (head.method, path) == ("POST", "/") && head.body_bytes != Some(0);
+    if has_statements { Some(&STATEMENTS) } else { find(path) }
 }
 
 /// Whether the body of a request to this path may be a whole database.

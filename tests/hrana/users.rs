@@ -52,6 +52,8 @@ fn over_http_a_stream_needs_a_user_and_belongs_to_it() {
             assert_eq!((&answer["code"], &answer["error"]), (&json!(code), &answer["message"]));
         }
     }
+    let empty = node.client().call("POST", "/", &[], b"").expect("the node answers");
+    assert_eq!((empty.status, empty.header("location")), (302, Some("/console/")));
     let (mut ann, mut bob) = (stream(&node, "ann:a"), stream(&node, "bob:b"));
     ann.run("BEGIN");
     ann.run("INSERT INTO t VALUES(1)");
