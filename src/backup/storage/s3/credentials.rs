@@ -120,9 +120,6 @@ impl Finder<'_> {
             return Ok(keys);
         }
         let Some(file) = self.variable("AWS_WEB_IDENTITY_TOKEN_FILE") else {
-            if self.variable("AWS_ROLE_ARN").is_some() {
-                return Err(incomplete("AWS_ROLE_ARN needs AWS_WEB_IDENTITY_TOKEN_FILE"));
-            }
             self.environment.check_files().map_err(incomplete)?;
             return self.profile(&self.environment.profile_name(), 0);
         };
@@ -211,6 +208,10 @@ impl Finder<'_> {
         if let Some(line) = self.environment.stray_credentials(profile, has_role) {
             let why = "is meant as credentials, but cannot be used: check its name and its section";
             return Err(incomplete(format_args!("{line} {why}")));
+        }
+        // A pod that lacks its token must not sign as the machine that it runs on.
+        if !has_role && self.variable("AWS_ROLE_ARN").is_some() {
+            return Err(incomplete("AWS_ROLE_ARN needs AWS_WEB_IDENTITY_TOKEN_FILE"));
         }
         if self.had_own {
             return Err(none(format_args!("the profile {profile:?} has lost its credentials")));

@@ -128,7 +128,12 @@ impl Environment {
         });
         let token = self.variable("AWS_SESSION_TOKEN");
         let token = token.map(|_| "AWS_SESSION_TOKEN is ignored without its key".to_owned());
-        missing.chain(token).collect()
+        let lacks_file = self.variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_none();
+        let role = self.variable("AWS_ROLE_ARN").filter(|_| lacks_file).map(|_| {
+            let why = "AWS_ROLE_ARN is ignored without AWS_WEB_IDENTITY_TOKEN_FILE";
+            format!("{why}: only the profile {:?} can sign", self.profile_name())
+        });
+        missing.chain(token).chain(role).collect()
     }
 
     /// For a profile that gives no credentials: a line of the files that was meant to give some.

@@ -223,6 +223,9 @@ fn the_identity_is_the_configured_one_or_none() {
         ("keys", &KEYS[..1], Err("AWS_SECRET_ACCESS_KEY is missing")),
         ("", &KEYS[1..], Err("AWS_ACCESS_KEY_ID is missing")),
         ("", &web[1..], Err("needs AWS_WEB_IDENTITY_TOKEN_FILE")),
+        ("region", &web[1..], Err("needs AWS_WEB_IDENTITY_TOKEN_FILE")),
+        ("keys", &web[1..], Ok("file")),
+        ("a", &web[1..], Ok("file+a")),
         ("misspelt", &[], Err("is in no shared file")),
     ] {
         let chosen = [("AWS_CONFIG_FILE", config.path()), ("AWS_PROFILE", profile)];
@@ -263,6 +266,14 @@ fn a_shared_file_that_is_named_but_missing_gets_a_warning() {
     let unused = environment(&[("AWS_SHARED_CREDENTIALS_FILE", "/none")]).unused_credentials();
     assert!(matches!(&unused[..], [only] if only.contains("/none")), "{unused:?}");
     assert_eq!(environment(&KEYS).unused_credentials(), [""; 0]);
+}
+
+#[test]
+fn a_role_without_its_token_file_gets_a_warning() {
+    let web = [("AWS_ROLE_ARN", "k8s"), ("AWS_WEB_IDENTITY_TOKEN_FILE", "token")];
+    let unused = environment(&web[..1]).unused_credentials();
+    assert!(matches!(&unused[..], [only] if only.starts_with("AWS_ROLE_ARN")), "{unused:?}");
+    assert_eq!(environment(&web).unused_credentials(), [""; 0]);
 }
 
 #[test]
