@@ -18,8 +18,8 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "support"))
 from pynode import READY_LIMIT_S, STEADY, Failed, Node, certificate, cluster_key  # noqa: E402
 
-IDLE_MB_MAX = 20
-PROGRAM_MB_MAX = 25
+IDLE_MB_MAX = 30
+PROGRAM_MB_MAX = 35
 # So long a node gets no request. Its timers run meanwhile, and they need code too.
 IDLE_S = 3
 

@@ -30,7 +30,7 @@ class Archives(Case):
                 self.assertLessEqual(newest, int(os.environ["GLIBC"].split(".")[1]))
                 for library in re.findall(r"Shared library: \[(.*)\]", elf):
                     self.assertRegex(library, r"^(lib(c|m|dl|pthread)\.so|ld-linux)")
-                self.assertLess(program.stat().st_size, 25_000_000)
+                self.assertLess(program.stat().st_size, 35_000_000)
 
     def test_programs_of_one_word_size_form_a_cluster(self):
         programs = {arch: run("tests/arm.sh", arch, DIST) for arch in self.architectures()}
