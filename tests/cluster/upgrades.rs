@@ -106,9 +106,10 @@ fn the_level_rises_when_no_member_holds_it_or_is_away() {
     restart_with(&mut group, 0, &[]);
     wait_status(group.node(group.leader()), "upgrade.held_by", json!(["node n4 has not answered"]));
     group.restart(replica);
-    wait_status(group.node(0), "upgrade.level", json!(4));
+    let newest = status(group.node(0), "upgrade.level_newest");
+    wait_status(group.node(0), "upgrade.level", newest.clone());
     restart_with(&mut group, 0, &[HOLD]);
-    assert_eq!(status(group.node(0), "upgrade.level"), 4);
+    assert_eq!(status(group.node(0), "upgrade.level"), newest);
 }
 
 #[test]

@@ -57,7 +57,9 @@ fn an_extension_keeps_its_names_without_a_flag() {
 fn a_transaction_searches_its_own_rows_and_all_replicas_store_the_same() {
     let group = Group::start("built-in", 3, &[]);
     let node = group.node(group.follower());
-    poll("feature level 4", LIMIT, || (status(node, "upgrade.level") == 4).then_some(()));
+    poll("feature level 4", LIMIT, || {
+        (status(node, "upgrade.level").as_u64() >= Some(4)).then_some(())
+    });
     node.execute(&json!(SCHEMA).to_string());
     let steps =
         json!([ROWS, SEARCH, "UPDATE docs SET body = (SELECT median(rowid * 2) | 0 FROM docs)"]);
