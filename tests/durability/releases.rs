@@ -22,7 +22,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 3] = ["3bd25ad", "5a7f6da", "level-4"];
+const WITH_SERVICES: [&str; 4] = ["3bd25ad", "5a7f6da", "level-4", "05fca375"];
 
 /// An unpacked archive.
 struct Frozen {
@@ -150,6 +150,11 @@ fn data_directories_of_level_4_open() {
     assert_directories_open("level-4");
 }
 
+#[test]
+fn data_directories_of_05fca375_open() {
+    assert_directories_open("05fca375");
+}
+
 /// Each kind of backup of each release that has them.
 fn backups() -> impl Iterator<Item = (Frozen, &'static str)> {
     let of = |release| BACKUPS.into_iter().map(move |backup| (Frozen::unpack(release), backup));
@@ -257,6 +262,11 @@ fn level_3_applies_its_recorded_log_unchanged() {
 #[test]
 fn level_4_applies_its_recorded_log_unchanged() {
     assert_log_gives_its_hashes("level-4");
+}
+
+#[test]
+fn level_4_repeats_its_recorded_defects() {
+    assert_log_gives_its_hashes("05fca375");
 }
 
 /// If this fails for a new kind of entry, that kind needs a new level with a recorded log.
