@@ -42,45 +42,12 @@ const SQLITE_OPTIONS: &[&str] = &[
 /// leave that choice to the linker.
 const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno-lto"];
 
-/// The only changes to SQLite's source: calls into `additions.c`, each with the text before which
-/// it goes. SQLite has no interface for choosing a new rowid, nor for giving a function the
-/// declared type of a column.
-const HOOKS: [(&str, &str); 2] = [
-    (
-        "extern int ferrolite_new_rowid(Vdbe *, Op *, VdbeCursor *, i64, i64 *);
-         rc = ferrolite_new_rowid(p, pOp, pC, v, &pOut->u.i);
-         if (rc == SQLITE_DONE) { rc = SQLITE_OK; break; }
-         if (rc != SQLITE_OK) goto abort_due_to_error;\n",
-        "#ifndef SQLITE_OMIT_AUTOINCREMENT\n    if( pOp->p3 ){\n      /* Assert that P3 is a valid",
-    ),
-    (
-        "extern FuncDef *ferrolite_with_column_type(sqlite3 *, FuncDef *, Expr *);
-         if (nFarg > 0) pDef = ferrolite_with_column_type(db, pDef, pFarg->a[0].pExpr);\n",
-        "      if( pDef->funcFlags & SQLITE_FUNC_NEEDCOLL ){\n        if( !pColl ) pColl = db->",
-    ),
-];
-
-/// Modules, crates and parts of C names whose code only optional features run. Linux maps code in
-/// pieces of 64 kB, so it takes memory if it lies between functions that every node runs.
-/// A name that no longer exists does no harm.
-const OPTIONAL_RUST: &str = "ferrolite::tabular ferrolite::backup ferrolite::changes \
-    ferrolite::client ferrolite::otlp cli::shell cli::bench cluster::disco http::streams \
-    coordinator::session db::session db::load db::backup db::builtins calamine zip rawzip tar \
-    quick_xml chardetng encoding_rs zlib_rs rustyline indicatif comfy_table hdrhistogram mdns_sd \
-    simple_dns ureq ureq_proto tungstenite argon2 regex_lite text::json_config serde_path_to_error";
-const OPTIONAL_C: &str = "fts Fts rtree geopoly ZSTD HUF FSE quic QUIC dtls CMP CMS cms PKCS7 \
-    PKCS12 OCSP slh_dsa ml_dsa GF2m";
-
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     compile_sqlite();
     if is_release() && loads_packed_relocations() {
         // Unpacked, they take a megabyte of the file and of an idle node's memory.
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
-        // Of the other linkers that people choose, gold and mold do not read such a script.
-        if !setting("CARGO_ENCODED_RUSTFLAGS").is_some_and(|flags| flags.contains("fuse-ld")) {
-            group_optional_code();
-        }
     }
     let tell = |name: &str, value: Option<String>| {
         println!("cargo:rustc-env={name}={}", value.as_deref().unwrap_or("unknown"));
@@ -120,14 +87,13 @@ fn compile_sqlite() {
     let (object, stamp) = (out.join("sqlite3.o"), out.join("sqlite3.stamp"));
     let modified = source.metadata().and_then(|source| source.modified());
     let additions = include_str!("src/db/sqlite/additions.c");
-    let inputs = format!("{compile:?} {source:?} {modified:?} {additions} {HOOKS:?}");
+    let patch = include_str!("src/db/sqlite/sqlite3.patch");
+    let inputs = format!("{compile:?} {source:?} {modified:?} {additions} {patch}");
     if std::fs::read_to_string(&stamp).ok().as_ref() != Some(&inputs) {
         std::fs::write(&stamp, "").expect("OUT_DIR is writable");
-        let mut text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
-        for (call, before) in HOOKS {
-            assert_eq!(text.matches(before).count(), 1, "a hook does not fit this SQLite: {call}");
-            text = text.replace(before, &format!("{call}{before}"));
-        }
+        let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
+        let patch = diffy::Patch::from_str(patch).expect("sqlite3.patch is a unified diff");
+        let text = diffy::apply(&text, &patch).expect("sqlite3.patch fits this SQLite");
         std::fs::write(&patched, text).expect("OUT_DIR is writable");
         let status = compile.arg("-o").arg(&object).status().expect("a C compiler is installed");
         assert!(status.success(), "SQLite does not compile: {compile:?}");
@@ -136,24 +102,6 @@ fn compile_sqlite() {
     build.object(object).link_lib_modifier("+whole-archive").compile("ferrolite_sqlite3");
 }
 
-/// Has the linker put the functions of each optional part together, behind the other code.
-fn group_optional_code() {
-    let of_rust = OPTIONAL_RUST.split_whitespace().map(|path| {
-        // A symbol spells the path of its function in one way, and that of a type in another.
-        let mangled: String =
-            path.split("::").map(|name| format!("{}{name}", name.len())).collect();
-        format!("*(.text.*{mangled}* .text.*{}..*)\n", path.replace("::", ".."))
-    });
-    let of_c = OPTIONAL_C.split_whitespace().map(|part| format!("*(.text.*{part}*)\n"));
-    let groups: String = of_rust.chain(of_c).collect();
-    let script = format!(
-        "SECTIONS {{ .text.optional : {{\n*(.text.unlikely*)\n{groups}}} }} INSERT AFTER .text;\n"
-    );
-    let path =
-        PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets it")).join("optional.ld");
-    std::fs::write(&path, script).expect("OUT_DIR is writable");
-    println!("cargo:rustc-link-arg-bins=-T{}", path.display());
-}
 
 /// Flags of a packager that no later flag undoes.
 fn changes_results(flag: &OsStr) -> bool {

@@ -25,6 +25,7 @@ fn note(request: &AuthRequest<'_>) -> Verdict {
 pub(super) fn of_view(connection: &Connection, view: &str) -> Option<BTreeSet<String>> {
     READ.take();
     connection.set_authorizer(note);
+    connection.authorize_all_reads();
     let compiled = connection.prepare(&format!("SELECT * FROM main.{}", identifier(view)));
     let read = READ.take();
     compiled.is_ok().then_some(read)

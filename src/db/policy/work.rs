@@ -44,3 +44,8 @@ pub fn charge(steps: usize) -> Result<(), SqliteError> {
     METER.set(Some(meter));
     Ok(())
 }
+
+/// [`charge`] for SQLite's own functions. 1 ends the statement.
+pub(crate) extern "C" fn charge_for_sqlite(steps: u32) -> std::ffi::c_int {
+    charge(steps as usize).is_err().into()
+}

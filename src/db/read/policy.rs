@@ -11,7 +11,7 @@ use crate::db::policy::authorizer::{
 use crate::db::policy::pragma::{Rule, rule};
 use crate::db::policy::random::Random;
 use crate::db::policy::settings::PragmaSetting;
-use crate::db::policy::{callable, geopoly};
+use crate::db::policy::{callable, geopoly, work};
 use crate::db::sqlite::{
     Arguments, AuthRequest, Connection, SqliteError, Verdict, Volatility, code,
 };
@@ -137,6 +137,8 @@ fn refuse(text: &'static str) -> Verdict {
 /// Installs the policy and functions on a new connection.
 pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.set_authorizer(authorize);
+    connection.authorize_all_reads();
+    connection.meter_functions(work::charge_for_sqlite);
     geopoly::install(connection)?;
     connection.create_function(c"random", 0, Volatility::PerRow, random)?;
     connection.create_function(c"randomblob", 1, Volatility::PerRow, randomblob)

@@ -117,7 +117,7 @@ int ferrolite_new_rowid(Vdbe *p, Op *op, VdbeCursor *cursor, i64 natural, i64 *o
 // A vector index checks each value against the declared type of its column. So that call is
 // compiled with a copy of the function, which has the type behind it and is freed with the
 // statement.
-FuncDef *ferrolite_with_column_type(sqlite3 *db, FuncDef *function, Expr *first) {
+static FuncDef *ferrolite_with_column_type(sqlite3 *db, FuncDef *function, Expr *first) {
     if (first->op != TK_COLUMN || !first->y.pTab || IsVirtual(first->y.pTab)
         || sqlite3StrICmp(function->zName, "libsql_vector_idx") != 0) {
         return function;
@@ -141,4 +141,76 @@ const char *ferrolite_column_type(sqlite3_context *call) {
 void ferrolite_run_only(sqlite3 *db, const char *name, int arguments) {
     FuncDef *function = sqlite3FindFunction(db, name, arguments, SQLITE_UTF8, 0);
     if (function) function->funcFlags |= SQLITE_FUNC_RUNONLY;
+}
+
+// `patched.rs` describes the functions from here on.
+void ferrolite_authorize_all(sqlite3 *db) {
+    db->ferrolite.bAuthAll = 1;
+}
+
+void ferrolite_set_random(sqlite3 *db, u64 (*random)(void)) {
+    db->ferrolite.xRandom = random;
+}
+
+void ferrolite_set_charge(sqlite3 *db, int (*charge)(u32)) {
+    db->ferrolite.xCharge = charge;
+}
+
+u64 ferrolite_flags(sqlite3 *db) {
+    return db->flags;
+}
+
+u32 ferrolite_page_writes(sqlite3 *db) {
+    Btree *temp = db->aDb[1].pBt;
+    return sqlite3BtreePager(db->aDb[0].pBt)->nFerroliteWrite
+        + (temp ? sqlite3BtreePager(temp)->nFerroliteWrite : 0);
+}
+
+int ferrolite_writes_virtual(sqlite3 *db) {
+    return db->nVTrans > 0;
+}
+
+int ferrolite_take_command(sqlite3 *db) {
+    int has_run = db->ferrolite.bFtsCommand;
+    db->ferrolite.bFtsCommand = 0;
+    return has_run;
+}
+
+void ferrolite_forget_violations(sqlite3 *db) {
+    db->nDeferredCons = db->nDeferredImmCons = 0;
+}
+
+int ferrolite_is_temporary_page_changed(sqlite3 *db, u32 page) {
+    if (sqlite3BtreeTxnState(db->aDb[1].pBt) != SQLITE_TXN_WRITE) return 0;
+    Pager *pager = sqlite3BtreePager(db->aDb[1].pBt);
+    return page > pager->dbOrigSize || sqlite3BitvecTest(pager->pInJournal, page);
+}
+
+// It follows the cases of sqlite3VdbeHalt().
+int ferrolite_aftermath(Vdbe *statement) {
+    if (statement->db->autoCommit) return 0;
+    if (statement->errorAction == OE_Fail) return 1;
+    return statement->usesStmtJournal ? 0 : 2;
+}
+
+// Counts compared characters, eight for a step. True: the call has failed, and must end.
+// The count begins anew with each call, so it depends only on the arguments.
+static int ferrolite_work(FerroliteMeter *meter, u32 characters) {
+    if ((meter->work += characters) < 0x2000) return 0;
+    int (*charge)(u32) = sqlite3_context_db_handle(meter->call)->ferrolite.xCharge;
+    if (meter->call->isError || (charge && charge(meter->work / 8))) {
+        meter->call->isError = SQLITE_INTERRUPT;
+        return 1;
+    }
+    meter->work = 0;
+    return 0;
+}
+
+// A metered memcmp(). After a failure the texts count as equal, which ends a search.
+static int ferrolite_differs(FerroliteMeter *meter, const u8 *a, const u8 *b, int bytes) {
+    for (; bytes > 256; a += 256, b += 256, bytes -= 256) {
+        if (memcmp(a, b, 256) != 0) return 1;
+        if (ferrolite_work(meter, 8)) return 0;
+    }
+    return memcmp(a, b, bytes) != 0;
 }

@@ -1,0 +1,107 @@
+//! What `sqlite3.patch` and `additions.c` add to a connection: switches that make its results
+//! reproducible, and facts about what a statement has done, so that no caller has to guess.
+
+use super::{Connection, PreparedStatement};
+use rusqlite::ffi::{sqlite3, sqlite3_stmt};
+use std::ffi::c_int;
+
+unsafe extern "C" {
+    fn ferrolite_authorize_all(db: *mut sqlite3);
+    fn ferrolite_set_random(db: *mut sqlite3, random: extern "C" fn() -> u64);
+    fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32) -> c_int);
+    fn ferrolite_flags(db: *mut sqlite3) -> u64;
+    fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
+    fn ferrolite_writes_virtual(db: *mut sqlite3) -> c_int;
+    fn ferrolite_take_command(db: *mut sqlite3) -> c_int;
+    fn ferrolite_forget_violations(db: *mut sqlite3);
+    fn ferrolite_is_temporary_page_changed(db: *mut sqlite3, page: u32) -> c_int;
+    fn ferrolite_aftermath(statement: *mut sqlite3_stmt) -> c_int;
+    fn sqlite3_expired(statement: *mut sqlite3_stmt) -> c_int;
+}
+
+/// What SQLite has done with the writes of a statement that has failed inside a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Aftermath {
+    /// It has rolled the statement or the whole transaction back.
+    Undone,
+    /// It keeps them on purpose: `OR FAIL`, `RAISE(FAIL)`.
+    Kept,
+    /// It had not foreseen the error, and has no statement journal with which to undo them.
+    Unjournaled,
+}
+
+impl Connection {
+    /// The authorizer also hears of tables and columns that only USING or NATURAL reads.
+    pub(crate) fn authorize_all_reads(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_authorize_all(self.db) }
+    }
+
+    /// Takes random rowids from `random`. Generated column names, the ids of FTS5's cursors and
+    /// the way in which a virtual table connects no longer depend on chance or earlier statements.
+    pub(crate) fn make_reproducible(&self, random: extern "C" fn() -> u64) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_set_random(self.db, random) }
+    }
+
+    /// SQLite's functions that can take quadratic time report their work as steps: LIKE, GLOB,
+    /// `instr`, `replace`, `trim` and `unhex`. They fail unless `charge` returns 0.
+    pub(crate) fn meter_functions(&self, charge: extern "C" fn(u32) -> c_int) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_set_charge(self.db, charge) }
+    }
+
+    /// The PRAGMAs and options under which a statement would be compiled now.
+    pub(crate) fn flags(&self) -> u64 {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_flags(self.db) }
+    }
+
+    /// A number that changes whenever a page of `main` or `temp` does.
+    pub(crate) fn page_writes(&self) -> u32 {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_page_writes(self.db) }
+    }
+
+    /// A virtual table takes part in the open transaction, and may hold unwritten data.
+    pub(crate) fn writes_virtual(&self) -> bool {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_writes_virtual(self.db) != 0 }
+    }
+
+    /// Whether a full-text table has got a command, such as a new option, since the last call.
+    pub(crate) fn take_full_text_command(&self) -> bool {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_take_command(self.db) != 0 }
+    }
+
+    /// Clears SQLite's count of deferred violations, for a caller that has checked the rows.
+    pub(crate) fn forget_violations(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_forget_violations(self.db) }
+    }
+
+    /// Whether the open transaction has added or changed this page of `temp`.
+    pub(crate) fn is_temporary_page_changed(&self, page: u32) -> bool {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_is_temporary_page_changed(self.db, page) != 0 }
+    }
+}
+
+impl PreparedStatement {
+    /// Call it after a step has failed, before the reset.
+    pub(crate) fn aftermath(&self) -> Aftermath {
+        // SAFETY: the statement is open.
+        match unsafe { ferrolite_aftermath(self.raw()) } {
+            0 => Aftermath::Undone,
+            1 => Aftermath::Kept,
+            _ => Aftermath::Unjournaled,
+        }
+    }
+
+    /// SQLite would compile it again at its next step.
+    pub(crate) fn is_expired(&self) -> bool {
+        // SAFETY: the statement is open.
+        unsafe { sqlite3_expired(self.raw()) != 0 }
+    }
+}
