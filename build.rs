@@ -102,7 +102,6 @@ fn compile_sqlite() {
     build.object(object).link_lib_modifier("+whole-archive").compile("ferrolite_sqlite3");
 }
 
-
 /// Flags of a packager that no later flag undoes.
 fn changes_results(flag: &OsStr) -> bool {
     let flag = flag.to_string_lossy();

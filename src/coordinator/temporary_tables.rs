@@ -1,4 +1,4 @@
-//! Requests with temporary tables. Pure functions.
+//! Requests with temporary tables at feature levels 3 and 4. Pure functions.
 //!
 //! The applier may commit a request statement by statement, and after a crash in between the tables
 //! would be gone on one node only. So it refuses them there. The steps of a session are applied all

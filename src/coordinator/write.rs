@@ -92,6 +92,10 @@ impl Coordinator {
             Ok(written)
         };
         let done: WriteDone = Box::new(move |written| done(written.and_then(of_request)));
+        if self.node().is_ok_and(|node| node.level() >= Level::FIFTH) {
+            // The plan is still needed if its key has the stored answer of an earlier level.
+            return self.write_action(action, options, options.once, done);
+        }
         let Some(key) = &options.idempotency_key else {
             return self.write_action(Action::Batch(batch), options, options.once, done);
         };

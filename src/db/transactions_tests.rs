@@ -2,10 +2,10 @@
 //! statement never runs outside of the transaction that the client expects to protect it.
 
 use super::*;
-use crate::db::apply::statement::TEXT_FOREIGN_KEY;
-use crate::db::apply::transactions::{
+use crate::db::apply::request::transactions::{
     TEXT_AFTER_REFUSAL, TEXT_SKIPPED, TEXT_UNDONE, TEXT_UNFINISHED,
 };
+use crate::db::apply::statement::TEXT_FOREIGN_KEY;
 
 fn node_with_rows(rows: i64) -> Node {
     let mut node = Node::new();

@@ -7,6 +7,8 @@ use crate::command::{Command, Outcome, Settings};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
 use crate::db::apply::client_keys::KeyRetention;
+use crate::db::apply::entry::Entry;
+use crate::db::apply::group;
 use crate::db::apply::item::Item;
 use crate::db::apply::wal_squashing::Squashing;
 use crate::db::extensions;
@@ -192,7 +194,7 @@ impl Writer {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
             }
             let expected = outcomes.len() + part.len();
-            match self.applier.apply_batch(part, &mut outcomes, await_durable) {
+            match group::apply_batch(&mut self.applier, part, &mut outcomes, await_durable) {
                 Err(fatal) if fatal.is_undecided() => {
                     // As after a crash, only what is committed remains.
                     let deviation = self.applier.deviation;
@@ -272,7 +274,7 @@ impl Writer {
     /// # Errors
     /// The machine failed, or the entry does not follow; the process must stop.
     pub fn skip(&mut self, id: LogId, command: Option<&Command>) -> Result<Outcome, Fatal> {
-        self.applier.skip(id, command)
+        Entry { db: &mut self.applier, id }.skip(command)
     }
 
     /// Whether this entry was skipped here. Only the last skipped entries are known.

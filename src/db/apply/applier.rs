@@ -3,7 +3,7 @@
 //! Only the functions here begin and end transactions and savepoints. So all observers learn of
 //! each of them (see `observer`).
 
-use crate::command::Level;
+use crate::command::{Command, KeepChanges, Outcome};
 use crate::db::apply::changes::Changes as ChangeList;
 use crate::db::apply::checkpoints::{Checkpoints, WAL_BYTES_KEPT};
 use crate::db::apply::counters::{Counters, Saved};
@@ -15,6 +15,7 @@ use crate::db::apply::partial_results::PartialResults;
 use crate::db::apply::request_ids::RequestIds;
 use crate::db::apply::restored_tables::RestoredTables;
 use crate::db::apply::rowids::{self, FullTables};
+use crate::db::apply::rules::Rules;
 use crate::db::apply::schema::SchemaMemory;
 use crate::db::apply::statement_metrics::StatementMetrics;
 use crate::db::apply::step_budget;
@@ -26,7 +27,7 @@ use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::Record;
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::context::{self, Changes};
-use crate::db::policy::settings::PragmaSettings;
+use crate::db::policy::settings::{FLAGS, PragmaSettings};
 use crate::db::policy::{authorizer, functions};
 use crate::db::sqlite::page_cache::PageCache;
 use crate::db::sqlite::{Connection, PreparedStatement};
@@ -40,9 +41,10 @@ const CACHE_KIB: u32 = 4096;
 const CHECKS: &str =
     "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON; PRAGMA cell_size_check = ON";
 
-/// The state of everything that applies entries.
+/// The connection, and all that must follow its transactions.
 pub struct Applier {
     statements: TransactionStatements,
+    pub(crate) rules: Rules,
     pub observers: Observers,
     /// The applied entry, as it will be written with the next commit.
     pub record: Record,
@@ -77,12 +79,12 @@ pub struct ExtensionsInUse {
 
 impl ExtensionsInUse {
     /// Also adds the built-in functions. The connection is opened anew when the level rises.
-    fn load(connection: &Connection, level: Level) -> Result<ExtensionsInUse, Fatal> {
+    fn load(connection: &Connection, rules: Rules) -> Result<ExtensionsInUse, Fatal> {
         let failed = |error| Fatal::sqlite("loading extensions", &error);
         let in_force = InForce::read(connection)?;
         let extensions = &in_force.extensions;
         let refused = add_for_writes(connection, extensions).map_err(failed)?;
-        let has_vectors = level >= Level::FOURTH
+        let has_vectors = rules.has_builtins
             && builtins::add_for_writes(connection, extensions, &refused).map_err(failed)?;
         Ok(ExtensionsInUse { in_force, refused, has_vectors })
     }
@@ -166,7 +168,7 @@ impl Applier {
         );
         connection.execute(&settings).map_err(failed)?;
         let extensions = match &found {
-            Some(record) => ExtensionsInUse::load(&connection, record.level)?,
+            Some(record) => ExtensionsInUse::load(&connection, Rules::of(record.level))?,
             None => ExtensionsInUse::default(),
         };
         let record = match found {
@@ -188,7 +190,7 @@ impl Applier {
 
     /// Below feature level 4 it does nothing, because the size could decide a write there.
     pub fn resize_cache(&mut self, bytes: usize) -> Result<(), Fatal> {
-        if self.record.level >= Level::FOURTH {
+        if self.rules.counts_occupied_pages {
             let cache = PageCache::resize(&self.connection, CACHE_KIB, bytes);
             self.page_cache = Some(cache.map_err(|error| Fatal::sqlite("opening", &error))?);
         }
@@ -203,7 +205,7 @@ impl Applier {
         foreign_keys: bool,
     ) -> Result<Applier, Fatal> {
         connection.execute(CHECKS).map_err(|error| Fatal::sqlite("opening", &error))?;
-        let extensions = ExtensionsInUse::load(&connection, record.level)?;
+        let extensions = ExtensionsInUse::load(&connection, Rules::of(record.level))?;
         Applier::on(connection, record, extensions, foreign_keys, false)
     }
 
@@ -215,13 +217,14 @@ impl Applier {
         applies_entries: bool,
     ) -> Result<Applier, Fatal> {
         let failed = |error| Fatal::sqlite("opening", &error);
+        let rules = Rules::of(record.level);
         let agreed = own_table::settings::read(&connection)?;
         let foreign_keys = agreed.map_or(foreign_keys, |agreed| agreed.foreign_keys);
         // Prepared before foreign keys are enforced. With them, SQLite may refuse to compile it.
         let statements = TransactionStatements::prepare(&connection)?;
         let (request_ids, changes) = match applies_entries {
             true => (RequestIds::open(&connection)?, ChangeList::open(&connection)?),
-            false => (RequestIds::unread(&connection)?, ChangeList::default()),
+            false => (RequestIds::unread(&connection)?, ChangeList::of_layer(&connection, rules)?),
         };
         let partial_results = PartialResults::prepare(&connection)?;
         let load_parts = LoadParts::open(&connection)?;
@@ -230,7 +233,15 @@ impl Applier {
         functions::install(&connection).map_err(failed)?;
         step_budget::calibrate(&connection)?;
         connection.set_authorizer(authorizer::authorize_write);
-        connection.set_write_hook(rowids::on_write);
+        if rules.is_reproducible {
+            connection.authorize_all_reads();
+            connection.make_reproducible(functions::draw);
+        } else {
+            connection.set_write_hook(rowids::on_write);
+        }
+        if rules.cancels_all_work {
+            functions::meter(&connection).map_err(failed)?;
+        }
         connection.set_wal_hook(|pages| context::with(|c| c.wal_pages.set(pages)));
         let names_own_table = format!(
             "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%{0}%' AND name <> '{0}' LIMIT 1",
@@ -238,10 +249,12 @@ impl Applier {
         );
         Ok(Applier {
             statements,
+            rules,
             observers: Observers {
                 counters: Counters::open(&connection)?,
                 sequences: Default::default(),
                 full_tables: match applies_entries {
+                    _ if rules.is_reproducible => FullTables::default(),
                     true => FullTables::open(&connection)?,
                     false => FullTables::of_layer(&connection)?,
                 },
@@ -250,7 +263,7 @@ impl Applier {
                 load_parts,
                 restored: RestoredTables::default(),
                 metrics: StatementMetrics::default(),
-                schema: SchemaMemory::open(&connection)?,
+                schema: SchemaMemory::open(&connection, rules)?,
                 changes,
                 written: WrittenTables::default(),
                 checkpoints: Checkpoints::open(&connection)?,
@@ -280,7 +293,11 @@ impl Applier {
         let result = apply(self);
         self.observers.full_tables.leave_context();
         self.observers.schema.leave_context();
-        context::with(|c| c.now_us.set(None));
+        context::with(|c| {
+            c.now_us.set(None);
+            c.hides_rootpage.set(false);
+            c.allows_temporary.set(false);
+        });
         result
     }
 
@@ -312,6 +329,71 @@ impl Applier {
         let written = write(self)?;
         self.connection.set_foreign_keys(self.pragmas.foreign_keys).map_err(failed)?;
         Ok(written)
+    }
+
+    /// Writes the reserved table so that the counters of clients do not show it.
+    pub fn unnoticed(
+        &mut self,
+        write: impl FnOnce(&mut Applier) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
+        let (counters, changes) = (self.save_counters(), self.connection.changes());
+        self.with_foreign_keys_off(write)?;
+        self.restore_counters(&counters);
+        self.connection.set_changes(changes);
+        Ok(())
+    }
+
+    pub fn keep_changes(&mut self, index: Index, wanted: KeepChanges) -> Result<(), Fatal> {
+        self.with_foreign_keys_off(|applier| {
+            applier.observers.changes.keep(&applier.connection, index, wanted)
+        })?;
+        // Statements that are prepared would go on as before. A rollback forgets them again.
+        self.observers.schema.note_change();
+        if self.rules.is_reproducible {
+            // This also renews the overlays, which must have the same hook.
+            self.observers.schema.note_new_statistics();
+        }
+        self.observers.schema.follow_changes(&self.connection)
+    }
+
+    /// What to answer if the command's request was applied before.
+    pub fn answer_repeat(&mut self, command: &Command) -> Result<Option<Outcome>, Fatal> {
+        match &command.request {
+            Some(id) => self.observers.request_ids.answer(id),
+            None => Ok(None),
+        }
+    }
+
+    pub fn defer_foreign_keys(&mut self, on: bool) -> Result<(), Fatal> {
+        let sql =
+            if on { "PRAGMA defer_foreign_keys = ON" } else { "PRAGMA defer_foreign_keys = OFF" };
+        self.connection
+            .execute(sql)
+            .map_err(|error| Fatal::sqlite("setting defer_foreign_keys", &error))
+    }
+
+    /// Puts these settings in force, and all others back to their usual values.
+    pub fn switch_settings(&mut self, settings: PragmaSettings) -> Result<(), Fatal> {
+        if settings == self.pragmas.settings {
+            return Ok(());
+        }
+        let failed = |error| Fatal::sqlite("switching a PRAGMA", &error);
+        self.pragmas.foreign_keys =
+            settings.foreign_keys.unwrap_or(self.pragmas.foreign_keys_usually);
+        self.connection.set_foreign_keys(self.pragmas.foreign_keys).map_err(failed)?;
+        for (number, (name, usually_on)) in FLAGS.iter().enumerate() {
+            let is_unusual = |settings: PragmaSettings| settings.unusual >> number & 1 != 0;
+            if is_unusual(settings) != is_unusual(self.pragmas.settings) {
+                let value = u8::from(is_unusual(settings) != *usually_on);
+                self.connection.execute(&format!("PRAGMA {name} = {value}")).map_err(failed)?;
+            }
+        }
+        if settings.analysis_limit != self.pragmas.settings.analysis_limit {
+            let sql = format!("PRAGMA analysis_limit = {}", settings.analysis_limit);
+            self.connection.execute(&sql).map_err(failed)?;
+        }
+        self.pragmas.settings = settings;
+        Ok(())
     }
 
     /// Makes `changes()` 0.
@@ -496,7 +578,10 @@ impl Applier {
 
     /// The open transaction violates a deferred foreign key.
     pub fn violates_foreign_keys(&self) -> bool {
-        self.connection.has_deferred_violations()
+        match self.rules.knows_effects {
+            true => self.connection.counts_deferred_violations(),
+            false => self.connection.has_deferred_violations(),
+        }
     }
 }
 

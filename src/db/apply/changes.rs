@@ -25,9 +25,9 @@ use crate::command::{KeepChanges, time};
 use crate::db::apply::changed_tables::{self, ChangedTables};
 use crate::db::apply::entry_changes::{DOING, EntryChanges, Listed, damaged, failed};
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
+use crate::db::apply::rules::Rules;
 use crate::db::apply::schema::{StatementInfo, may_fail_partly};
 use crate::db::fatal::Fatal;
-use crate::db::own_table;
 use crate::db::own_table::changes::{
     Chunks, ENTRY_BYTES_MAX, ROW_CHUNK_BEHIND, ROW_CHUNK_FIRST, ROW_SETTING, Setting, index_of,
     row_behind, row_of,
@@ -35,8 +35,10 @@ use crate::db::own_table::changes::{
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::policy::captured_rows::{Captured, on_row};
 use crate::db::policy::context;
-use crate::db::sqlite::{Connection, PreparedStatement};
+use crate::db::sqlite::{Cached, Connection, PreparedStatement};
+use crate::db::{own_table, table_info};
 use raft::Index;
+use std::collections::BTreeSet;
 
 /// Most old chunks that one entry removes, so that an entry never takes long because of them. One
 /// entry writes fewer.
@@ -61,6 +63,17 @@ pub struct Began {
     schema: i64,
 }
 
+/// What has become of the rows of a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Succeeded,
+    /// The rows before its error remain.
+    FailedPartly,
+    FailedWholly,
+    /// Up to feature level 4, where [`remains`] guesses.
+    FailedSomehow,
+}
+
 struct List {
     setting: Setting,
     /// Entry time of the oldest chunk, if it is known.
@@ -75,6 +88,15 @@ impl Changes {
         let mut changes = Changes::default();
         changes.follow_setting(connection)?;
         Ok(changes)
+    }
+
+    /// An overlay keeps no list. But SQLite runs some statements differently if there is a hook, so
+    /// it has one whenever the applier has.
+    pub(crate) fn of_layer(connection: &Connection, rules: Rules) -> Result<Changes, Fatal> {
+        if rules.is_reproducible && Setting::read(connection).map_err(failed)?.is_some() {
+            connection.set_row_hook(Some(|_| ()));
+        }
+        Ok(Changes::default())
     }
 
     /// Reads from the database whether there is a list, and prepares the connection for it.
@@ -145,20 +167,20 @@ impl Changes {
         })
     }
 
-    /// Adds what the statement has changed. If it `has_failed`, SQLite has undone it, or a part of
-    /// it remains (`OR FAIL`).
-    pub fn statement_ended(
+    /// Adds what the statement has changed.
+    pub(crate) fn statement_ended(
         &mut self,
         connection: &Connection,
         began: &Began,
-        statement: &PreparedStatement,
-        info: StatementInfo,
-        has_failed: bool,
+        compiled: &Cached<StatementInfo>,
+        fate: Fate,
+        rules: Rules,
     ) -> Result<(), Fatal> {
         let Some(list) = &mut self.list else { return Ok(()) };
         let captured = context::with(|c| c.captured.take());
-        if has_failed && connection.is_autocommit() {
-            // SQLite has rolled back the whole transaction.
+        let (statement, info) = (&compiled.statement, &compiled.meta);
+        let has_failed = fate != Fate::Succeeded;
+        if fate == Fate::FailedWholly || has_failed && connection.is_autocommit() {
             return Ok(());
         }
         let mut listed = self.entry.listed().clone();
@@ -177,10 +199,21 @@ impl Changes {
                 let unlisted = changed_tables::encode_copied(connection, &mut records, capacity)?;
                 unlisted.iter().for_each(|table| listed.add_unlisted(&mut records, table));
             }
+            // DROP TABLE runs the actions of foreign keys, and with them triggers.
+            if rules.knows_effects && info.noticed.drops {
+                let tables = captured.runs.iter().map(|run| &run.table).chain(&captured.unlisted);
+                for table in tables.collect::<BTreeSet<_>>() {
+                    if !table_info::columns(connection, table).map_err(failed)?.is_empty() {
+                        listed.add_unlisted(&mut records, table);
+                    }
+                }
+            }
         } else {
             let without_capacity;
             (records, without_capacity) = list.tables.describe(connection, &captured, capacity)?;
-            if has_failed && !remains(connection, began, statement.sql(), &records)? {
+            if fate == Fate::FailedSomehow
+                && !remains(connection, began, statement.sql(), &records)?
+            {
                 records.clear();
             }
             // Also after a failure: to read a table once too often does no harm.

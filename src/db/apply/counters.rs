@@ -8,7 +8,7 @@ use crate::db::policy::functions::NO_ROWID;
 use crate::db::sqlite::Connection;
 
 pub struct Counters {
-    /// Some SQL may call `changes()`. Only then is that number reset for each entry.
+    /// Up to feature level 4: some SQL may call `changes()`. Only then is it reset for each entry.
     pub uses_changes: bool,
 }
 
@@ -38,6 +38,16 @@ impl Observer for Counters {
         context::with(|c| c.total_changes_base.set(base));
         Ok(())
     }
+}
+
+/// What `total_changes()` gives to a client now.
+pub(super) fn total(connection: &Connection) -> i64 {
+    connection.total_changes() - context::with(|c| c.total_changes_base.get())
+}
+
+/// Takes so many rows out of `total_changes()`.
+pub(super) fn discount(rows: i64) {
+    context::with(|c| c.total_changes_base.set(c.total_changes_base.get() + rows));
 }
 
 /// The counters at one moment.

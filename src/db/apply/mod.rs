@@ -5,19 +5,15 @@
 //!
 //! # The flow
 //!
-//! 1. `batch` applies many entries in one transaction.
-//! 2. `entry` applies one of them. First it tries inside the transaction of the batch. Some entries
-//!    cannot run there: they end the transaction, need none, or must be undone in part. Such an
-//!    entry is applied alone, statement by statement. Each statement has a transaction of its own,
-//!    which also records how far the entry has come. So a crash in between repeats nothing.
-//! 3. `sql_strings` walks through the SQL strings of the entry. It knows what is no ordinary
-//!    statement: `transactions` handles BEGIN, COMMIT and savepoints of clients, `pragmas` their
-//!    settings, and `dump_catalogue` what `.dump` writes into the catalogue.
-//!    `staged_script` hands it the SQL of a large load, and `script_errors` explains its errors.
-//!    The steps of a session go through `session_entry` or `commit_entry`, and `session`, instead.
-//!    `temporary_objects` judges what they leave behind.
-//! 4. `statement` runs one statement, and undoes it where it must be undone.
+//! 1. `group` applies many entries in one transaction.
+//! 2. `entry` applies one of them. First it tries inside the transaction of the group. Some entries
+//!    cannot run there: they change the schema, end the transaction, need none, or must be undone
+//!    in part. Such an entry is applied alone.
+//! 3. Two front ends walk through its SQL. `request` commits statement by statement if the entry is
+//!    alone. `session` runs all steps in one transaction, here and on overlays.
+//! 4. `statement` is the core that both share. It says what happens when a statement fails.
 //! 5. `applier` has the connection to SQLite. It begins and ends all transactions.
+//! 6. `rules` has what differs between feature levels.
 //!
 //! A module uses those that come later in this list, and not the earlier ones.
 //!
@@ -29,7 +25,7 @@
 //! | module | keeps |
 //! |---|---|
 //! | `counters` | what `changes()`, `total_changes()` and `last_insert_rowid()` say |
-//! | `rowids` | the tables in which SQLite would choose random rowids |
+//! | `rowids` | the tables in which SQLite would choose random rowids, up to feature level 4 |
 //! | `sequences` | the high-water marks of reserved rowids |
 //! | `partial_results` | how far an entry has come that is applied alone |
 //! | `request_ids` | the requests that were applied, so that a repeat is not applied again; those of clients in `client_keys` |
@@ -44,52 +40,40 @@
 //! Between transactions, `wal_squashing` keeps most of the WAL away from the disk.
 
 pub mod applier;
-mod batch;
 mod changed_tables;
 pub mod changes;
 mod checkpointer;
 pub mod checkpoints;
 pub(super) mod client_keys;
-mod commit_entry;
 mod counters;
 mod disk_limit;
-mod dump_catalogue;
-mod entry;
+pub(super) mod entry;
 mod entry_changes;
+pub(super) mod group;
 pub mod item;
 pub mod load_parts;
 mod maintenance;
 mod observer;
 mod observers;
 mod partial_results;
-mod pragmas;
+pub(super) mod request;
 pub mod request_ids;
 pub(crate) mod reserved_rowids;
 mod restored_tables;
 mod result;
 pub mod rowids;
-pub mod run;
+mod rules;
 mod schema;
-mod script_errors;
 mod sequences;
 pub mod session;
-mod session_entry;
-mod sql_strings;
-mod staged_script;
 pub mod statement;
 mod statement_metrics;
 mod step_budget;
 pub(super) mod supervision;
 mod temporary_objects;
-pub mod transactions;
+mod temporary_pages;
 pub(super) mod wal_squashing;
 mod written_tables;
-
-// Details of the schema that SQLite does not handle.
-mod added_column;
-mod alter_column;
-mod drop_table;
-mod new_trigger;
 
 #[cfg(test)]
 mod request_ids_tests;

@@ -11,17 +11,22 @@
 //! them), 2 no, but all of them were errors (older programs write 0 for it). Then
 //! for the statement: bytes of its string used u64, parameters used u64, result bytes so far u64,
 //! how it ended u8: 0 without rows, 1 with rows that are not kept, 2 with rows (length u32 and an
-//! outcome), 3 with an error and its text, 4 the same for a read.
+//! outcome), 3 with an error and its text, 4 the same for a read. From feature level 5 on, a row
+//! begins with [`Carried`]: its two numbers, and one byte for each of its flags.
 
 use crate::command::{Outcome, StatementResult};
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::apply::request_ids::OUTCOME_BYTES_MAX;
 use crate::db::apply::result::{PendingRows, Ran, Rows};
+use crate::db::apply::rules::Rules;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use raft::bytes::Reader;
+
+/// The rows below are those of `temporary_pages`, and are removed together with these.
+pub(super) const ROW_LOWEST: i64 = -(1 << 61);
 
 const RESULTS_LOST: u8 = 0;
 const RESULTS_KEPT: u8 = 1;
@@ -75,9 +80,34 @@ pub struct Position {
     pub parameters: usize,
 }
 
+/// What a request hands from one commit to the next, besides its `EntryProgress`.
+#[derive(Clone, Copy, Default)]
+pub struct Carried {
+    pub changes: i64,
+    /// See `temporary_pages`.
+    pub temporary_pages: u32,
+    pub has_committed: bool,
+    pub has_local_result: bool,
+    pub was_refused: bool,
+}
+
+impl Carried {
+    fn encode(self) -> Vec<u8> {
+        let flags = [self.has_committed, self.has_local_result, self.was_refused].map(u8::from);
+        [&self.changes.to_le_bytes()[..], &self.temporary_pages.to_le_bytes(), &flags].concat()
+    }
+
+    fn decode(input: &mut Reader<'_, ()>) -> Option<Carried> {
+        let (changes, temporary_pages) = (input.i64().ok()?, input.u32().ok()?);
+        let [has_committed, has_local_result, was_refused] = input.array().ok()?.map(|it| it != 0);
+        Some(Carried { changes, temporary_pages, has_committed, has_local_result, was_refused })
+    }
+}
+
 /// Where an entry continues after a crash.
 #[derive(Default)]
 pub struct Resumed {
+    pub carried: Carried,
     /// Strings that are done.
     pub strings: usize,
     pub results: Vec<StatementResult>,
@@ -144,12 +174,15 @@ impl PartialResults {
     pub fn statement_ended(
         &mut self,
         number: u64,
+        carried: Option<Carried>,
         ran: &Ran,
         position: Position,
         result_bytes: usize,
     ) {
         let id = -i64::try_from(number).expect("a request has fewer statements");
-        self.next_row = Some((id, self.of_entry.row(ran, position, result_bytes)));
+        let mut row = carried.map(Carried::encode).unwrap_or_default();
+        row.extend(self.of_entry.row(ran, position, result_bytes));
+        self.next_row = Some((id, row));
     }
 
     /// Removes all rows of the entry inside the open transaction, if any were committed.
@@ -254,14 +287,16 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Reads the rows of an unfinished entry. Its progress says that there are some.
-pub fn resume(connection: &Connection) -> Result<Resumed, Fatal> {
-    let sql = format!("SELECT value FROM {RESERVED_TABLE} WHERE id < 0 ORDER BY id DESC");
+pub(crate) fn resume(connection: &Connection, rules: Rules) -> Result<Resumed, Fatal> {
+    let sql = format!(
+        "SELECT value FROM {RESERVED_TABLE} WHERE id < 0 AND id > {ROW_LOWEST} ORDER BY id DESC"
+    );
     let mut statement = own_table::prepare(connection, &sql)?;
     let mut resumed = Resumed::default();
     let failed = |error| Fatal::sqlite("reading an entry's statements", &error);
     while statement.step().map_err(failed)? == Step::Row {
         let row = statement.column_bytes(0);
-        add_row(&mut resumed, row)
+        add_row(&mut resumed, row, rules)
             .ok_or_else(|| Fatal::new("what an unfinished entry came to cannot be read"))?;
     }
     match resumed.within {
@@ -270,8 +305,11 @@ pub fn resume(connection: &Connection) -> Result<Resumed, Fatal> {
     }
 }
 
-fn add_row(resumed: &mut Resumed, row: &[u8]) -> Option<()> {
+fn add_row(resumed: &mut Resumed, row: &[u8], rules: Rules) -> Option<()> {
     let mut input = Reader::<()>::new(row);
+    if rules.knows_effects {
+        resumed.carried = Carried::decode(&mut input)?;
+    }
     let strings = input.u32().ok()? as usize;
     let lost = match input.u8().ok()? {
         RESULTS_KEPT => {

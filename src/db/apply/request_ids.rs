@@ -521,7 +521,7 @@ pub(super) fn repeat_of(
         return Ok(Outcome::error(text, Repeat::OtherRequest(first)));
     }
     let Some(bytes) = outcome else {
-        let text = "the request was applied before, once; its result was too large to be repeated";
+        let text = "the request was applied before, once; its result was too large to be repeated, or described a node";
         return Ok(Outcome::error(text, Repeat::ResultNotKept(first)));
     };
     let outcome = Outcome::decode(bytes).map_err(|_| unreadable())?;

@@ -1,6 +1,6 @@
-//! The results of statements and of strings of SQL.
+//! The results of statements, of strings of SQL and of entries.
 
-use crate::command::{Column, StatementResult, Value};
+use crate::command::{Column, Outcome, StatementResult, Value};
 
 /// The rows of a statement that has columns.
 #[derive(Default)]
@@ -17,17 +17,15 @@ pub enum Ran {
         text: String,
         /// The statement only reads.
         is_read: bool,
-        /// Its effects must still be undone.
-        undo: bool,
     },
     /// The entry must be applied alone.
     NeedsAlone,
 }
 
 impl Ran {
-    /// A statement that may write has failed and left nothing to undo.
+    /// A statement that may write has failed.
     pub fn failed(text: &str) -> Ran {
-        Ran::Failed { text: text.to_owned(), is_read: false, undo: false }
+        Ran::Failed { text: text.to_owned(), is_read: false }
     }
 }
 
@@ -67,5 +65,23 @@ impl PendingRows {
             None if !has_columns => PendingRows::None,
             _ => self,
         }
+    }
+}
+
+/// The outcome of an entry, and what decides how its request id is kept.
+#[derive(Default)]
+pub(super) struct Applied {
+    pub outcome: Outcome,
+    /// It is a request that has changed the database.
+    pub has_effects: bool,
+    /// The outcome differs between nodes, so it must not be stored.
+    pub has_local_result: bool,
+    /// It keeps its key although it may only have failed: a resent attempt may wait behind it.
+    pub is_cancelled: bool,
+}
+
+impl From<Outcome> for Applied {
+    fn from(outcome: Outcome) -> Applied {
+        Applied { outcome, ..Applied::default() }
     }
 }

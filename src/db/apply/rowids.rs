@@ -1,4 +1,5 @@
-//! Keeps SQLite from choosing rowids at random.
+//! Keeps SQLite from choosing rowids at random, up to feature level 4. From level 5 on, SQLite
+//! takes such rowids from the random numbers of the statement, and nothing here is used.
 //!
 //! If a table holds the largest rowid, 9223372036854775807, SQLite takes automatic rowids from a
 //! random generator that is shared by the whole process. So replicas would differ. Such a row may
@@ -43,6 +44,7 @@ pub fn on_write(table: &str, rowid: i64) {
 
 /// The tables that hold the largest rowid. During a batch they are in the context of the thread,
 /// where the write hook finds them.
+#[derive(Default)]
 pub struct FullTables(Vec<String>);
 
 impl FullTables {

@@ -5,10 +5,12 @@
 //! two nodes could choose different plans, and so return rows in a different order.
 
 use crate::db::apply::observer::Observer;
-use crate::db::fatal::Fatal;
+use crate::db::apply::rules::Rules;
+use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::policy::context::{self, Noticed};
 use crate::db::policy::settings::PragmaSettings;
 use crate::db::policy::shadow::{self, Names};
+use crate::db::quote::identifier;
 use crate::db::read::pool::Readers;
 use crate::db::sqlite::{Connection, StatementCache};
 use crate::db::tokens;
@@ -28,12 +30,43 @@ pub struct StatementInfo {
     /// The statement must not run, for this reason.
     pub refusal: Option<&'static str>,
     pub noticed: Noticed,
-    /// The text contains `changes`.
+    /// The text contains `changes`. It matters up to feature level 4.
     pub mentions_changes: bool,
+    /// In a request, its rows describe the node: its file, its settings or its query plans.
+    pub is_local: bool,
+    /// The PRAGMAs under which it was compiled.
+    pub flags: u64,
+    pub was_cached: bool,
+}
+
+impl StatementInfo {
+    /// It may change what SQLite reads with the schema.
+    pub fn changes_schema(&self) -> bool {
+        self.ddl || self.noticed.gathers_statistics()
+    }
+}
+
+/// Call it before the schema changes. A virtual table reads the schema when it is first used, and
+/// may fail to connect afterwards. It must not matter whether this process has used it before.
+pub(super) fn connect_virtual_tables(connection: &Connection) -> Result<(), Fatal> {
+    for name in context::with(|c| c.names.borrow().virtual_tables.clone()) {
+        let query = format!("SELECT 1 FROM main.{}", identifier(&name));
+        if let Err(error) = connection.prepare(&query)
+            && blame(&error) == Blame::Machine
+        {
+            return Err(Fatal::sqlite("connecting a virtual table", &error));
+        }
+    }
+    Ok(())
+}
+
+/// Whether one of these texts looks like ANALYZE or `PRAGMA optimize`.
+pub(super) fn may_gather_statistics<'a>(mut texts: impl Iterator<Item = &'a String>) -> bool {
+    texts.any(|sql| tokens::mentions(sql, "analyze") || tokens::mentions(sql, "optimize"))
 }
 
 /// Whether one of these statements can fail and leave changes that SQLite counts nowhere: with FAIL
-/// inside a trigger, it forgets the numbers, but keeps the rows.
+/// inside a trigger, it forgets the numbers, but keeps the rows. Up to feature level 4.
 pub fn may_fail_partly<'a>(
     connection: &Connection,
     mut statements: impl Iterator<Item = &'a str>,
@@ -47,12 +80,15 @@ pub fn may_fail_partly<'a>(
 }
 
 pub struct SchemaMemory {
+    rules: Rules,
     /// The statements of requests, and those of sessions, which are compiled under another policy.
     caches: [StatementCache<StatementInfo>; 2],
     /// The PRAGMAs with which those of sessions were compiled.
     session_settings: PragmaSettings,
-    /// The open transaction has made temporary tables or the like. They end with it.
+    /// There are temporary tables or the like.
     pub has_temporary: bool,
+    /// They belong to a request. Otherwise they end with the open transaction.
+    pub(super) keeps_temporary: bool,
     /// Virtual tables and their shadow tables. During a batch they are in the context of the
     /// thread.
     names: Names,
@@ -75,12 +111,14 @@ pub struct SchemaMemory {
 }
 
 impl SchemaMemory {
-    pub fn open(connection: &Connection) -> Result<SchemaMemory, Fatal> {
+    pub(crate) fn open(connection: &Connection, rules: Rules) -> Result<SchemaMemory, Fatal> {
         let names = Names::read(connection)?;
         Ok(SchemaMemory {
             caches: [(); 2].map(|()| StatementCache::new(CACHED_STATEMENTS_MAX)),
             session_settings: PragmaSettings::default(),
+            rules,
             has_temporary: false,
+            keeps_temporary: false,
             is_tampered: shadow::is_tampered(connection, &names)?,
             names,
             has_statistics: has_statistics(connection)?,
@@ -162,7 +200,7 @@ impl SchemaMemory {
     }
 
     /// Closes the temporary database. To drop its tables would leave `sqlite_sequence` behind.
-    fn drop_temporary(&mut self, connection: &Connection) -> Result<(), Fatal> {
+    pub(super) fn drop_temporary(&mut self, connection: &Connection) -> Result<(), Fatal> {
         if !std::mem::take(&mut self.has_temporary) {
             return Ok(());
         }
@@ -172,36 +210,45 @@ impl SchemaMemory {
         self.reload(connection)
     }
 
-    fn forget_options(&mut self, connection: &Connection) -> Result<(), Fatal> {
-        if std::mem::take(&mut self.has_set_option) { self.reload(connection) } else { Ok(()) }
+    /// Call it before a transaction. ANALYZE needs the schema as the database holds it, which up to
+    /// feature level 4 is not so after DDL.
+    pub(super) fn reload_for_statistics(
+        &mut self,
+        connection: &Connection,
+        may_gather: impl FnOnce() -> bool,
+    ) -> Result<(), Fatal> {
+        if !self.rules.is_reproducible && may_gather() { self.reload(connection) } else { Ok(()) }
     }
 
-    fn use_new_statistics(&mut self, connection: &Connection) -> Result<(), Fatal> {
-        if !std::mem::take(&mut self.has_new_statistics) {
-            return Ok(());
-        }
-        if let Some(readers) = &self.readers {
+    /// Reloads the schema, once, if the transaction has tried to change anything that SQLite keeps
+    /// with it. Whether it was committed does not matter: a savepoint may have been rolled back.
+    fn transaction_ended(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        if self.has_new_statistics
+            && let Some(readers) = &self.readers
+        {
             readers.note_new_statistics();
         }
-        self.reload(connection)
+        self.is_changed &= self.rules.is_reproducible;
+        let is_stale = self.is_changed();
+        (self.is_changed, self.has_new_statistics, self.has_set_option) = (false, false, false);
+        if self.has_temporary && !self.keeps_temporary {
+            self.drop_temporary(connection)
+        } else if is_stale {
+            self.reload(connection)
+        } else {
+            Ok(())
+        }
     }
 }
 
 impl Observer for SchemaMemory {
     fn committed(&mut self, connection: &Connection) -> Result<(), Fatal> {
-        self.is_changed = false;
-        self.drop_temporary(connection)?;
-        // A savepoint may have been rolled back.
-        self.forget_options(connection)?;
-        self.use_new_statistics(connection)
+        self.transaction_ended(connection)
     }
 
     fn rolled_back(&mut self, connection: &Connection) -> Result<(), Fatal> {
         self.follow_changes(connection)?;
-        self.is_changed = false;
-        self.drop_temporary(connection)?;
-        self.forget_options(connection)?;
-        self.use_new_statistics(connection)
+        self.transaction_ended(connection)
     }
 
     fn rolled_back_to(&mut self, connection: &Connection, _: usize) -> Result<(), Fatal> {

@@ -5,14 +5,12 @@
 //! The write that has asked for them takes them from its [`RowidPool`]. Every other insert gets a
 //! rowid above both the mark and the largest rowid. A table without a mark behaves as in SQLite.
 
-use crate::command::{Code, Level, Outcome, Reservation, SqlError, Statement, ValueRef};
+use crate::command::{Outcome, Reservation, ValueRef};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::observer::Observer;
 use crate::db::apply::reserved_rowids::{ROWID_MAX, RowidPool};
-use crate::db::apply::session::{SessionRun, Stepped};
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::own_table::{self, rowid_marks::Marks};
-use crate::db::policy::context;
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use crate::db::table_info;
@@ -27,7 +25,7 @@ pub(crate) struct Sequences {
     /// The open transaction has changed a mark.
     is_changed: bool,
     /// Of the step that runs.
-    supply: Option<RowidPool>,
+    pub(super) supply: Option<RowidPool>,
     read: Option<PreparedStatement>,
     put: Option<PreparedStatement>,
     /// By table, the query for the largest rowid that it has or has had.
@@ -117,6 +115,27 @@ impl Sequences {
         Ok(largest.map_err(failed)?.into_iter().fold(mark, i64::max).checked_add(1))
     }
 
+    /// Call it before a client's statement that may write. If that changes the schema, give the
+    /// result to [`follow_marked_tables`] afterwards.
+    pub(super) fn prepare(
+        &mut self,
+        connection: &Connection,
+        is_ddl: bool,
+    ) -> Result<MarkedTables, Fatal> {
+        if is_ddl {
+            self.queries.clear();
+        } else if self.supply.is_some() {
+            return Ok(MarkedTables::new());
+        }
+        let marks = self.marks(connection)?;
+        if !is_ddl || marks.is_empty() {
+            return Ok(MarkedTables::new());
+        }
+        let mut tables = tables(connection)?;
+        tables.retain(|_, name| marks.get(name).is_some());
+        Ok(tables)
+    }
+
     /// Runs `step`, in which a client's statement may insert rows.
     pub(super) fn choosing_rowids<T>(
         &mut self,
@@ -165,97 +184,37 @@ impl Observer for Sequences {
     }
 }
 
-impl Applier {
-    /// Applies the entry inside the open transaction.
-    pub(super) fn reserve(&mut self, reservation: &Reservation) -> Result<Outcome, Fatal> {
-        self.with_foreign_keys_off(|Applier { observers, connection, .. }| {
-            let mut firsts = Vec::with_capacity(reservation.wanted.len());
-            for wanted in &reservation.wanted {
-                let next = observers.sequences.next_rowid(connection, &wanted.table)?;
-                let Some(first) =
-                    next.map(|next| next.max(wanted.first)).filter(|it| *it <= ROWID_MAX)
-                else {
-                    return Ok(Reservation::outcome([]));
-                };
-                let last = first + i64::from(wanted.count) - 1;
-                observers.sequences.set_mark(connection, &wanted.table, Some(last))?;
-                firsts.push(first);
-            }
-            Ok(Reservation::outcome(firsts))
-        })
-    }
+/// Applies the entry inside the open transaction.
+pub(super) fn reserve(db: &mut Applier, reservation: &Reservation) -> Result<Outcome, Fatal> {
+    db.with_foreign_keys_off(|Applier { observers, connection, .. }| {
+        let mut firsts = Vec::with_capacity(reservation.wanted.len());
+        for wanted in &reservation.wanted {
+            let next = observers.sequences.next_rowid(connection, &wanted.table)?;
+            let Some(first) = next.map(|next| next.max(wanted.first)).filter(|it| *it <= ROWID_MAX)
+            else {
+                return Ok(Reservation::outcome([]));
+            };
+            let last = first + i64::from(wanted.count) - 1;
+            observers.sequences.set_mark(connection, &wanted.table, Some(last))?;
+            firsts.push(first);
+        }
+        Ok(Reservation::outcome(firsts))
+    })
+}
 
-    /// Call it before a client's statement that may write. If that changes the schema, give the
-    /// result to [`Applier::follow_marked_tables`] afterwards.
-    pub(super) fn prepare_sequences(&mut self, is_ddl: bool) -> Result<MarkedTables, Fatal> {
-        let sequences = &mut self.observers.sequences;
-        if self.record.level < Level::FOURTH || sequences.supply.is_some() && !is_ddl {
-            return Ok(MarkedTables::new());
-        }
-        if is_ddl {
-            sequences.queries.clear();
-        }
-        let marks = sequences.marks(&self.connection)?;
-        if !is_ddl || marks.is_empty() {
-            return Ok(MarkedTables::new());
-        }
-        let mut tables = tables(&self.connection)?;
-        tables.retain(|_, name| marks.get(name).is_some());
-        Ok(tables)
+/// Marks follow a RENAME, and end with a DROP.
+pub(super) fn follow_marked_tables(db: &mut Applier, before: MarkedTables) -> Result<(), Fatal> {
+    if before.is_empty() {
+        return Ok(());
     }
-
-    /// Marks follow a RENAME, and end with a DROP.
-    pub(super) fn follow_marked_tables(&mut self, before: MarkedTables) -> Result<(), Fatal> {
-        if before.is_empty() {
-            return Ok(());
-        }
-        let (now, counters) = (tables(&self.connection)?, self.save_counters());
-        let changes = self.connection.changes();
-        for (rowid, old) in before.iter().filter(|(rowid, old)| now.get(rowid) != Some(old)) {
-            self.with_foreign_keys_off(|Applier { observers, connection, .. }| {
-                let sequences = &mut observers.sequences;
-                let mark = sequences.marks(connection)?.get(old);
-                sequences.set_mark(connection, old, None)?;
-                now.get(rowid).map_or(Ok(()), |new| sequences.set_mark(connection, new, mark))
-            })?;
-        }
-        self.connection.set_changes(changes);
-        self.restore_counters(&counters);
-        Ok(())
+    let now = tables(&db.connection)?;
+    for (rowid, old) in before.iter().filter(|(rowid, old)| now.get(rowid) != Some(old)) {
+        db.unnoticed(|Applier { observers, connection, .. }| {
+            let sequences = &mut observers.sequences;
+            let mark = sequences.marks(connection)?.get(old);
+            sequences.set_mark(connection, old, None)?;
+            now.get(rowid).map_or(Ok(()), |new| sequences.set_mark(connection, new, mark))
+        })?;
     }
-
-    /// Runs a write whose new rows take their rowids from `supply`. Its first run leaves no trace
-    /// if rowids are missing, so that it can run again.
-    pub(super) fn run_step_with_supply(
-        &mut self,
-        session: &mut SessionRun,
-        step: &Statement,
-        supply: RowidPool,
-    ) -> Result<Stepped, Fatal> {
-        let is_undoable = supply.is_first_run;
-        // Virtual tables notice a savepoint, so with those every run of the step needs one.
-        let has_savepoint =
-            is_undoable || context::with(|c| !c.names.borrow().virtual_tables.is_empty());
-        if has_savepoint && let Some(text) = self.try_set_savepoint()? {
-            self.roll_back()?;
-            session.supply = Some(supply);
-            return Ok(session.lose(SqlError::new(Code::ERROR, text)));
-        }
-        let before = session.position();
-        self.observers.sequences.supply = Some(supply);
-        let stepped = self.run_step_as_it_is(session, step);
-        session.supply = self.observers.sequences.supply.take();
-        let stepped = stepped?;
-        if !has_savepoint || !matches!(stepped, Stepped::Done(_)) {
-            return Ok(stepped);
-        }
-        if is_undoable && session.supply.as_ref().is_some_and(|it| !it.missing.is_empty()) {
-            self.roll_back_to_savepoint()?;
-            session.return_to(before);
-        }
-        Ok(match self.try_release_savepoint()? {
-            None => stepped,
-            Some(text) => session.lose(SqlError::new(Code::ERROR, text)),
-        })
-    }
+    Ok(())
 }

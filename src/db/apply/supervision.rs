@@ -7,22 +7,14 @@
 //! A statement may be cancelled only if every replica waits for the decision about it. So where
 //! counts can differ between replicas, a statement is long well before it is cancellable.
 
-use crate::command::{Action, Command, Ending, Level, StatementId};
-use crate::db::apply::applier::Applier;
-use crate::db::apply::counters::Saved;
-use crate::db::apply::result::Ran;
-use crate::db::apply::run::Run;
+use crate::command::{Action, Command, Ending, StatementId};
+use crate::db::apply::rules::Rules;
 use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::applying::{Applying, LONG_STEPS, Scope, Terms};
 use crate::db::fatal::Fatal;
-use crate::db::sqlite::code;
 use raft::LogId;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-
-const TEXT_CANCELLED: &str = "the statement was cancelled, and has changed nothing";
-const TEXT_TIMED_OUT: &str =
-    "execute timeout: the statement ran for longer than -db-write-timeout, and has changed nothing";
 
 const PORTIONS_PER_POLL: u64 = 50;
 
@@ -152,9 +144,9 @@ pub fn has_clients() -> bool {
     with(|applying| !applying.is_replay()) == Some(true)
 }
 
-pub fn entry_begins(id: LogId, command: &Command, level: Level) {
+pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) {
     let is_load = matches!(command.action, Action::Script(_) | Action::LoadScript(_));
-    let cancellation = if level >= Level::FIFTH { Scope::Entry } else { Scope::Statement };
+    let cancellation = if rules.cancels_all_work { Scope::Entry } else { Scope::Statement };
     let timeout = match command.action.request() {
         // Like a load of a file, a load of SQL takes as long as it takes.
         _ if is_load => None,
@@ -208,25 +200,4 @@ pub fn statement_ended(runs_again: bool) -> Result<Ending, Fatal> {
         with(|applying| applying.suspend(id));
         Fatal::undecided()
     })
-}
-
-impl Applier {
-    /// Removes every trace of a cancelled statement that depends on how far it came. The other
-    /// statements of its request do not run.
-    pub(super) fn undo_cancelled(
-        &mut self,
-        run: &mut Run<'_>,
-        before: &Saved,
-        is_read: bool,
-    ) -> Result<Ran, Fatal> {
-        let text = match std::mem::replace(&mut run.ending, Ending::Done) {
-            Ending::TimedOut => TEXT_TIMED_OUT,
-            _ => TEXT_CANCELLED,
-        };
-        self.roll_back()?;
-        self.restore_counters(before);
-        run.used.cancel();
-        run.sqlite_code = Some(code::SQLITE_INTERRUPT);
-        Ok(Ran::Failed { text: text.to_owned(), is_read, undo: true })
-    }
 }

@@ -1,13 +1,16 @@
-//! Keeps a session from leaving temporary objects behind on which its later statements would rely.
+//! Keeps a client from leaving temporary objects behind on which its later statements would rely.
 //!
 //! They end with their log entry, while in SQLite they last as long as the connection. Most are
 //! missed with "no such table". Two kinds would be missed silently, and so are refused: an object
 //! that hides one of `main`, which the next statement would get instead, and a trigger on a table
 //! of `main`, which would stop firing.
 
-use crate::command::{Code, Level, SessionState, SqlError};
+use crate::command::{Code, SessionState, SqlError};
 use crate::db::apply::applier::Applier;
 use crate::db::fatal::Fatal;
+
+pub(super) const TEXT_UNUSED: &str = "temporary tables, indexes, triggers and views are not allowed \
+    in the last statement of a request, because they end with it";
 
 /// Tables and views share their names. SQLite's own tables cannot be dropped.
 const HIDES: &str = "
@@ -32,40 +35,51 @@ pub(super) enum Ending {
     Batch,
 }
 
-impl Applier {
-    /// The error if the temporary objects must not end now.
-    pub(super) fn refuse_leftovers(
-        &self,
-        state: &SessionState,
-        ending: Ending,
-    ) -> Result<Option<SqlError>, Fatal> {
-        if !self.observers.schema.has_temporary || self.record.level < Level::FOURTH {
-            return Ok(None);
-        }
-        let find = |sql| {
-            let found = self.connection.query_texts(sql);
-            let found = found.map_err(|error| Fatal::sqlite("listing temporary tables", &error));
-            found.map(|mut found| found.pop())
-        };
-        let (what, or) = match find(HIDES)? {
-            Some(what) => (what, "give it another name"),
-            // Our own API has no connection on which a trigger could be expected to go on firing.
-            None if state.is_native => return Ok(None),
-            None => match find(FIRES)? {
-                Some(what) => (what, "create it without TEMP"),
-                None => return Ok(None),
-            },
-        };
-        let text = match ending {
-            Ending::Commit => format!(
-                "cannot commit: the temporary {what}, and would end with this transaction. \
-                 Drop it before COMMIT, or {or}"
-            ),
-            Ending::Batch => format!(
-                "nothing was written: the temporary {what}, and would end with this request. \
-                 Create, use and drop it in one request or transaction, or {or}"
-            ),
-        };
-        Ok(Some(SqlError::new(Code::ERROR, text)))
+/// The error if the temporary objects must not end now.
+pub(super) fn refuse_leftovers(
+    db: &Applier,
+    state: &SessionState,
+    ending: Ending,
+) -> Result<Option<SqlError>, Fatal> {
+    if !db.observers.schema.has_temporary || !db.rules.refuses_leftovers {
+        return Ok(None);
     }
+    let (what, or) = match find(db, HIDES)? {
+        Some(what) => (what, "give it another name"),
+        // Our own API has no connection on which a trigger could be expected to go on firing.
+        None if state.is_native => return Ok(None),
+        None => match find(db, FIRES)? {
+            Some(what) => (what, "create it without TEMP"),
+            None => return Ok(None),
+        },
+    };
+    let text = match ending {
+        Ending::Commit => format!(
+            "cannot commit: the temporary {what}, and would end with this transaction. \
+                 Drop it before COMMIT, or {or}"
+        ),
+        Ending::Batch => format!(
+            "nothing was written: the temporary {what}, and would end with this request. \
+                 Create, use and drop it in one request or transaction, or {or}"
+        ),
+    };
+    Ok(Some(SqlError::new(Code::ERROR, text)))
+}
+
+/// The same for a request. The error is that of its last statement or its last transaction.
+pub(super) fn refuse_at_end_of_request(db: &Applier) -> Result<Option<String>, Fatal> {
+    if !db.observers.schema.has_temporary {
+        return Ok(None);
+    }
+    Ok(find(db, HIDES)?.map(|what| {
+        format!(
+            "the temporary {what}, and would end with this request. \
+             Drop it in the same request, or give it another name"
+        )
+    }))
+}
+
+fn find(db: &Applier, sql: &str) -> Result<Option<String>, Fatal> {
+    let found = db.connection.query_texts(sql);
+    Ok(found.map_err(|error| Fatal::sqlite("listing temporary tables", &error))?.pop())
 }

@@ -16,7 +16,7 @@
 //! the disk) is checked in 1, or ends the process as for any other entry.
 //!
 //! Large SQL takes the same way in parts (`sections`), but its last entry runs it on the database
-//! (`apply::staged_script`). Where a backup in SQL must replace the database, it is first made into
+//! (`apply::request`). Where a backup in SQL must replace the database, it is first made into
 //! a file (`dump_file`).
 
 mod assemble;

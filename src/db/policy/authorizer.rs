@@ -69,11 +69,13 @@ fn vacuum(c: &Context, request: &AuthRequest<'_>) -> Verdict {
     Verdict::Allow
 }
 
-/// What a session may do in the temporary database, which ends with its entry.
+/// What a client may do in the temporary database, which ends with its entry.
 fn temporary(c: &Context, request: &AuthRequest<'_>) -> Verdict {
     let name = request.first.unwrap_or("");
     match request.action {
-        code::SQLITE_CREATE_VTABLE | code::SQLITE_ANALYZE => return refuse(c, TEXT_TEMP_KIND),
+        code::SQLITE_CREATE_VTABLE | code::SQLITE_ANALYZE => {
+            return refuse_with_later_statements(c, TEXT_TEMP_KIND);
+        }
         code::SQLITE_PRAGMA => {
             return match pragma::rule(name) {
                 Rule::Schema | Rule::Report => pragma_verdict(c, request),
@@ -95,7 +97,7 @@ fn temporary(c: &Context, request: &AuthRequest<'_>) -> Verdict {
 }
 
 fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
-    if c.is_session.get() {
+    if c.allows_temporary.get() {
         let alters = request.action == code::SQLITE_ALTER_TABLE;
         if Some("temp") == if alters { request.first } else { request.database } {
             return temporary(c, request);
@@ -258,12 +260,12 @@ fn table(c: &Context, request: &AuthRequest<'_>) -> Verdict {
                 && is_one_of(name, &["sqlite_master", "sqlite_schema"]) =>
         {
             notice(c, |n| n.reads_catalogue = true);
-            // Replicas do not agree on page numbers, and a result decides whether a transaction
-            // commits. So a session reads NULL.
+            // Replicas do not agree on page numbers. So they must not get into the data, nor decide
+            // whether a transaction commits.
             let is_of_sqlite = c.authority.get() == Authority::Altering || c.noticed.get().drops;
-            let is_hidden =
-                c.is_session.get() && !is_of_sqlite && request.second == Some("rootpage");
-            if is_hidden { Verdict::Ignore } else { Verdict::Allow }
+            let is_page = !is_of_sqlite && request.second == Some("rootpage");
+            notice(c, |n| n.reads_rootpage |= is_page);
+            if is_page && c.hides_rootpage.get() { Verdict::Ignore } else { Verdict::Allow }
         }
         Some(b's') if request.action != code::SQLITE_READ && is_statistics(name) => {
             notice(c, |n| n.statistics = true);

@@ -52,6 +52,8 @@ pub struct Noticed {
     /// A column is read, or one of the catalogue; the clock is asked.
     pub reads: bool,
     pub reads_catalogue: bool,
+    /// That column is `rootpage`.
+    pub reads_rootpage: bool,
     /// It is `PRAGMA table_list`.
     pub lists_tables: bool,
     pub asks_clock: bool,
@@ -78,6 +80,7 @@ impl Noticed {
         drops: false,
         reads: false,
         reads_catalogue: false,
+        reads_rootpage: false,
         lists_tables: false,
         asks_clock: false,
         writes_virtual: false,
@@ -129,6 +132,10 @@ pub struct Context {
     pub authority: Cell<Authority>,
     /// The statement is a step of a session.
     pub is_session: Cell<bool>,
+    /// It may use the temporary database.
+    pub allows_temporary: Cell<bool>,
+    /// It reads `sqlite_schema.rootpage` as NULL.
+    pub hides_rootpage: Cell<bool>,
     /// Why the authorizer refused, if SQLite's own text would say too little.
     pub refusal: Cell<Option<&'static str>>,
     pub noticed: Cell<Noticed>,
@@ -161,6 +168,8 @@ thread_local! {
             now_us: Cell::new(None),
             authority: Cell::new(Authority::Internal),
             is_session: Cell::new(false),
+            allows_temporary: Cell::new(false),
+            hides_rootpage: Cell::new(false),
             refusal: Cell::new(None),
             noticed: Cell::new(Noticed::NOTHING),
             total_changes_base: Cell::new(0),

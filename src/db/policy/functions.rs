@@ -3,7 +3,7 @@
 //!
 //! They run on the applier thread inside a step and read `context` only.
 
-use crate::db::policy::{context, geopoly};
+use crate::db::policy::{context, geopoly, work};
 use crate::db::sqlite::{Arguments, Connection, SqliteError, Volatility};
 
 /// The connection's `last_insert_rowid` is set to this when an entry begins. It means "nothing
@@ -20,8 +20,25 @@ pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.create_function(c"total_changes", 0, Volatility::PerRow, total_changes)
 }
 
+/// Counts as steps the work of the functions in which one call can take long.
+pub(crate) fn meter(connection: &Connection) -> Result<(), SqliteError> {
+    connection.meter_functions(work::charge_for_sqlite);
+    connection.create_function(c"randomblob", 1, Volatility::PerRow, |arguments| {
+        let bytes = arguments.integer(0).clamp(0, arguments.length_max());
+        match work::charge(bytes as usize / 8) {
+            Ok(()) => randomblob(arguments),
+            Err(error) => arguments.return_error(&error),
+        }
+    })
+}
+
+/// The next random number of the statement. SQLite calls it too, for a random rowid.
+pub(crate) extern "C" fn draw() -> u64 {
+    context::with(|c| c.random.borrow_mut().next_u64())
+}
+
 fn random(arguments: &Arguments<'_>) {
-    let value = context::with(|c| c.random.borrow_mut().next_u64()) as i64;
+    let value = draw() as i64;
     // As in SQLite: never the one value whose abs() overflows.
     arguments.return_integer(if value < 0 { -(value & i64::MAX) } else { value });
 }

@@ -1,7 +1,7 @@
 //! PRAGMAs whose value may change what statements do. They are in force until the end of the
 //! client's request: clients have no connection of their own on which they could stay in force.
 //!
-//! This module only holds the data; `apply::pragmas` applies them.
+//! This module only holds the data; `apply::applier` applies them.
 
 /// What a PRAGMA sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

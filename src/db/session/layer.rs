@@ -7,8 +7,8 @@ use super::kind;
 use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::rowids::FullTables;
-use crate::db::apply::run::Used;
 use crate::db::apply::session::{SessionRun, Stepped};
+use crate::db::apply::statement::Used;
 use crate::db::fatal::{self, Fatal};
 use crate::db::limits;
 use crate::db::own_table::record::{self, Record};
@@ -127,7 +127,9 @@ impl Layer {
             return Ok(None);
         }
         self.overlay.reset(snapshot.pages).map_err(failed)?;
-        self.applier.observers.full_tables = FullTables::of_layer(&self.applier.connection)?;
+        if !self.applier.rules.is_reproducible {
+            self.applier.observers.full_tables = FullTables::of_layer(&self.applier.connection)?;
+        }
         self.session = session_of(start);
         // The level decides which functions the connection has.
         let level = self.applier.record.level;
@@ -140,7 +142,7 @@ impl Layer {
         self.applier.in_context(|applier| {
             applier.begin()?;
             applier.record = record_from(read_record)?;
-            applier.enter_session(session)
+            session.enter(applier)
         })?;
         self.time_us = match start.is_new {
             true => time::after(self.applier.record.time_us, start.time_us),
@@ -164,7 +166,7 @@ impl Layer {
         }
         let session = &self.session;
         let ended = self.applier.in_context(|applier| {
-            applier.leave_session(session)?;
+            session.leave(applier)?;
             applier.roll_back()
         });
         // SQLite does not report it if the journal could not be played back.
@@ -191,13 +193,13 @@ impl Layer {
         self.resize_cache(if running.is_some() { CACHE_BYTES } else { CACHE_BYTES_MIN })?;
         let (session, time_us) = (&mut self.session, self.time_us);
         // Each result has a limit of its own, and written bytes are counted for each thread.
-        session.used = Used { steps: session.used.steps, ..Used::nothing() };
+        session.scope.used = Used { steps: session.scope.used.steps, ..Used::nothing() };
         let run = |applier: &mut Applier| {
             context::with(|c| c.now_us.set(Some(time_us)));
             if kind::checks_integrity(&step.sql) {
                 shadow::refresh_full_text(&applier.connection)?;
             }
-            applier.run_step(session, step)
+            session.run_step(applier, step)
         };
         let stepped = self.overlay.with_temporary_files(|| self.applier.in_context(run));
         if let Some(error) = self.overlay.spill_failure() {
@@ -280,8 +282,8 @@ impl Layer {
 
     pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
         fatal::forget_failures();
-        let session = &self.session;
-        let described = self.applier.in_context(|applier| applier.describe_step(session, sql));
+        let session = &mut self.session;
+        let described = self.applier.in_context(|applier| session.describe_step(applier, sql));
         if self.applier.connection.is_autocommit() {
             return Err(SqlError::new(Code::ERROR, "a statement could not be prepared"));
         }
@@ -305,8 +307,8 @@ impl Layer {
         self.time_us = start.time_us;
         let next = &self.session;
         let switch = |applier: &mut Applier| {
-            applier.leave_session(&last)?;
-            applier.enter_session(next)
+            last.leave(applier)?;
+            next.enter(applier)
         };
         self.overlay.with_temporary_files(|| self.applier.in_context(switch)).is_ok()
     }

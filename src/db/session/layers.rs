@@ -441,7 +441,7 @@ impl OpenLayer {
                 return Err(SqlError::new(Code::FULL, why));
             }
             let session = &mut held.layer.session;
-            (session.statements, session.has_written) = (self.number.into(), false);
+            (session.scope.statements, session.has_written) = (self.number.into(), false);
             (session.supply, session.state.ignores_rows) = (supply.take(), self.discards_rows());
             let result = held.layer.run(step)?;
             held.layer.session.state.ignores_rows = false;
@@ -454,7 +454,7 @@ impl OpenLayer {
             if self.has_written && result.is_ok() && session.is_autocommit() && commits(&step.sql) {
                 held.layer.check_space_for_commit()?;
             }
-            let number = u32::try_from(session.statements).expect("their number is limited");
+            let number = u32::try_from(session.scope.statements).expect("their number is limited");
             let after = (session.state, session.is_autocommit(), session.has_written, number);
             Ok((result, after, held.layer.has_changed_schema()))
         })?;

@@ -186,6 +186,13 @@ int ferrolite_is_temporary_page_changed(sqlite3 *db, u32 page) {
     return page > pager->dbOrigSize || sqlite3BitvecTest(pager->pInJournal, page);
 }
 
+void ferrolite_reparse_temporary(sqlite3 *db) {
+    MemPage *first = db->aDb[1].pBt ? btreePageLookup(db->aDb[1].pBt->pBt, 1) : 0;
+    if (!first) return;
+    first->isInit = 0;
+    releasePageOne(first);
+}
+
 // It follows the cases of sqlite3VdbeHalt().
 int ferrolite_aftermath(Vdbe *statement) {
     if (statement->db->autoCommit) return 0;

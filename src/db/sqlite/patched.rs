@@ -15,6 +15,7 @@ unsafe extern "C" {
     fn ferrolite_take_command(db: *mut sqlite3) -> c_int;
     fn ferrolite_forget_violations(db: *mut sqlite3);
     fn ferrolite_is_temporary_page_changed(db: *mut sqlite3, page: u32) -> c_int;
+    fn ferrolite_reparse_temporary(db: *mut sqlite3);
     fn ferrolite_aftermath(statement: *mut sqlite3_stmt) -> c_int;
     fn sqlite3_expired(statement: *mut sqlite3_stmt) -> c_int;
 }
@@ -79,6 +80,13 @@ impl Connection {
     pub(crate) fn forget_violations(&self) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_forget_violations(self.db) }
+    }
+
+    /// Call it after `sqlite_dbpage` has filled an empty `temp`. SQLite remembers that the
+    /// catalogue on its first page had no rows.
+    pub(crate) fn reparse_temporary(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_reparse_temporary(self.db) }
     }
 
     /// Whether the open transaction has added or changed this page of `temp`.

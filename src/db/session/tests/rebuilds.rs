@@ -1,4 +1,4 @@
-//! Tables that are dropped or rebuilt while other rows refer to them, at feature level 4.
+//! Tables that are dropped or rebuilt while other rows refer to them, from feature level 4 on.
 
 use super::results::at_level;
 use super::*;
@@ -135,4 +135,35 @@ fn single_statements_know_the_copies_of_more_tools_from_level_4_on() {
             assert_eq!(db.run(&["SELECT p FROM c", "SELECT sum(p) FROM n"]), ["1", "2"]);
         }
     }
+}
+
+#[test]
+fn a_rebuild_keeps_old_orphans_and_commits_no_new_violation() {
+    let mut db = family(Level::FIFTH);
+    db.run(&["PRAGMA foreign_keys = OFF", "INSERT INTO strict VALUES (55)"]);
+    db.run(&[
+        "CREATE TABLE q(id INTEGER PRIMARY KEY)",
+        "CREATE TABLE r(q REFERENCES q DEFERRABLE INITIALLY DEFERRED)",
+    ]);
+    let (save, drop) = ("CREATE TEMP TABLE backup AS SELECT id FROM p", "DROP TABLE p");
+    let create = "CREATE TABLE p(id INTEGER PRIMARY KEY, q)";
+    let (fill, orphan) = ("INSERT INTO p SELECT id, 99 FROM backup", "INSERT INTO r VALUES (7)");
+    let only_strict = ["DELETE FROM late", "DELETE FROM c", "DELETE FROM strict WHERE p = 55"];
+    for script in [
+        // A parent that comes back would cancel the violation in SQLite's count.
+        &[save, drop, create, orphan, fill][..],
+        &[orphan, save, drop, create, fill],
+        // The old orphan would pay for a new one.
+        &[
+            &[save, drop, create, "INSERT INTO p SELECT id, 0 FROM backup WHERE id > 1"],
+            &only_strict[..],
+        ]
+        .concat(),
+    ] {
+        let answer = commit(&mut db, script);
+        assert!(answer.contains("have no parent"), "{script:?}: {answer}");
+    }
+    let rename = "ALTER TABLE strict RENAME TO renamed";
+    assert_eq!(commit(&mut db, &[save, drop, create, orphan, rename, fill, "DELETE FROM r"]), "");
+    assert_eq!(db.run(&["PRAGMA foreign_key_check"]), ["renamed 2 p 0"]);
 }

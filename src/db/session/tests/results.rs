@@ -285,3 +285,11 @@ fn temporary_objects_that_nobody_can_miss_silently_may_stay() {
     let native = db.apply(Batch { state: SessionState::native(), ..on_main });
     assert!(matches!(native.steps[..], [Some(Ok(_))]), "{native:?}");
 }
+
+#[test]
+fn a_read_of_the_catalogue_is_no_write() {
+    let db = at_level(Level::FIFTH, &["CREATE TABLE t(v)"]);
+    let mut open = db.begin();
+    assert_eq!(open.ask("SELECT name FROM sqlite_master"), "t");
+    assert!(!open.layer.has_written);
+}

@@ -9,9 +9,8 @@
 //! The virtual tables are created with the COMMIT. Until then their data is in ordinary tables,
 //! which SQLite does not protect, and no client can use an incomplete virtual table.
 
-use crate::db::apply::applier::Applier;
+use super::RequestRun;
 use crate::db::apply::restored_tables::VirtualTable;
-use crate::db::apply::run::Run;
 use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::authorizer;
@@ -100,23 +99,19 @@ fn string(tokens: &mut Tokens<'_>) -> Option<String> {
     }
 }
 
-impl Applier {
+impl RequestRun<'_> {
     /// Runs all such forms at the beginning of the script. If the script cannot continue, gives the
     /// reason.
-    pub fn take_catalogue(
-        &mut self,
-        run: &mut Run<'_>,
-        script: &mut Script<'_>,
-    ) -> Result<Option<String>, Fatal> {
+    pub fn take_catalogue(&mut self, script: &mut Script<'_>) -> Result<Option<String>, Fatal> {
         while let Some((form, used)) = leading_form(script.rest()) {
             let refused = match form {
                 Form::WritableSchema => None,
-                Form::VirtualTable(_) if !run.in_transaction() => Some(TEXT_OUTSIDE.to_owned()),
+                Form::VirtualTable(_) if !self.in_transaction() => Some(TEXT_OUTSIDE.to_owned()),
                 Form::VirtualTable(table) => {
-                    self.observers.restored.push(table);
+                    self.db.observers.restored.push(table);
                     None
                 }
-                Form::Sequence => self.make_sequence(run)?,
+                Form::Sequence => self.make_sequence()?,
             };
             if refused.is_some() {
                 return Ok(refused);
@@ -128,11 +123,11 @@ impl Applier {
 
     /// SQLite creates this table with the first AUTOINCREMENT table. But a dump may contain it
     /// without any such table.
-    fn make_sequence(&mut self, run: &Run<'_>) -> Result<Option<String>, Fatal> {
-        if exists(&self.connection, "sqlite_sequence")? {
+    fn make_sequence(&mut self) -> Result<Option<String>, Fatal> {
+        if exists(&self.db.connection, "sqlite_sequence")? {
             return Ok(None);
         }
-        if !run.in_transaction() {
+        if !self.in_transaction() {
             return Ok(Some(TEXT_OUTSIDE.to_owned()));
         }
         self.change_catalogue("making sqlite_sequence", "CREATE TABLE sqlite_sequence(name,seq)")
@@ -141,15 +136,15 @@ impl Applier {
     /// Creates the virtual tables of the transaction, as its last step. If that is
     /// refused, gives the reason, and the transaction must be undone.
     pub fn restore_virtual_tables(&mut self) -> Result<Option<String>, Fatal> {
-        let tables = self.observers.restored.take();
+        let tables = self.db.observers.restored.take();
         if tables.is_empty() {
             return Ok(None);
         }
         for VirtualTable { name, sql } in &tables {
-            if exists(&self.connection, name)? {
+            if exists(&self.db.connection, name)? {
                 return Ok(Some(format!("table {name} already exists")));
             }
-            if let Err(SqliteError { text, .. }) = check(&self.connection, name, sql) {
+            if let Err(SqliteError { text, .. }) = check(&self.db.connection, name, sql) {
                 return Ok(Some(format!("virtual table {name}: {text}")));
             }
             let (definition, name, sql) = (sql.clone(), literal(name), literal(sql));
@@ -158,30 +153,31 @@ impl Applier {
             if let Some(text) = self.change_catalogue("making a virtual table", &insert)? {
                 return Ok(Some(text));
             }
-            self.observers.changes.add_schema(&definition);
+            self.db.observers.changes.add_schema(&definition);
         }
-        let names = Names::read(&self.connection)?;
-        if shadow::is_tampered(&self.connection, &names)?
-            || shadow::has_triggers(&self.connection, &names)?
+        let names = Names::read(&self.db.connection)?;
+        if shadow::is_tampered(&self.db.connection, &names)?
+            || shadow::has_triggers(&self.db.connection, &names)?
         {
             return Ok(Some(shadow::TEXT_SHADOW.to_owned()));
         }
         // SQLite must read the catalogue again after the commit.
-        self.observers.schema.note_new_statistics();
+        self.db.observers.schema.note_new_statistics();
         Ok(None)
     }
 
     /// Writes to the catalogue, and tells other connections that the schema has changed.
     fn change_catalogue(&mut self, doing: &str, sql: &str) -> Result<Option<String>, Fatal> {
-        let version: i64 = own_table::number(&self.connection, "PRAGMA schema_version")?;
+        let version: i64 = own_table::number(&self.db.connection, "PRAGMA schema_version")?;
         let sql = format!("{sql}; PRAGMA schema_version = {}", version.wrapping_add(1) as i32);
         let mut refused = None;
-        catalogue::write(&self.connection, |connection| {
+        catalogue::write(&self.db.connection, |connection| {
             refused = refusal(doing, connection.execute(&sql))?;
             Ok(())
         })?;
-        self.observers.schema.note_change();
-        self.observers.written.add(TableSet::ALL);
+        self.db.observers.schema.note_change();
+        self.scope.has_effects = true;
+        self.db.observers.written.add(TableSet::ALL);
         Ok(refused)
     }
 }

@@ -5,19 +5,15 @@
 //! layout of a row or the set of indexes is refused.
 
 use crate::command::Code;
-use crate::db::apply::applier::Applier;
-use crate::db::apply::run::Run;
-use crate::db::apply::statement::{TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
-use crate::db::apply::step_budget::STEPS_PER_PORTION;
+use crate::db::apply::statement::{Core, TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
-use crate::db::policy::context::{self, Authority, AuthorityGuard};
+use crate::db::policy::context::{self};
 use crate::db::policy::random::Random;
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::policy::{authorizer, shadow};
 use crate::db::quote::{identifier, literal};
-use crate::db::sqlite::memory::Budget;
-use crate::db::sqlite::{Message, Script, SqliteError, Step, code};
+use crate::db::sqlite::{Message, Script, SqliteError, code};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Token, Tokens};
@@ -116,139 +112,135 @@ struct Plan {
     create: String,
 }
 
-impl Applier {
+impl AlterColumn<'_> {
     /// Runs the statement, or leaves nothing of it. The entry must be alone. `Some`: it has failed,
     /// with this text as its result.
-    pub fn alter_column(
-        &mut self,
-        run: &mut Run<'_>,
-        alter: &AlterColumn<'_>,
-    ) -> Result<Option<String>, Fatal> {
-        let random = Random::for_statement(run.entry.index, run.entry.seed, run.statements);
+    pub(super) fn run(&self, core: &mut Core<'_>) -> Result<Option<String>, Fatal> {
+        let random =
+            Random::for_statement(core.scope.index, core.scope.seed, core.scope.statements);
         context::with(|c| c.random.replace(random));
-        run.statements += 1;
-        if run.is_out_of_steps() {
+        core.scope.statements += 1;
+        if core.scope.is_out_of_steps() {
             return Ok(Some(TEXT_WRITE_TIMEOUT.to_owned()));
         }
-        let plan = match self.plan_column(run, alter) {
+        let plan = match self.plan(core) {
             Ok(plan) => plan,
-            Err(error) => return self.sql_error(run, error).map(Some),
+            Err(error) => return core.sql_error(error).map(Some),
         };
         // This also makes virtual tables write what they hold, before the schema is read again.
-        if let Some(text) = self.try_set_savepoint()? {
+        if let Some(text) = core.db.try_set_savepoint()? {
             return Ok(Some(text));
         }
-        let (counters, settings) = (self.save_counters(), self.pragmas.settings);
-        self.observers.written.add(TableSet::ALL);
-        self.observers.schema.note_change();
-        self.observers.schema.follow_changes(&self.connection)?;
-        if self.observers.schema.has_statistics {
-            self.observers.schema.note_new_statistics();
+        let (counters, settings) = (core.db.save_counters(), core.db.pragmas.settings);
+        core.db.observers.written.add(TableSet::ALL);
+        core.db.observers.schema.note_change();
+        core.db.observers.schema.follow_changes(&core.db.connection)?;
+        if core.db.observers.schema.has_statistics {
+            core.db.observers.schema.note_new_statistics();
         }
 
         let failed = |error| Fatal::sqlite("switching triggers", &error);
         let unchecked = PragmaSetting::named("ignore_check_constraints").expect("it is a setting");
-        self.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0).with(unchecked, 1))?;
-        self.connection.set_triggers(false).map_err(failed)?;
-        let rewritten = self.rewrite_column(run, &plan)?;
-        self.connection.set_triggers(true).map_err(failed)?;
-        self.switch_settings(settings)?;
+        core.db.switch_settings(settings.with(PragmaSetting::ForeignKeys, 0).with(unchecked, 1))?;
+        core.db.connection.set_triggers(false).map_err(failed)?;
+        let rewritten = plan.rewrite_column(core)?;
+        core.db.connection.set_triggers(true).map_err(failed)?;
+        core.db.switch_settings(settings)?;
         let altered = rewritten.and_then(|is_converted| {
-            self.check_rows(run, &plan.table)?;
+            plan.check_rows(core)?;
             Ok(is_converted)
         });
 
-        self.restore_counters(&counters);
-        if !self.connection.is_autocommit() {
+        core.db.restore_counters(&counters);
+        if !core.db.connection.is_autocommit() {
             if altered.is_err() {
-                self.roll_back_to_savepoint()?;
+                core.db.roll_back_to_savepoint()?;
             }
-            if let Some(text) = self.try_release_savepoint()? {
+            if let Some(text) = core.db.try_release_savepoint()? {
                 return Ok(Some(text));
             }
         }
         match altered {
             Ok(is_converted) => {
                 let converted = is_converted.then_some(plan.table.as_str());
-                self.observers.changes.add_altered(alter.sql, converted);
-                self.observers.schema.follow_changes(&self.connection).map(|()| None)
+                core.db.observers.changes.add_altered(self.sql, converted);
+                core.db.observers.schema.follow_changes(&core.db.connection).map(|()| None)
             }
-            Err(error) => self.sql_error(run, error).map(Some),
+            Err(error) => core.sql_error(error).map(Some),
         }
     }
 
-    fn plan_column(&mut self, run: &Run<'_>, alter: &AlterColumn<'_>) -> Result<Plan, SqliteError> {
-        if let Some(refusal) = authorizer::ddl_refusal(alter.sql) {
+    fn plan(&self, core: &mut Core<'_>) -> Result<Plan, SqliteError> {
+        if let Some(refusal) = authorizer::ddl_refusal(self.sql) {
             return Err(error(refusal));
         }
         let find = |what: &str, schema: &str, kinds: &str| {
-            let table = literal(&alter.table);
+            let table = literal(&self.table);
             let sql = format!(
                 "SELECT {what} FROM {schema}.sqlite_schema WHERE tbl_name = {table} COLLATE NOCASE AND type IN ({kinds})"
             );
-            self.connection.query_texts(&sql).map(|mut found| found.pop())
+            core.db.connection.query_texts(&sql).map(|mut found| found.pop())
         };
         // Temporary triggers cannot be switched off.
-        if self.observers.schema.has_temporary
+        if core.db.observers.schema.has_temporary
             && find("name", "temp", "'table', 'view', 'trigger'")?.is_some()
         {
-            return Err(alter.refused("the table is temporary or has a temporary trigger"));
+            return Err(self.refused("the table is temporary or has a temporary trigger"));
         }
         let found = find("name", "main", "'table'")?.zip(find("sql", "main", "'table'")?);
-        let Some((table, old)) = found.filter(|_| alter.schema.eq_ignore_ascii_case("main")) else {
-            return Err(error(format!("no such table: {}.{}", alter.schema, alter.table)));
+        let Some((table, old)) = found.filter(|_| self.schema.eq_ignore_ascii_case("main")) else {
+            return Err(error(format!("no such table: {}.{}", self.schema, self.table)));
         };
         let is_virtual = Tokens::new(&old).nth(1).is_some_and(|token| token.is("virtual"));
         if is_virtual || shadow::is_shadow(&table) || authorizer::belongs_to_sqlite(&table) {
-            return Err(alter.refused("the table is virtual or internal"));
+            return Err(self.refused("the table is virtual or internal"));
         }
         if old.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(alter.refused("the definition of the table is not valid UTF-8"));
+            return Err(self.refused("the definition of the table is not valid UTF-8"));
         }
-        let columns = table_info::columns(&self.connection, &table)?;
-        let number = columns.iter().position(|it| it.name.eq_ignore_ascii_case(&alter.column));
+        let columns = table_info::columns(&core.db.connection, &table)?;
+        let number = columns.iter().position(|it| it.name.eq_ignore_ascii_case(&self.column));
         let Some((number, position)) = number.and_then(|it| Some((it, position_of(&old, it)?)))
         else {
-            return Err(error(format!("no such column: {}", alter.column)));
+            return Err(error(format!("no such column: {}", self.column)));
         };
-        if !alter.new_name.eq_ignore_ascii_case(&alter.column) {
-            return Err(alter.refused("use RENAME COLUMN to change its name"));
+        if !self.new_name.eq_ignore_ascii_case(&self.column) {
+            return Err(self.refused("use RENAME COLUMN to change its name"));
         }
         // The type of a key of one column decides whether it is the rowid.
         let column = &columns[number];
         let is_compound = columns.iter().any(|column| column.key > 1);
-        if column.key > 0 && !(is_compound && table_info::has_rowids(&self.connection, &table)?) {
-            return Err(alter.refused("it is the PRIMARY KEY: rebuild the table"));
+        if column.key > 0 && !(is_compound && table_info::has_rowids(&core.db.connection, &table)?)
+        {
+            return Err(self.refused("it is the PRIMARY KEY: rebuild the table"));
         }
         if !column.is_plain {
-            return Err(alter.refused("it is generated: rebuild the table"));
+            return Err(self.refused("it is generated: rebuild the table"));
         }
-        if layout(&old[position.clone()]) != layout(alter.definition) {
-            return Err(alter.refused(
+        if layout(&old[position.clone()]) != layout(self.definition) {
+            return Err(self.refused(
                 "PRIMARY KEY, UNIQUE, COLLATE and GENERATED must stay as they are: repeat them, or rebuild the table",
             ));
         }
-        let definition = format!(" {}", alter.definition.trim_start());
+        let definition = format!(" {}", self.definition.trim_start());
         let definition = definition.trim_end_matches(' ');
         let create = [&old[..position.start], definition, &old[position.end..]].concat();
         if position_of(&create, number) != Some(position.start..position.start + definition.len()) {
-            return Err(alter.refused("the text behind TO is not the definition of one column"));
+            return Err(self.refused("the text behind TO is not the definition of one column"));
         }
         // SQLite and the authorizer judge it as a new table. A CHECK may use its name.
         let body = with_positions(&create).find(|(token, _)| *token == Token::Symbol('('));
         let body = &create[body.map_or(0, |(_, position)| position.start)..];
         let probe = format!("EXPLAIN CREATE TEMP TABLE {}{body}", identifier(&table));
-        self.next_statement(&mut Script::new(&probe), run.entry)?;
+        core.compile(&mut Script::new(&probe))?;
         Ok(Plan { table, column: identifier(&column.name), create })
     }
+}
 
+impl Plan {
     /// True: values have got another type.
-    fn rewrite_column(
-        &mut self,
-        run: &mut Run<'_>,
-        plan: &Plan,
-    ) -> Result<Result<bool, SqliteError>, Fatal> {
-        let (table, column) = (format!("main.{}", identifier(&plan.table)), &plan.column);
+    fn rewrite_column(&self, core: &mut Core<'_>) -> Result<Result<bool, SqliteError>, Fatal> {
+        let (table, column) = (format!("main.{}", identifier(&self.table)), &self.column);
         let counts =
             ["integer", "real", "text"].map(|it| format!("sum(typeof({column}) = '{it}')"));
         let count_types = format!("SELECT printf('%d %d %d', {}) FROM {table}", counts.join(", "));
@@ -256,8 +248,8 @@ impl Applier {
         let set = |value: &str| format!("UPDATE OR ABORT {table} SET {column} = {value}");
 
         // Rows older than an ADD COLUMN store no value. They must keep the old default.
-        let stored = self.run_part(run, &set(column));
-        let before = match stored.and_then(|_| self.run_part(run, &count_types)) {
+        let stored = core.run_part(&set(column));
+        let before = match stored.and_then(|_| core.run_part(&count_types)) {
             Ok(before) => before,
             Err(error) => return Ok(Err(error)),
         };
@@ -268,29 +260,30 @@ impl Applier {
             ),
             false => column.clone(),
         };
-        Ok(self.replace_definition(plan)?.and_then(|()| {
+        Ok(self.replace_definition(core)?.and_then(|()| {
             // Indexed expressions may have other values now, and the UPDATE must find them.
-            self.run_part(run, &format!("REINDEX {table}"))?;
-            self.run_part(run, &set(&value))?;
-            Ok(self.run_part(run, &count_types)? != before)
+            core.run_part(&format!("REINDEX {table}"))?;
+            core.run_part(&set(&value))?;
+            Ok(core.run_part(&count_types)? != before)
         }))
     }
 
-    fn replace_definition(&mut self, plan: &Plan) -> Result<Result<(), SqliteError>, Fatal> {
-        let version = own_table::number::<i64>(&self.connection, "PRAGMA schema_version")? as i32;
+    fn replace_definition(&self, core: &mut Core<'_>) -> Result<Result<(), SqliteError>, Fatal> {
+        let version =
+            own_table::number::<i64>(&core.db.connection, "PRAGMA schema_version")? as i32;
         // The new version makes every connection read the schema again, also after a rollback.
         let sql = format!(
             "UPDATE main.sqlite_schema SET sql = {} WHERE type = 'table' AND name = {}; PRAGMA main.schema_version = {}",
-            literal(&plan.create),
-            literal(&plan.table),
+            literal(&self.create),
+            literal(&self.table),
             version.wrapping_add(1)
         );
         let mut written = Ok(());
-        catalogue::write(&self.connection, |connection| {
+        catalogue::write(&core.db.connection, |connection| {
             written = connection.execute(&sql);
             Ok(())
         })?;
-        let read = || self.connection.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1");
+        let read = || core.db.connection.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1");
         // The definition was checked on a temporary table, which may call more functions than an
         // ordinary one.
         Ok(written.and_then(|()| read()).map_err(|cause| match cause.primary() {
@@ -302,21 +295,22 @@ impl Applier {
     }
 
     /// Checks the constraints that the rewrite has left out, as far as the session enforces them.
-    fn check_rows(&mut self, run: &mut Run<'_>, table: &str) -> Result<(), SqliteError> {
+    fn check_rows(&self, core: &mut Core<'_>) -> Result<(), SqliteError> {
+        let table = self.table.as_str();
         let check = |pragma: &str, table: &str| format!("PRAGMA main.{pragma}({})", literal(table));
-        let verdict = self.run_part(run, &check("integrity_check", table))?;
+        let verdict = core.run_part(&check("integrity_check", table))?;
         if let Some(text) = verdict.filter(|text| text != "ok") {
             return Err(SqliteError { code: code::SQLITE_CONSTRAINT, text });
         }
-        if !self.pragmas.foreign_keys {
+        if !core.db.pragmas.foreign_keys {
             return Ok(());
         }
         let tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0";
-        for child in self.connection.query_texts(tables)? {
-            let parents = table_info::parents(&self.connection, &child)?;
+        for child in core.db.connection.query_texts(tables)? {
+            let parents = table_info::parents(&core.db.connection, &child)?;
             let is_affected =
                 child == table || parents.iter().any(|it| it.eq_ignore_ascii_case(table));
-            if is_affected && self.run_part(run, &check("foreign_key_check", &child))?.is_some() {
+            if is_affected && core.run_part(&check("foreign_key_check", &child))?.is_some() {
                 return Err(SqliteError {
                     code: Code::FOREIGN_KEY.0,
                     text: TEXT_FOREIGN_KEY.into(),
@@ -324,26 +318,5 @@ impl Applier {
             }
         }
         Ok(())
-    }
-
-    /// Runs SQL under the policy and within the limits of the client, up to its first value.
-    pub(super) fn run_part(
-        &mut self,
-        run: &mut Run<'_>,
-        sql: &str,
-    ) -> Result<Option<String>, SqliteError> {
-        let cached = self.next_statement(&mut Script::new(sql), run.entry)?;
-        let mut cached = cached.expect("SQL of our own is not empty");
-        let _guard = AuthorityGuard::new(Authority::Altering);
-        let _budget = Budget::begin();
-        let limit = self.limit_steps(run, &mut cached);
-        let stepped = cached.statement.step_watched();
-        let steps = limit.map_or(0, |limit| limit.end(&self.connection));
-        run.used.steps = run.used.steps.saturating_add(steps + STEPS_PER_PORTION);
-        if limit.is_some() && context::with(|c| c.steps_exceeded.get()) {
-            return Err(error(TEXT_WRITE_TIMEOUT));
-        }
-        let value = || cached.statement.column_text(0);
-        Ok((stepped? == Step::Row).then(value))
     }
 }

@@ -2,10 +2,9 @@
 //!
 //! The error is stored for repeats, so it must be the same on a node that has crashed in between.
 
-use crate::command::{Level, Outcome, StatementResult};
-use crate::db::apply::applier::Applier;
+use super::RequestRun;
+use crate::command::{Outcome, StatementResult};
 use crate::db::apply::partial_results;
-use crate::db::apply::run::Run;
 use crate::db::fatal::Fatal;
 use crate::db::split;
 use crate::db::tokens::{self, Token, Tokens};
@@ -17,8 +16,6 @@ const DUE_TO_ERRORS: &str = "-- due to errors";
 /// How far the script has come. Offsets are those in the section that runs.
 #[derive(Default)]
 pub struct ScriptRun {
-    /// The script was stored in parts.
-    pub is_staged: bool,
     /// A section with an effect of its own came before this one, or comes after it.
     pub has_earlier: bool,
     pub has_later: bool,
@@ -56,12 +53,12 @@ impl ScriptRun {
     }
 }
 
-impl Run<'_> {
+impl RequestRun<'_> {
     /// The next statement of the script begins at this offset.
     pub fn note_script_position(&mut self, at: usize) {
         self.script.statement_at = Some(at);
         if !self.has_begun() {
-            (self.script.undone_at, self.script.kept) = (Some(at), self.statements);
+            (self.script.undone_at, self.script.kept) = (Some(at), self.scope.statements);
         }
     }
 
@@ -70,32 +67,33 @@ impl Run<'_> {
         rest.trim_start().starts_with(DUE_TO_ERRORS)
             || !(self.script.has_later || tokens::has_effect(rest))
     }
-}
 
-impl Applier {
     /// Adds to the error of a script where it is, and what remains. The error of a single line
     /// stays SQLite's own text.
-    pub fn explain_script(&self, run: &mut Run<'_>, outcome: &mut Outcome) -> Result<(), Fatal> {
-        let request = run.entry.request;
+    pub fn explain_script(&mut self, outcome: &mut Outcome) -> Result<(), Fatal> {
+        let request = self.request;
         let ([string], [StatementResult::Error { text, .. }]) =
             (&request.statements[..], &mut outcome.results[..])
         else {
             return Ok(());
         };
         let sql = &string.sql;
-        let is_long = run.script.is_staged || sql.trim_end().contains('\n');
-        if self.record.level < Level::FOURTH || request.transaction || !is_long {
+        let is_long = self.is_staged() || sql.trim_end().contains('\n');
+        if !self.db.rules.explains_scripts || request.transaction || !is_long {
             return Ok(());
         }
-        if run.script.statement_at.is_none() {
+        if self.script.statement_at.is_none() {
             // The failure was committed before a crash.
-            let end =
-                partial_results::resume(&self.connection)?.within.map_or(0, |it| it.position.bytes);
+            let end = partial_results::resume(&self.db.connection, self.db.rules)?
+                .within
+                .map_or(0, |it| it.position.bytes);
             let last = sql.get(..end).and_then(|done| split::each(done).last());
-            run.note_script_position(last.map_or(0, |it| it.as_ptr().addr() - sql.as_ptr().addr()));
-            run.script.kept = run.statements.saturating_sub(1);
+            self.note_script_position(
+                last.map_or(0, |it| it.as_ptr().addr() - sql.as_ptr().addr()),
+            );
+            self.script.kept = self.scope.statements.saturating_sub(1);
         }
-        let script = &mut run.script;
+        let script = &mut self.script;
         // A NUL fails the text before its first statement.
         let line = script.line(sql, sql.find('\0').or(script.statement_at).unwrap_or_default());
         let is_in_transaction = script.undone_at != script.statement_at;

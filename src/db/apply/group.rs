@@ -1,8 +1,9 @@
-//! Applies a batch of entries in as few transactions as possible.
+//! Applies a batch of entries in as few groups as possible. A group has one transaction.
 
 use crate::command::{Outcome, Repeat, StatementResult};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::disk_limit;
+use crate::db::apply::entry::Entry;
 use crate::db::apply::item::Item;
 use crate::db::apply::supervision;
 use crate::db::fatal::{self, Fatal};
@@ -31,54 +32,57 @@ enum Next {
     More,
 }
 
-impl Applier {
-    /// See [`Writer::apply_batch_when`](crate::db::Writer::apply_batch_when).
-    /// Appends to `outcomes`.
-    pub fn apply_batch(
-        &mut self,
-        entries: &[(LogId, Item)],
-        outcomes: &mut Vec<Outcome>,
-        await_durable: &dyn Fn(),
-    ) -> Result<(), Fatal> {
-        fatal::forget_failures();
-        let mut expected = self.record.applied.index;
-        for (id, _) in entries {
-            expected = expected.next();
-            self.check_follows_at(*id, expected)?;
-        }
-        self.in_context(|applier| applier.apply_all(entries, outcomes, await_durable))
+/// See [`Writer::apply_batch_when`](crate::db::Writer::apply_batch_when).
+/// Appends to `outcomes`.
+pub(crate) fn apply_batch(
+    db: &mut Applier,
+    entries: &[(LogId, Item)],
+    outcomes: &mut Vec<Outcome>,
+    await_durable: &dyn Fn(),
+) -> Result<(), Fatal> {
+    fatal::forget_failures();
+    let mut expected = db.record.applied.index;
+    for (id, _) in entries {
+        expected = expected.next();
+        db.check_follows_at(*id, expected)?;
     }
+    db.in_context(|db| Groups { db, outcomes, await_durable }.apply_all(entries))
+}
 
-    fn apply_all(
-        &mut self,
-        mut rest: &[(LogId, Item)],
-        outcomes: &mut Vec<Outcome>,
-        await_durable: &dyn Fn(),
-    ) -> Result<(), Fatal> {
+struct Groups<'a> {
+    db: &'a mut Applier,
+    outcomes: &'a mut Vec<Outcome>,
+    /// Nothing is committed before it has returned.
+    await_durable: &'a dyn Fn(),
+}
+
+impl Groups<'_> {
+    fn apply_all(&mut self, mut rest: &[(LogId, Item)]) -> Result<(), Fatal> {
         while let Some((first, _)) = rest.first() {
-            if !outcomes.is_empty()
+            if !self.outcomes.is_empty()
                 && supervision::has_clients()
-                && row_bytes(outcomes) > ROW_BYTES_MAX
+                && row_bytes(self.outcomes) > ROW_BYTES_MAX
             {
                 return Ok(());
             }
-            let is_begun = self.record.progress.statements > 0;
-            let (together, next) = if is_begun || self.needs_alone == Some(*first) {
+            let is_begun = self.db.record.progress.statements > 0;
+            let (together, next) = if is_begun || self.db.needs_alone == Some(*first) {
                 (0, Next::Alone)
             } else {
-                self.apply_together(rest, outcomes, await_durable)?
+                self.apply_together(rest)?
             };
             rest = &rest[together..];
             if let (Next::Alone, [(id, item), after @ ..]) = (next, rest) {
                 // It may take minutes, and the clients of earlier entries must not wait for that.
-                if !outcomes.is_empty() && supervision::has_clients() {
-                    self.needs_alone = Some(*id);
+                if !self.outcomes.is_empty() && supervision::has_clients() {
+                    self.db.needs_alone = Some(*id);
                     return Ok(());
                 }
-                await_durable();
-                let outcome =
-                    self.apply_alone(*id, item).map_err(|fatal| fatal.at_entry(id.index))?;
-                outcomes.push(outcome);
+                (self.await_durable)();
+                let outcome = Entry { db: self.db, id: *id }
+                    .apply_alone(item)
+                    .map_err(|fatal| fatal.at_entry(id.index))?;
+                self.outcomes.push(outcome);
                 rest = after;
             }
         }
@@ -87,39 +91,35 @@ impl Applier {
 
     /// Applies entries in one transaction: up to the first that needs transactions of its own, or
     /// until the transaction has taken long. Gives their number and what the next entry needs.
-    fn apply_together(
-        &mut self,
-        entries: &[(LogId, Item)],
-        outcomes: &mut Vec<Outcome>,
-        await_durable: &dyn Fn(),
-    ) -> Result<(usize, Next), Fatal> {
+    fn apply_together(&mut self, entries: &[(LogId, Item)]) -> Result<(usize, Next), Fatal> {
         let began = clock::now();
-        let before = self.record.clone();
+        let before = self.db.record.clone();
         let mut next = Next::Alone;
-        let first = outcomes.len();
+        let first = self.outcomes.len();
         let mut upto = entries.len();
         // An entry may turn out to need its own transaction. What it did must not remain, so
         // everything is rolled back, and a second round applies the entries before it again. They
         // have the same outcomes then.
         for round in 0..2 {
-            self.begin()?;
+            self.db.begin()?;
             let (mut done, mut rows) = (0, 0);
             for (id, item) in &entries[..upto] {
-                let outcome =
-                    self.apply_in_batch(*id, item).map_err(|fatal| fatal.at_entry(id.index))?;
+                let outcome = Entry { db: self.db, id: *id }
+                    .apply_in_group(item)
+                    .map_err(|fatal| fatal.at_entry(id.index))?;
                 if disk_limit::was_passed() {
                     // The count includes the entries before it, so it is tried as the first.
                     next = if done > 0 { Next::More } else { Next::Alone };
                     break;
                 }
                 // The next entry must not inherit a count: replicas group entries differently.
-                let is_settled = !self.connection.counts_deferred_violations();
+                let is_settled = !self.db.connection.counts_deferred_violations();
                 let Some(outcome) = outcome.filter(|_| is_settled) else { break };
-                if self.connection.is_autocommit() {
+                if self.db.connection.is_autocommit() {
                     return Err(Fatal::new(format!("entry {id} ended the transaction unnoticed")));
                 }
                 rows += row_bytes(std::slice::from_ref(&outcome));
-                outcomes.push(outcome);
+                self.outcomes.push(outcome);
                 done += 1;
                 if done < upto
                     && (rows > ROW_BYTES_MAX || clock::since(began) >= TRANSACTION_TIME_MAX)
@@ -137,27 +137,27 @@ impl Applier {
                     entries[done].0
                 )));
             }
-            self.roll_back()?;
-            self.record = before.clone();
-            outcomes.truncate(first);
+            self.db.roll_back()?;
+            self.db.record = before.clone();
+            self.outcomes.truncate(first);
             upto = done;
             if upto == 0 {
                 return Ok((0, Next::Alone));
             }
         }
-        if self.try_commit_when("committing entries", await_durable)?.is_none() {
+        if self.db.try_commit_when("committing entries", self.await_durable)?.is_none() {
             return Ok((upto, next));
         }
         // The content of some client is the reason. To find out which one, the entries are applied
         // one by one.
-        let mut tried = entries[..upto].iter().zip(&outcomes[first..]);
+        let mut tried = entries[..upto].iter().zip(&self.outcomes[first..]);
         let suspect = tried
             .position(|((_, item), outcome)| item.has_sql() && outcome.repeat == Repeat::First);
-        self.record = before;
-        outcomes.truncate(first);
+        self.db.record = before;
+        self.outcomes.truncate(first);
         match suspect {
             Some(0) => Ok((0, Next::Alone)),
-            Some(before_it) => self.apply_together(&entries[..before_it], outcomes, await_durable),
+            Some(before_it) => self.apply_together(&entries[..before_it]),
             None => Err(Fatal::new(format!("entries from {} cannot be committed", entries[0].0))),
         }
     }

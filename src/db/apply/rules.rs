@@ -1,0 +1,67 @@
+//! All that differs between feature levels in how statements are applied.
+//!
+//! A released level never changes, because old logs and backups are replayed by it. The logs that
+//! released programs have recorded in `tests/fixtures/releases/` guard that.
+
+use crate::command::Level;
+
+/// The rules of one level. A connection is opened anew when the level rises.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    /// Writes may call the functions of `builtins`.
+    pub has_builtins: bool,
+    /// The disk limit counts occupied pages, so the page cache may have any size.
+    pub counts_occupied_pages: bool,
+    /// The leader alone decides whether a transaction commits. Its reads are left out of the log,
+    /// so they leave no trace, and a session has SQLite's counters.
+    pub leader_decides: bool,
+    /// The steps of every statement are counted, and a long one can be cancelled.
+    pub cancels_statements: bool,
+    /// New rowids respect reservations.
+    pub reserves_rowids: bool,
+    /// The error of a load names its line, and a ROLLBACK at its end is an error.
+    pub explains_scripts: bool,
+    /// A session cannot leave temporary objects that would be missed silently.
+    pub refuses_leftovers: bool,
+    /// A transaction may drop a parent table and create it again.
+    pub allows_rebuilds: bool,
+
+    /// SQLite is asked what a statement has done (`statement`). Before, undo, counters, captured
+    /// changes and the release of an idempotency key relied on guesses (`statement::legacy`).
+    pub knows_effects: bool,
+    /// Nothing that the connection or the node remembers shows in a result: the schema is reloaded
+    /// after DDL, a cached statement is used only as it was compiled, statements are numbered by
+    /// their position, and what describes the node is neither written nor stored.
+    pub is_reproducible: bool,
+    /// A logged commit has no budget, and is applied whole or not at all.
+    pub commits_whole: bool,
+    /// The COMMIT of a rebuild compares the violations of foreign keys, and not their number.
+    pub compares_violations: bool,
+    /// Requests may have temporary objects too.
+    pub has_temporary_in_requests: bool,
+    /// These can be cancelled too: the queries that we or virtual tables run for a statement, a
+    /// call of a slow function, and a long run of short statements.
+    pub cancels_all_work: bool,
+}
+
+impl Rules {
+    pub fn of(level: Level) -> Rules {
+        let (fourth, fifth) = (level >= Level::FOURTH, level >= Level::FIFTH);
+        Rules {
+            has_builtins: fourth,
+            counts_occupied_pages: fourth,
+            leader_decides: fourth,
+            cancels_statements: fourth,
+            reserves_rowids: fourth,
+            explains_scripts: fourth,
+            refuses_leftovers: fourth,
+            allows_rebuilds: fourth,
+            knows_effects: fifth,
+            is_reproducible: fifth,
+            commits_whole: fifth,
+            compares_violations: fifth,
+            has_temporary_in_requests: fifth,
+            cancels_all_work: fifth,
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Compiles a client's statement under the authorizer, or takes it from the cache.
+
+use super::{Compiled, Core};
+use crate::db::apply::result::Ran;
+use crate::db::apply::schema::StatementInfo;
+use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
+use crate::db::policy::{authorizer, shadow};
+use crate::db::session::kind::{self, Agreed};
+use crate::db::sqlite::memory::Budget;
+use crate::db::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
+use crate::db::tokens::{self, Leading};
+
+impl Core<'_> {
+    /// Takes the next statement from the script. Give an error to [`Core::compile_error`].
+    pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
+        let is_session = self.scope.policy.is_session();
+        if !self.db.rules.is_reproducible {
+            return self.take(script, !is_session);
+        }
+        let (start, mut shows_pages) = (script.position(), false);
+        loop {
+            let Some(compiled) = self.take(script, shows_pages)? else { return Ok(None) };
+            let meta = &compiled.meta;
+            // SQLite would compile it again while it runs, and what was noticed would be stale.
+            let is_stale = meta.was_cached
+                && (meta.flags != self.db.connection.flags() || compiled.statement.is_expired());
+            // Only a request's read may see page numbers, since nothing is decided by its result.
+            let may_see_pages = meta.noticed.reads_rootpage && meta.readonly && !is_session;
+            if !is_stale && (shows_pages || !may_see_pages) {
+                return Ok(Some(compiled));
+            }
+            shows_pages = may_see_pages;
+            script.resume(start);
+        }
+    }
+
+    fn take(
+        &mut self,
+        script: &mut Script<'_>,
+        shows_pages: bool,
+    ) -> Result<Option<Compiled>, SqliteError> {
+        let (policy, leading) = (self.scope.policy, tokens::leading(script.rest()));
+        let _guard = AuthorityGuard::new(match leading {
+            Leading::Alter => Authority::Altering,
+            _ => Authority::Client,
+        });
+        let _budget = Budget::begin();
+        context::with(|c| {
+            c.refusal.set(None);
+            c.noticed.set(Noticed::NOTHING);
+            c.hides_rootpage.set(!shows_pages);
+            c.allows_temporary.set(policy.allows_temporary);
+        });
+        let describe = |statement: &PreparedStatement| {
+            describe(statement, leading, self.db.connection.flags())
+        };
+        let cache = self.db.observers.schema.cache(policy.is_session());
+        match policy.is_script() {
+            // Texts of this kind do not come twice.
+            true => StatementCache::new(0).next(&self.db.connection, script, describe),
+            false => cache.next(&self.db.connection, script, describe),
+        }
+    }
+
+    /// The text for the client whose statement does not compile. `None`: the entry must be alone.
+    pub fn compile_error(&mut self, error: SqliteError) -> Result<Option<String>, Fatal> {
+        if !self.scope.is_alone && blame(&error) == Blame::Unclear {
+            return Ok(None);
+        }
+        // The schema that is in force cannot be read. No applied entry can have stored such a
+        // schema, so the file is damaged.
+        if error.primary() == code::SQLITE_CORRUPT {
+            return Err(Fatal::sqlite("reading the schema", &error));
+        }
+        self.pass_over();
+        self.sql_error(error).map(Some)
+    }
+
+    /// Counts a statement that has failed before it could be admitted.
+    pub fn pass_over(&mut self) {
+        self.scope.statements += u64::from(self.db.rules.is_reproducible);
+    }
+
+    /// Counts the statement. Gives its result if it must not run at all.
+    pub fn admit(&mut self, compiled: &Compiled) -> Result<Option<Ran>, Fatal> {
+        self.scope.statements += 1;
+        let meta = &compiled.meta;
+        let refusal = self.scope.stop_reason().or(meta.refusal);
+        if refusal.is_some() || !meta.noticed.writes_virtual {
+            return Ok(refusal.map(Ran::failed));
+        }
+        if self.db.observers.schema.is_tampered {
+            return Ok(Some(Ran::failed(shadow::TEXT_TAMPERED)));
+        }
+        let sql = compiled.statement.sql();
+        let takes = meta.ddl && shadow::takes_parents(&self.db.connection, sql)?;
+        Ok(takes.then(|| Ran::failed(shadow::TEXT_SHADOW)))
+    }
+
+    /// Puts a statement that has run into the cache, if it may be used again.
+    pub fn keep(&mut self, mut compiled: Compiled) {
+        let (policy, schema) = (self.scope.policy, &mut self.db.observers.schema);
+        let noticed = &compiled.meta.noticed;
+        // With samples of the data, SQLite evaluates `ts > datetime('now')` to choose a plan. A
+        // cached statement would keep the plan of an earlier time, and so perhaps another order.
+        let is_dated = noticed.asks_clock && noticed.reads && schema.has_statistics;
+        if !policy.is_script() && !compiled.meta.ddl && !is_dated {
+            compiled.meta.was_cached = true;
+            schema.cache(policy.is_session()).put(compiled);
+        }
+    }
+}
+
+fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> StatementInfo {
+    let readonly = statement.is_readonly();
+    let dml = leading == Leading::Dml || leading == Leading::With && !readonly;
+    let ddl = !readonly && !dml;
+    let mut noticed = context::with(|c| c.noticed.get());
+    if statement.is_explain() {
+        (noticed.control, noticed.setting) = (None, None);
+    }
+    let is_local = noticed.reads_rootpage && readonly
+        || matches!(leading, Leading::Pragma | Leading::Other)
+            && kind::agreed(statement.sql()) != Agreed::All;
+    StatementInfo {
+        flags,
+        was_cached: false,
+        is_local,
+        leading,
+        dml,
+        readonly,
+        ddl,
+        refusal: if ddl { authorizer::ddl_refusal(statement.sql()) } else { None },
+        noticed,
+        mentions_changes: tokens::mentions(statement.sql(), "changes"),
+    }
+}
