@@ -1,0 +1,159 @@
+//! A leader and a follower that run one program after the other.
+
+use crate::support::group::{Group, LIMIT, PATIENT};
+use crate::support::{Client, Reply, TempDir, poll};
+use crate::trial::{Check, Finding};
+use serde_json::{Value as Json, json};
+use std::path::PathBuf;
+
+pub const LEADER: usize = 0;
+pub const FOLLOWER: usize = 1;
+
+/// Idempotency keys and the log outlive a program, and slow down the replays of later ones.
+const PROGRAMS_MAX: usize = 40;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// `None`: the newest feature level.
+    pub level: Option<u8>,
+    pub foreign_keys: bool,
+    pub has_changes: bool,
+}
+
+impl Settings {
+    /// Seeds that differ by this number have the same settings.
+    pub const VARIANTS: u64 = 4;
+
+    pub fn of(seed: u64, level: Option<u8>) -> Settings {
+        Settings { level, has_changes: seed & 1 == 0, foreign_keys: seed & 2 != 0 }
+    }
+}
+
+pub struct Cluster {
+    pub settings: Settings,
+    pub group: Group,
+    clients: [Client; 2],
+    scratch: TempDir,
+    empty_database: Vec<u8>,
+    programs_left: usize,
+    keys: u64,
+}
+
+impl Cluster {
+    pub fn start(settings: Settings) -> Cluster {
+        // The replays need this allocator, which must precede the first connection.
+        assert!(ferrolite::db::sqlite::memory::install());
+        let level = format!("-feature-level-max={}", settings.level.unwrap_or(0));
+        let mut flags = vec![
+            &level,
+            "-busy-poll=0",
+            "-write-queue-batch-size=1",
+            "-write-lock-wait=100ms",
+            "-raft-snap=1000000",
+            "-raft-snap-wal-size=0",
+        ];
+        flags.extend(PATIENT);
+        flags.extend(settings.foreign_keys.then_some("-fk"));
+        flags.extend(settings.has_changes.then_some("-changes-size=64MB"));
+        let group = Group::start("judge", 2, &flags);
+        let mut clients = [LEADER, FOLLOWER].map(|at| group.node(at).client());
+        for client in &mut clients {
+            poll("the feature level", LIMIT, || {
+                let metrics = client.get("/metrics").ok()?.text();
+                let level =
+                    metrics.lines().find_map(|it| it.strip_prefix("ferrolite_feature_level "));
+                (level?.parse::<u8>().ok()? >= settings.level.unwrap_or(5)).then_some(())
+            });
+        }
+        let empty_database = clients[LEADER].get("/db/backup").expect("a backup").body;
+        let scratch = TempDir::new("judge");
+        Cluster {
+            settings,
+            group,
+            clients,
+            scratch,
+            empty_database,
+            programs_left: PROGRAMS_MAX,
+            keys: 0,
+        }
+    }
+
+    /// Empties the database. Both nodes then have new connections to it.
+    pub fn reset(&mut self) -> Result<(), Finding> {
+        if self.programs_left == 0 {
+            *self = Cluster::start(self.settings);
+        }
+        self.programs_left -= 1;
+        let reply = self.send(LEADER, "POST", "/db/load", &[], &self.empty_database.clone())?;
+        assert!(reply.status == 200 && !reply.text().contains("error"), "{}", reply.text());
+        self.settle().map(drop)
+    }
+
+    /// Makes a write without effect, and returns its index.
+    pub fn write_nothing(&mut self) -> Result<u64, Finding> {
+        let answer = self.post(LEADER, "/db/execute?raft_index", &json!(["SELECT 1"]))?;
+        answer["raft_index"].as_u64().ok_or_else(|| self.broken(&answer.to_string()))
+    }
+
+    /// Waits until both nodes have applied the whole log, and returns its last index.
+    pub fn settle(&mut self) -> Result<u64, Finding> {
+        let index = self.write_nothing()?;
+        self.post(FOLLOWER, &format!("/db/query?min_index={index}"), &json!(["SELECT 1"]))?;
+        match [LEADER, FOLLOWER]
+            .iter()
+            .any(|at| self.group.node(*at).log().contains("another result"))
+        {
+            true => Err(self.broken("a commit had another result when it was applied")),
+            false => Ok(index),
+        }
+    }
+
+    pub fn post(&mut self, node: usize, path: &str, body: &Json) -> Result<Json, Finding> {
+        let reply = self.send(node, "POST", path, &[], body.to_string().as_bytes())?;
+        Ok(json_of(&reply))
+    }
+
+    pub fn send(
+        &mut self,
+        node: usize,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<Reply, Finding> {
+        let reply = self.clients[node].call(method, path, headers, body);
+        reply.map_err(|error| self.broken(&format!("{path}: {error}")))
+    }
+
+    /// The next program gets new nodes.
+    fn broken(&mut self, what: &str) -> Finding {
+        self.programs_left = 0;
+        let logs = [LEADER, FOLLOWER].map(|at| self.group.node(at).log());
+        let ends: Vec<_> = logs.iter().flat_map(|log| log.lines().rev().take(3)).collect();
+        Finding::new(Check::Health, "a node has failed", format!("{what}\n{}", ends.join("\n")))
+    }
+
+    pub fn new_key(&mut self) -> String {
+        self.keys += 1;
+        format!("key-{}", self.keys)
+    }
+
+    pub fn database(&self, node: usize) -> PathBuf {
+        self.group.data(node).join("db.sqlite")
+    }
+
+    /// An empty directory, which replaces the last one of this name.
+    pub fn directory(&self, name: &str) -> PathBuf {
+        let path = self.scratch.path().join(name);
+        if path.exists() {
+            std::fs::remove_dir_all(&path).expect("our directory");
+        }
+        std::fs::create_dir(&path).expect("a new directory");
+        path
+    }
+}
+
+/// Some errors come as plain text.
+pub fn json_of(reply: &Reply) -> Json {
+    serde_json::from_slice(&reply.body).unwrap_or_else(|_| json!({"error": reply.text()}))
+}

@@ -1,0 +1,83 @@
+//! What a database holds, as a client reads it.
+
+use crate::answer::{Answer, list};
+use crate::cluster::Cluster;
+use crate::trial::Finding;
+use rusqlite::types::Value;
+use serde_json::Value as Json;
+
+const SCHEMA: &str = "SELECT type, name, sql FROM sqlite_master ORDER BY 1, 2";
+/// The layout of an index is no result. Only the replays compare these tables.
+const INDEX_TABLES: [&str; 12] = [
+    "_config",
+    "_data",
+    "_docsize",
+    "_idx",
+    "_node",
+    "_parent",
+    "_rowid",
+    "_segdir",
+    "_segments",
+    "_stat",
+    "_stat1",
+    "_stat4",
+];
+
+/// The first part is the schema.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Content(pub Vec<Part>);
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Part {
+    /// Set if these are all rows of a table that is not virtual.
+    pub table: Option<String>,
+    pub query: String,
+    pub columns: Vec<Json>,
+    pub answer: Answer,
+}
+
+impl Content {
+    /// Takes one request if the tables are still those of `self`.
+    pub fn read_again(&self, cluster: &mut Cluster, node: usize) -> Result<Content, Finding> {
+        let queries = self.queries();
+        let body = queries.iter().map(|(_, query)| query.as_str()).collect();
+        let response = cluster.post(node, "/db/query?exact", &body)?;
+        let parts = queries.into_iter().enumerate().map(|(at, (table, query))| {
+            let result = response["results"].get(at).unwrap_or(&response);
+            let columns = list(&result["columns"]).to_vec();
+            Part { table, query, columns, answer: Answer::of_api(result) }
+        });
+        let content = Content(parts.collect());
+        if content.schema() == self.schema() {
+            Ok(content)
+        } else {
+            content.read_again(cluster, node)
+        }
+    }
+
+    /// The type, name and SQL of each object.
+    pub fn schema(&self) -> &[Vec<Value>] {
+        self.0.first().map_or(&[], |part| part.answer.rows())
+    }
+
+    fn queries(&self) -> Vec<(Option<String>, String)> {
+        let mut queries = vec![(None, SCHEMA.to_owned()), (None, "PRAGMA user_version".to_owned())];
+        for object in self.schema() {
+            let [Value::Text(kind), Value::Text(name), Value::Text(sql)] = &object[..] else {
+                continue;
+            };
+            if kind != "table" || INDEX_TABLES.iter().any(|end| name.ends_with(end)) {
+                continue;
+            }
+            let query = if sql.contains("fts4(") || sql.contains("fts5(") {
+                format!("SELECT rowid FROM {name} WHERE {name} MATCH 'red OR green' ORDER BY 1")
+            } else if sql.ends_with("WITHOUT ROWID") {
+                format!("SELECT * FROM {name} ORDER BY 1, 2, 3")
+            } else {
+                format!("SELECT rowid AS rowid, * FROM {name} ORDER BY 1")
+            };
+            queries.push(((!sql.starts_with("CREATE VIRTUAL")).then(|| name.clone()), query));
+        }
+        queries
+    }
+}

@@ -1,0 +1,479 @@
+//! What a call must answer: the results of a new connection of stock SQLite in its defensive mode,
+//! with these deliberate differences. The code refers to them by their numbers.
+//!
+//! 1. **Unpredictable values.** Random numbers, the time, `rootpage`, PRAGMAs that describe the
+//!    node, and the rowids after the largest one or after a concurrent transaction.
+//! 2. **Counters.** Only INSERT, UPDATE and DELETE set them. `total_changes()` leaves out some
+//!    writes of virtual tables, and begins at 0 in each transaction or batch of a stream.
+//! 3. **The schema** is read again after a transaction with DDL, and virtual tables are connected
+//!    before DDL.
+//! 4. **Refusals.** ATTACH, tables that describe the node in a write, indexes on shadow tables, and
+//!    in a request a PRAGMA that would have no effect. A request runs nothing that may rely on a
+//!    refused statement.
+//! 5. **A request cannot react to an error.** If one ends its transaction, the rest of that does
+//!    not run, and earlier results say that they were undone. So do those of an open transaction.
+//! 6. **A route that is a transaction** takes BEGIN as a savepoint (`?transaction`), or refuses
+//!    BEGIN, COMMIT and ROLLBACK (`/db/transactions`). A load fails if it ends with ROLLBACK.
+//! 7. **Temporary objects** of a session end with its transaction or batch, which is refused if one
+//!    of them still hides a table or fires on it.
+//! 8. **DROP TABLE** in a session never changes the rows of another table.
+
+use crate::answer::{Answer, Done};
+use crate::content::Part;
+use crate::program::{Call, Program, Route, starts_with_any};
+use crate::stock::Stock;
+use std::path::Path;
+
+/// (1) How many calls stock SQLite can follow.
+pub fn predictable_calls(program: &Program) -> usize {
+    program.calls.iter().take_while(|call| !(program.omits_rowids && call.is_concurrent())).count()
+}
+
+/// (1)
+pub fn describes_node(sql: &str) -> bool {
+    ["PRAGMA database_list", "PRAGMA page_count", "PRAGMA table_list"]
+        .iter()
+        .any(|it| sql.contains(it))
+}
+
+/// (1) Of the table `noise`, only the number of rows is known.
+pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
+    match found.table.as_deref() {
+        Some("noise") => found.answer.rows().len() == expected.rows().len(),
+        _ => found.answer.meets(expected),
+    }
+}
+
+/// Runs the call on the database at `path`. `None`: (1) SQLite has chosen a random rowid.
+pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
+    let stock = Stock::open(path);
+    stock.set_foreign_keys(foreign_keys || call.route.is_hrana());
+    let mut client = Client { stock, route: call.route, has_ddl: false };
+    let answers = match call.route.is_session() {
+        true => {
+            Session { client: &mut client, path, savepoints: Vec::new(), orphans: None }.run(call)
+        }
+        false => Request::new(&mut client).run(call),
+    };
+    (!client.stock.has_random_rowid()).then_some(answers)
+}
+
+fn is_end(sql: &str) -> bool {
+    matches!(sql, "COMMIT" | "END" | "ROLLBACK")
+}
+
+/// Whether `sql` is meant to end the transaction that `first` has begun.
+fn ends(first: &str, sql: &str) -> bool {
+    is_end(sql) || sql.strip_prefix("RELEASE").is_some_and(|name| first.ends_with(name))
+}
+
+/// What holds on every route.
+struct Client {
+    stock: Stock,
+    route: Route,
+    has_ddl: bool,
+}
+
+impl Client {
+    fn run(&mut self, sql: &str) -> Answer {
+        // (4)
+        if sql.starts_with("ATTACH") || sql.contains("pragma_database_list") {
+            return Answer::failed("");
+        }
+        if self.meets_shadow_index(sql) {
+            return Answer::failed("");
+        }
+        // (3)
+        if starts_with_any(sql, &["CREATE", "DROP", "ALTER", "ANALYZE"]) {
+            self.has_ddl = true;
+            for table in self.virtual_tables() {
+                self.stock.compiles(&format!("SELECT * FROM main.{table}"));
+            }
+        }
+        let is_unknown = describes_node(sql) // (1)
+            || sql == "SELECT total_changes()" && (self.has_ddl || !self.virtual_tables().is_empty()); // (2)
+        match self.stock.run(sql) {
+            Answer::Done(_) if is_unknown => Answer::Any,
+            Answer::Done(done) => Answer::Done(self.reported(done)),
+            failed => failed,
+        }
+    }
+
+    /// (4) The statement indexes a shadow table, or writes to a virtual table despite such an index.
+    fn meets_shadow_index(&self, sql: &str) -> bool {
+        const OWNER: &str = "SELECT 1 FROM sqlite_master WHERE name = 'g'";
+        const INDEX: &str =
+            "SELECT 1 FROM sqlite_master WHERE tbl_name = 'g_content' AND sql LIKE '% INDEX %'";
+        let writes_virtual = || {
+            let opcodes =
+                ["VUpdate", "VCreate", "VDestroy", "VRename"].map(|it| it.to_owned().into());
+            self.stock
+                .run(&format!("EXPLAIN {sql}"))
+                .rows()
+                .iter()
+                .any(|row| opcodes.contains(&row[1]))
+        };
+        starts_with_any(sql, &["INSERT", "WITH", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER"])
+            && self.stock.finds(OWNER)
+            && (sql.contains("INDEX") && sql.contains("ON g_content(")
+                || self.stock.finds(INDEX) && writes_virtual())
+    }
+
+    /// What the route reports of a result.
+    fn reported(&self, done: Done) -> Done {
+        match self.route {
+            Route::Load | Route::HranaSequence => Done::default(),
+            Route::Execute | Route::AtomicExecute if done.changes.is_none() => Done::default(),
+            route if !route.is_hrana() && done.rows.is_some() => {
+                Done { rows: done.rows, ..Done::default() }
+            }
+            _ => done,
+        }
+    }
+
+    fn virtual_tables(&self) -> Vec<String> {
+        self.stock.texts("SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage = 0")
+    }
+
+    /// (3)
+    fn reload_schema(&mut self) {
+        if self.has_ddl && !self.stock.in_transaction() {
+            self.stock.run("PRAGMA writable_schema = RESET");
+        }
+    }
+}
+
+/// A call of `/db/execute`, `/db/request` or `/db/load`.
+struct Request<'a> {
+    client: &'a mut Client,
+    answers: Vec<Answer>,
+    /// The number of answers before the client's open transaction, and its first statement.
+    begun: Option<(usize, &'a str)>,
+    /// (5) The first statement of the transaction that an error has ended.
+    failed: Option<&'a str>,
+    was_refused: bool,
+    has_acted: bool,
+}
+
+impl<'a> Request<'a> {
+    fn new(client: &'a mut Client) -> Request<'a> {
+        Request {
+            client,
+            answers: Vec::new(),
+            begun: None,
+            failed: None,
+            was_refused: false,
+            has_acted: false,
+        }
+    }
+
+    fn run(mut self, call: &'a Call) -> Vec<Answer> {
+        if call.route.is_atomic() {
+            self.client.stock.run("BEGIN");
+        }
+        let (all, mut position) = (call.statements().collect::<Vec<_>>(), 0);
+        for unit in call.units() {
+            let mut answer = Answer::DONE;
+            for (at, sql) in unit.iter().enumerate() {
+                let next = self.statement(sql, &all, &all[position + at + 1..]);
+                // The last rows of a string are its result.
+                let has_rows = |it: &Answer| !matches!(it, Answer::Done(Done { rows: None, .. }));
+                if has_rows(&next) || !has_rows(&answer) {
+                    answer = next;
+                }
+                if answer.is_failure() {
+                    break;
+                }
+            }
+            position += unit.len();
+            let stops = answer.is_failure() && call.route.is_atomic();
+            self.answers.push(answer);
+            if stops {
+                return self.answers;
+            }
+        }
+        self.finish()
+    }
+
+    fn finish(mut self) -> Vec<Answer> {
+        let route = self.client.route;
+        if let Some((from, _)) = self.begun {
+            if route.is_atomic() {
+                self.answers.truncate(from + 1);
+            }
+            self.undo(from, "COMMIT is missing");
+        } else if route.is_atomic()
+            && let failed @ Answer::Failed(_) = self.client.stock.run("COMMIT")
+        {
+            return vec![failed];
+        }
+        if route == Route::Queue { Vec::new() } else { self.answers }
+    }
+
+    /// (5)
+    fn undo(&mut self, from: usize, text: &str) {
+        let done = self.answers[from..].iter_mut().filter(|it| !it.is_failure());
+        done.for_each(|answer| *answer = Answer::failed(text));
+    }
+
+    fn statement(&mut self, sql: &'a str, all: &[&str], later: &[&str]) -> Answer {
+        let has_effect =
+            |all: &[&str]| all.iter().any(|sql| ferrolite::db::tokens::has_effect(sql));
+        // (4)
+        if self.was_refused {
+            return Answer::failed("not run");
+        }
+        self.was_refused = sql.starts_with("ATTACH");
+        // (5)
+        if let Some(first) = self.failed {
+            if !(ends(first, sql) || sql.starts_with("BEGIN")) {
+                return Answer::failed("");
+            }
+            self.failed = None;
+        }
+        // (4)
+        if let Some((pragma, value)) = sql.split_once(" = ").filter(|_| sql.starts_with("PRAGMA")) {
+            let stock = &self.client.stock;
+            let is_change = stock.run(pragma).rows() != [[i64::from(value == "ON").into()]];
+            if is_change && !has_effect(all) && !pragma.contains("defer") {
+                return Answer::failed("holds to the end of its request");
+            }
+            if is_change && pragma == "PRAGMA foreign_keys" && stock.in_transaction() {
+                if self.begun.is_none() && !self.has_acted {
+                    stock.set_foreign_keys(value == "ON");
+                } else if has_effect(later) {
+                    self.was_refused = true;
+                    return Answer::failed("has no effect within a transaction");
+                }
+            }
+        }
+        self.has_acted |= has_effect(&[sql]) || sql.starts_with("PRAGMA") && !sql.contains('=');
+        if self.client.route.is_atomic() {
+            return self.nested(sql);
+        }
+        let answer = self.client.run(sql);
+        if self.client.stock.in_transaction() {
+            self.begun.get_or_insert((self.answers.len(), sql));
+        } else if let Some((from, first)) = self.begun.take() {
+            if answer.is_failure() {
+                self.undo(from, "rolled back");
+                self.failed = Some(first).filter(|_| !is_end(sql));
+            } else if self.client.route == Route::Load && sql == "ROLLBACK" && !has_effect(later) {
+                return Answer::failed("the dump ends with ROLLBACK"); // (6)
+            }
+        }
+        self.client.reload_schema();
+        answer
+    }
+
+    /// (6) A statement under `?transaction`.
+    fn nested(&mut self, sql: &'a str) -> Answer {
+        if sql.starts_with("BEGIN") && self.begun.is_none() {
+            self.begun = Some((self.answers.len(), sql));
+            return self.client.run("SAVEPOINT nested");
+        }
+        if !is_end(sql) {
+            return self.client.run(sql);
+        }
+        if self.begun.take().is_none() {
+            return Answer::failed("no transaction is active");
+        }
+        if sql == "ROLLBACK" {
+            self.client.run("ROLLBACK TO nested");
+        }
+        self.client.run("RELEASE nested")
+    }
+}
+
+/// A Hrana stream, or a transaction of `/db/transactions`.
+struct Session<'a> {
+    client: &'a mut Client,
+    path: &'a Path,
+    /// The open savepoints. BEGIN counts as one.
+    savepoints: Vec<String>,
+    /// (8) The rows without a parent before the open transaction dropped a parent table.
+    orphans: Option<(usize, Vec<String>)>,
+}
+
+/// (7) How many statements of a batch precede a VACUUM, or a transaction that it leaves open.
+fn closed_part(all: &[&str]) -> usize {
+    let (mut closed, mut first) = (0, None);
+    for (at, sql) in all.iter().enumerate() {
+        match first {
+            None if *sql == "VACUUM" => break,
+            None => first = starts_with_any(sql, &["BEGIN", "SAVEPOINT"]).then_some(sql),
+            Some(begin) => first = first.filter(|_| !ends(begin, sql)),
+        }
+        if first.is_none() {
+            closed = at + 1;
+        }
+    }
+    closed
+}
+
+impl Session<'_> {
+    fn run(mut self, call: &Call) -> Vec<Answer> {
+        let all: Vec<_> = call.statements().collect();
+        match call.route {
+            Route::HranaStream => all.chunks(1).flat_map(|one| self.batch(one)).collect(),
+            Route::HranaBatch => self.batch(&all),
+            Route::HranaSequence => {
+                vec![self.batch(&all).into_iter().find(Answer::is_failure).unwrap_or(Answer::DONE)]
+            }
+            _ => self.transaction(&all),
+        }
+    }
+
+    fn transaction(&mut self, all: &[&str]) -> Vec<Answer> {
+        let mut answers = Vec::new();
+        self.statement("BEGIN", true);
+        for sql in all {
+            // (6)
+            answers.push(if is_end(sql) || *sql == "BEGIN" {
+                Answer::failed("")
+            } else {
+                self.statement(sql, true)
+            });
+            if !self.client.stock.in_transaction() {
+                return answers;
+            }
+        }
+        answers.extend(Some(self.statement("COMMIT", true)).filter(Answer::is_failure));
+        answers
+    }
+
+    fn batch(&mut self, all: &[&str]) -> Vec<Answer> {
+        let stops_at_error = self.client.route == Route::HranaSequence;
+        let goes_on =
+            |answers: &[Answer]| !(stops_at_error && answers.iter().any(Answer::is_failure));
+        let mut answers = Vec::new();
+        while answers.len() < all.len() && goes_on(&answers) {
+            let from = answers.len();
+            let closed =
+                if self.client.stock.in_transaction() { 0 } else { closed_part(&all[from..]) };
+            let part = &all[from..from + closed.max(1)];
+            let has_temporary = part.iter().any(|sql| sql.starts_with("CREATE TEMP"));
+            let before = has_temporary.then(|| std::fs::read(self.path).expect("a database"));
+            for sql in part {
+                if goes_on(&answers) {
+                    answers.push(self.statement(sql, closed == 0));
+                }
+            }
+            if let (Some(refusal), Some(before)) = (self.end_scope(), before) {
+                std::fs::write(self.path, before).expect("space");
+                answers[from..].fill(refusal);
+            }
+        }
+        answers
+    }
+
+    fn statement(&mut self, sql: &str, is_interactive: bool) -> Answer {
+        let stock = &self.client.stock;
+        let (verb, name) = sql.rsplit_once(' ').unwrap_or((sql, ""));
+        let depth = self.savepoints.iter().rposition(|it| it == name);
+        if stock.in_transaction()
+            && matches!((verb, depth), ("COMMIT" | "END", _) | ("RELEASE", Some(0)))
+        {
+            if self
+                .orphans
+                .as_ref()
+                .is_some_and(|(_, old)| self.find_orphans().iter().any(|it| !old.contains(it)))
+            {
+                return Answer::failed("");
+            }
+            if is_interactive && self.leftover().is_some() {
+                return Answer::failed("");
+            }
+        }
+        let answer = match verb {
+            "DROP TABLE" | "DROP TABLE IF EXISTS" if stock.foreign_keys() => {
+                self.drop_table(sql, name)
+            }
+            "BEGIN" => self.client.run("BEGIN"),
+            _ => self.client.run(sql),
+        };
+        match (verb, depth) {
+            _ if !self.client.stock.in_transaction() => {
+                (self.savepoints, self.orphans) = (Vec::new(), None)
+            }
+            _ if answer.is_failure() => {}
+            ("BEGIN" | "SAVEPOINT", _) => self.savepoints.push(name.to_owned()),
+            ("RELEASE", Some(depth)) => {
+                self.savepoints.truncate(depth);
+                self.orphans.iter_mut().for_each(|(since, _)| *since = depth.min(*since));
+            }
+            ("ROLLBACK TO", Some(depth)) => {
+                self.savepoints.truncate(depth + 1);
+                self.orphans.take_if(|(since, _)| *since > depth);
+            }
+            _ => {}
+        }
+        answer
+    }
+
+    /// (2, 3, 7) Ends what lasts for a transaction or batch, and returns the refusal.
+    fn end_scope(&mut self) -> Option<Answer> {
+        let stock = &self.client.stock;
+        if stock.in_transaction() {
+            return None;
+        }
+        let refusal = self.leftover();
+        if self.client.has_ddl {
+            for drop in
+                stock.texts("SELECT 'DROP ' || type || ' temp.' || name FROM sqlite_temp_master")
+            {
+                stock.run(&drop);
+            }
+        }
+        stock.reset_total_changes();
+        self.client.reload_schema();
+        refusal
+    }
+
+    /// (7)
+    fn leftover(&self) -> Option<Answer> {
+        let sql = format!(
+            "SELECT 1 FROM sqlite_temp_master t, sqlite_master m WHERE t.name NOT LIKE 'sqlite%'
+             AND (t.name = m.name OR {} AND t.tbl_name = m.name)",
+            self.client.route.is_hrana()
+        );
+        (self.client.has_ddl && self.client.stock.finds(&sql))
+            .then(|| Answer::failed("the temporary"))
+    }
+
+    /// (8)
+    fn drop_table(&mut self, sql: &str, table: &str) -> Answer {
+        let stock = &self.client.stock;
+        let has_children = |condition: &str| {
+            let queries = stock.texts(&format!(
+                "SELECT format('SELECT 1 FROM main.%s WHERE %s NOTNULL', name, \"from\")
+                 FROM sqlite_master, pragma_foreign_key_list(name, 'main')
+                 WHERE type = 'table' AND \"table\" = '{table}' AND name <> '{table}' AND {condition}"
+            ));
+            queries.iter().any(|query| stock.finds(query))
+        };
+        if !stock.in_transaction() {
+            if has_children("on_delete NOT IN ('NO ACTION', 'RESTRICT')")
+                && stock.finds(&format!("SELECT 1 FROM {table}"))
+            {
+                return Answer::failed("DROP TABLE");
+            }
+        } else if self.orphans.is_some() || has_children("true") {
+            let orphans = self.find_orphans();
+            stock.set_foreign_keys(false);
+            let answer = self.client.run(sql);
+            self.client.stock.set_foreign_keys(true);
+            if !answer.is_failure() {
+                self.orphans.get_or_insert((self.savepoints.len(), orphans));
+            }
+            return answer;
+        }
+        self.client.run(sql)
+    }
+
+    fn find_orphans(&self) -> Vec<String> {
+        self.client.stock.texts(
+            "SELECT format('%s %s %s', \"table\", rowid, parent) FROM pragma_foreign_key_check",
+        )
+    }
+}

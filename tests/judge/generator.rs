@@ -1,0 +1,193 @@
+//! Makes a program from a seed and from the rules of `grammar.txt`.
+//!
+//! Each program has only some features, so that these meet each other often (swarm testing).
+
+use crate::program::{Call, Program, Route};
+use crate::support::Rng;
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+/// The features, and the percentage of programs that have each.
+const FEATURES: [(&str, u64); 11] = [
+    ("ddl", 50),
+    ("extremes", 25),
+    ("maintenance", 40),
+    ("mistakes", 50),
+    ("pragmas", 50),
+    ("random", 60),
+    ("rollbacks", 40),
+    ("rowids", 65),
+    ("savepoints", 50),
+    ("temporary", 40),
+    ("virtual", 50),
+];
+
+/// A program takes each of these routes directly and forwarded, in a random order.
+const ROUTES: [Route; 16] = [
+    Route::Execute,
+    Route::Execute,
+    Route::Execute,
+    Route::Request,
+    Route::Request,
+    Route::AtomicExecute,
+    Route::AtomicRequest,
+    Route::Queue,
+    Route::Load,
+    Route::HranaStream,
+    Route::HranaStream,
+    Route::HranaBatch,
+    Route::HranaSequence,
+    Route::Transaction("immediate"),
+    Route::Transaction("deferred"),
+    Route::Transaction("concurrent"),
+];
+
+/// An alternative is listed as often as its weight says.
+static RULES: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
+    let (mut rules, mut name) = (HashMap::<_, Vec<_>>::new(), "");
+    let lines = include_str!("grammar.txt").lines();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let Some(text) = line.strip_prefix("    ") else {
+            name = line;
+            continue;
+        };
+        let weighted = text.split_once('*').and_then(|(n, rest)| Some((n.parse().ok()?, rest)));
+        let (weight, text) = weighted.unwrap_or((1, text));
+        rules.entry(name).or_default().extend(std::iter::repeat_n(text.trim(), weight));
+    }
+    rules
+});
+
+pub fn generate(seed: u64) -> Program {
+    let mut rng = Rng::new(seed);
+    let features = FEATURES.iter().map(|(name, share)| (*name, rng.below(100) < *share)).collect();
+    Generator { rng, features, bound: HashMap::new(), earlier: Vec::new() }.program()
+}
+
+struct Generator {
+    rng: Rng,
+    features: HashMap<&'static str, bool>,
+    /// What each `{$rule}` stands for in the current item.
+    bound: HashMap<&'static str, String>,
+    /// Items are repeated, so that their statements come from caches.
+    earlier: Vec<Vec<String>>,
+}
+
+impl Generator {
+    fn program(mut self) -> Program {
+        let omits_rowids = self.features["rowids"];
+        // Without foreign keys, the first rows include orphans.
+        let setup = [
+            vec!["PRAGMA foreign_keys = OFF".to_owned(), "BEGIN".to_owned()],
+            self.statements("setup"),
+            vec!["COMMIT".to_owned()],
+        ];
+        let setup = setup.into_iter().flatten().map(|sql| vec![sql]).collect();
+        let mut calls = vec![Call::plain(Route::Execute, setup)];
+        let mut routes: Vec<_> = ROUTES.iter().flat_map(|it| [(*it, false), (*it, true)]).collect();
+        while !routes.is_empty() {
+            let (route, is_forwarded) = routes.swap_remove(self.index(routes.len()));
+            calls.push(Call { is_forwarded, ..self.call(route) });
+        }
+        if omits_rowids {
+            // Stock SQLite cannot predict what follows them, so little does.
+            let last = calls.len() - 1;
+            calls[..last].sort_by_key(Call::is_concurrent);
+        }
+        Program { calls, omits_rowids }
+    }
+
+    fn call(&mut self, route: Route) -> Call {
+        let is_transaction = matches!(route, Route::Transaction(_));
+        let stops_early = route.is_atomic() || matches!(route, Route::Load | Route::HranaSequence);
+        let mut statements = Vec::new();
+        if !is_transaction && self.one_in(4) {
+            statements.extend(self.statements("opening"));
+        }
+        for _ in 0..if stops_early { 1 } else { self.rng.between(1, 3) } {
+            let is_block = !is_transaction && self.one_in(if route.is_atomic() { 10 } else { 2 });
+            if is_block && route.is_hrana() && !self.features["rowids"] && self.one_in(3) {
+                statements.push("BEGIN CONCURRENT".to_owned());
+            } else if is_block {
+                statements.extend(self.statements("begin"));
+            }
+            let most = if (is_block || is_transaction) && !stops_early { 10 } else { 3 };
+            for _ in 0..self.rng.between(1, most) {
+                statements.extend(self.item());
+            }
+            if is_block {
+                statements.extend(self.statements("end"));
+            }
+        }
+        let mut strings: Vec<Vec<String>> = Vec::new();
+        for sql in statements {
+            match strings.last_mut() {
+                Some(string) if self.one_in(10) => string.push(sql),
+                _ => strings.push(vec![sql]),
+            }
+        }
+        Call {
+            is_retried: !route.is_hrana() && route != Route::Queue && self.one_in(3),
+            is_overtaken: (is_transaction || route == Route::HranaStream) && self.one_in(4),
+            watch: self.one_in(10).then(|| self.statements("query").remove(0)),
+            ..Call::plain(route, strings)
+        }
+    }
+
+    fn item(&mut self) -> Vec<String> {
+        let item = if !self.earlier.is_empty() && self.one_in(4) {
+            let back = self.index(self.earlier.len().min(20));
+            self.earlier[self.earlier.len() - 1 - back].clone()
+        } else {
+            self.statements("item")
+        };
+        self.earlier.push(item.clone());
+        item
+    }
+
+    fn statements(&mut self, rule: &'static str) -> Vec<String> {
+        self.bound.clear();
+        let tidy = |sql: &str| sql.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+        self.expand(rule).split(";;").map(tidy).collect()
+    }
+
+    fn expand(&mut self, rule: &'static str) -> String {
+        if let Some(rule) = rule.strip_prefix('$') {
+            let text = self.expand(rule);
+            return self.bound.entry(rule).or_insert(text).clone();
+        }
+        let (mut text, mut rest) = (String::new(), self.alternative(rule));
+        while let Some((before, after)) = rest.split_once('{') {
+            let (inner, after) = after.split_once('}').expect("a closing brace");
+            text = text + before + &self.expand(inner);
+            rest = after;
+        }
+        text + rest
+    }
+
+    fn alternative(&mut self, rule: &str) -> &'static str {
+        let alternatives = RULES.get(rule).unwrap_or_else(|| panic!("no rule {rule}"));
+        loop {
+            let text = alternatives[self.index(alternatives.len())];
+            let Some(text) = text.strip_prefix('@') else { return text };
+            let (feature, text) = text.split_once(' ').expect("SQL after the feature");
+            if self.features[feature.trim_start_matches('!')] != feature.starts_with('!') {
+                return text;
+            }
+        }
+    }
+
+    fn index(&mut self, length: usize) -> usize {
+        self.rng.below(length as u64) as usize
+    }
+
+    fn one_in(&mut self, times: u64) -> bool {
+        self.rng.below(times) == 0
+    }
+}
+
+#[test]
+fn a_seed_always_gives_the_same_program() {
+    assert_eq!(generate(7), generate(7));
+    assert_ne!(generate(7), generate(8));
+}

@@ -1,0 +1,113 @@
+//! Generated SQL programs have one result: SQLite's, on every route and on every replica.
+//!
+//! `generator` makes a `program`, `trial` runs it on a `cluster`, and `shrinker` makes it small if
+//! it fails. `differences` lists where we depart from SQLite on purpose. CONTRIBUTING.md has the
+//! commands.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod answer;
+mod cluster;
+mod content;
+mod differences;
+mod generator;
+mod program;
+mod replays;
+mod routes;
+mod shrinker;
+mod stock;
+mod streams;
+mod trial;
+
+use cluster::{Cluster, Settings};
+use generator::generate;
+use parking_lot::Mutex;
+use program::Program;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use trial::{Check, Finding, Tally};
+
+/// How long a live query may lag. While a program shrinks, a wrong verdict fails no test.
+const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE_WHILE_SHRINKING: Duration = Duration::from_millis(500);
+
+/// The smallest program with the same symptom, and what is found in it.
+fn shrink(cluster: &mut Cluster, program: Program, mut finding: Finding) -> (Program, Finding) {
+    let small = shrinker::shrink(program, |smaller| {
+        let (checks, tally) = ([finding.check], &mut Tally::default());
+        let found = trial::run(cluster, smaller, &checks, PATIENCE_WHILE_SHRINKING, tally).err();
+        found.filter(|it| it.symptom == finding.symptom).map(|it| finding = it).is_some()
+    });
+    (small, finding)
+}
+
+fn report(seed: u64, settings: Settings, program: &Program, finding: &Finding) -> String {
+    let Finding { check, symptom, detail } = finding;
+    format!(
+        "=== {check:?}: {symptom}\nFERROLITE_SEEDS={seed}..{}, {settings:?}\n{program}{detail}\n",
+        seed + 1
+    )
+}
+
+#[test]
+fn generated_programs_have_one_result() {
+    let seeds = support::seeds(0..8);
+    let level = std::env::var("FERROLITE_LEVEL").ok().map(|it| it.parse().expect("a level"));
+    // How many failures with the same symptom are shrunk.
+    let keep_going =
+        std::env::var("FERROLITE_KEEP_GOING").ok().map(|it| it.parse().expect("a number"));
+    let mut checks = Check::ALL.to_vec();
+    if let Ok(names) = std::env::var("FERROLITE_CHECKS") {
+        let named =
+            |name| *Check::ALL.iter().find(|it| format!("{it:?}") == name).expect("a check");
+        checks = names.split(',').map(named).collect();
+    }
+    let failures = Mutex::new(BTreeMap::<_, Vec<u64>>::new());
+    let work = |variant| {
+        let (settings, mut cluster, mut tally) =
+            (Settings::of(variant, level), None, Tally::default());
+        for seed in seeds.clone().filter(|seed| seed % Settings::VARIANTS == variant) {
+            if keep_going.is_none() && !failures.lock().is_empty() {
+                break;
+            }
+            let (cluster, program) =
+                (cluster.get_or_insert_with(|| Cluster::start(settings)), generate(seed));
+            let Err(finding) = trial::run(cluster, &program, &checks, PATIENCE, &mut tally) else {
+                continue;
+            };
+            let symptom = (finding.check, finding.symptom.clone());
+            let count = failures
+                .lock()
+                .entry(symptom)
+                .and_modify(|it| it.push(seed))
+                .or_insert(vec![seed])
+                .len();
+            if count <= keep_going.unwrap_or(1) {
+                let (program, finding) = shrink(cluster, program, finding);
+                println!("{}", report(seed, settings, &program, &finding));
+            }
+        }
+        tally
+    };
+    let began = Instant::now();
+    let tallies: Vec<_> = std::thread::scope(|scope| {
+        let workers: Vec<_> =
+            (0..Settings::VARIANTS).map(|it| scope.spawn(move || work(it))).collect();
+        workers.into_iter().map(|worker| worker.join().expect("no panic")).collect()
+    });
+    let sum = |of: fn(&Tally) -> usize| tallies.iter().map(of).sum::<usize>();
+    println!(
+        "{} generated statements in {:.0?}, {} of them compared with stock SQLite; {} of {} answers were errors",
+        sum(|it| it.sent),
+        began.elapsed(),
+        sum(|it| it.compared),
+        sum(|it| it.errors),
+        sum(|it| it.answers),
+    );
+    let failures = failures.into_inner();
+    for ((check, symptom), seeds) in &failures {
+        println!("{check:?}: {symptom}: seeds {seeds:?}");
+    }
+    assert!(failures.is_empty(), "{} symptoms", failures.len());
+}

@@ -1,0 +1,122 @@
+//! Sends a call by its route, and repeats it under its key.
+
+use crate::answer::{Answer, list};
+use crate::cluster::{Cluster, FOLLOWER, LEADER, json_of};
+use crate::program::{Call, Route};
+use crate::trial::Finding;
+use serde_json::{Value as Json, json};
+
+/// A request that may be sent more than once.
+pub struct Repeatable {
+    path: String,
+    key: Option<String>,
+    body: String,
+}
+
+impl Repeatable {
+    pub fn send(&self, cluster: &mut Cluster, node: usize) -> Result<Vec<Answer>, Finding> {
+        let headers: Vec<_> = self.key.iter().map(|key| ("Idempotency-Key", &**key)).collect();
+        let reply = cluster.send(node, "POST", &self.path, &headers, self.body.as_bytes())?;
+        Ok(answers_of(&json_of(&reply)))
+    }
+}
+
+pub struct Sent {
+    /// One for each unit of the call that ran, and one more if the call has failed as a whole.
+    pub answers: Vec<Answer>,
+    /// The request that has committed, and its own answers.
+    pub last: Option<(Repeatable, Vec<Answer>)>,
+}
+
+/// The node that gets the call, and the other one.
+pub fn nodes_of(call: &Call) -> (usize, usize) {
+    if call.is_forwarded { (FOLLOWER, LEADER) } else { (LEADER, FOLLOWER) }
+}
+
+pub fn send(cluster: &mut Cluster, call: &Call) -> Result<Sent, Finding> {
+    let path = match call.route {
+        Route::Execute => "/db/execute?exact",
+        Route::Request => "/db/request?exact",
+        Route::AtomicExecute => "/db/execute?exact&transaction",
+        Route::AtomicRequest => "/db/request?exact&transaction",
+        Route::Queue => "/db/execute?queue&wait",
+        Route::Load => "/db/load",
+        Route::Transaction(mode) => return transaction(cluster, call, mode),
+        Route::HranaStream | Route::HranaBatch | Route::HranaSequence => {
+            return hrana(cluster, call);
+        }
+    };
+    let body = match call.route {
+        Route::Load => call.texts().concat(),
+        _ => json!(call.texts()).to_string(),
+    };
+    let key = call.is_retried.then(|| cluster.new_key());
+    let request = Repeatable { path: path.to_owned(), key, body };
+    let answers = request.send(cluster, nodes_of(call).0)?;
+    Ok(Sent { answers: answers.clone(), last: Some((request, answers)) })
+}
+
+fn answers_of(response: &Json) -> Vec<Answer> {
+    let results = list(&response["results"]).iter().map(Answer::of_api);
+    results.chain(response["error"].as_str().map(Answer::failed)).collect()
+}
+
+fn transaction(cluster: &mut Cluster, call: &Call, mode: &str) -> Result<Sent, Finding> {
+    let node = nodes_of(call).0;
+    let (mut path, mut answers) = ("/db/transactions".to_owned(), Vec::new());
+    for part in call.texts().chunks(5) {
+        let response = cluster.post(node, &format!("{path}?exact&mode={mode}"), &json!(part))?;
+        answers.extend(answers_of(&response));
+        let Some(id) = response["transaction"].as_str() else {
+            answers.retain(|it| *it != Answer::failed("not run: the transaction has ended"));
+            return Ok(Sent { answers, last: None });
+        };
+        path = format!("/db/transactions/{id}");
+    }
+    if call.is_overtaken {
+        cluster.write_nothing()?;
+    }
+    let commit = Repeatable { path: format!("{path}/commit"), key: None, body: String::new() };
+    let refusal = commit.send(cluster, node)?;
+    if !refusal.is_empty() {
+        cluster.send(node, "POST", &format!("{path}/rollback"), &[], b"")?;
+    }
+    answers.extend(refusal.clone());
+    Ok(Sent { answers, last: Some((commit, refusal)) })
+}
+
+fn hrana(cluster: &mut Cluster, call: &Call) -> Result<Sent, Finding> {
+    let texts = call.texts();
+    let mut requests = match call.route {
+        Route::HranaSequence => vec![json!({"type": "sequence", "sql": texts.concat()})],
+        Route::HranaBatch => {
+            let steps: Vec<_> = texts.iter().map(|sql| json!({"stmt": {"sql": sql}})).collect();
+            vec![json!({"type": "batch", "batch": {"steps": steps}})]
+        }
+        _ => texts.iter().map(|sql| json!({"type": "execute", "stmt": {"sql": sql}})).collect(),
+    };
+    requests.push(json!({"type": "close"}));
+    let (mut baton, mut answers) = (Json::Null, Vec::new());
+    for part in requests.chunk_by(|_, next| next["stmt"]["sql"] != "COMMIT") {
+        if call.is_overtaken && !baton.is_null() {
+            cluster.write_nothing()?;
+        }
+        let body = json!({"baton": baton, "requests": part});
+        let mut response = cluster.post(nodes_of(call).0, "/v3/pipeline", &body)?;
+        baton = response["baton"].take();
+        answers.extend(response["message"].as_str().map(Answer::failed));
+        for outcome in list(&response["results"]) {
+            let result = &outcome["response"]["result"];
+            match outcome["response"]["type"].as_str() {
+                Some("close") => {}
+                Some("batch") => {
+                    let steps =
+                        list(&result["step_results"]).iter().zip(list(&result["step_errors"]));
+                    answers.extend(steps.map(|(result, error)| Answer::of_hrana(result, error)));
+                }
+                _ => answers.push(Answer::of_hrana(result, &outcome["error"])),
+            }
+        }
+    }
+    Ok(Sent { answers, last: None })
+}

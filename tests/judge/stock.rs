@@ -1,0 +1,156 @@
+//! A connection of stock SQLite. Our patches do nothing unless a connection switches them on.
+
+use crate::answer::{Answer, Done};
+use crate::program::starts_with_any;
+use parking_lot::Mutex;
+use rusqlite::config::DbConfig;
+use rusqlite::functions::FunctionFlags;
+use rusqlite::hooks::Action;
+use rusqlite::types::Value;
+use rusqlite::{Connection, Error, ffi};
+use std::path::Path;
+use std::sync::Arc;
+
+pub struct Stock {
+    connection: Connection,
+    seen: Arc<Mutex<Seen>>,
+}
+
+/// What the callbacks of the connection share.
+#[derive(Default)]
+struct Seen {
+    /// The count of the last INSERT, UPDATE or DELETE.
+    changes: i64,
+    /// SQLite's own `changes()` and `total_changes()` when the running statement began.
+    at_start: (i64, i64),
+    uncounted: i64,
+    has_random_rowid: bool,
+}
+
+fn counters(connection: &Connection) -> (i64, i64) {
+    (connection.changes().cast_signed(), connection.total_changes().cast_signed())
+}
+
+impl Stock {
+    pub fn open(path: &Path) -> Stock {
+        let connection = Connection::open(path).expect("a database");
+        let mut stock = Stock { connection, seen: Arc::default() };
+        stock.prepare().expect("a new connection");
+        stock
+    }
+
+    fn prepare(&mut self) -> rusqlite::Result<()> {
+        self.connection.execute_batch("PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY")?;
+        self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        self.define(
+            "changes",
+            |seen, now| if now == seen.at_start { seen.changes } else { now.0 },
+        )?;
+        self.define("total_changes", |seen, now| now.1 - seen.uncounted)?;
+        let seen = Arc::clone(&self.seen);
+        self.connection.update_hook(Some(move |action, _: &str, table: &str, rowid| {
+            // The grammar has no such rowid. The index of FTS5 has.
+            let is_random = (1 << 33..=1 << 62).contains(&rowid) && !table.ends_with("_data");
+            seen.lock().has_random_rowid |= action == Action::SQLITE_INSERT && is_random;
+        }))
+    }
+
+    fn define(&self, name: &str, value: fn(&Seen, (i64, i64)) -> i64) -> rusqlite::Result<()> {
+        let seen = Arc::clone(&self.seen);
+        let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+        self.connection.create_scalar_function(name, 0, flags, move |context| {
+            // SAFETY: the reference stays on this thread, and ends with the call.
+            let connection = unsafe { context.get_connection() }?;
+            Ok(value(&seen.lock(), counters(&connection)))
+        })
+    }
+
+    /// Runs a statement of the program. Only INSERT, UPDATE and DELETE set the counters.
+    pub fn run(&self, sql: &str) -> Answer {
+        let rowid = self.connection.last_insert_rowid();
+        self.seen.lock().at_start = counters(&self.connection);
+        let mut answer = match self.connection.prepare(sql) {
+            Ok(mut statement) => step(&mut statement),
+            Err(error) => return failure(error),
+        };
+        if !starts_with_any(sql, &["INSERT", "WITH", "UPDATE", "DELETE"]) {
+            // SAFETY: the connection is open, and only this thread uses it.
+            unsafe { ffi::sqlite3_set_last_insert_rowid(self.connection.handle(), rowid) };
+            return answer;
+        }
+        let changes = counters(&self.connection).0;
+        self.seen.lock().changes = changes;
+        if let Answer::Done(done) = &mut answer {
+            done.changes = Some(changes);
+            done.rowid = Some(self.connection.last_insert_rowid())
+                .filter(|now| *now != rowid && starts_with_any(sql, &["INSERT", "WITH"]));
+        }
+        answer
+    }
+
+    /// The first column of a query that the program must not notice. An error gives none.
+    pub fn texts(&self, sql: &str) -> Vec<String> {
+        let text = |row: &Vec<Value>| match &row[0] {
+            Value::Text(text) => text.clone(),
+            other => format!("{other:?}"),
+        };
+        // Outside a transaction, any query ends this PRAGMA.
+        let defers =
+            !self.in_transaction() && self.run("PRAGMA defer_foreign_keys").rows() == [[1.into()]];
+        let answer =
+            self.connection.prepare_cached(sql).map_or_else(failure, |mut it| step(&mut it));
+        if defers {
+            self.run("PRAGMA defer_foreign_keys = ON");
+        }
+        answer.rows().iter().map(text).collect()
+    }
+
+    pub fn finds(&self, sql: &str) -> bool {
+        !self.texts(sql).is_empty()
+    }
+
+    pub fn compiles(&self, sql: &str) -> bool {
+        self.connection.prepare(sql).is_ok()
+    }
+
+    pub fn in_transaction(&self) -> bool {
+        !self.connection.is_autocommit()
+    }
+
+    pub fn foreign_keys(&self) -> bool {
+        self.connection.db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY).expect("an option")
+    }
+
+    /// Unlike the PRAGMA, it also works inside a transaction.
+    pub fn set_foreign_keys(&self, on: bool) {
+        self.connection
+            .set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, on)
+            .expect("an option");
+    }
+
+    pub fn reset_total_changes(&self) {
+        self.seen.lock().uncounted = counters(&self.connection).1;
+    }
+
+    pub fn has_random_rowid(&self) -> bool {
+        self.seen.lock().has_random_rowid
+    }
+}
+
+fn step(statement: &mut rusqlite::Statement<'_>) -> Answer {
+    let columns = statement.column_count();
+    let rows = statement.query_map([], |row| (0..columns).map(|at| row.get(at)).collect());
+    match rows.and_then(Iterator::collect) {
+        Ok(rows) => Answer::Done(Done { rows: (columns > 0).then_some(rows), ..Done::default() }),
+        Err(error) => failure(error),
+    }
+}
+
+fn failure(error: Error) -> Answer {
+    match error {
+        Error::SqliteFailure(_, Some(text)) | Error::SqlInputError { msg: text, .. } => {
+            Answer::Failed(text)
+        }
+        other => panic!("{other:?}"),
+    }
+}

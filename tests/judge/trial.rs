@@ -1,0 +1,190 @@
+//! Runs one program and checks it.
+
+use crate::answer::Answer;
+use crate::cluster::{Cluster, LEADER};
+use crate::content::Content;
+use crate::differences;
+use crate::program::{Call, Program, Route};
+use crate::replays::{self, Base};
+use crate::routes::{self, Repeatable};
+use crate::stock::Stock;
+use crate::streams::{self, LiveQuery};
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    /// Answers and content equal those of stock SQLite.
+    Stock,
+    Replays,
+    ChangeStream,
+    LiveQuery,
+    Retry,
+    /// No node stops or reports a deviation. It is always checked.
+    Health,
+}
+
+impl Check {
+    pub const ALL: &[Check] =
+        &[Check::Stock, Check::Replays, Check::ChangeStream, Check::LiveQuery, Check::Retry];
+}
+
+#[derive(Debug)]
+pub struct Finding {
+    pub check: Check,
+    /// Stays the same while the program shrinks.
+    pub symptom: String,
+    pub detail: String,
+}
+
+impl Finding {
+    pub fn new(check: Check, symptom: impl Into<String>, detail: String) -> Finding {
+        Finding { check, symptom: symptom.into(), detail }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// The statements of the calls that were sent, and of those that stock SQLite could predict.
+    pub sent: usize,
+    pub compared: usize,
+    pub answers: usize,
+    pub errors: usize,
+}
+
+/// `patience`: after this time, a live query counts as stale.
+pub fn run(
+    cluster: &mut Cluster,
+    program: &Program,
+    checks: &[Check],
+    patience: Duration,
+    tally: &mut Tally,
+) -> Result<(), Finding> {
+    cluster.reset()?;
+    let has = |check| checks.contains(&check);
+    let base = has(Check::Replays).then(|| Base::take(cluster));
+    let follows_changes = has(Check::ChangeStream) && cluster.settings.has_changes;
+    let predictable = if has(Check::Stock) { differences::predictable_calls(program) } else { 0 };
+    let reference = cluster.directory("stock").join("db.sqlite");
+    let mut trial = Trial { cluster, reference, content: Content::default(), tally };
+    let mut states = vec![trial.state()];
+    for (at, call) in program.calls.iter().enumerate().filter(|(_, it)| !it.strings.is_empty()) {
+        let node = routes::nodes_of(call).0;
+        let watch = call.watch.as_ref().filter(|_| has(Check::LiveQuery));
+        let live = watch.map(|sql| LiveQuery::open(trial.cluster, node, sql));
+        let sent = routes::send(trial.cluster, call)?;
+        trial.tally.sent += call.statements().count();
+        trial.tally.answers += sent.answers.len();
+        trial.tally.errors += sent.answers.iter().filter(|it| it.is_failure()).count();
+        if at < predictable || follows_changes || call.is_retried && has(Check::Retry) {
+            trial.content = trial.content.read_again(trial.cluster, node)?;
+        }
+        if at < predictable {
+            trial.compare(call, &sent.answers)?;
+        }
+        if let Some(live) = live {
+            live.check(trial.cluster, patience)?;
+        }
+        if follows_changes {
+            states.push(trial.state());
+        }
+        if let Some((request, first)) = sent.last.filter(|_| call.is_retried && has(Check::Retry)) {
+            trial.retry(call, &request, &first)?;
+        }
+    }
+    if follows_changes {
+        streams::check_changes(cluster, &states)?;
+    }
+    match base {
+        Some(base) => replays::check(cluster, &base),
+        None => cluster.settle().map(drop),
+    }
+}
+
+struct Trial<'a> {
+    cluster: &'a mut Cluster,
+    /// The database of stock SQLite.
+    reference: PathBuf,
+    /// What the cluster held after the last call.
+    content: Content,
+    tally: &'a mut Tally,
+}
+
+impl Trial<'_> {
+    fn state(&self) -> (u64, Content) {
+        let snapshot = replays::pin(&self.cluster.database(LEADER));
+        (snapshot.applied().index.0, self.content.clone())
+    }
+
+    fn compare(&mut self, call: &Call, answers: &[Answer]) -> Result<(), Finding> {
+        let foreign_keys = self.cluster.settings.foreign_keys;
+        let Some(expected) = differences::expect(&self.reference, call, foreign_keys) else {
+            // SQLite goes on with the rowids that the cluster has chosen.
+            let backup = self.cluster.send(LEADER, "GET", "/db/backup", &[], b"")?;
+            assert_eq!(backup.status, 200, "{}", backup.text());
+            std::fs::write(&self.reference, backup.body).expect("space");
+            return Ok(());
+        };
+        self.tally.compared += call.statements().count();
+        let nothing = Answer::failed("no answer");
+        for at in 0..answers.len().max(expected.len()) {
+            let [found, expected] = [answers, &expected].map(|all| all.get(at).unwrap_or(&nothing));
+            if !found.meets(expected) {
+                let sql = call.texts().get(at).cloned().unwrap_or("the end of the call".to_owned());
+                let symptom = format!("\"{}\" instead of \"{}\"", found.gist(), expected.gist());
+                return Err(Finding::new(Check::Stock, symptom, contrast(&sql, found, expected)));
+            }
+        }
+        let stock = Stock::open(&self.reference);
+        for part in &self.content.0 {
+            let expected = stock.run(&part.query);
+            if !differences::is_same_content(part, &expected) {
+                let has_failed = answers.iter().any(Answer::is_failure);
+                let symptom =
+                    if has_failed { "other content after an error" } else { "other content" };
+                return Err(Finding::new(
+                    Check::Stock,
+                    symptom,
+                    contrast(&part.query, &part.answer, &expected),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn retry(
+        &mut self,
+        call: &Call,
+        request: &Repeatable,
+        first: &[Answer],
+    ) -> Result<(), Finding> {
+        let (node, other) = routes::nodes_of(call);
+        let second = request.send(self.cluster, other)?;
+        let content = self.content.read_again(self.cluster, node)?;
+        if let Some((before, after)) = self.content.0.iter().zip(&content.0).find(|(a, b)| a != b) {
+            return Err(Finding::new(
+                Check::Retry,
+                "it changes the content",
+                contrast(&before.query, &after.answer, &before.answer),
+            ));
+        }
+        let is_same = match call.route {
+            // A transaction that wrote nothing leaves no record of its commit.
+            Route::Transaction(_) => first.is_empty() || !second.is_empty(),
+            _ => first == second || call.statements().any(differences::describes_node),
+        };
+        match is_same {
+            true => Ok(()),
+            false => Err(Finding::new(
+                Check::Retry,
+                "it gets another answer",
+                format!("first:  {first:?}\nsecond: {second:?}"),
+            )),
+        }
+    }
+}
+
+fn contrast(sql: &str, found: &Answer, expected: &Answer) -> String {
+    format!("{sql}\nfound:    {found:?}\nexpected: {expected:?}")
+}
