@@ -6,6 +6,7 @@
 //!
 //! A name that an extension defines stays the extension's, for every number of arguments.
 
+mod automaton;
 mod median;
 mod regexp;
 #[cfg(test)]

@@ -23,6 +23,8 @@ use std::hash::{BuildHasher, RandomState};
 /// the log both are refused (`policy::authorizer`).
 const RAW_PAGES_TABLE: &str = "sqlite_dbpage";
 
+const RANDOM_BYTES_PER_STEP: usize = 8;
+
 thread_local! {
     /// Why the authorizer refused, if SQLite's own text would say too little.
     static REFUSAL: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -264,7 +266,11 @@ fn randomblob(arguments: &Arguments<'_>) {
     if bytes > arguments.length_max() {
         return arguments.return_too_big();
     }
-    let mut blob = vec![0; usize::try_from(bytes).expect("a length within the limit")];
+    let bytes = usize::try_from(bytes).expect("a length within the limit");
+    if let Err(error) = work::charge(bytes / RANDOM_BYTES_PER_STEP) {
+        return arguments.return_error(&error);
+    }
+    let mut blob = vec![0; bytes];
     RANDOM.with_borrow_mut(|random| random.fill(&mut blob));
     arguments.return_blob(&blob);
 }
