@@ -2,7 +2,7 @@
 
 use super::tests::{Node, execute, request_of, transaction};
 use super::{ReaderOptions, Readers};
-use crate::command::{Action, StatementResult};
+use crate::command::{Action, Level, Settings, StatementResult};
 use crate::db::tables::TableSet;
 use std::sync::Arc;
 
@@ -202,4 +202,75 @@ fn a_write_to_another_table_costs_no_answer() {
         node.execute(&[own]);
         assert!(is_outdated(&readers, &one), "{sql}: {own}");
     }
+}
+
+/// One write for each query, so that no other write hides a miss.
+#[test]
+fn indirect_dependencies_are_followed() {
+    const ADD: &str = "INSERT INTO b(x) VALUES(random())";
+    let mut missed = Vec::new();
+    for (setup, sql, write) in [
+        ("CREATE VIEW v AS SELECT 1", "SELECT * FROM v", "DROP VIEW v"),
+        ("", "SELECT value FROM json_each('[1]')", "CREATE TABLE json_each(x)"),
+        ("CREATE VIRTUAL TABLE v USING fts5(x, cont=b)", "SELECT * FROM v", ADD),
+        ("CREATE VIRTUAL TABLE v USING fts5(seq, content=sqlite_sequence)", "SELECT * FROM v", ADD),
+        (
+            "CREATE TABLE [a-b](x); CREATE VIRTUAL TABLE v USING fts4(x, content=a-b)",
+            "SELECT * FROM v",
+            "INSERT INTO [a-b] VALUES(1)",
+        ),
+        (
+            "CREATE VIRTUAL TABLE v USING fts5(x, content=writable, content_rowid=x)",
+            "SELECT * FROM v",
+            "INSERT INTO alone VALUES(1)",
+        ),
+        (
+            "CREATE VIRTUAL TABLE v USING fts4aux(old_words)",
+            "SELECT * FROM v",
+            "INSERT INTO old_words VALUES('w')",
+        ),
+        (
+            "INSERT INTO old_words VALUES('w'); INSERT INTO old_words VALUES('v')",
+            "SELECT * FROM old_words_segdir",
+            "SELECT optimize(old_words) FROM old_words LIMIT 1",
+        ),
+        (
+            "CREATE TABLE v(e F32_BLOB(1)); CREATE INDEX i ON v(libsql_vector_idx(e))",
+            "SELECT count(*) FROM vector_top_k('i', '[1]', 1)",
+            "INSERT INTO v VALUES(vector('[1]'))",
+        ),
+        ("ANALYZE; INSERT INTO b(x) VALUES(1)", "SELECT * FROM sqlite_stat1", "ANALYZE"),
+        ("", "SELECT * FROM pragma_user_version", "PRAGMA user_version = 1"),
+        ("", "PRAGMA application_id", "PRAGMA application_id = 1"),
+        ("", "SELECT count(*) FROM pragma_foreign_key_check", "INSERT INTO child VALUES(1, 9)"),
+        ("", "SELECT sum(ncell) FROM dbstat WHERE name = 'b'", ADD),
+        ("INSERT INTO a VALUES(1, 1)", "SELECT x FROM a WHERE EXISTS (SELECT 1 FROM b)", ADD),
+        ("", "SELECT count(*) FROM (SELECT 1 FROM a UNION ALL SELECT 1 FROM b)", ADD),
+        ("", "SELECT count(*) FROM (a FULL JOIN (b LEFT JOIN alone))", ADD),
+        ("", "SELECT row_number() OVER () FROM b", ADD),
+        ("", "WITH b AS MATERIALIZED (SELECT 1 FROM main.b) SELECT 1 FROM b", ADD),
+        ("", "SELECT 1 LIMIT (SELECT count(*) FROM b)", ADD),
+        (
+            "INSERT INTO b(x) VALUES(1)",
+            "SELECT * FROM alone",
+            "INSERT INTO alone SELECT * FROM logged",
+        ),
+        (
+            "INSERT INTO a VALUES(1, 1); INSERT INTO child VALUES(1, 1)",
+            "SELECT * FROM child",
+            "PRAGMA foreign_keys = ON; REPLACE INTO a VALUES(1, 2)",
+        ),
+    ] {
+        let mut node = Node::new();
+        node.one(Action::Configure(Settings::new(Level::NEWEST, false)));
+        let readers = Arc::new(Readers::open(&node.scratch.file(), ReaderOptions::default()));
+        node.writer.attach_readers(Arc::clone(&readers));
+        node.execute(SCHEMA);
+        node.execute(&[setup]);
+        let one = watch(&readers, sql);
+        node.execute(&[write]);
+        assert_ne!(answer(&readers, sql), one.answer, "{setup}: {sql}");
+        missed.extend((!is_outdated(&readers, &one)).then_some((setup, sql)));
+    }
+    assert_eq!(missed, []);
 }

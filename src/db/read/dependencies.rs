@@ -23,12 +23,12 @@ pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, Sqlit
     if is_unclear {
         return Ok(TableSet::ALL);
     }
-    policy::without_client_policy(|| {
-        tables.iter().try_fold(TableSet::NONE, |mut all, name| {
-            all.add(behind(connection, name)?);
-            Ok(all)
-        })
-    })
+    let mut all = TableSet::NONE;
+    for name in &tables {
+        all.add(policy::without_client_policy(|| behind(connection, name))?);
+    }
+    // A change of the schema writes all tables. It must also reach a query on a view of constants.
+    Ok(if all == TableSet::NONE { TableSet::of("sqlite_schema") } else { all })
 }
 
 /// What this name stands for in a query.
@@ -87,22 +87,24 @@ fn of_virtual_table(
         return Ok(TableSet::ALL);
     }
     let mut tables = TableSet::of(name);
-    let mut tokens = Tokens::new(definition);
-    while let Some(token) = tokens.next() {
-        let is_option = !matches!(token, Token::Symbol(_))
-            && token.name().eq_ignore_ascii_case("content")
-            && tokens.rest().trim_start().starts_with('=');
-        if !is_option {
+    let tokens: Vec<_> = Tokens::new(definition).collect();
+    for option in tokens.split(|token| matches!(token, Token::Symbol('(' | ',' | ')'))) {
+        let [key, Token::Symbol('='), value @ ..] = option else { continue };
+        // FTS5 takes any prefix of an option's name.
+        if !"content".starts_with(&key.name().to_ascii_lowercase()) {
             continue;
         }
-        let content = tokens.nth(1).map(|token| token.name()).unwrap_or_default();
-        let is_table = virtual_table(connection, &content)?.is_none()
-            && is_there(connection, "table", &content)?;
-        if is_table {
-            tables.add(TableSet::of(&content));
-        } else if !content.is_empty() {
-            return Ok(TableSet::ALL);
-        }
+        tables.add(match value {
+            [] | [Token::Quoted("")] => TableSet::NONE,
+            [content] if is_ordinary(connection, &content.name())? => {
+                behind(connection, &content.name())?
+            }
+            _ => TableSet::ALL,
+        });
     }
     Ok(tables)
+}
+
+fn is_ordinary(connection: &Connection, name: &str) -> Result<bool, SqliteError> {
+    Ok(virtual_table(connection, name)?.is_none() && is_there(connection, "table", name)?)
 }
