@@ -56,6 +56,16 @@ impl ValueRef<'_> {
         row.iter().map(bytes).sum()
     }
 
+    /// A lower bound of the value's size in a response of Hrana, which wraps it in an object.
+    pub(crate) fn response_bytes_min(self) -> usize {
+        const WRAPPER: usize = r#"{"type":"text","value":""}"#.len();
+        match self {
+            ValueRef::Null => r#"{"type":"null"}"#.len(),
+            ValueRef::Integer(_) | ValueRef::Real(_) => WRAPPER,
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => WRAPPER + bytes.len(),
+        }
+    }
+
     pub fn to_owned(self) -> Value {
         match self {
             ValueRef::Null => Value::Null,

@@ -10,7 +10,7 @@ use super::{Coordinator, Error, ReadOptions, ReadPermit};
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
-    Action, BatchResult, Column, Command, Level, Outcome, Repeat, Request, ResultSink,
+    Action, BatchResult, Code, Column, Command, Level, Outcome, Repeat, Request, ResultSink,
     SessionState, SinkFull, Statement, StatementResult, StepResult, ValueRef,
 };
 use crate::db::TEXT_READ_CANCELLED;
@@ -72,8 +72,10 @@ impl Coordinator {
         options: &ReadOptions,
     ) -> Option<StepResult> {
         let request = Request { statements: vec![statement.clone()], ..Request::default() };
+        // The limit of this node may be higher than that of a result that travels.
+        let fits = |step: &StepResult| !step.as_ref().is_err_and(|it| it.code == Code::TOO_LARGE);
         match self.delegate(index, request, true, options)?.results.pop()? {
-            StatementResult::Batch(mut result) => result.steps.pop()?,
+            StatementResult::Batch(mut result) => result.steps.pop()?.filter(fits),
             _ => None,
         }
     }
@@ -135,7 +137,8 @@ impl Coordinator {
         let (db_timeout, idempotency_key) = (call.timeout, Some(call.key.into()));
         let options = ReadOptions { db_timeout, callers, idempotency_key, ..Default::default() };
         if call.is_step {
-            let result = self.read_step_here(request.statements.first()?, false, &options);
+            let result =
+                self.read_step_here(request.statements.first()?, Some(RESULT_BYTES_MAX), &options);
             collected.count(result.as_ref().map_or(0, |rows| rows.bytes())).ok()?;
             let result = BatchResult { steps: vec![Some(result)], state: SessionState::default() };
             collected.results.push(StatementResult::Batch(Box::new(result)));

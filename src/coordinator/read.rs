@@ -143,17 +143,17 @@ impl Coordinator {
         read.map_err(Error::from)
     }
 
-    /// Runs a step of a session that only reads.
+    /// Runs a step of a session that only reads. Without a size, its rows are discarded.
     pub(super) fn read_step_here(
         &self,
         step: &Statement,
-        ignores_rows: bool,
+        response_bytes_max: Option<usize>,
         options: &ReadOptions,
     ) -> StepResult {
         let node = self.readable_node()?;
         let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
-        node.readers().step(step, ignores_rows, self.read_deadline(options))?
+        node.readers().step(step, response_bytes_max, self.read_deadline(options))?
     }
 
     /// The end of a read that begins now.

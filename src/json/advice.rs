@@ -3,6 +3,7 @@
 //! The texts come from SQLite, or are part of an entry's outcome, which never changes. So the
 //! advice is added when the response is written. It is only for people: nothing depends on it.
 
+use crate::command::value::VALUE_BYTES;
 use crate::db::limits::{
     COLUMNS_MAX, COMPOUND_SELECT_MAX, ENTRY_RESULT_BYTES_MAX, LIKE_PATTERN_BYTES_MAX,
     SQL_BYTES_MAX, TRIGGER_DEPTH_MAX, VALUE_BYTES_MAX, VARIABLES_MAX,
@@ -19,7 +20,11 @@ pub(crate) fn with_limit(error: &str) -> Cow<'_, str> {
             format!("limit is {} MiB on every node", STATEMENT_BYTES_MAX >> 20)
         }
         "result too large" | TEXT_TOO_LARGE => {
-            format!("limit is {} MiB of rows: return fewer", ENTRY_RESULT_BYTES_MAX >> 20)
+            format!(
+                "limit is {} MiB of rows in a write or a transaction, counting {VALUE_BYTES} bytes \
+                 for each value besides its text or blob: return fewer",
+                ENTRY_RESULT_BYTES_MAX >> 20
+            )
         }
         TEXT_READ_MEMORY => {
             let mib = budget::get().read_bytes_max >> 20;

@@ -111,7 +111,11 @@ impl World {
     ) -> Reply<Result<Rows, Error>> {
         let statement = statement(sql);
         let read = move |process: &mut Process| {
-            let result = process.node.readers().step(&statement, false, clock::now() + secs(60))?;
+            let result = process.node.readers().step(
+                &statement,
+                Some(usize::MAX),
+                clock::now() + secs(60),
+            )?;
             result.map(|result| result.rows).map_err(|error| Error::Request(error.message))
         };
         self.request(at, move |process, respond| {

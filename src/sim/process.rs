@@ -354,7 +354,8 @@ impl World {
         let (Some(sql), Some(node)) = (self.probe, self.node(at)) else { return };
         let changed = node.shared().applier.changed_index.load(Ordering::Relaxed);
         let statement = Statement { sql: sql.to_owned(), parameters: Vec::new() };
-        let result = node.readers().step(&statement, false, clock::now() + secs(60)).unwrap();
+        let result =
+            node.readers().step(&statement, Some(usize::MAX), clock::now() + secs(60)).unwrap();
         let first = self.probed.entry(changed).or_insert_with(|| result.clone());
         assert!(*first == result, "equal replicas: n{at} differs after the write at {changed}");
     }

@@ -48,7 +48,7 @@ static OVERLOADS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     /// See [`hold_large_rows`].
-    static HELD: RefCell<Option<Permit>> = const { RefCell::new(None) };
+    static HELD: RefCell<Vec<Permit>> = const { RefCell::new(Vec::new()) };
 }
 
 /// This thread starts or stops working for a client.
@@ -57,15 +57,16 @@ pub(crate) fn work_for(client: Option<u64>) {
     drop(HELD.take());
 }
 
-/// Reserves memory for large rows and their encoding, while this thread works for its client.
+/// Reserves memory for rows of this size and their encoding, while this thread works for its client.
 /// False: it was not free in time.
-pub(crate) fn hold_large_rows() -> bool {
+pub(crate) fn hold_large_rows(bytes: usize) -> bool {
     CLIENT.get().is_none()
         || HELD.with_borrow_mut(|held| {
-            if held.is_none() {
-                *held = LARGE_RESULTS.reserve(2 * RESULT_STEP_BYTES, PERMIT_WAIT_MAX);
-            }
-            held.is_some()
+            (held.len()..bytes.div_ceil(RESULT_STEP_BYTES)).all(|step| {
+                let gate = if step == 0 { &LARGE_RESULTS } else { &RESULT_GROWTH };
+                held.extend(gate.reserve(2 * RESULT_STEP_BYTES, PERMIT_WAIT_MAX));
+                held.len() > step
+            })
         })
 }
 

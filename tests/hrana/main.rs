@@ -11,6 +11,7 @@ mod concurrent;
 mod descriptors;
 mod differential;
 mod kit;
+mod large_reads;
 mod leaks;
 mod locks;
 mod memory;

@@ -463,7 +463,8 @@ impl Job {
             }
             let columns = rows.columns.iter();
             let columns = columns.map(|it| size_of_val(it) + it.name.len() + it.decl_type.len());
-            self.result_bytes += rows.bytes() + columns.sum::<usize>();
+            let values = rows.rows.iter().flatten().map(|it| it.as_ref().response_bytes_min());
+            self.result_bytes += values.sum::<usize>() + columns.sum::<usize>();
             self.has_written |= self.kinds.get(self.results.len()).is_some_and(Kind::writes);
         }
         self.results.push(result);
@@ -602,8 +603,12 @@ impl Job {
             Kind::Control(_) => self
                 .check_permitted(Operation::Query)
                 .or_else(|_| self.check_permitted(Operation::Execute))?,
-            _ if self.result_bytes > VALUES_BYTES_MAX => {
-                let text = format!("the results before it have more than {VALUES_BYTES_MAX} bytes");
+            _ if self.result_bytes > self.session.response_bytes_max.max(VALUES_BYTES_MAX) => {
+                let text = format!(
+                    "the results before it have more than {} bytes (-db-max-result-size), counting \
+                     up to 26 for each value besides its text or blob",
+                    self.session.response_bytes_max
+                );
                 return Err(SqlError::new(Code::TOO_LARGE, text).into());
             }
             kind if kind.writes() => self.check_permitted(Operation::Execute)?,
@@ -689,7 +694,8 @@ impl Job {
                     return Ok(result?);
                 }
                 self.require_permit()?;
-                Ok(coordinator.read_step_here(statement, self.ignores_rows, &self.options)?)
+                let limit = (!self.ignores_rows).then_some(self.session.response_bytes_max);
+                Ok(coordinator.read_step_here(statement, limit, &self.options)?)
             }
             Kind::Read | Kind::OfSession => {
                 self.require_permit()?;

@@ -20,6 +20,7 @@ pub use progress::{Answer, Progress, Ready, Waiting};
 
 use super::{Coordinator, ReadOptions};
 use crate::auth::AccessControl;
+use crate::command::outcome::VALUES_BYTES_MAX;
 use crate::command::{Condition, Level, SessionState, SqlError, Statement, Step};
 use crate::db::split;
 use job::Job;
@@ -42,6 +43,8 @@ pub struct Session {
     uses_transaction_mode: bool,
     /// Of the steps of the last call.
     durations: Vec<Duration>,
+    /// `-db-max-result-size`.
+    response_bytes_max: usize,
 }
 
 enum Stage {
@@ -69,7 +72,12 @@ impl Session {
             asks_since,
             uses_transaction_mode,
             durations: Vec::new(),
+            response_bytes_max: VALUES_BYTES_MAX,
         }
+    }
+
+    pub(crate) fn with_response_limit(self, response_bytes_max: usize) -> Session {
+        Session { response_bytes_max, ..self }
     }
 
     /// With false, neither `-transaction-mode` nor the user's mode applies to this session.

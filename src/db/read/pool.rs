@@ -243,16 +243,19 @@ impl Readers {
         outcome
     }
 
-    /// Runs a step of a session that only reads.
+    /// Runs a step of a session that only reads. Without a size, its rows are discarded.
     pub(crate) fn step(
         &self,
         statement: &Statement,
-        ignores_rows: bool,
+        response_bytes_max: Option<usize>,
         deadline: Instant,
     ) -> Result<StepResult, ReadError> {
         vars::QUERIES.add(1);
         let mut lease = self.lend(deadline)?;
-        lease.reader().step(statement, ignores_rows, deadline).inspect_err(|_| lease.discard())
+        lease
+            .reader()
+            .step(statement, response_bytes_max, deadline)
+            .inspect_err(|_| lease.discard())
     }
 
     /// Prepares a statement of a session without running it.

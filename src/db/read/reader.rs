@@ -288,16 +288,16 @@ impl Reader {
         outcome.map_err(ReadError::Broken)
     }
 
-    /// Runs a step of a session that only reads.
+    /// Runs a step of a session that only reads. Without a size, its rows are discarded.
     pub(super) fn step(
         &mut self,
         statement: &command::Statement,
-        ignores_rows: bool,
+        response_bytes_max: Option<usize>,
         deadline: Instant,
     ) -> Result<StepResult, ReadError> {
         let _deadline = Deadline::set(deadline);
         HOLDS_TRANSACTIONS.set(false);
-        let mut sink = StepSink::new(ignores_rows);
+        let mut sink = StepSink::new(response_bytes_max);
         let outcome = match of_session::check_single(&statement.sql)
             .map_err(Failure::Coded)
             .and_then(|()| Ok(self.begin()?))

@@ -8,33 +8,50 @@ use crate::sys::admission::{self, LARGE_RESULT_BYTES};
 
 pub struct StepSink {
     pub result: StepResult,
-    /// The step is part of a script.
-    ignores_rows: bool,
-    bytes: usize,
-    /// The rows became large, and there was no memory for them in time.
-    is_busy: bool,
+    /// The limit of the response. `None`: the step is part of a script, whose rows nobody gets.
+    response_bytes_max: Option<usize>,
+    response_bytes: usize,
+    memory_bytes: usize,
+    /// Why a row was not taken.
+    refusal: Option<SqlError>,
 }
 
 impl StepSink {
-    pub fn new(ignores_rows: bool) -> StepSink {
-        StepSink { result: Ok(StepRows::default()), ignores_rows, bytes: 0, is_busy: false }
+    pub fn new(response_bytes_max: Option<usize>) -> StepSink {
+        StepSink {
+            result: Ok(StepRows::default()),
+            response_bytes_max,
+            response_bytes: 0,
+            memory_bytes: 0,
+            refusal: None,
+        }
     }
 }
 
 impl ResultSink for StepSink {
     fn begin_rows(&mut self, columns: &[Column]) {
         self.result = Ok(StepRows { columns: columns.to_vec(), ..StepRows::default() });
-        self.bytes = 0;
+        (self.response_bytes, self.memory_bytes) = (0, 0);
     }
 
     fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
-        if self.ignores_rows {
-            return Ok(());
+        let Some(limit) = self.response_bytes_max else { return Ok(()) };
+        self.response_bytes += values.iter().map(|it| it.response_bytes_min()).sum::<usize>();
+        self.memory_bytes += ValueRef::counted_bytes(values);
+        // This only bounds the memory. The encoder applies the exact limit.
+        if self.response_bytes > limit.max(ENTRY_RESULT_BYTES_MAX) {
+            let text = format!(
+                "result larger than {limit} bytes (-db-max-result-size): select fewer rows or \
+                 columns, or page with LIMIT"
+            );
+            self.refusal = Some(SqlError::new(Code::TOO_LARGE, text));
+        } else if self.memory_bytes > LARGE_RESULT_BYTES
+            && !admission::hold_large_rows(self.memory_bytes)
+        {
+            self.refusal = Some(SqlError::new(Code::UNAVAILABLE, admission::TEXT_RESULTS_BUSY));
         }
-        self.bytes += ValueRef::counted_bytes(values);
-        self.is_busy = self.bytes > LARGE_RESULT_BYTES && !admission::hold_large_rows();
         match &mut self.result {
-            Ok(result) if self.bytes <= ENTRY_RESULT_BYTES_MAX && !self.is_busy => {
+            Ok(result) if self.refusal.is_none() => {
                 result.rows.push(values.iter().map(|value| ValueRef::to_owned(*value)).collect());
                 Ok(())
             }
@@ -51,9 +68,6 @@ impl ResultSink for StepSink {
     }
 
     fn failed_read(&mut self, code: Code, text: &str) {
-        self.result = Err(match self.is_busy {
-            true => SqlError::new(Code::UNAVAILABLE, admission::TEXT_RESULTS_BUSY),
-            false => SqlError::new(code, text),
-        });
+        self.result = Err(self.refusal.take().unwrap_or_else(|| SqlError::new(code, text)));
     }
 }

@@ -141,7 +141,8 @@ impl Streams {
     }
 
     fn session(&self, state: SessionState) -> Session {
-        self.coordinator.open_session(&self.access, state).expect("a coordinator has sessions")
+        let session = self.coordinator.open_session(&self.access, state);
+        session.expect("a coordinator has sessions").with_response_limit(self.result_bytes_max)
     }
 
     /// Whether a request must go to `holder`. It is forwarded only once.
