@@ -41,7 +41,7 @@ pub mod hash;
 pub mod limits;
 pub mod load;
 mod own_table;
-mod policy;
+pub(crate) mod policy;
 pub(crate) mod quote;
 mod read;
 pub(crate) mod session;

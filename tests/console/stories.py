@@ -20,7 +20,7 @@ import zipfile
 from urllib.parse import quote
 
 from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import Page, expect, sync_playwright
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "support"))
@@ -253,6 +253,15 @@ def a_result_that_is_too_large_ends_with_a_reason(page, node):
     write(page, "SELECT zeroblob(20000000)")
     page.get_by_role("button", name="Run").click()
     expect(page.get_by_text("too big. The fixed limits are 16 MiB")).to_be_visible()
+
+
+@story
+def what_ends_with_a_run_says_so(page: Page, node: Node) -> None:
+    page.get_by_role("link", name="Query").click()
+    write(page, "PRAGMA foreign_keys = ON; SELECT last_insert_rowid()")
+    page.get_by_role("button", name="Run").click()
+    expect(page.get_by_text("holds only for the writes of this run")).to_be_visible()
+    expect(page.get_by_text("last_insert_rowid() sees only")).to_be_visible()
 
 
 @story

@@ -4,8 +4,10 @@ use super::commands;
 use super::editor::KEYWORDS;
 use super::flags::Flags;
 use super::format::{Format, Mode, Style};
+use super::lost_state::LostState;
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
+use super::pragmas::{self, Pragmas};
 use super::results::{self, Done, Failure, Results, SqlError, Value};
 use super::sanitize::harmless;
 use super::script::Input;
@@ -13,9 +15,12 @@ use super::suggest::closest;
 use super::transaction::{self, Transaction};
 use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::db::tokens::Tokens;
+use crate::db::policy::settings::PragmaSetting;
+use crate::db::session::kind::Kind;
+use crate::db::split;
+use crate::db::tokens::{self, Tokens};
 use crate::sys::cancel::Cancel;
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use std::fmt;
 use std::io::{self, Write};
 
@@ -73,6 +78,10 @@ pub struct Session {
     transaction: Option<Vec<(String, u64)>>,
     /// The transaction that was begun at the prompt. Each of its statements runs at once.
     open: Option<Transaction>,
+    pub pragmas: Pragmas,
+    /// Those that the current transaction has set.
+    later_pragmas: Vec<(PragmaSetting, i64)>,
+    lost: LostState,
     /// How many files `.read` has open.
     pub depth: usize,
 }
@@ -111,6 +120,9 @@ impl Session {
             script: None,
             transaction: None,
             open: None,
+            pragmas: Pragmas::default(),
+            later_pragmas: Vec::new(),
+            lost: LostState::default(),
             depth: 0,
         }
     }
@@ -186,7 +198,81 @@ impl Session {
         self.transaction.is_some() || self.open.is_some()
     }
 
+    fn warn(&mut self, text: &str) {
+        let _ = self.out.flush();
+        let _ = writeln!(io::stderr(), "Warning: {}", harmless(text));
+    }
+
+    /// Runs a statement, and keeps track of what it would leave on a connection.
     fn sql(&mut self, sql: &str, line: u64) -> Result<()> {
+        match pragmas::assignment(sql) {
+            Some((setting, value)) if !self.is_in_transaction() => {
+                return self.set_pragma(setting, value, (sql.to_owned(), line));
+            }
+            Some(set) if pragmas::outlasts_transaction(set.0) => self.later_pragmas.push(set),
+            Some((PragmaSetting::ForeignKeys, _)) if self.open.is_some() => {
+                self.warn("PRAGMA foreign_keys has no effect within a transaction");
+            }
+            _ => {}
+        }
+        self.report_lost_state(sql, line)?;
+        let done = self.dispatch(sql, line);
+        if !self.is_in_transaction() {
+            self.lost.end_transaction();
+            self.later_pragmas.drain(..).for_each(|(it, value)| self.pragmas.set(it, value));
+            if first_word(sql) != "pragma" {
+                self.pragmas.set(PragmaSetting::DeferForeignKeys, 0);
+            }
+        }
+        done
+    }
+
+    /// Reads the value back, because an older node would ignore it in transactions.
+    fn set_pragma(
+        &mut self,
+        setting: PragmaSetting,
+        value: i64,
+        statement: (String, u64),
+    ) -> Result<()> {
+        self.pragmas.set(setting, value);
+        let read = format!("PRAGMA {}", setting.name());
+        let answer =
+            self.ask_in_transaction(&[&read, "ROLLBACK"], "level=none").context("Error")?;
+        if answer.status() == 404 && !self.nodes.is_ferrolite() {
+            // rqlite sets it on a connection of its own.
+            self.pragmas = Pragmas::default();
+            return self.send(&[statement], false);
+        }
+        let rows = transaction::accepted(answer).and_then(|answer| results::rows(answer, false));
+        let why = match rows {
+            Ok(rows) if rows == [[Value::Number(value.to_string())]] => return Ok(()),
+            Ok(_) => "the node runs an older release".to_owned(),
+            Err(error) => format!("{error:#}"),
+        };
+        self.warn(&format!("{read} may not hold for reads and interactive transactions: {why}"));
+        Ok(())
+    }
+
+    fn report_lost_state(&mut self, sql: &str, line: u64) -> Result<()> {
+        // A transaction must not lose one of its statements, and rqlite's shell refuses nothing.
+        let may_refuse = !self.is_in_transaction() && self.flavor == Flavor::Ferrolite;
+        for part in split::each(sql) {
+            match self.lost.lost_counter(part).filter(|_| self.nodes.is_ferrolite()) {
+                Some(text) if may_refuse => {
+                    bail!(self.explain(&text, Some(&(sql.to_owned(), line))))
+                }
+                Some(text) => self.warn(&text),
+                None => {}
+            }
+            self.lost.note(part);
+            while let Some(text) = self.lost.lost_temporary(part) {
+                self.warn(&text);
+            }
+        }
+        Ok(())
+    }
+
+    fn dispatch(&mut self, sql: &str, line: u64) -> Result<()> {
         let statement = (sql.to_owned(), line);
         let word = first_word(sql);
         self.schema_is_old |=
@@ -210,7 +296,7 @@ impl Session {
         if let Some(open) = &self.open {
             let options = self.options();
             let answer = open.send(&mut self.nodes, &options, json(&[sql]));
-            return self.show(answer, &[statement], "");
+            return self.show(answer, &[statement], false, "");
         }
         match (word.as_str(), self.transaction.take()) {
             ("begin", None) => self.begin(sql),
@@ -240,7 +326,7 @@ impl Session {
 
     fn begin(&mut self, sql: &str) -> Result<()> {
         if self.is_interactive && self.script.is_none() {
-            match Transaction::begin(&mut self.nodes, sql) {
+            match Transaction::begin(&mut self.nodes, sql, &self.pragmas) {
                 Ok(Some(open)) => {
                     self.open = Some(open);
                     return Ok(());
@@ -261,12 +347,18 @@ impl Session {
         if !texts.iter().any(|sql| is_read(sql) || has_word(sql, "returning")) {
             return Ok(());
         }
-        let path = format!("{}?mode=deferred&{}", transaction::PATH, self.options());
-        match self.nodes.ask(&Call::once(path, json(&texts))) {
+        match self.ask_in_transaction(&texts, &self.options()) {
             // An older node cannot.
             Ok(answer) if answer.status() == 404 => Ok(()),
-            answer => self.show(answer.and_then(transaction::accepted), statements, ""),
+            answer => self.show(answer.and_then(transaction::accepted), statements, false, ""),
         }
+    }
+
+    /// Sends a whole transaction, whose last statement is ROLLBACK.
+    fn ask_in_transaction(&mut self, texts: &[&str], options: &str) -> Result<Answer> {
+        let path =
+            format!("{}?mode=deferred&{options}{}", transaction::PATH, self.pragmas.parameters());
+        self.nodes.ask(&Call::once(path, json(texts)))
     }
 
     /// Rolls back what the person has left open.
@@ -286,7 +378,22 @@ impl Session {
 
     /// Sends statements in one request, and prints the results.
     fn send(&mut self, statements: &[(String, u64)], is_transaction: bool) -> Result<()> {
-        let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
+        let mut texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
+        let only_reads =
+            texts.iter().flat_map(|sql| split::each(sql)).all(|sql| Kind::of(sql).reads());
+        let needs_pragmas =
+            !self.later_pragmas.is_empty() || texts.iter().any(|sql| self.pragmas.affect_read(sql));
+        if only_reads && needs_pragmas {
+            // Other reads share their connections, which therefore take no PRAGMAs.
+            texts.push("ROLLBACK");
+            let answer = self.ask_in_transaction(&texts, &self.options());
+            return self.show(answer.and_then(transaction::accepted), statements, false, "");
+        }
+        let prelude = self.pragmas.prelude().filter(|_| !only_reads).map(|prelude| {
+            // A node refuses settings that only other PRAGMAs follow.
+            prelude + if texts.iter().any(|sql| tokens::has_effect(sql)) { "" } else { "SELECT 1" }
+        });
+        texts.splice(..0, prelude.as_deref());
         let endpoint = if self.settings.force_writes { "execute" } else { "request" };
         let options = self.options() + if is_transaction { "&transaction" } else { "" };
         let mut send = |endpoint| {
@@ -301,7 +408,7 @@ impl Session {
             answer => answer,
         };
         let end = if is_transaction { " (nothing of the transaction was kept)" } else { "" };
-        self.show(answer, statements, end)
+        self.show(answer, statements, prelude.is_some(), end)
     }
 
     /// The query string for statements.
@@ -320,6 +427,7 @@ impl Session {
         &mut self,
         answer: Result<Answer>,
         statements: &[(String, u64)],
+        has_prelude: bool,
         end: &str,
     ) -> Result<()> {
         let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
@@ -340,6 +448,7 @@ impl Session {
             cancel: self.nodes.cancel(),
             out: &mut self.out,
             statements: &texts,
+            is_at_prelude: has_prelude,
             at: 0,
             format: None,
             error: None,
@@ -496,6 +605,8 @@ struct Printer<'a> {
     cancel: Cancel,
     out: &'a mut Output,
     statements: &'a [&'a str],
+    /// The next result is that of the PRAGMAs which the shell has put first.
+    is_at_prelude: bool,
     /// The number of the statement.
     at: usize,
     format: Option<Box<dyn Format>>,
@@ -518,6 +629,9 @@ impl Printer<'_> {
 
 impl Results for Printer<'_> {
     fn columns(&mut self, names: Vec<String>) -> io::Result<()> {
+        if self.is_at_prelude {
+            return Ok(());
+        }
         self.format.insert(self.style.format()).begin(self.out, names)
     }
 
@@ -532,6 +646,11 @@ impl Results for Printer<'_> {
     }
 
     fn end(&mut self, done: Done) -> io::Result<()> {
+        // Of the statements that the shell has added, only errors are shown.
+        if std::mem::take(&mut self.is_at_prelude) || self.at == self.statements.len() {
+            self.error = self.error.take().or(done.error.map(|error| (self.at, error)));
+            return Ok(());
+        }
         if let Some(mut format) = self.format.take() {
             format.end(self.out)?;
         }

@@ -2,6 +2,7 @@
 //! seconds, so a thread sends keep-alives while the person thinks.
 
 use super::nodes::{Call, Nodes, Unauthorized};
+use super::pragmas::Pragmas;
 use super::session::has_word;
 use crate::client::Answer;
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -24,8 +25,9 @@ pub struct Transaction {
 
 impl Transaction {
     /// `None`: the node knows no such transactions.
-    pub fn begin(nodes: &mut Nodes, sql: &str) -> Result<Option<Transaction>> {
-        let answer = nodes.ask(&Call::once(format!("{PATH}?{}", query_of(sql)), String::new()))?;
+    pub fn begin(nodes: &mut Nodes, sql: &str, pragmas: &Pragmas) -> Result<Option<Transaction>> {
+        let path = format!("{PATH}?{}{}", query_of(sql), pragmas.parameters());
+        let answer = nodes.ask(&Call::once(path, String::new()))?;
         if answer.status() == 404 {
             return Ok(None);
         }

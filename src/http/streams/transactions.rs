@@ -13,8 +13,10 @@ use crate::command::{
     Code, Condition, Level, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
 };
 use crate::coordinator::{Answer, ReadOptions, Session, split_statements};
+use crate::db::policy::pragma;
+use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::http::engine::Response;
-use crate::http::params::Flag;
+use crate::http::params::{self, Flag};
 use crate::http::{headers, reply, router, statements};
 use crate::json::{self, EncodeOptions, ResponseTail, ResultEncoder};
 use crate::net::CallError;
@@ -90,7 +92,7 @@ fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> 
     let rest = asked.path[router::TRANSACTIONS.len()..].trim_end_matches('/');
     if rest.is_empty() {
         let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
-        let (kind, holder, state) = (Kind::Transaction, streams.own, SessionState::native());
+        let (kind, holder, state) = (Kind::Transaction, streams.own, initial_state(&asked.query)?);
         let (began_after, has_own_verdict) = (streams.coordinator.applied_index(), false);
         let ticket = Ticket { kind, holder, id, sequence: 0, state, began_after, has_own_verdict };
         return Ok((Verb::Begin, ticket));
@@ -233,6 +235,28 @@ impl Exchange {
         }
         reply::json(if params.has(Flag::Pretty) { json::indent(&body) } else { body })
     }
+}
+
+/// The state after each `pragma=NAME:VALUE`.
+fn initial_state(query: &str) -> Result<SessionState, Response> {
+    let mut state = SessionState::native();
+    for given in query.split('&').filter_map(|pair| pair.strip_prefix("pragma=")) {
+        let text = params::decode_path(given).unwrap_or_default().to_ascii_lowercase();
+        let known = text
+            .split_once(':')
+            .and_then(|(name, value)| Some((PragmaSetting::named(name)?, value)));
+        let (setting, value) = known.ok_or_else(|| {
+            bad_request(format!("pragma must be a setting such as foreign_keys:on, not {given}"))
+        })?;
+        let value = pragma::value(setting, value);
+        match setting {
+            PragmaSetting::DeferForeignKeys => state.defers_foreign_keys = value != 0,
+            _ => {
+                state.pragmas = PragmaSettings::decode(state.pragmas).with(setting, value).encode()
+            }
+        }
+    }
+    Ok(state)
 }
 
 fn mode(query: &str) -> Option<&str> {

@@ -175,7 +175,8 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
 
     session.schema_is_old |= plan.is_new;
     let mut bar = progress(session, "writing");
-    let outcome = tabular::load(&mut reader, &plan, &mut session.nodes, &mut bar);
+    let mut target = target::WithPragmas(&mut session.nodes, &session.pragmas);
+    let outcome = tabular::load(&mut reader, &plan, &mut target, &mut bar);
     drop(bar);
     let summary = summary(&plan, &USUAL);
     finish(

@@ -2,6 +2,7 @@
 
 use crate::cli::shell::format::hexadecimal;
 use crate::cli::shell::nodes::{Call, Nodes, Unauthorized};
+use crate::cli::shell::pragmas::Pragmas;
 use crate::cli::shell::results::{self, Done, Failure, Results};
 use crate::command::Value;
 use crate::tabular::{Database, Message, Sql, Target, WriteError, WriteResult};
@@ -45,6 +46,32 @@ impl Target for Nodes {
             other => WriteError { text: other.to_string(), may_have_run: true },
         })?;
         Ok(counts.0)
+    }
+}
+
+/// Puts the shell's PRAGMAs before each batch.
+pub struct WithPragmas<'a>(pub &'a mut Nodes, pub &'a Pragmas);
+
+impl Target for WithPragmas<'_> {
+    type Request = String;
+
+    fn encode(statements: Vec<Sql>) -> String {
+        Nodes::encode(statements)
+    }
+
+    fn write(&mut self, mut body: String, is_transaction: bool) -> WriteResult {
+        let Some(prelude) = self.1.prelude().filter(|_| body != "[]") else {
+            return self.0.write(body, is_transaction);
+        };
+        body.insert_str(1, &format!("{},", serde_json::json!([prelude])));
+        let mut results = self.0.write(body, is_transaction)?.into_iter();
+        match results.next() {
+            Some(Err(_)) => Err(WriteError {
+                text: format!("the node has refused {prelude}"),
+                may_have_run: !is_transaction,
+            }),
+            _ => Ok(results.collect()),
+        }
     }
 }
 

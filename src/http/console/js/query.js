@@ -11,7 +11,7 @@ import { grid } from "./grid.js";
 import { remember, showHistory } from "./history.js";
 import { planTree } from "./plan.js";
 import { schemaChanged } from "./schema.js";
-import { isOpenSelect, isRead, limited } from "./sql.js";
+import { isOpenSelect, isRead, lifetimeNote, limited } from "./sql.js";
 import { count, duration, rows as rowsText } from "./values.js";
 
 /** A SELECT without LIMIT shows so many rows. All of them can be exported. */
@@ -136,7 +136,9 @@ function result(statement, answer, isOpen) {
       h(
         "span",
         { class: "note" },
-        [note, answer.time === undefined ? "" : duration(answer.time)].filter(Boolean).join(" · "),
+        [note, lifetimeNote(statement), answer.time === undefined ? "" : duration(answer.time)]
+          .filter(Boolean)
+          .join(" · "),
       ),
       actions,
     );

@@ -76,6 +76,24 @@ export function isRead(statement) {
   return ["SELECT", "VALUES", "EXPLAIN", "PRAGMA"].includes(verbOf(statement));
 }
 
+const SETTINGS =
+  `foreign_keys defer_foreign_keys recursive_triggers ignore_check_constraints legacy_alter_table
+  reverse_unordered_selects automatic_index trusted_schema full_column_names short_column_names
+  analysis_limit`.split(/\s+/);
+
+/** A note if the statement sets or reads what SQLite would keep from one run to the next. */
+export function lifetimeNote(statement) {
+  const words = [...tokens(statement)]
+    .filter(({ kind, text }) => kind !== "comment" && kind !== "text" && text.trim() !== "")
+    .map(({ kind, text }) => (kind === "name" ? text.slice(1, -1) : text).toLowerCase())
+    .join(" ");
+  const pragma = /^pragma (?:\w+ \. )?(\w+) [=(]/.exec(words)?.[1];
+  if (SETTINGS.includes(pragma)) return "holds only for the writes of this run";
+  if (/^create (temp |temporary |[a-z ]+ temp \.)/.test(words)) return "ends with this run";
+  const counter = /\b(last_insert_rowid|changes|total_changes) \( \)/.exec(words)?.[1];
+  return counter ? `${counter}() sees only the writes of this run` : "";
+}
+
 /** A SELECT that can be continued with LIMIT, because it has none. */
 export function isOpenSelect(statement) {
   return verbOf(statement) === "SELECT" && !outerKeywords(statement).includes("LIMIT");

@@ -1,0 +1,95 @@
+//! Notices statements that rely on what a connection of SQLite keeps, but a node forgets at the end
+//! of a transaction: the counters of earlier writes, and temporary objects.
+
+use crate::db::session::kind::{self, Kind};
+use crate::db::tokens::{Token, Tokens};
+
+const COUNTERS: [&str; 3] = ["last_insert_rowid", "changes", "total_changes"];
+
+#[derive(Default)]
+pub struct LostState {
+    /// For each of `COUNTERS`: whether a statement has moved it, and whether its value is lost.
+    is_moved: [bool; 3],
+    is_lost: [bool; 3],
+    temporaries: Vec<Temporary>,
+}
+
+struct Temporary {
+    name: String,
+    is_trigger: bool,
+    is_lost: bool,
+}
+
+impl LostState {
+    /// A statement outside a transaction is a transaction of its own.
+    pub fn end_transaction(&mut self) {
+        self.is_lost = self.is_moved;
+        self.temporaries.iter_mut().for_each(|temporary| temporary.is_lost = true);
+    }
+
+    /// Explains why a function in the statement would not return what it returns in SQLite.
+    pub fn lost_counter(&self, sql: &str) -> Option<String> {
+        let mut lost = COUNTERS.iter().zip(self.is_lost);
+        let (name, _) = lost.find(|(name, is_lost)| *is_lost && kind::calls(sql, name))?;
+        let begins_with = |word| Tokens::new(sql).take(3).any(|token| token.is(word));
+        let is_copy = begins_with("table") && Tokens::new(sql).any(|token| token.is("select"));
+        let is_called_now = is_copy || !["create", "alter", "explain"].into_iter().any(begins_with);
+        is_called_now.then(|| {
+            format!(
+                "{name}() sees only the writes of its own transaction: put the statements between \
+                 BEGIN and COMMIT, or use RETURNING"
+            )
+        })
+    }
+
+    /// Explains, once, that a temporary object which the statement may need is gone.
+    pub fn lost_temporary(&mut self, sql: &str) -> Option<String> {
+        let is_needed = |it: &Temporary| match it.is_trigger {
+            true => Kind::of(sql).writes(),
+            false => names(sql, &it.name),
+        };
+        let at = self.temporaries.iter().position(|it| it.is_lost && is_needed(it))?;
+        let name = self.temporaries.remove(at).name;
+        Some(format!("{name} was temporary, and has ended with its transaction"))
+    }
+
+    /// The statement is going to run.
+    pub fn note(&mut self, sql: &str) {
+        let Some(first) = Tokens::new(sql).next() else { return };
+        if first.is("drop") {
+            self.temporaries.retain(|it| !names(sql, &it.name));
+        } else if let Some(new) = Temporary::created_by(sql) {
+            self.temporaries.retain(|it| !it.name.eq_ignore_ascii_case(&new.name));
+            self.temporaries.push(new);
+        } else if kind::inserts(sql) {
+            self.is_moved = [true; 3];
+            self.is_lost[..2].fill(false);
+        } else if ["update", "delete", "with"].iter().any(|it| first.is(it))
+            && Kind::of(sql).writes()
+        {
+            self.is_moved[1..].fill(true);
+            self.is_lost[1] = false;
+        }
+    }
+}
+
+fn names(sql: &str, name: &str) -> bool {
+    Tokens::new(sql).any(|token| token.name().eq_ignore_ascii_case(name))
+}
+
+impl Temporary {
+    fn created_by(sql: &str) -> Option<Temporary> {
+        let mut tokens = Tokens::new(sql).peekable();
+        let mut take = |word| tokens.next_if(|token| token.is(word)).is_some();
+        take("create").then_some(())?;
+        let mut is_temporary = take("temp") || take("temporary");
+        let [is_trigger, ..] =
+            ["trigger", "virtual", "table", "view", "if", "not", "exists"].map(take);
+        let mut name = tokens.next()?.name();
+        if tokens.next() == Some(Token::Symbol('.')) {
+            is_temporary = name.eq_ignore_ascii_case("temp");
+            name = tokens.next()?.name();
+        }
+        is_temporary.then_some(Temporary { name, is_trigger, is_lost: false })
+    }
+}
