@@ -57,7 +57,7 @@ pub(crate) fn work_for(client: Option<u64>) {
     drop(HELD.take());
 }
 
-/// Reserves memory for rows of this size and their encoding, while this thread works for its client.
+/// Reserves memory for `bytes` of rows and their encoding, while this thread works for a client.
 /// False: it was not free in time.
 pub(crate) fn hold_large_rows(bytes: usize) -> bool {
     CLIENT.get().is_none()

@@ -46,7 +46,7 @@ impl Automaton {
             .map(Automaton)
     }
 
-    /// Whether the pattern matches anywhere. `tick` runs before each character and can end the search.
+    /// Searches the whole text for a match. `tick` runs before each character and can abort.
     pub fn is_match<E>(
         &self,
         text: &str,
