@@ -111,3 +111,24 @@ fn the_mode_of_a_user_holds_through_another_node_and_a_socket_and_is_reloaded() 
     node.signal(libc::SIGHUP);
     poll("the file is reloaded", LIMIT, || (relayed() == "deferred").then_some(()));
 }
+
+#[test]
+fn a_pragma_about_writes_leaves_reads_as_they_are() {
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    stream.run("INSERT INTO t VALUES(1), (2)");
+    let mut rows = |sql: &str| stream.run(sql)["result"]["rows"].take();
+    let reads = [
+        "SELECT a FROM t",
+        "SELECT rootpage FROM sqlite_master",
+        "SELECT name FROM pragma_table_list ORDER BY 1",
+        "SELECT count(*) FROM dbstat WHERE name = 't'",
+    ];
+    let usual = reads.map(&mut rows);
+    for pragma in ["recursive_triggers", "analysis_limit", "ignore_check_constraints"] {
+        rows(&format!("PRAGMA {pragma} = 1"));
+        assert_eq!(reads.map(&mut rows), usual, "{pragma}");
+    }
+    rows("PRAGMA reverse_unordered_selects = 1");
+    assert_eq!(rows(reads[0]), json!([usual[0][1], usual[0][0]]));
+}

@@ -15,7 +15,7 @@ use crate::command::{
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
 use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written, access};
-use crate::db::session::kind::{Control, Kind};
+use crate::db::session::kind::{Control, Kind, depends_on_pragmas};
 use crate::db::session::layers::rolled_back;
 use crate::db::session::statement::no_transaction;
 use crate::sys::clock;
@@ -683,7 +683,7 @@ impl Job {
                 Err(Stop::Needs(Need::Question))
             }
             Kind::Control(control) => Err(no_transaction(&control).into()),
-            Kind::Read if !self.session.state.has_unusual_pragmas() => {
+            Kind::Read if !depends_on_pragmas(&statement.sql, &self.session.state) => {
                 let delegate = |index| coordinator.delegate_step(index, statement, &self.options);
                 // The leader would collect the rows of a script.
                 if let Some(result) =
