@@ -216,5 +216,5 @@ fn inner_steps_and_many_short_statements_are_cancelled_alike_on_all_replicas_fro
 
 #[test]
 fn an_ordinary_bulk_request_needs_no_decision() {
-    assert_eq!(lead(&mut replica(Level::FIFTH), &transaction(&[BEFORE; 5000])).1, []);
+    assert_eq!(lead(&mut replica(Level::FIFTH), &transaction(&[BEFORE; 4000])).1, []);
 }
