@@ -4,16 +4,18 @@ use crate::kit::{Server, Socket, Stream, execute};
 use crate::transactions::{begin, post};
 use serde_json::json;
 
-const CAUSES: [&str; 5] = [
-    "INSERT INTO bounds VALUES(9223372036854775807), (NULL)",
+/// It fails only below feature level 5.
+const RANDOM_ROWID: &str = "INSERT INTO bounds VALUES(9223372036854775807), (NULL)";
+const CAUSES: [&str; 4] = [
     "INSERT INTO indexed VALUES(1) RETURNING zeroblob(9000000), zeroblob(9000000)",
     "INSERT INTO counted VALUES(9223372036854775807), (NULL)",
     "INSERT INTO t WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT count(*) FROM c",
     "INSERT INTO t SELECT length(randomblob(900000000) || randomblob(900000000))",
 ];
 
-fn server() -> Server {
-    let server = Server::start(&["-write-steps-max=1000000"]);
+fn server(level: u8) -> Server {
+    let server =
+        Server::start(&["-write-steps-max=1000000", &format!("-feature-level-max={level}")]);
     let schema = json!([
         "CREATE TABLE bounds(id INTEGER PRIMARY KEY)",
         "CREATE TABLE counted(id INTEGER PRIMARY KEY AUTOINCREMENT)",
@@ -31,9 +33,10 @@ fn script<'a>(opener: &'a str, cause: &'a str) -> [&'a str; 5] {
 
 #[test]
 fn no_row_outlives_the_rollback_of_an_open_transaction() {
-    let server = server();
-    let node = &server.node;
-    for cause in CAUSES {
+    let [old, new] = [4, 5].map(server);
+    let cases = CAUSES.into_iter().flat_map(|cause| [(&old, cause), (&new, cause)]);
+    for (server, cause) in cases.chain([(&old, RANDOM_ROWID)]) {
+        let node = &server.node;
         for opener in ["BEGIN", "BEGIN CONCURRENT", "SAVEPOINT a"] {
             let results = Stream::of(node).send(json!(script(opener, cause).map(execute)));
             assert_eq!(results[4]["type"], "ok", "{opener}, {cause}: {results}");
@@ -46,6 +49,18 @@ fn no_row_outlives_the_rollback_of_an_open_transaction() {
         for sql in &script("", cause)[1..] {
             post(node, &path, &json!([sql]).to_string());
         }
+        assert_eq!(server.count(), 0, "{cause}");
+    }
+}
+
+#[test]
+fn no_row_outlives_the_rollback_of_a_transaction_in_one_batch() {
+    let server = server(5);
+    for cause in CAUSES {
+        let steps = script("BEGIN", cause).map(|sql| json!({"stmt": {"sql": sql}}));
+        let results =
+            Stream::of(&server.node).send(json!([{"type": "batch", "batch": {"steps": steps}}]));
+        assert!(results[0]["response"]["result"]["step_errors"][2].is_object(), "{results}");
         assert_eq!(server.count(), 0, "{cause}");
     }
 }
