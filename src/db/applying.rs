@@ -343,7 +343,9 @@ impl Applying {
             entry_since: running.entry_since,
             sql: state.sql.clone(),
             is_cancellable: state.undecided().is_some_and(|it| it.is_cancellable)
-                || has_points && running.phase != Phase::Uncounted,
+                || has_points && running.phase != Phase::Uncounted
+// A cancelled entry runs again, alone, up to its cancellation.
+&& !state.has_cancelled(&state.reach(running.id)),
             cancellation,
         })
     }

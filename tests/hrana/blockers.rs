@@ -62,6 +62,8 @@ fn whatever_holds_up_writes_is_listed_once_and_can_be_cancelled() {
             let reply = node.client().call("DELETE", &format!("/db/activity/{id}"), &[], b"");
             (reply.ok()?.status == 200).then_some(())
         });
+        let row = &node.client().get("/db/activity").expect("an answer").json()["activity"][0];
+        assert!(row["state"] != "applying" || row["cancellable"] == false, "{row}");
     });
 }
 
