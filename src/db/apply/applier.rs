@@ -28,7 +28,7 @@ use crate::db::own_table::record::Record;
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::context::{self, Changes};
 use crate::db::policy::settings::{FLAGS, PragmaSettings};
-use crate::db::policy::{authorizer, functions};
+use crate::db::policy::{authorizer, functions, work};
 use crate::db::sqlite::page_cache::PageCache;
 use crate::db::sqlite::{Connection, PreparedStatement};
 use crate::sys::budget;
@@ -240,7 +240,7 @@ impl Applier {
             connection.set_write_hook(rowids::on_write);
         }
         if rules.cancels_all_work {
-            functions::meter(&connection).map_err(failed)?;
+            connection.meter_functions(work::charge_for_sqlite);
         }
         connection.set_wal_hook(|pages| context::with(|c| c.wal_pages.set(pages)));
         let names_own_table = format!(

@@ -3,7 +3,7 @@
 //!
 //! They run on the applier thread inside a step and read `context` only.
 
-use crate::db::policy::{context, geopoly, work};
+use crate::db::policy::{context, geopoly};
 use crate::db::sqlite::{Arguments, Connection, SqliteError, Volatility};
 
 /// The connection's `last_insert_rowid` is set to this when an entry begins. It means "nothing
@@ -18,18 +18,6 @@ pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.create_function(c"last_insert_rowid", 0, Volatility::PerRow, last_insert_rowid)?;
     connection.create_function(c"changes", 0, Volatility::PerRow, changes)?;
     connection.create_function(c"total_changes", 0, Volatility::PerRow, total_changes)
-}
-
-/// Counts as steps the work of the functions in which one call can take long.
-pub(crate) fn meter(connection: &Connection) -> Result<(), SqliteError> {
-    connection.meter_functions(work::charge_for_sqlite);
-    connection.create_function(c"randomblob", 1, Volatility::PerRow, |arguments| {
-        let bytes = arguments.integer(0).clamp(0, arguments.length_max());
-        match work::charge(bytes as usize / 8) {
-            Ok(()) => randomblob(arguments),
-            Err(error) => arguments.return_error(&error),
-        }
-    })
 }
 
 /// The next random number of the statement. SQLite calls it too, for a random rowid.

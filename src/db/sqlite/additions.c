@@ -221,3 +221,16 @@ static int ferrolite_differs(FerroliteMeter *meter, const u8 *a, const u8 *b, in
     }
     return memcmp(a, b, bytes) != 0;
 }
+
+// A step that handles a large value counts as many. True: the statement must end.
+static int ferrolite_is_too_much(sqlite3 *db, i64 bytes) {
+    return bytes > 0x4000 && db->ferrolite.xCharge && db->ferrolite.xCharge(bytes / 64);
+}
+
+// The size of a call's result, and of the text that it has worked on.
+static int ferrolite_bytes_of_call(sqlite3_context *call) {
+    int bytes = call->pOut->flags & (MEM_Str | MEM_Blob) ? call->pOut->n : 0;
+    int reads_text = call->argc > 0 && (call->argv[0]->flags & MEM_Str)
+        && !(call->pFunc->funcFlags & SQLITE_FUNC_TYPEOF);
+    return reads_text ? MAX(bytes, call->argv[0]->n) : bytes;
+}

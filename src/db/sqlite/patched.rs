@@ -45,8 +45,9 @@ impl Connection {
         unsafe { ferrolite_set_random(self.db, random) }
     }
 
-    /// SQLite's functions that can take quadratic time report their work as steps: LIKE, GLOB,
-    /// `instr`, `replace`, `trim` and `unhex`. They fail unless `charge` returns 0.
+    /// Calls and concatenations of large values count as further steps. Functions that can take
+    /// quadratic time also report while they run: LIKE, GLOB, `instr`, `replace`, `trim` and
+    /// `unhex`. The statement fails unless `charge` returns 0.
     pub(crate) fn meter_functions(&self, charge: extern "C" fn(u32) -> c_int) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_set_charge(self.db, charge) }

@@ -11,7 +11,8 @@
 //! | fails with `OR FAIL` or `RAISE(FAIL)` | its earlier rows stay, as in SQLite | the same |
 //! | fails otherwise | it is undone | what SQLite keeps stays |
 //! | leaves a deferred foreign key violated | it is undone | the COMMIT decides |
-//! | is DDL and fails, or returns too many rows | it is undone | it is undone |
+//! | is DDL and fails | it is undone | it is undone |
+//! | returns too many rows | it is undone | it is undone; with a virtual table, the transaction is |
 //! | is a write that passes a limit, or is cancelled | it is undone | the transaction is undone |
 //!
 //! In a group of entries no savepoint is set. If anything must be undone there, the group is rolled
@@ -204,7 +205,10 @@ impl Core<'_> {
         let meta = &compiled.meta;
         match self.in_transaction {
             false => !self.vacuums(meta),
-            true => meta.changes_schema() || meta.dml && compiled.statement.column_count() > 0,
+            true if meta.changes_schema() => true,
+            true => {
+                meta.dml && !meta.noticed.writes_virtual && compiled.statement.column_count() > 0
+            }
         }
     }
 

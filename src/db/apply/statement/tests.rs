@@ -230,6 +230,7 @@ fn the_budget_ends_a_call_of_a_slow_function() {
         format!("replace({text}, {part}, '')"),
         format!("trim(replace({text}, 'a', 'b'), {part})"),
         "randomblob(9000000)".to_owned(),
+        "length(zeroblob(9000000) || 1)".to_owned(),
     ] {
         let sql = format!("CREATE TABLE t AS SELECT {call}");
         let limited = Action::Execute(Request { vm_steps_max: 100_000, ..request_of(&[&sql]) });
