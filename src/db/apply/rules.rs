@@ -42,6 +42,8 @@ pub(crate) struct Rules {
     /// These can be cancelled too: the queries that we or virtual tables run for a statement, a
     /// call of a slow function, and a long run of short statements.
     pub cancels_all_work: bool,
+    /// As in SQLite, a view may get a trigger before its tables exist.
+    pub accepts_early_triggers: bool,
 }
 
 impl Rules {
@@ -62,6 +64,7 @@ impl Rules {
             compares_violations: fifth,
             has_temporary_in_requests: fifth,
             cancels_all_work: fifth,
+            accepts_early_triggers: fifth,
         }
     }
 }

@@ -158,7 +158,9 @@ impl Core<'_> {
         }
         Ok(match added_column::table_with_new_column(sql) {
             Some(table) => added_column::rebuild_indexes(&db.connection, &table),
-            None if new_trigger::is_create_trigger(sql) => new_trigger::check(&db.connection),
+            None if new_trigger::is_create_trigger(sql) => {
+                new_trigger::check(&db.connection, db.rules)
+            }
             None if db.extensions.has_vectors => vector_index::check_new(&db.connection, sql),
             None => Ok(()),
         })

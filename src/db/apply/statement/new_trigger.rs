@@ -5,6 +5,8 @@
 //! every later write to its table would fail. To prevent that, such statements are compiled as soon
 //! as the trigger is made.
 
+use crate::db::apply::rules::Rules;
+use crate::db::fatal::{Blame, blame};
 use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
 use crate::db::quote::identifier;
 use crate::db::sqlite::memory::Budget;
@@ -24,11 +26,17 @@ pub fn is_create_trigger(sql: &str) -> bool {
 ///
 /// # Errors
 /// The authorizer refuses what the trigger does.
-pub fn check(connection: &Connection) -> Result<(), SqliteError> {
+pub fn check(connection: &Connection, rules: Rules) -> Result<(), SqliteError> {
     let last =
         "SELECT tbl_name FROM sqlite_schema WHERE type = 'trigger' ORDER BY rowid DESC LIMIT 1";
     let Some(table) = connection.query_texts(last)?.pop() else { return Ok(()) };
-    let columns = table_info::columns(connection, &table)?;
+    let columns = match table_info::columns(connection, &table) {
+        // It is a view on a table that does not exist yet.
+        Err(error) if rules.accepts_early_triggers && blame(&error) == Blame::Statement => {
+            return Ok(());
+        }
+        columns => columns?,
+    };
     let plain = columns.iter().filter(|column| column.is_plain);
     let sets: Vec<_> = plain.map(|column| format!("{0} = {0}", identifier(&column.name))).collect();
     let table = identifier(&table);

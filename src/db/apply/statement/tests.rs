@@ -237,3 +237,9 @@ fn the_budget_ends_a_call_of_a_slow_function() {
         assert_eq!(last(&[limited]), "error: execute timeout", "{call}");
     }
 }
+
+#[test]
+fn a_view_gets_a_trigger_before_its_table_exists() {
+    let trigger = "CREATE TRIGGER i INSTEAD OF UPDATE ON v BEGIN SELECT 1; END";
+    assert_eq!(last(&[execute(&["CREATE VIEW v AS SELECT * FROM later", trigger])]), "0/0");
+}
