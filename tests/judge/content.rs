@@ -69,12 +69,20 @@ impl Content {
             if kind != "table" || INDEX_TABLES.iter().any(|end| name.ends_with(end)) {
                 continue;
             }
+            // Events of the change stream have only the columns that are stored.
+            let columns = if sql.contains("2) VIRTUAL") && sql.contains(", b, d") {
+                "id, a, b"
+            } else if sql.contains("2) VIRTUAL") {
+                "id, a, e"
+            } else {
+                "*"
+            };
             let query = if sql.contains("fts4(") || sql.contains("fts5(") {
                 format!("SELECT rowid FROM {name} WHERE {name} MATCH 'red OR green' ORDER BY 1")
             } else if sql.ends_with("WITHOUT ROWID") {
                 format!("SELECT * FROM {name} ORDER BY 1, 2, 3")
             } else {
-                format!("SELECT rowid AS rowid, * FROM {name} ORDER BY 1")
+                format!("SELECT rowid AS rowid, {columns} FROM {name} ORDER BY 1")
             };
             queries.push(((!sql.starts_with("CREATE VIRTUAL")).then(|| name.clone()), query));
         }

@@ -24,6 +24,9 @@ use crate::program::{Call, Program, Route, starts_with_any};
 use crate::stock::Stock;
 use std::path::Path;
 
+/// Any error meets it: the statement may have a mistake besides the reason for its refusal.
+const REFUSED: Answer = Answer::Failed(String::new());
+
 /// (1) How many calls stock SQLite can follow.
 pub fn predictable_calls(program: &Program) -> usize {
     program.calls.iter().take_while(|call| !(program.omits_rowids && call.is_concurrent())).count()
@@ -34,6 +37,15 @@ pub fn describes_node(sql: &str) -> bool {
     ["PRAGMA database_list", "PRAGMA page_count", "PRAGMA table_list"]
         .iter()
         .any(|it| sql.contains(it))
+}
+
+/// (1) A result that may differ between nodes is not stored for a retry.
+pub fn excuses_retry(call: &Call, second: &[Answer]) -> bool {
+    let is_report =
+        |sql: &str| matches!(sql, "PRAGMA foreign_keys" | "PRAGMA foreign_key_check(c)");
+    let is_not_kept =
+        matches!(second, [only] if only.meets(&Answer::failed("applied before, once")));
+    call.statements().any(|sql| describes_node(sql) || is_report(sql) && is_not_kept)
 }
 
 /// (1) Of the table `noise`, only the number of rows is known.
@@ -48,7 +60,7 @@ pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
 pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
     let stock = Stock::open(path);
     stock.set_foreign_keys(foreign_keys || call.route.is_hrana());
-    let mut client = Client { stock, route: call.route, has_ddl: false };
+    let mut client = Client { stock, route: call.route, has_ddl: false, has_temporary: false };
     let answers = match call.route.is_session() {
         true => {
             Session { client: &mut client, path, savepoints: Vec::new(), orphans: None }.run(call)
@@ -62,6 +74,11 @@ fn is_end(sql: &str) -> bool {
     matches!(sql, "COMMIT" | "END" | "ROLLBACK")
 }
 
+/// The statement neither controls a transaction nor changes a setting.
+fn acts(sql: &str) -> bool {
+    ferrolite::db::tokens::has_effect(sql) || sql.starts_with("PRAGMA") && !sql.contains("= O")
+}
+
 /// Whether `sql` is meant to end the transaction that `first` has begun.
 fn ends(first: &str, sql: &str) -> bool {
     is_end(sql) || sql.strip_prefix("RELEASE").is_some_and(|name| first.ends_with(name))
@@ -72,27 +89,41 @@ struct Client {
     stock: Stock,
     route: Route,
     has_ddl: bool,
+    has_temporary: bool,
 }
 
 impl Client {
     fn run(&mut self, sql: &str) -> Answer {
         // (4)
         if sql.starts_with("ATTACH") || sql.contains("pragma_database_list") {
-            return Answer::failed("");
+            return REFUSED;
         }
         if self.meets_shadow_index(sql) {
-            return Answer::failed("");
+            return REFUSED;
         }
         // (3)
-        if starts_with_any(sql, &["CREATE", "DROP", "ALTER", "ANALYZE"]) {
+        let is_ddl = starts_with_any(
+            sql,
+            &["CREATE", "DROP", "ALTER", "ANALYZE", "REINDEX", "PRAGMA user_version ="],
+        );
+        self.has_temporary |= sql.starts_with("CREATE TEMP");
+        if is_ddl {
             self.has_ddl = true;
             for table in self.virtual_tables() {
                 self.stock.compiles(&format!("SELECT * FROM main.{table}"));
             }
         }
+        // (2)
+        if (is_ddl || sql.contains("RETURNING"))
+            && self.stock.in_transaction()
+            && self.stock.compiles(sql)
+        {
+            self.stock.run("SAVEPOINT ours");
+            self.stock.run("RELEASE ours");
+        }
         let is_unknown = describes_node(sql) // (1)
             || sql == "SELECT total_changes()" && (self.has_ddl || !self.virtual_tables().is_empty()); // (2)
-        match self.stock.run(sql) {
+        match self.stock.run_counted(sql, is_ddl) {
             Answer::Done(_) if is_unknown => Answer::Any,
             Answer::Done(done) => Answer::Done(self.reported(done)),
             failed => failed,
@@ -129,6 +160,16 @@ impl Client {
             }
             _ => done,
         }
+    }
+
+    /// (7) The refusal if the temporary objects must not end now.
+    fn leftover(&self) -> Option<Answer> {
+        let sql = format!(
+            "SELECT 1 FROM sqlite_temp_master t, sqlite_master m WHERE t.name NOT LIKE 'sqlite%'
+         AND (t.name = m.name OR {} AND t.tbl_name = m.name)",
+            self.route.is_hrana()
+        );
+        (self.has_temporary && self.stock.finds(&sql)).then(|| Answer::failed("the temporary"))
     }
 
     fn virtual_tables(&self) -> Vec<String> {
@@ -203,7 +244,8 @@ impl<'a> Request<'a> {
             }
             self.undo(from, "COMMIT is missing");
         } else if route.is_atomic()
-            && let failed @ Answer::Failed(_) = self.client.stock.run("COMMIT")
+            && let failed @ Answer::Failed(_) =
+                self.client.leftover().unwrap_or_else(|| self.client.stock.run("COMMIT"))
         {
             return vec![failed];
         }
@@ -227,16 +269,19 @@ impl<'a> Request<'a> {
         // (5)
         if let Some(first) = self.failed {
             if !(ends(first, sql) || sql.starts_with("BEGIN")) {
-                return Answer::failed("");
+                return REFUSED;
             }
             self.failed = None;
         }
         // (4)
-        if let Some((pragma, value)) = sql.split_once(" = ").filter(|_| sql.starts_with("PRAGMA")) {
+        if let Some((pragma, value)) = sql.split_once(" = ").filter(|_| !acts(sql)) {
             let stock = &self.client.stock;
             let is_change = stock.run(pragma).rows() != [[i64::from(value == "ON").into()]];
             if is_change && !has_effect(all) && !pragma.contains("defer") {
-                return Answer::failed("holds to the end of its request");
+                // `/db/request` takes it for a read, which ignores foreign keys.
+                let is_ignored = pragma.ends_with("keys")
+                    && matches!(self.client.route, Route::Request | Route::AtomicRequest);
+                return if is_ignored { Answer::Any } else { REFUSED };
             }
             if is_change && pragma == "PRAGMA foreign_keys" && stock.in_transaction() {
                 if self.begun.is_none() && !self.has_acted {
@@ -247,11 +292,15 @@ impl<'a> Request<'a> {
                 }
             }
         }
-        self.has_acted |= has_effect(&[sql]) || sql.starts_with("PRAGMA") && !sql.contains('=');
+        self.has_acted |= acts(sql);
+        // (7)
+        if later.is_empty() && sql.starts_with("CREATE TEMP") && !self.client.has_temporary {
+            return REFUSED;
+        }
         if self.client.route.is_atomic() {
             return self.nested(sql);
         }
-        let answer = self.client.run(sql);
+        let answer = if later.is_empty() { self.last(sql) } else { self.client.run(sql) };
         if self.client.stock.in_transaction() {
             self.begun.get_or_insert((self.answers.len(), sql));
         } else if let Some((from, first)) = self.begun.take() {
@@ -264,6 +313,23 @@ impl<'a> Request<'a> {
         }
         self.client.reload_schema();
         answer
+    }
+
+    /// (7) The last statement commits nothing while a temporary table hides another.
+    fn last(&mut self, sql: &str) -> Answer {
+        let is_at_risk = self.client.leftover().is_some()
+            || self.client.has_temporary && sql.starts_with("CREATE");
+        match self.begun {
+            Some((_, first)) if is_at_risk && ends(first, sql) && sql != "ROLLBACK" => REFUSED,
+            None if is_at_risk && acts(sql) => {
+                self.client.stock.run("BEGIN");
+                let answer = self.client.run(sql);
+                let refusal = self.client.leftover().filter(|_| !answer.is_failure());
+                self.client.stock.run(if refusal.is_some() { "ROLLBACK" } else { "COMMIT" });
+                refusal.unwrap_or(answer)
+            }
+            _ => self.client.run(sql),
+        }
     }
 
     /// (6) A statement under `?transaction`.
@@ -328,12 +394,7 @@ impl Session<'_> {
         let mut answers = Vec::new();
         self.statement("BEGIN", true);
         for sql in all {
-            // (6)
-            answers.push(if is_end(sql) || *sql == "BEGIN" {
-                Answer::failed("")
-            } else {
-                self.statement(sql, true)
-            });
+            answers.push(self.statement(sql, true));
             if !self.client.stock.in_transaction() {
                 return answers;
             }
@@ -371,19 +432,12 @@ impl Session<'_> {
         let stock = &self.client.stock;
         let (verb, name) = sql.rsplit_once(' ').unwrap_or((sql, ""));
         let depth = self.savepoints.iter().rposition(|it| it == name);
-        if stock.in_transaction()
-            && matches!((verb, depth), ("COMMIT" | "END", _) | ("RELEASE", Some(0)))
+        let commits = stock.in_transaction()
+            && matches!((verb, depth), ("COMMIT" | "END", _) | ("RELEASE", Some(0)));
+        // (7, 8)
+        if commits && (self.has_new_orphans() || is_interactive && self.client.leftover().is_some())
         {
-            if self
-                .orphans
-                .as_ref()
-                .is_some_and(|(_, old)| self.find_orphans().iter().any(|it| !old.contains(it)))
-            {
-                return Answer::failed("");
-            }
-            if is_interactive && self.leftover().is_some() {
-                return Answer::failed("");
-            }
+            return REFUSED;
         }
         let answer = match verb {
             "DROP TABLE" | "DROP TABLE IF EXISTS" if stock.foreign_keys() => {
@@ -417,8 +471,8 @@ impl Session<'_> {
         if stock.in_transaction() {
             return None;
         }
-        let refusal = self.leftover();
-        if self.client.has_ddl {
+        let refusal = self.client.leftover();
+        if self.client.has_temporary {
             for drop in
                 stock.texts("SELECT 'DROP ' || type || ' temp.' || name FROM sqlite_temp_master")
             {
@@ -428,17 +482,6 @@ impl Session<'_> {
         stock.reset_total_changes();
         self.client.reload_schema();
         refusal
-    }
-
-    /// (7)
-    fn leftover(&self) -> Option<Answer> {
-        let sql = format!(
-            "SELECT 1 FROM sqlite_temp_master t, sqlite_master m WHERE t.name NOT LIKE 'sqlite%'
-             AND (t.name = m.name OR {} AND t.tbl_name = m.name)",
-            self.client.route.is_hrana()
-        );
-        (self.client.has_ddl && self.client.stock.finds(&sql))
-            .then(|| Answer::failed("the temporary"))
     }
 
     /// (8)
@@ -459,7 +502,7 @@ impl Session<'_> {
                 return Answer::failed("DROP TABLE");
             }
         } else if self.orphans.is_some() || has_children("true") {
-            let orphans = self.find_orphans();
+            let orphans = if stock.has_violations() { Vec::new() } else { self.find_orphans() };
             stock.set_foreign_keys(false);
             let answer = self.client.run(sql);
             self.client.stock.set_foreign_keys(true);
@@ -471,9 +514,21 @@ impl Session<'_> {
         self.client.run(sql)
     }
 
+    /// The table, column and value of each key without a parent.
     fn find_orphans(&self) -> Vec<String> {
-        self.client.stock.texts(
-            "SELECT format('%s %s %s', \"table\", rowid, parent) FROM pragma_foreign_key_check",
-        )
+        let stock = &self.client.stock;
+        let queries = stock.texts(
+        "SELECT format('SELECT ''%s %s '' || quote(%s) FROM main.%s x WHERE %s NOTNULL', m.rowid, [from], [from], name, [from])
+             || ifnull((SELECT format(' AND NOT EXISTS (SELECT 1 FROM main.%s WHERE %s = +x.%s)', [table], name, [from])
+                 FROM pragma_table_info([table], 'main') WHERE ifnull(name = [to], pk) GROUP BY '' HAVING count(*) = 1), '')
+         FROM sqlite_master m, pragma_foreign_key_list(name, 'main') WHERE type = 'table'");
+        queries.iter().flat_map(|query| stock.texts(query)).collect()
+    }
+
+    fn has_new_orphans(&self) -> bool {
+        let Some((_, old)) = &self.orphans else { return false };
+        let (now, count) =
+            (self.find_orphans(), |all: &[String], one| all.iter().filter(|it| *it == one).count());
+        now.iter().any(|one| count(&now, one) > count(old, one))
     }
 }

@@ -25,18 +25,14 @@ use generator::generate;
 use parking_lot::Mutex;
 use program::Program;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
-use trial::{Check, Finding, Tally};
-
-/// How long a live query may lag. While a program shrinks, a wrong verdict fails no test.
-const PATIENCE: Duration = Duration::from_secs(30);
-const PATIENCE_WHILE_SHRINKING: Duration = Duration::from_millis(500);
+use std::time::Instant;
+use trial::{Check, Effort, Finding, Tally};
 
 /// The smallest program with the same symptom, and what is found in it.
 fn shrink(cluster: &mut Cluster, program: Program, mut finding: Finding) -> (Program, Finding) {
     let small = shrinker::shrink(program, |smaller| {
         let (checks, tally) = ([finding.check], &mut Tally::default());
-        let found = trial::run(cluster, smaller, &checks, PATIENCE_WHILE_SHRINKING, tally).err();
+        let found = trial::run(cluster, smaller, &checks, Effort::Quick, tally).err();
         found.filter(|it| it.symptom == finding.symptom).map(|it| finding = it).is_some()
     });
     (small, finding)
@@ -71,9 +67,11 @@ fn generated_programs_have_one_result() {
             if keep_going.is_none() && !failures.lock().is_empty() {
                 break;
             }
-            let (cluster, program) =
+            let calls_before = tally.calls;
+            let (cluster, mut program) =
                 (cluster.get_or_insert_with(|| Cluster::start(settings)), generate(seed));
-            let Err(finding) = trial::run(cluster, &program, &checks, PATIENCE, &mut tally) else {
+            let Err(finding) = trial::run(cluster, &program, &checks, Effort::Thorough, &mut tally)
+            else {
                 continue;
             };
             let symptom = (finding.check, finding.symptom.clone());
@@ -84,8 +82,11 @@ fn generated_programs_have_one_result() {
                 .or_insert(vec![seed])
                 .len();
             if count <= keep_going.unwrap_or(1) {
+                program.calls.truncate(tally.calls - calls_before);
                 let (program, finding) = shrink(cluster, program, finding);
                 println!("{}", report(seed, settings, &program, &finding));
+            } else {
+                println!("--- seed {seed}, not shrunk: {}\n", finding.detail);
             }
         }
         tally

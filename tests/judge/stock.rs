@@ -67,6 +67,11 @@ impl Stock {
 
     /// Runs a statement of the program. Only INSERT, UPDATE and DELETE set the counters.
     pub fn run(&self, sql: &str) -> Answer {
+        self.run_counted(sql, false)
+    }
+
+    /// `counts_all`: the writes that SQLite makes for another statement set them too.
+    pub fn run_counted(&self, sql: &str, counts_all: bool) -> Answer {
         let rowid = self.connection.last_insert_rowid();
         self.seen.lock().at_start = counters(&self.connection);
         let mut answer = match self.connection.prepare(sql) {
@@ -74,6 +79,13 @@ impl Stock {
             Err(error) => return failure(error),
         };
         if !starts_with_any(sql, &["INSERT", "WITH", "UPDATE", "DELETE"]) {
+            if counts_all {
+                let (mut seen, now) = (self.seen.lock(), counters(&self.connection));
+                if now != seen.at_start {
+                    seen.changes = now.0;
+                }
+                return answer;
+            }
             // SAFETY: the connection is open, and only this thread uses it.
             unsafe { ffi::sqlite3_set_last_insert_rowid(self.connection.handle(), rowid) };
             return answer;
@@ -126,6 +138,14 @@ impl Stock {
         self.connection
             .set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, on)
             .expect("an option");
+    }
+
+    /// Whether deferred foreign keys would prevent a commit.
+    pub fn has_violations(&self) -> bool {
+        let (status, mut now, mut most) = (ffi::SQLITE_DBSTATUS_DEFERRED_FKS, 0, 0);
+        // SAFETY: the connection is open, and both numbers can be written.
+        unsafe { ffi::sqlite3_db_status(self.connection.handle(), status, &mut now, &mut most, 0) };
+        now != 0
     }
 
     pub fn reset_total_changes(&self) {

@@ -49,19 +49,28 @@ pub struct Tally {
     /// The statements of the calls that were sent, and of those that stock SQLite could predict.
     pub sent: usize,
     pub compared: usize,
+    pub calls: usize,
     pub answers: usize,
     pub errors: usize,
 }
 
-/// `patience`: after this time, a live query counts as stale.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Effort {
+    Thorough,
+    /// For shrinking, where a wrong verdict fails no test. It waits only briefly for a live query,
+    /// and compares content with stock SQLite only at the end.
+    Quick,
+}
+
 pub fn run(
     cluster: &mut Cluster,
     program: &Program,
     checks: &[Check],
-    patience: Duration,
+    effort: Effort,
     tally: &mut Tally,
 ) -> Result<(), Finding> {
     cluster.reset()?;
+    let patience = Duration::from_millis(if effort == Effort::Quick { 500 } else { 30_000 });
     let has = |check| checks.contains(&check);
     let base = has(Check::Replays).then(|| Base::take(cluster));
     let follows_changes = has(Check::ChangeStream) && cluster.settings.has_changes;
@@ -73,15 +82,21 @@ pub fn run(
         let node = routes::nodes_of(call).0;
         let watch = call.watch.as_ref().filter(|_| has(Check::LiveQuery));
         let live = watch.map(|sql| LiveQuery::open(trial.cluster, node, sql));
+        trial.tally.calls += 1;
         let sent = routes::send(trial.cluster, call)?;
         trial.tally.sent += call.statements().count();
         trial.tally.answers += sent.answers.len();
         trial.tally.errors += sent.answers.iter().filter(|it| it.is_failure()).count();
-        if at < predictable || follows_changes || call.is_retried && has(Check::Retry) {
+        let compares_content =
+            at < predictable && (effort == Effort::Thorough || at + 1 == predictable);
+        if compares_content || follows_changes || call.is_retried && has(Check::Retry) {
             trial.content = trial.content.read_again(trial.cluster, node)?;
         }
         if at < predictable {
-            trial.compare(call, &sent.answers)?;
+            trial.compare_answers(call, &sent.answers)?;
+        }
+        if compares_content {
+            trial.compare_content(&sent.answers)?;
         }
         if let Some(live) = live {
             live.check(trial.cluster, patience)?;
@@ -117,7 +132,7 @@ impl Trial<'_> {
         (snapshot.applied().index.0, self.content.clone())
     }
 
-    fn compare(&mut self, call: &Call, answers: &[Answer]) -> Result<(), Finding> {
+    fn compare_answers(&mut self, call: &Call, answers: &[Answer]) -> Result<(), Finding> {
         let foreign_keys = self.cluster.settings.foreign_keys;
         let Some(expected) = differences::expect(&self.reference, call, foreign_keys) else {
             // SQLite goes on with the rowids that the cluster has chosen.
@@ -132,10 +147,15 @@ impl Trial<'_> {
             let [found, expected] = [answers, &expected].map(|all| all.get(at).unwrap_or(&nothing));
             if !found.meets(expected) {
                 let sql = call.texts().get(at).cloned().unwrap_or("the end of the call".to_owned());
+                let sql = format!("{:?}: {sql}", call.route);
                 let symptom = format!("\"{}\" instead of \"{}\"", found.gist(), expected.gist());
                 return Err(Finding::new(Check::Stock, symptom, contrast(&sql, found, expected)));
             }
         }
+        Ok(())
+    }
+
+    fn compare_content(&self, answers: &[Answer]) -> Result<(), Finding> {
         let stock = Stock::open(&self.reference);
         for part in &self.content.0 {
             let expected = stock.run(&part.query);
@@ -172,7 +192,7 @@ impl Trial<'_> {
         let is_same = match call.route {
             // A transaction that wrote nothing leaves no record of its commit.
             Route::Transaction(_) => first.is_empty() || !second.is_empty(),
-            _ => first == second || call.statements().any(differences::describes_node),
+            _ => first == second || differences::excuses_retry(call, &second),
         };
         match is_same {
             true => Ok(()),

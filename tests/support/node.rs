@@ -99,7 +99,8 @@ impl Launch {
             .output
             .as_ref()
             .map_or(OwnedFd::from(out), |fd| fd.try_clone().expect("a descriptor is free"));
-        let server = OsString::from(env!("CARGO_BIN_EXE_ferrolite"));
+        let server = std::env::var_os("FERROLITE_TEST_SERVER")
+            .unwrap_or_else(|| env!("CARGO_BIN_EXE_ferrolite").into());
         let mut words = self.starter.iter().chain([&server]);
         let mut command = Command::new(words.next().expect("the server is among them"));
         command
