@@ -3,8 +3,8 @@
 //!
 //! 1. **Unpredictable values.** Random numbers, the time, `rootpage`, PRAGMAs that describe the
 //!    node, and the rowids after the largest one or after a concurrent transaction.
-//! 2. **Counters.** Only INSERT, UPDATE and DELETE set them. `total_changes()` leaves out some
-//!    writes of virtual tables, and begins at 0 in each transaction or batch of a stream.
+//! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and ours
+//!    less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
 //! 3. **The schema** is read again after a transaction with DDL, and virtual tables are connected
 //!    before DDL.
 //! 4. **Refusals.** ATTACH, tables that describe the node in a write, indexes on shadow tables, and
@@ -12,11 +12,11 @@
 //!    refused statement.
 //! 5. **A request cannot react to an error.** If one ends its transaction, the rest of that does
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
-//! 6. **A route that is a transaction** takes BEGIN as a savepoint (`?transaction`), or refuses
-//!    BEGIN, COMMIT and ROLLBACK (`/db/transactions`). A load fails if it ends with ROLLBACK.
-//! 7. **Temporary objects** of a session end with its transaction or batch, which is refused if one
-//!    of them still hides a table or fires on it.
-//! 8. **DROP TABLE** in a session never changes the rows of another table.
+//! 6. **`?transaction`** takes BEGIN as a savepoint, and a load fails if it ends with ROLLBACK.
+//! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if one
+//!    of them still hides a table or fires on it, or if a request has only just made its first.
+//! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
+//!    only without new orphans, and without any if it had violated a foreign key before.
 
 use crate::answer::{Answer, Done};
 use crate::content::Part;
@@ -33,7 +33,7 @@ pub fn predictable_calls(program: &Program) -> usize {
 }
 
 /// (1)
-pub fn describes_node(sql: &str) -> bool {
+fn describes_node(sql: &str) -> bool {
     ["PRAGMA database_list", "PRAGMA page_count", "PRAGMA table_list"]
         .iter()
         .any(|it| sql.contains(it))
@@ -56,18 +56,27 @@ pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
     }
 }
 
-/// Runs the call on the database at `path`. `None`: (1) SQLite has chosen a random rowid.
+/// Runs the call on the database at `path`. `None`: (1, 2) it has used an unpredictable value.
 pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
     let stock = Stock::open(path);
     stock.set_foreign_keys(foreign_keys || call.route.is_hrana());
-    let mut client = Client { stock, route: call.route, has_ddl: false, has_temporary: false };
+    let mut client = Client {
+        stock,
+        route: call.route,
+        has_ddl: false,
+        has_temporary: false,
+        has_virtual: false,
+    };
+    client.has_virtual = !client.virtual_tables().is_empty();
     let answers = match call.route.is_session() {
         true => {
             Session { client: &mut client, path, savepoints: Vec::new(), orphans: None }.run(call)
         }
         false => Request::new(&mut client).run(call),
     };
-    (!client.stock.has_random_rowid()).then_some(answers)
+    let is_unknown = client.stock.has_random_rowid()
+        || client.stock.has_read_moved_counter() && client.has_virtual;
+    (!is_unknown).then_some(answers)
 }
 
 fn is_end(sql: &str) -> bool {
@@ -90,6 +99,7 @@ struct Client {
     route: Route,
     has_ddl: bool,
     has_temporary: bool,
+    has_virtual: bool,
 }
 
 impl Client {
@@ -106,6 +116,7 @@ impl Client {
             sql,
             &["CREATE", "DROP", "ALTER", "ANALYZE", "REINDEX", "PRAGMA user_version ="],
         );
+        self.has_virtual |= sql.starts_with("CREATE VIRTUAL");
         self.has_temporary |= sql.starts_with("CREATE TEMP");
         if is_ddl {
             self.has_ddl = true;
@@ -114,15 +125,12 @@ impl Client {
             }
         }
         // (2)
-        if (is_ddl || sql.contains("RETURNING"))
-            && self.stock.in_transaction()
-            && self.stock.compiles(sql)
-        {
+        if is_ddl && self.stock.in_transaction() && self.stock.compiles(sql) {
             self.stock.run("SAVEPOINT ours");
             self.stock.run("RELEASE ours");
         }
         let is_unknown = describes_node(sql) // (1)
-            || sql == "SELECT total_changes()" && (self.has_ddl || !self.virtual_tables().is_empty()); // (2)
+            || sql == "SELECT total_changes()" && self.has_virtual; // (2)
         match self.stock.run_counted(sql, is_ddl) {
             Answer::Done(_) if is_unknown => Answer::Any,
             Answer::Done(done) => Answer::Done(self.reported(done)),
@@ -144,7 +152,11 @@ impl Client {
                 .iter()
                 .any(|row| opcodes.contains(&row[1]))
         };
-        starts_with_any(sql, &["INSERT", "WITH", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER"])
+        self.has_virtual
+            && starts_with_any(
+                sql,
+                &["INSERT", "WITH", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER"],
+            )
             && self.stock.finds(OWNER)
             && (sql.contains("INDEX") && sql.contains("ON g_content(")
                 || self.stock.finds(INDEX) && writes_virtual())

@@ -88,6 +88,9 @@ impl Generator {
         while !routes.is_empty() {
             let (route, is_forwarded) = routes.swap_remove(self.index(routes.len()));
             calls.push(Call { is_forwarded, ..self.call(route) });
+            if self.one_in(12) {
+                calls.extend(self.short_calls());
+            }
         }
         if omits_rowids {
             // Stock SQLite cannot predict what follows them, so little does.
@@ -95,6 +98,15 @@ impl Generator {
             calls[..last].sort_by_key(Call::is_concurrent);
         }
         Program { calls, omits_rowids }
+    }
+
+    /// A call for each statement. The applier groups such entries, and they can fail as a whole.
+    fn short_calls(&mut self) -> Vec<Call> {
+        let route =
+            [Route::Execute, Route::Execute, Route::Request, Route::HranaStream][self.index(4)];
+        let call =
+            |sql| Call { is_retried: !route.is_hrana(), ..Call::plain(route, vec![vec![sql]]) };
+        self.statements("series").into_iter().map(call).collect()
     }
 
     fn call(&mut self, route: Route) -> Call {

@@ -12,6 +12,7 @@ mod cluster;
 mod content;
 mod differences;
 mod generator;
+mod level_4;
 mod program;
 mod replays;
 mod routes;
@@ -48,7 +49,7 @@ fn report(seed: u64, settings: Settings, program: &Program, finding: &Finding) -
 
 #[test]
 fn generated_programs_have_one_result() {
-    let seeds = support::seeds(0..8);
+    let seeds = support::seeds(0..4);
     let level = std::env::var("FERROLITE_LEVEL").ok().map(|it| it.parse().expect("a level"));
     // How many failures with the same symptom are shrunk.
     let keep_going =

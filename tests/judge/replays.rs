@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, FOLLOWER, LEADER};
 use crate::trial::{Check, Finding};
-use ferrolite::command::{Outcome, StatementResult};
+use ferrolite::command::{Column, Outcome, StatementResult};
 use ferrolite::db::{Fatal, HashSource, Item, LogicalHash, Writer, WriterOptions};
 use raft::disk::FsDisk;
 use raft::wal::{Wal, WalOptions};
@@ -79,7 +79,7 @@ pub fn check(cluster: &mut Cluster, base: &Base) -> Result<(), Finding> {
             Finding::new(Check::Replays, format!("a fatal error {name}"), fatal.to_string())
         })?;
         assert_eq!(outcomes.len(), log.len());
-        outcomes.iter_mut().for_each(forget_times);
+        outcomes.iter_mut().for_each(forget_local_parts);
         let expected = first.get_or_insert_with(|| outcomes.clone());
         for (found, expected) in outcomes.iter().zip(expected) {
             if !is_same(found, expected) {
@@ -186,10 +186,22 @@ fn is_same(found: &Outcome, expected: &Outcome) -> bool {
     found == expected
 }
 
-fn forget_times(outcome: &mut Outcome) {
+/// Times, and the rows of the PRAGMAs `page_count` and `table_list`, which describe the node.
+fn forget_local_parts(outcome: &mut Outcome) {
+    let is_local =
+        |columns: &[Column]| columns.iter().any(|it| it.name == "page_count" || it.name == "ncol");
     for result in &mut outcome.results {
-        if let StatementResult::Rows { time, .. } | StatementResult::Write { time, .. } = result {
-            *time = 0.0;
+        match result {
+            StatementResult::Rows { columns, rows, time } => {
+                *time = 0.0;
+                rows.retain(|_| !is_local(columns));
+            }
+            StatementResult::Write { time, .. } => *time = 0.0,
+            StatementResult::Batch(batch) => {
+                let steps = batch.steps.iter_mut().flatten().flatten();
+                steps.filter(|step| is_local(&step.columns)).for_each(|step| step.rows.clear());
+            }
+            StatementResult::Error { .. } => {}
         }
     }
 }

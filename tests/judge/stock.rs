@@ -25,6 +25,9 @@ struct Seen {
     at_start: (i64, i64),
     uncounted: i64,
     has_random_rowid: bool,
+    /// `last_insert_rowid()` was not 0 at some time in a transaction.
+    had_rowid: bool,
+    has_read_moved_counter: bool,
 }
 
 fn counters(connection: &Connection) -> (i64, i64) {
@@ -42,11 +45,16 @@ impl Stock {
     fn prepare(&mut self) -> rusqlite::Result<()> {
         self.connection.execute_batch("PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY")?;
         self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-        self.define(
-            "changes",
-            |seen, now| if now == seen.at_start { seen.changes } else { now.0 },
-        )?;
-        self.define("total_changes", |seen, now| now.1 - seen.uncounted)?;
+        self.define("changes", |seen, connection| {
+            let now = counters(connection);
+            seen.has_read_moved_counter |= now != seen.at_start && !connection.is_autocommit();
+            if now == seen.at_start { seen.changes } else { now.0 }
+        })?;
+        self.define("last_insert_rowid", |seen, connection| {
+            seen.has_read_moved_counter |= seen.had_rowid && connection.last_insert_rowid() == 0;
+            connection.last_insert_rowid()
+        })?;
+        self.define("total_changes", |seen, connection| counters(connection).1 - seen.uncounted)?;
         let seen = Arc::clone(&self.seen);
         self.connection.update_hook(Some(move |action, _: &str, table: &str, rowid| {
             // The grammar has no such rowid. The index of FTS5 has.
@@ -55,13 +63,13 @@ impl Stock {
         }))
     }
 
-    fn define(&self, name: &str, value: fn(&Seen, (i64, i64)) -> i64) -> rusqlite::Result<()> {
+    fn define(&self, name: &str, value: fn(&mut Seen, &Connection) -> i64) -> rusqlite::Result<()> {
         let seen = Arc::clone(&self.seen);
         let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
         self.connection.create_scalar_function(name, 0, flags, move |context| {
             // SAFETY: the reference stays on this thread, and ends with the call.
             let connection = unsafe { context.get_connection() }?;
-            Ok(value(&seen.lock(), counters(&connection)))
+            Ok(value(&mut seen.lock(), &connection))
         })
     }
 
@@ -73,6 +81,7 @@ impl Stock {
     /// `counts_all`: the writes that SQLite makes for another statement set them too.
     pub fn run_counted(&self, sql: &str, counts_all: bool) -> Answer {
         let rowid = self.connection.last_insert_rowid();
+        self.seen.lock().had_rowid |= rowid != 0 && self.in_transaction();
         self.seen.lock().at_start = counters(&self.connection);
         let mut answer = match self.connection.prepare(sql) {
             Ok(mut statement) => step(&mut statement),
@@ -94,8 +103,9 @@ impl Stock {
         self.seen.lock().changes = changes;
         if let Answer::Done(done) = &mut answer {
             done.changes = Some(changes);
-            done.rowid = Some(self.connection.last_insert_rowid())
-                .filter(|now| *now != rowid && starts_with_any(sql, &["INSERT", "WITH"]));
+            done.rowid = Some(self.connection.last_insert_rowid()).filter(|now| {
+                ![0, rowid].contains(now) && starts_with_any(sql, &["INSERT", "WITH"])
+            });
         }
         answer
     }
@@ -150,6 +160,12 @@ impl Stock {
 
     pub fn reset_total_changes(&self) {
         self.seen.lock().uncounted = counters(&self.connection).1;
+    }
+
+    /// Whether SQL has read a counter that the savepoint of a statement may have moved. A full-text
+    /// table writes at that moment, and FTS4 also sets the rowid to 0.
+    pub fn has_read_moved_counter(&self) -> bool {
+        self.seen.lock().has_read_moved_counter
     }
 
     pub fn has_random_rowid(&self) -> bool {

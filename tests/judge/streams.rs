@@ -104,10 +104,10 @@ fn rebuild(
             part.columns.iter().any(|it| it.as_str().is_some_and(|it| it.starts_with("c0")));
         let table = if is_owned { table.trim_end_matches("_content") } else { table };
         let redefines = |sql: &&str| {
-            *sql == "VACUUM"
+            sql.contains("VACUUM")
                 || sql.contains(" TABLE ")
                     && sql
-                        .split([' ', '('])
+                        .split([' ', '(', ';'])
                         .any(|word| word == table || Some(word) == table.strip_suffix("_content"))
         };
         let events = events.iter().filter(|event| event["table"] == table);
