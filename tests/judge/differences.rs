@@ -3,8 +3,8 @@
 //!
 //! 1. **Unpredictable values.** Random numbers, the time, `rootpage`, PRAGMAs that describe the
 //!    node, and the rowids after the largest one or after a concurrent transaction.
-//! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and ours
-//!    less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
+//! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and
+//!    ours less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
 //! 3. **The schema** is read again after a transaction with DDL, and virtual tables are connected
 //!    before DDL.
 //! 4. **Refusals.** ATTACH, tables that describe the node in a write, indexes on shadow tables, and
@@ -13,8 +13,8 @@
 //! 5. **A request cannot react to an error.** If one ends its transaction, the rest of that does
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
 //! 6. **`?transaction`** takes BEGIN as a savepoint, and a load fails if it ends with ROLLBACK.
-//! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if one
-//!    of them still hides a table or fires on it, or if a request has only just made its first.
+//! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
+//!    one of them still hides a table or fires on it, or if a request has only just made its first.
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
 //!    only without new orphans, and without any if it had violated a foreign key before.
 
@@ -138,7 +138,7 @@ impl Client {
         }
     }
 
-    /// (4) The statement indexes a shadow table, or writes to a virtual table despite such an index.
+    /// (4) The statement indexes a shadow table, or writes to a virtual table despite that.
     fn meets_shadow_index(&self, sql: &str) -> bool {
         const OWNER: &str = "SELECT 1 FROM sqlite_master WHERE name = 'g'";
         const INDEX: &str =

@@ -186,10 +186,11 @@ fn is_same(found: &Outcome, expected: &Outcome) -> bool {
     found == expected
 }
 
-/// Times, and the rows of the PRAGMAs `page_count` and `table_list`, which describe the node.
+/// Times, and the rows of the PRAGMAs that describe the node.
 fn forget_local_parts(outcome: &mut Outcome) {
-    let is_local =
-        |columns: &[Column]| columns.iter().any(|it| it.name == "page_count" || it.name == "ncol");
+    let is_local = |columns: &[Column]| {
+        columns.iter().any(|it| ["file", "page_count", "ncol"].contains(&&*it.name))
+    };
     for result in &mut outcome.results {
         match result {
             StatementResult::Rows { columns, rows, time } => {
