@@ -121,11 +121,11 @@ impl Client {
         if is_ddl {
             self.has_ddl = true;
             for table in self.virtual_tables() {
-                self.stock.compiles(&format!("SELECT * FROM main.{table}"));
+                self.stock.may_write(&format!("SELECT * FROM main.{table}"));
             }
         }
         // (2)
-        if is_ddl && self.stock.in_transaction() && self.stock.compiles(sql) {
+        if is_ddl && self.stock.in_transaction() && self.stock.may_write(sql) {
             self.stock.run("SAVEPOINT ours");
             self.stock.run("RELEASE ours");
         }

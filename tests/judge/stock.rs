@@ -131,8 +131,9 @@ impl Stock {
         !self.texts(sql).is_empty()
     }
 
-    pub fn compiles(&self, sql: &str) -> bool {
-        self.connection.prepare(sql).is_ok()
+    /// Compiles the statement, which connects its virtual tables.
+    pub fn may_write(&self, sql: &str) -> bool {
+        self.connection.prepare(sql).is_ok_and(|it| !it.readonly())
     }
 
     pub fn in_transaction(&self) -> bool {
