@@ -30,7 +30,7 @@ impl LostState {
     /// Explains why a function in the statement would not return what it returns in SQLite.
     pub fn lost_counter(&self, sql: &str) -> Option<String> {
         let mut lost = COUNTERS.iter().zip(self.is_lost);
-        let (name, _) = lost.find(|(name, is_lost)| *is_lost && kind::calls(sql, name))?;
+        let (name, _) = lost.find(|(name, is_lost)| *is_lost && calls(sql, name))?;
         let begins_with = |word| Tokens::new(sql).take(3).any(|token| token.is(word));
         let is_copy = begins_with("table") && Tokens::new(sql).any(|token| token.is("select"));
         let is_called_now = is_copy || !["create", "alter", "explain"].into_iter().any(begins_with);
@@ -71,6 +71,17 @@ impl LostState {
             self.is_lost[1] = false;
         }
     }
+}
+
+/// With nothing between the parentheses, it cannot be a table of that name.
+fn calls(sql: &str, function: &str) -> bool {
+    let mut tokens = Tokens::new(sql);
+    while tokens.any(|token| token.is(function)) {
+        if Tokens::new(tokens.rest()).take(2).eq(['(', ')'].map(Token::Symbol)) {
+            return true;
+        }
+    }
+    false
 }
 
 fn names(sql: &str, name: &str) -> bool {

@@ -60,6 +60,10 @@ impl Pragmas {
         };
     }
 
+    pub fn has(&self, setting: PragmaSetting) -> bool {
+        self.0.contains_key(setting.name())
+    }
+
     pub fn affect_read(&self, sql: &str) -> bool {
         self.0.keys().any(|name| !OF_WRITES.contains(name) || tokens::mentions(sql, name))
     }

@@ -210,8 +210,12 @@ impl Session {
                 return self.set_pragma(setting, value, (sql.to_owned(), line));
             }
             Some(set) if pragmas::outlasts_transaction(set.0) => self.later_pragmas.push(set),
-            Some((PragmaSetting::ForeignKeys, _)) if self.open.is_some() => {
+            // At the start of a script's transaction, the node would let it override the shell's.
+            Some((it @ PragmaSetting::ForeignKeys, _))
+                if self.open.is_some() || self.pragmas.has(it) =>
+            {
                 self.warn("PRAGMA foreign_keys has no effect within a transaction");
+                return Ok(());
             }
             _ => {}
         }

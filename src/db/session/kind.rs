@@ -174,7 +174,7 @@ pub(crate) fn checks_integrity(sql: &str) -> bool {
         && ["integrity_check", "quick_check"].contains(&pragma_name(sql).0.as_str())
 }
 
-pub(crate) fn calls(sql: &str, function: &str) -> bool {
+fn calls(sql: &str, function: &str) -> bool {
     let is_call = |(name, next)| is(Some(&name), &[function]) && next == Token::Symbol('(');
     tokens::mentions(sql, function) && Tokens::new(sql).zip(Tokens::new(sql).skip(1)).any(is_call)
 }

@@ -25,6 +25,7 @@ fn foreign_keys_hold_for_every_later_write() {
         "PRAGMA defer_foreign_keys = ON; BEGIN; COMMIT;
          BEGIN; INSERT INTO c VALUES(9); INSERT INTO p VALUES(9); COMMIT;",
         "BEGIN; CREATE TEMP TABLE t AS SELECT 9; INSERT INTO c SELECT * FROM t; COMMIT;",
+        "BEGIN; PRAGMA foreign_keys = OFF; INSERT INTO c VALUES(9); COMMIT;",
         ".read orphan.sql",
         ".import orphan.csv c",
     ] {
@@ -97,4 +98,14 @@ fn what_does_not_last_is_reported() {
     );
     assert_eq!(place.shell(&[], &script).errors, "");
     assert_eq!(json!(place.node.rows("SELECT * FROM c")), json!([[7]]));
+}
+
+#[test]
+fn a_table_may_have_the_name_of_a_counter() {
+    let place = family(&[]);
+    place.print(
+        &[],
+        "INSERT INTO p VALUES(1); CREATE TABLE changes(a); INSERT INTO changes(a) VALUES(7);",
+    );
+    assert_eq!(place.node.number("SELECT a FROM changes"), 7);
 }
