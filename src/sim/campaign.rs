@@ -9,6 +9,7 @@ use super::rng::Rng;
 use super::workload::{ALL_IDS, ALL_ITEMS, LONG_WRITES, PROBE, SCHEMA, Workload};
 use super::world::{Setup, World};
 use super::{ms, secs};
+use crate::command;
 use crate::config::SnapshotConfig;
 use crate::coordinator::Level;
 use std::ops::Range;
@@ -108,14 +109,19 @@ pub struct Report {
 /// # Errors
 /// The property that did not hold, or the assertion that failed in a node.
 pub fn run(seed: u64) -> Result<Report, String> {
-    catch_unwind(AssertUnwindSafe(|| simulate(seed))).map_err(|panic| {
+    run_at(command::Level::NEWEST, seed)
+}
+
+pub fn run_at(level: command::Level, seed: u64) -> Result<Report, String> {
+    catch_unwind(AssertUnwindSafe(|| simulate(level, seed))).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
     })
 }
 
-fn simulate(seed: u64) -> Report {
-    let plan = Plan::of(seed);
+fn simulate(level: command::Level, seed: u64) -> Report {
+    let mut plan = Plan::of(seed);
+    plan.setup.level = level;
     let mut world = World::empty(seed, plan.setup.clone());
     world.note(format!("{:?} {:?} {:?}", plan.kind, plan.faults, plan.setup));
     form(&mut world, &plan);

@@ -2,13 +2,18 @@
 //! each, by the property that it breaks.
 
 use super::campaign::{self, Kind, SEEDS};
+use crate::command::Level;
 use crate::sys::mutant::CHOSEN;
 
 /// Only the runs of one kind are tried, to save time.
 fn is_found(mutant: &'static str, kind: Kind, property: &str) {
+    is_found_at(Level::NEWEST, mutant, kind, property);
+}
+
+fn is_found_at(level: Level, mutant: &'static str, kind: Kind, property: &str) {
     CHOSEN.set(mutant);
     let mut seeds = SEEDS.filter(|seed| Kind::of(*seed) == kind);
-    let found = seeds.find_map(|seed| Some((seed, campaign::run(seed).err()?)));
+    let found = seeds.find_map(|seed| Some((seed, campaign::run_at(level, seed).err()?)));
     CHOSEN.set("");
     let (seed, violation) = found.unwrap_or_else(|| panic!("no seed finds {mutant}"));
     println!("seed {seed} finds {mutant}");
@@ -22,7 +27,8 @@ fn a_read_index_that_misses_what_a_sole_voter_applied_early() {
 
 #[test]
 fn a_replica_that_decides_a_commit() {
-    is_found("replica_decides_a_commit", Kind::Faulty, "equal replicas");
+    // It shows only through a read that differs between replicas, and later levels have none.
+    is_found_at(Level::FOURTH, "replica_decides_a_commit", Kind::Faulty, "equal replicas");
 }
 
 #[test]
