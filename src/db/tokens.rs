@@ -179,6 +179,11 @@ pub fn leading(sql: &str) -> Leading {
     }
 }
 
+/// Whether the text has more than blanks, comments and semicolons.
+pub(crate) fn has_statement(sql: &str) -> bool {
+    Tokens::new(sql).any(|token| token != Token::Symbol(';'))
+}
+
 /// Whether the text contains a statement that has an effect of its own. PRAGMA and BEGIN only
 /// prepare for other statements.
 pub fn has_effect(sql: &str) -> bool {

@@ -78,6 +78,11 @@ impl Bytes {
         Bytes { extra, ..self }
     }
 
+    /// Forgets what was used since [`Bytes::written`] gave this number.
+    pub fn set_back_to(self, written: u64) -> Bytes {
+        Bytes::begin(written).with_extra(self.extra)
+    }
+
     /// What must be remembered across a crash.
     pub fn written(self) -> u64 {
         self.before + used() - self.began_at

@@ -40,6 +40,12 @@ pub struct StatementInfo {
 }
 
 impl StatementInfo {
+    /// The schema is reloaded after the transaction, and virtual tables write some of their data
+    /// only with its commit. So both would show where a group ends.
+    pub fn needs_own_transaction(&self) -> bool {
+        self.changes_schema() || self.noticed.writes_virtual
+    }
+
     /// It may change what SQLite reads with the schema.
     pub fn changes_schema(&self) -> bool {
         self.ddl || self.noticed.gathers_statistics()

@@ -131,6 +131,7 @@ impl Limit {
             count(depth == *OWN_DEPTH.get().expect("measured when the database was opened"))
         });
         work::start_metering(STEPS_PER_PORTION, || count(true));
+        work::send_estimates_to(estimate);
     }
 
     /// The statement has ended; gives the steps that it took.
@@ -158,6 +159,18 @@ fn count(is_own: bool) -> bool {
             || disk_limit::is_passed(c)
             || is_unwanted
             || supervision::count(is_own);
+        c.steps_exceeded.set(exceeded);
+        exceeded
+    })
+}
+
+/// Counts work that may have taken so many steps. It brings the statement closer to being
+/// cancellable, but uses no budget, because it may have taken far fewer. True ends the statement.
+pub(super) fn estimate(steps: u64) -> bool {
+    context::with(|c| {
+        let exceeded = c.steps_exceeded.get()
+            || c.is_session.get() && cancel::is_work_unwanted()
+            || (0..steps / STEPS_PER_PORTION).any(|_| supervision::count(true));
         c.steps_exceeded.set(exceeded);
         exceeded
     })

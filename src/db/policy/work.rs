@@ -6,11 +6,13 @@
 
 use crate::db::sqlite::{SqliteError, code};
 use std::cell::Cell;
+use std::ffi::c_int;
 
 #[derive(Clone, Copy)]
 struct Meter {
     steps_per_call: u64,
     must_stop: fn() -> bool,
+    on_estimate: Option<fn(u64) -> bool>,
     /// Steps since the last call.
     steps: u64,
 }
@@ -21,7 +23,12 @@ thread_local! {
 
 /// From now on, `must_stop` is called after every so many steps that are charged on this thread.
 pub fn start_metering(steps_per_call: u64, must_stop: fn() -> bool) {
-    METER.set(Some(Meter { steps_per_call, must_stop, steps: 0 }));
+    METER.set(Some(Meter { steps_per_call, must_stop, on_estimate: None, steps: 0 }));
+}
+
+/// Estimates of work go there instead of being charged. It returns true to end the statement.
+pub(crate) fn send_estimates_to(on_estimate: fn(u64) -> bool) {
+    METER.set(METER.get().map(|meter| Meter { on_estimate: Some(on_estimate), ..meter }));
 }
 
 pub fn stop_metering() {
@@ -46,6 +53,9 @@ pub fn charge(steps: usize) -> Result<(), SqliteError> {
 }
 
 /// [`charge`] for SQLite's own functions. 1 ends the statement.
-pub(crate) extern "C" fn charge_for_sqlite(steps: u32) -> std::ffi::c_int {
-    charge(steps as usize).is_err().into()
+pub(crate) extern "C" fn charge_for_sqlite(steps: u32, is_estimate: c_int) -> c_int {
+    match METER.get().and_then(|meter| meter.on_estimate) {
+        Some(on_estimate) if is_estimate != 0 => on_estimate(steps.into()).into(),
+        _ => charge(steps as usize).is_err().into(),
+    }
 }

@@ -152,7 +152,7 @@ void ferrolite_set_random(sqlite3 *db, u64 (*random)(void)) {
     db->ferrolite.xRandom = random;
 }
 
-void ferrolite_set_charge(sqlite3 *db, int (*charge)(u32)) {
+void ferrolite_set_charge(sqlite3 *db, int (*charge)(u32, int)) {
     db->ferrolite.xCharge = charge;
 }
 
@@ -204,8 +204,8 @@ int ferrolite_aftermath(Vdbe *statement) {
 // The count begins anew with each call, so it depends only on the arguments.
 static int ferrolite_work(FerroliteMeter *meter, u32 characters) {
     if ((meter->work += characters) < 0x2000) return 0;
-    int (*charge)(u32) = sqlite3_context_db_handle(meter->call)->ferrolite.xCharge;
-    if (meter->call->isError || (charge && charge(meter->work / 8))) {
+    int (*charge)(u32, int) = sqlite3_context_db_handle(meter->call)->ferrolite.xCharge;
+    if (meter->call->isError || (charge && charge(meter->work / 8, 0))) {
         meter->call->isError = SQLITE_INTERRUPT;
         return 1;
     }
@@ -222,15 +222,47 @@ static int ferrolite_differs(FerroliteMeter *meter, const u8 *a, const u8 *b, in
     return memcmp(a, b, bytes) != 0;
 }
 
-// A step that handles a large value counts as many. True: the statement must end.
-static int ferrolite_is_too_much(sqlite3 *db, i64 bytes) {
-    return bytes > 0x4000 && db->ferrolite.xCharge && db->ferrolite.xCharge(bytes / 64);
+// A step that makes a large value counts as many. True: the statement must end.
+static int ferrolite_charge_value(sqlite3 *db, i64 bytes) {
+    return bytes > 0x4000 && db->ferrolite.xCharge && db->ferrolite.xCharge(bytes / 64, 0);
 }
 
-// The size of a call's result, and of the text that it has worked on.
-static int ferrolite_bytes_of_call(sqlite3_context *call) {
-    int bytes = call->pOut->flags & (MEM_Str | MEM_Blob) ? call->pOut->n : 0;
-    int reads_text = call->argc > 0 && (call->argv[0]->flags & MEM_Str)
-        && !(call->pFunc->funcFlags & SQLITE_FUNC_TYPEOF);
-    return reads_text ? MAX(bytes, call->argv[0]->n) : bytes;
+static int ferrolite_bytes(Mem *value) {
+    return value->flags & (MEM_Str | MEM_Blob) ? value->n : 0;
+}
+
+// The same for a call. It may have read all of a large argument, or nearly nothing.
+static int ferrolite_charge_call(sqlite3 *db, sqlite3_context *call) {
+    for (int at = 0; at < call->argc; at++) {
+        int bytes = ferrolite_bytes(call->argv[at]);
+        if (bytes > 0x4000 && db->ferrolite.xCharge
+            && db->ferrolite.xCharge(MIN(bytes / 64, 5000), 1)) {
+            return 1;
+        }
+    }
+    return ferrolite_charge_value(db, ferrolite_bytes(call->pOut));
+}
+
+// What is read with the schema outlasts the PRAGMAs of a client, so it must not depend on them.
+// Gives the flags that the caller must flip back.
+static u64 ferrolite_use_default_pragmas(sqlite3 *db) {
+    u64 on = SQLITE_ShortColNames | SQLITE_TrustedSchema;
+    u64 off = SQLITE_FullColNames | SQLITE_ReverseOrder;
+    u64 flipped = db->ferrolite.xRandom ? (~db->flags & on) | (db->flags & off) : 0;
+    db->flags ^= flipped;
+    return flipped;
+}
+
+static int sqlite3InitOne(sqlite3 *db, int schema, char **error, u32 flags) {
+    u64 flipped = ferrolite_use_default_pragmas(db);
+    int rc = stockInitOne(db, schema, error, flags);
+    db->flags ^= flipped;
+    return rc;
+}
+
+static int sqlite3AnalysisLoad(sqlite3 *db, int schema) {
+    u64 flipped = ferrolite_use_default_pragmas(db);
+    int rc = stockAnalysisLoad(db, schema);
+    db->flags ^= flipped;
+    return rc;
 }

@@ -8,7 +8,7 @@ use std::ffi::c_int;
 unsafe extern "C" {
     fn ferrolite_authorize_all(db: *mut sqlite3);
     fn ferrolite_set_random(db: *mut sqlite3, random: extern "C" fn() -> u64);
-    fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32) -> c_int);
+    fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32, c_int) -> c_int);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
     fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
     fn ferrolite_writes_virtual(db: *mut sqlite3) -> c_int;
@@ -38,8 +38,8 @@ impl Connection {
         unsafe { ferrolite_authorize_all(self.db) }
     }
 
-    /// Takes random rowids from `random`. Generated column names, the ids of FTS5's cursors and
-    /// the way in which a virtual table connects no longer depend on chance or earlier statements.
+    /// Takes random rowids from `random`. These no longer depend on chance, PRAGMAs or earlier
+    /// statements: generated column names, FTS5's counters, and how the schema is read.
     pub(crate) fn make_reproducible(&self, random: extern "C" fn() -> u64) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_set_random(self.db, random) }
@@ -47,8 +47,9 @@ impl Connection {
 
     /// Calls and concatenations of large values count as further steps. Functions that can take
     /// quadratic time also report while they run: LIKE, GLOB, `instr`, `replace`, `trim` and
-    /// `unhex`. The statement fails unless `charge` returns 0.
-    pub(crate) fn meter_functions(&self, charge: extern "C" fn(u32) -> c_int) {
+    /// `unhex`. The statement fails unless `charge` returns 0. Its second argument says that the
+    /// steps are only an estimate.
+    pub(crate) fn meter_functions(&self, charge: extern "C" fn(u32, c_int) -> c_int) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_set_charge(self.db, charge) }
     }

@@ -30,7 +30,10 @@ impl RequestRun<'_> {
         }
         let gathers = || compiled.meta.noticed.gathers_statistics();
         self.db.observers.schema.reload_for_statistics(&self.db.connection, gathers)?;
-        self.begin_for_client()?;
+        // The last statement of a stretch finds the transaction open.
+        if self.db.connection.is_autocommit() {
+            self.begin_for_client()?;
+        }
         self.client.defers_foreign_keys = false;
         let before = self.db.save_counters();
         let mut ran =

@@ -10,6 +10,7 @@ mod dump_catalogue;
 mod pragmas;
 mod script_errors;
 pub(super) mod staged_script;
+mod stretch;
 mod strings;
 pub(crate) mod transactions;
 
@@ -22,7 +23,7 @@ use crate::db::apply::temporary_objects;
 use crate::db::fatal::Fatal;
 use crate::db::policy::functions::NO_ROWID;
 use crate::db::policy::settings::PragmaSettings;
-use crate::db::tokens::{Token, Tokens};
+use crate::db::tokens;
 use raft::LogId;
 use script_errors::ScriptRun;
 use transactions::{ClientState, ClientTransaction};
@@ -39,6 +40,10 @@ pub(super) struct RequestRun<'a> {
     within: Option<Within>,
     /// A write of the request is committed, or will be with the entry.
     has_committed: bool,
+    /// The statements up to this number share a commit (`stretch`).
+    stretch_end: u64,
+    /// It runs only to find that number.
+    is_trial: bool,
 }
 
 /// The string that runs.
@@ -48,7 +53,8 @@ struct StringRun {
     number: usize,
     /// How many results there were before its own.
     results_before: usize,
-    /// How far it has come, including the statement that runs.
+    /// How far it has come, without and with the statement that runs.
+    start: Position,
     position: Position,
     /// The rows that it will answer if no later statement has any.
     rows: PendingRows,
@@ -90,6 +96,8 @@ impl<'a> RequestRun<'a> {
             script: ScriptRun::default(),
             within: None,
             has_committed: false,
+            stretch_end: 0,
+            is_trial: false,
         }
     }
 
@@ -181,7 +189,7 @@ impl<'a> RequestRun<'a> {
 
     /// The statement that runs is the last of its client's request.
     fn is_last(&self) -> bool {
-        !self.is_followed(|sql| Tokens::new(sql).any(|token| token != Token::Symbol(';')))
+        !self.is_followed(tokens::has_statement)
     }
 
     fn ends_temporary(&self) -> bool {

@@ -7,7 +7,7 @@ use crate::command::{self, Outcome, StatementResult};
 use crate::db::apply::partial_results::Position;
 use crate::db::apply::result::{End, PendingRows, Ran, Rows};
 use crate::db::apply::statement::Compiled;
-use crate::db::apply::temporary_objects::TEXT_UNUSED;
+use crate::db::apply::temporary_objects::{TEXT_UNUSED, refuse_at_end_of_request};
 use crate::db::bind::{BindError, Binder};
 use crate::db::fatal::Fatal;
 use crate::db::policy::context::Control;
@@ -99,6 +99,8 @@ impl RequestRun<'_> {
                     return Ok(failed(refused, false));
                 }
             }
+            self.string.start =
+                Position { bytes: script.position(), parameters: binder.consumed() };
             let mut compiled = match self.core().compile(&mut script) {
                 Ok(Some(compiled)) => compiled,
                 Ok(None) => break,
@@ -185,19 +187,26 @@ impl RequestRun<'_> {
             }
             (None, None) => return self.run_in_core(compiled),
         };
-        Ok(if let Ran::Done(_) = ran { Ran::Done(self.no_columns()) } else { ran })
+        let Ran::Done(_) = ran else { return Ok(ran) };
+        if !self.in_transaction()
+            && self.ends_temporary()
+            && let Some(text) = refuse_at_end_of_request(self.db)?
+        {
+            return Ok(Ran::failed(&text));
+        }
+        Ok(Ran::Done(self.no_columns()))
     }
 
     fn run_in_core(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
         self.client.has_acted = true;
         if self.scope.is_alone && !self.in_transaction() {
-            return self.run_committed(compiled);
+            return self.run_in_stretch(compiled)?.map_or_else(|| self.run_committed(compiled), Ok);
         }
         let ran = self.core().run(compiled)?;
         if self.scope.is_alone && self.db.connection.is_autocommit() {
             self.fail_transaction()?;
         }
-        Ok(ran)
+        Ok(if self.is_trial { self.extend_stretch(ran) } else { ran })
     }
 }
 

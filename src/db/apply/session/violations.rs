@@ -12,7 +12,7 @@ use crate::db::table_info::{self, ForeignKey};
 use crate::db::tables::TableSet;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// For a hash of each value without a parent, the number of rows that have it.
+/// For a hash of each rowid and key without a parent, the number of rows that have them.
 type Orphans = BTreeMap<[u8; 16], u64>;
 
 /// The violations that are older than the rebuild. They do not prevent it.
@@ -146,14 +146,19 @@ impl Reference {
         Ok(orphans)
     }
 
-    /// Hands `visit` the hash of each orphan's key, as long as it returns true.
+    /// Hands `visit` the hash of each orphan's rowid and key, as long as it returns true.
     fn visit_orphans(
         &self,
         core: &mut Core<'_>,
         mut visit: impl FnMut([u8; 16]) -> bool,
     ) -> Result<(), SqliteError> {
         let quoted = |column: &String| format!("quote(child.{})", identifier(column));
-        let values: Vec<_> = self.key.columns.iter().map(quoted).collect();
+        let mut values: Vec<_> = self.key.columns.iter().map(quoted).collect();
+        if table_info::has_rowids(&core.db.connection, &self.child)? {
+            let columns = table_info::columns(&core.db.connection, &self.child)?;
+            let rowid = table_info::rowid_name(columns.iter().map(|it| it.name.as_str()));
+            values.extend(rowid.map(|rowid| format!("child.{rowid}")));
+        }
         let rows = self.orphans(&core.db.connection)?;
         core.scan_part(&format!("SELECT {} {rows}", values.join(" || ',' || ")), |row| {
             let hash = blake3::hash(row.column_bytes(0));

@@ -34,13 +34,17 @@ pub fn table_with_new_column(sql: &str) -> Option<String> {
 /// # Errors
 /// SQLite's error: two rows are no longer different in a UNIQUE index. The statement must then be
 /// undone.
-pub fn rebuild_indexes(connection: &Connection, table: &str) -> Result<(), SqliteError> {
-    let columns = table_info::columns(connection, table)?;
+pub fn rebuild_indexes(
+    connection: &Connection,
+    schema: &str,
+    table: &str,
+) -> Result<(), SqliteError> {
+    let columns = table_info::columns_in(connection, schema, table)?;
     let Some(column) = columns.last() else { return Ok(()) };
     let texts = |kind: &str| {
         let table = literal(table);
         let sql = format!(
-            "SELECT sql FROM sqlite_schema WHERE type = '{kind}' AND tbl_name = {table} COLLATE NOCASE AND sql NOT NULL"
+            "SELECT sql FROM {schema}.sqlite_schema WHERE type = '{kind}' AND tbl_name = {table} COLLATE NOCASE AND sql NOT NULL"
         );
         connection.query_texts(&sql)
     };
@@ -49,7 +53,7 @@ pub fn rebuild_indexes(connection: &Connection, table: &str) -> Result<(), Sqlit
     // column itself in quotes).
     let computes = columns.iter().any(|column| column.is_computed);
     if in_index || computes && texts("table")?.iter().any(|sql| quotes(sql, &column.name)) {
-        connection.execute(&format!("REINDEX main.{}", identifier(table)))?;
+        connection.execute(&format!("REINDEX {schema}.{}", identifier(table)))?;
     }
     Ok(())
 }

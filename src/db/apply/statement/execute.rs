@@ -7,7 +7,7 @@ use crate::db::apply::changes::Fate;
 use crate::db::apply::result::Rows;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::sequences::{self, MarkedTables};
-use crate::db::apply::step_budget::{Limit, STEPS_PER_PORTION, UNLIMITED};
+use crate::db::apply::step_budget::{self, Limit, STEPS_PER_PORTION, UNLIMITED};
 use crate::db::apply::{rowids, supervision};
 use crate::db::builtins::vector_index;
 use crate::db::fatal::Fatal;
@@ -22,6 +22,9 @@ use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
 use crate::db::tables::TableSet;
 use crate::db::tokens::Leading;
+
+/// An estimate for reading the schema again, which takes no steps of the statement.
+const SCHEMA_STEPS: u64 = 200_000;
 
 /// The facts about one run of a statement.
 pub(super) struct Executed {
@@ -58,6 +61,9 @@ impl Core<'_> {
             self.scope.statements - 1,
             may_be_long,
         );
+        if may_be_long && rules.cancels_all_work && meta.changes_schema() {
+            step_budget::estimate(SCHEMA_STEPS);
+        }
         let total_before = self.db.connection.total_changes();
         let began = self.db.observers.changes.statement_begins(&self.db.connection, meta)?;
 
@@ -117,6 +123,9 @@ impl Core<'_> {
             c.refusal.set(None);
             c.noticed.set(meta.noticed);
             c.suspect_digest.set(0);
+            // Other statements may have been compiled since, and SQLite may compile this one again.
+            c.hides_rootpage
+                .set(scope.policy.is_session() || db.rules.is_reproducible && !meta.is_local);
         });
         let page_writes = connection.page_writes();
         let stepped = {
@@ -156,8 +165,13 @@ impl Core<'_> {
         if meta.leading != Leading::Vacuum {
             sequences::follow_marked_tables(db, marked)?;
         }
+        let schema = if meta.noticed.temporary && db.rules.has_temporary_in_requests {
+            "temp"
+        } else {
+            "main"
+        };
         Ok(match added_column::table_with_new_column(sql) {
-            Some(table) => added_column::rebuild_indexes(&db.connection, &table),
+            Some(table) => added_column::rebuild_indexes(&db.connection, schema, &table),
             None if new_trigger::is_create_trigger(sql) => {
                 new_trigger::check(&db.connection, db.rules)
             }

@@ -100,9 +100,7 @@ impl Core<'_> {
 
     /// The common case, which has no savepoint and gives up if it would need one.
     fn run_in_group(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
-        // The schema is reloaded after the transaction, and virtual tables write some of their data
-        // only with its commit. So both would show where a group ends.
-        if compiled.meta.changes_schema() || compiled.meta.noticed.writes_virtual {
+        if compiled.meta.needs_own_transaction() {
             return Ok(Ran::NeedsAlone);
         }
         let executed = self.execute(compiled)?;

@@ -21,6 +21,14 @@ const KEEP: Action = Action::KeepChanges(KeepChanges { bytes_max: 1 << 30, age_m
 
 /// Gives a replica and the results of each action. Equal actions have the same idempotency key.
 fn apply(actions: &[Action]) -> (Node, Vec<Vec<String>>) {
+    apply_crashing(actions, 0..7)
+}
+
+/// Each further replica crashes when it has committed so many statements of an entry.
+fn apply_crashing(
+    actions: &[Action],
+    crashes: impl IntoIterator<Item = u64>,
+) -> (Node, Vec<Vec<String>>) {
     let entry = |(action, index): (&Action, u64)| {
         let key = blake3::hash(format!("{action:?}").as_bytes()).to_hex();
         let request = Some(RequestId::from_client(key.as_bytes(), Index(0), action).unwrap());
@@ -37,7 +45,7 @@ fn apply(actions: &[Action]) -> (Node, Vec<Vec<String>>) {
     let mut grouped = replica();
     let results: Vec<_> = grouped.writer.apply_batch(&log).unwrap().iter().map(show).collect();
     let content = |node: &Node| hash::of_connection(node.writer.connection());
-    for crash in 0..7 {
+    for crash in crashes {
         let mut node = replica();
         for (entry, expected) in log.chunks(1).zip(&results) {
             let applied = node.crash_after(crash, entry);
@@ -242,4 +250,83 @@ fn the_budget_ends_a_call_of_a_slow_function() {
 fn a_view_gets_a_trigger_before_its_table_exists() {
     let trigger = "CREATE TRIGGER i INSTEAD OF UPDATE ON v BEGIN SELECT 1; END";
     assert_eq!(last(&[execute(&["CREATE VIEW v AS SELECT * FROM later", trigger])]), "0/0");
+}
+
+#[test]
+fn a_large_argument_that_is_hardly_read_uses_no_budget() {
+    let sql = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000)
+               SELECT count(substr(printf('%.900000c', 'a'), i, 1)) n FROM n";
+    let limited = Action::Request(Request { vm_steps_max: 100_000, ..request_of(&[sql]) });
+    assert_eq!(last(&[limited]), "n: 1000");
+}
+
+#[test]
+fn the_schema_is_read_without_the_pragmas_of_a_client() {
+    let schema = execute(&[
+        "CREATE TABLE u(a CHECK(a MATCH 'x'))",
+        "CREATE TABLE t AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000)
+         SELECT i a, 3000 - i b FROM n",
+        "CREATE INDEX ta ON t(a); CREATE INDEX tb ON t(b); ANALYZE",
+    ]);
+    for pragma in ["PRAGMA trusted_schema = OFF", "PRAGMA reverse_unordered_selects = ON"] {
+        let read = request(&["SELECT a FROM t WHERE a > 10 AND b > 2800 LIMIT 1"]);
+        assert_eq!(
+            last(&[schema.clone(), execute(&[pragma, "CREATE TABLE z(a)"]), read]),
+            "a: 199"
+        );
+    }
+}
+
+#[test]
+fn fts5_does_not_show_how_much_the_connection_has_read() {
+    let words = execute(&["CREATE VIRTUAL TABLE f USING fts5(b)", "INSERT INTO f VALUES('a')"]);
+    assert_eq!(last(&[words, request(&["SELECT f FROM f('*reads')"])]), "f: 0");
+}
+
+#[test]
+fn a_temporary_table_has_the_guards_of_a_permanent_one() {
+    let grown = "CREATE TEMP TABLE y(b); CREATE INDEX i ON y(\"c\"); INSERT INTO y VALUES(1);
+                 ALTER TABLE y ADD c DEFAULT 4; DELETE FROM y WHERE b = 1";
+    assert_eq!(last(&[execute(&[grown])]), "1/1");
+    for end in ["SELECT 1", "PRAGMA foreign_keys = ON", "BEGIN; ROLLBACK", "BEGIN; COMMIT"] {
+        let result = last(&[execute(&PRICES), execute(&["CREATE TEMP TABLE price(a)", end])]);
+        assert!(result.contains("hides main.price"), "{end}: {result}");
+    }
+}
+
+#[test]
+fn statements_that_share_a_commit_have_the_results_of_single_ones() {
+    let note = "INSERT INTO log VALUES(changes() + last_insert_rowid() + total_changes())";
+    let logged = request(&["SELECT count(*), sum(n) FROM log"]);
+    for obstacle in [
+        RAISE,
+        "INSERT OR ROLLBACK INTO price VALUES(1, 1)",
+        "INSERT OR FAIL INTO price VALUES(NULL, 1), (1, 1)",
+        "nonsense",
+        "SELECT count(*) FROM log; DELETE FROM log WHERE rowid = 3",
+        "BEGIN; DELETE FROM log; ROLLBACK",
+        "CREATE TEMP TABLE copy AS SELECT * FROM log",
+        "VACUUM",
+    ] {
+        let script = |start| {
+            let strings = [&[start][..], &[note; 9], &[obstacle], &[note; 9]].concat();
+            [KEEP, execute(&PRICES), request(&strings), logged.clone()]
+        };
+        let create = "CREATE TABLE log(n); SELECT 1;";
+        let (single, expected) = apply_crashing(&script(create), []);
+        // With these reads, a stretch begins before the obstacle.
+        let padded = create.to_owned() + &"SELECT 1;".repeat(58);
+        let (shared, results) = apply_crashing(&script(&padded), [63, 69, 70, 71, 79]);
+        assert_eq!(results, expected, "{obstacle}");
+        assert_eq!(changes(&shared, 3), changes(&single, 3), "{obstacle}");
+    }
+}
+
+#[test]
+fn a_long_load_with_ddl_takes_few_commits() {
+    let (mut node, _) = apply(&[]);
+    let sql = "CREATE TABLE t(x);".to_owned() + &"INSERT INTO t VALUES(1);".repeat(5000);
+    let before = crate::db::sqlite::bytes_written();
+    assert_eq!(show(&node.one(Action::Script(request_of(&[&sql])))), ["5000/1"]);
+    assert!(crate::db::sqlite::bytes_written() - before < 500 * 4096);
 }

@@ -140,7 +140,11 @@ fn single_statements_know_the_copies_of_more_tools_from_level_4_on() {
 #[test]
 fn a_rebuild_keeps_old_orphans_and_commits_no_new_violation() {
     let mut db = family(Level::FIFTH);
-    db.run(&["PRAGMA foreign_keys = OFF", "INSERT INTO strict VALUES (55)"]);
+    db.run(&[
+        "PRAGMA foreign_keys = OFF",
+        "INSERT INTO strict VALUES (55)",
+        "INSERT INTO late VALUES (55)",
+    ]);
     db.run(&[
         "CREATE TABLE q(id INTEGER PRIMARY KEY)",
         "CREATE TABLE r(q REFERENCES q DEFERRABLE INITIALLY DEFERRED)",
@@ -155,6 +159,14 @@ fn a_rebuild_keeps_old_orphans_and_commits_no_new_violation() {
         &[orphan, save, drop, create, fill],
         // The old orphan would pay for a new one.
         &[
+            save,
+            drop,
+            create,
+            fill,
+            "INSERT INTO late VALUES (55)",
+            "DELETE FROM late WHERE rowid = 2",
+        ],
+        &[
             &[save, drop, create, "INSERT INTO p SELECT id, 0 FROM backup WHERE id > 1"],
             &only_strict[..],
         ]
@@ -165,5 +177,5 @@ fn a_rebuild_keeps_old_orphans_and_commits_no_new_violation() {
     }
     let rename = "ALTER TABLE strict RENAME TO renamed";
     assert_eq!(commit(&mut db, &[save, drop, create, orphan, rename, fill, "DELETE FROM r"]), "");
-    assert_eq!(db.run(&["PRAGMA foreign_key_check"]), ["renamed 2 p 0"]);
+    assert_eq!(db.run(&["PRAGMA foreign_key_check(renamed)"]), ["renamed 2 p 0"]);
 }
