@@ -20,7 +20,9 @@ fn count(node: &Node) -> Option<u64> {
 /// Returns how it is started, and how many rows it has shown.
 fn killed_in_a_squash(dir: &TempDir) -> (Launch, u64) {
     let mut leader = Node::start(&dir.path().join("n1"), &[]);
-    leader.execute(r#"["CREATE TABLE t(x)"]"#);
+    // The text makes this entry deadly too. DDL is committed alone, so its replay would write the
+    // very frames that the squash has torn, and make all later ones valid again.
+    leader.execute(&format!(r#"["CREATE TABLE t(x DEFAULT '{ROW}')"]"#));
     let join = format!("-join=127.0.0.1:{}", leader.launch().raft_port);
     let launch = Launch::new(&dir.path().join("n2"), &["-node-id=n2", "-raft-non-voter", &join]);
     let (mut replica, mut seen) = (kill_while_squashing(launch.clone()).start(), 0);
