@@ -61,7 +61,11 @@ fn cancel(node: &mut Node, action: &Action, number: u32, blind_polls: u64) -> Ve
 
 #[test]
 fn replicas_are_equal_whenever_they_learn_of_a_cancellation() {
-    let mut nodes = [0, 2, u64::MAX].map(|blind_polls| (replica(Level::FOURTH), blind_polls));
+    [Level::FOURTH, Level::FIFTH].into_iter().for_each(cancel_at_any_step);
+}
+
+fn cancel_at_any_step(level: Level) {
+    let mut nodes = [0, 2, u64::MAX].map(|blind_polls| (replica(level), blind_polls));
     for long in LONG {
         let queued = Request { queued: true, ..request_of(&[BEFORE, long, AFTER, "", AFTER]) };
         // With the number of the long statement, and of the rows that stay.
@@ -191,6 +195,9 @@ fn inner_steps_and_many_short_statements_are_cancelled_alike_on_all_replicas_fro
         transaction(&alternating),
         batch(&alternating),
         transaction(&["INSERT INTO log VALUES(1)"; 12_000]),
+        execute(&["CREATE TABLE IF NOT EXISTS t(n)"; 100]),
+        execute(&[&["BEGIN; COMMIT"][..], &["INSERT INTO log VALUES(1)"; 12_000]].concat()),
+        batch(&[BEFORE, "ALTER TABLE big ALTER COLUMN n TO n TEXT", AFTER]),
     ] {
         let [mut old, mut leader, mut follower] =
             [Level::FOURTH, Level::FIFTH, Level::FIFTH].map(|level| {
