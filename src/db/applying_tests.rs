@@ -196,6 +196,10 @@ fn inner_steps_and_many_short_statements_are_cancelled_alike_on_all_replicas_fro
         batch(&alternating),
         transaction(&["INSERT INTO log VALUES(1)"; 12_000]),
         execute(&["CREATE TABLE IF NOT EXISTS t(n)"; 100]),
+        execute(&["VACUUM"; 100]),
+        execute(&[
+            "INSERT INTO log SELECT json_patch('{}', json_group_object(n, hex(zeroblob(50)))) FROM big WHERE rowid < 400",
+        ]),
         execute(&[&["BEGIN; COMMIT"][..], &["INSERT INTO log VALUES(1)"; 12_000]].concat()),
         batch(&[BEFORE, "ALTER TABLE big ALTER COLUMN n TO n TEXT", AFTER]),
     ] {

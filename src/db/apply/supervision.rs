@@ -165,6 +165,14 @@ pub fn show(sql: &str, number: u64) {
     statement_begins(sql, number, false);
 }
 
+/// Lets the leader decide beforehand about a statement that cannot be stopped once it runs, as
+/// often as about one that takes so many steps.
+pub(super) fn decide_ahead(sql: &str, number: u64, steps: u64) -> Result<Ending, Fatal> {
+    statement_begins(sql, number, true);
+    let _ = (0..steps / STEPS_PER_PORTION).any(|_| count(true));
+    statement_ended(false)
+}
+
 pub fn statement_begins(sql: &str, number: u64, may_be_long: bool) {
     let number = u32::try_from(number).unwrap_or(u32::MAX);
     let id = with(|applying| applying.statement_begins(sql, number, may_be_long));

@@ -193,6 +193,10 @@ void ferrolite_reparse_temporary(sqlite3 *db) {
     releasePageOne(first);
 }
 
+int ferrolite_counts_changes(Vdbe *statement) {
+    return statement->changeCntOn;
+}
+
 // It follows the cases of sqlite3VdbeHalt().
 int ferrolite_aftermath(Vdbe *statement) {
     if (statement->db->autoCommit) return 0;
@@ -231,14 +235,14 @@ static int ferrolite_bytes(Mem *value) {
     return value->flags & (MEM_Str | MEM_Blob) ? value->n : 0;
 }
 
-// The same for a call. It may have read all of a large argument, or nearly nothing.
+// The same for work that may have read so many bytes, or nearly none.
+static int ferrolite_estimate(sqlite3 *db, i64 bytes) {
+    return bytes > 0x4000 && db->ferrolite.xCharge && db->ferrolite.xCharge(MIN(bytes / 64, 5000), 1);
+}
+
 static int ferrolite_charge_call(sqlite3 *db, sqlite3_context *call) {
     for (int at = 0; at < call->argc; at++) {
-        int bytes = ferrolite_bytes(call->argv[at]);
-        if (bytes > 0x4000 && db->ferrolite.xCharge
-            && db->ferrolite.xCharge(MIN(bytes / 64, 5000), 1)) {
-            return 1;
-        }
+        if (ferrolite_estimate(db, ferrolite_bytes(call->argv[at]))) return 1;
     }
     return ferrolite_charge_value(db, ferrolite_bytes(call->pOut));
 }

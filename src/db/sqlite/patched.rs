@@ -17,6 +17,7 @@ unsafe extern "C" {
     fn ferrolite_is_temporary_page_changed(db: *mut sqlite3, page: u32) -> c_int;
     fn ferrolite_reparse_temporary(db: *mut sqlite3);
     fn ferrolite_aftermath(statement: *mut sqlite3_stmt) -> c_int;
+    fn ferrolite_counts_changes(statement: *mut sqlite3_stmt) -> c_int;
     fn sqlite3_expired(statement: *mut sqlite3_stmt) -> c_int;
 }
 
@@ -45,10 +46,10 @@ impl Connection {
         unsafe { ferrolite_set_random(self.db, random) }
     }
 
-    /// Calls and concatenations of large values count as further steps. Functions that can take
-    /// quadratic time also report while they run: LIKE, GLOB, `instr`, `replace`, `trim` and
-    /// `unhex`. The statement fails unless `charge` returns 0. Its second argument says that the
-    /// steps are only an estimate.
+    /// Calls, comparisons and concatenations of large values count as further steps. Functions that
+    /// can take quadratic time also report while they run: LIKE, GLOB, `instr`, `replace`, `trim`,
+    /// `unhex`, `json_patch` and FTS5's `snippet`. The statement fails unless `charge` returns 0.
+    /// Its second argument says that the steps are only an estimate.
     pub(crate) fn meter_functions(&self, charge: extern "C" fn(u32, c_int) -> c_int) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_set_charge(self.db, charge) }
@@ -107,6 +108,12 @@ impl PreparedStatement {
             1 => Aftermath::Kept,
             _ => Aftermath::Unjournaled,
         }
+    }
+
+    /// It sets `changes()`. So does a DROP TABLE that deletes rows for their foreign keys.
+    pub(crate) fn counts_changes(&self) -> bool {
+        // SAFETY: the statement is open.
+        unsafe { ferrolite_counts_changes(self.raw()) != 0 }
     }
 
     /// SQLite would compile it again at its next step.

@@ -9,6 +9,7 @@ use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::sequences::{self, MarkedTables};
 use crate::db::apply::step_budget::{self, Limit, STEPS_PER_PORTION, UNLIMITED};
 use crate::db::apply::{rowids, supervision};
+use crate::db::applying::LONG_STEPS;
 use crate::db::builtins::vector_index;
 use crate::db::fatal::Fatal;
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
@@ -24,7 +25,7 @@ use crate::db::tables::TableSet;
 use crate::db::tokens::Leading;
 
 /// An estimate for reading the schema again, which takes no steps of the statement.
-const SCHEMA_STEPS: u64 = 200_000;
+pub(super) const SCHEMA_STEPS: u64 = LONG_STEPS / 5;
 
 /// The facts about one run of a statement.
 pub(super) struct Executed {

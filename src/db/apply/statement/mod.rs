@@ -39,14 +39,14 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::counters::{self, Saved};
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::schema::{self, StatementInfo};
-use crate::db::apply::{maintenance, temporary_objects};
+use crate::db::apply::{maintenance, supervision, temporary_objects};
 use crate::db::extensions;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::policy::context;
 use crate::db::sqlite::{Aftermath, Cached, SqliteError, code};
 use crate::db::tokens::Leading;
-use execute::{Executed, Stepped};
+use execute::{Executed, SCHEMA_STEPS, Stepped};
 
 pub const TEXT_FOREIGN_KEY: &str = crate::command::outcome::TEXT_FOREIGN_KEY;
 pub const TEXT_WRITE_TIMEOUT: &str = "execute timeout";
@@ -125,6 +125,13 @@ impl Core<'_> {
             self.announce_schema_change(meta)?;
         }
         let (before, rowid_before) = (self.db.save_counters(), self.scope.last_insert_rowid);
+        if self.vacuums(meta) {
+            let ending =
+                supervision::decide_ahead("VACUUM", self.scope.statements - 1, SCHEMA_STEPS)?;
+            if ending != Ending::Done {
+                return self.undo_cancelled(ending, &before).map(|text| self.failed(text, meta));
+            }
+        }
         let has_savepoint = self.needs_savepoint(compiled);
         if has_savepoint && let Some(text) = self.db.try_set_savepoint()? {
             return self.db.roll_back().map(|()| self.failed(text, meta));
@@ -142,7 +149,7 @@ impl Core<'_> {
         };
         match undo {
             Undo::Nothing => self.scope.has_effects |= has_effects,
-            Undo::Statement => self.undo_statement(meta, has_savepoint)?,
+            Undo::Statement => self.undo_statement(compiled, has_savepoint)?,
             Undo::Transaction => {
                 // Replicas may stop at different rows, so no counter may show how far it came.
                 self.db.roll_back()?;
@@ -210,8 +217,8 @@ impl Core<'_> {
         }
     }
 
-    fn undo_statement(&mut self, meta: &StatementInfo, has_savepoint: bool) -> Result<(), Fatal> {
-        if meta.dml {
+    fn undo_statement(&mut self, compiled: &Compiled, has_savepoint: bool) -> Result<(), Fatal> {
+        if compiled.statement.counts_changes() {
             // As in SQLite, the rows of its triggers still count, and so does its last rowid.
             counters::discount(std::mem::take(&mut self.scope.changes));
             self.db.record.rows_affected = 0;

@@ -330,3 +330,14 @@ fn a_long_load_with_ddl_takes_few_commits() {
     assert_eq!(show(&node.one(Action::Script(request_of(&[&sql])))), ["5000/1"]);
     assert!(crate::db::sqlite::bytes_written() - before < 500 * 4096);
 }
+
+#[test]
+fn the_rows_of_an_undone_drop_table_are_not_counted() {
+    let child = [
+        "CREATE TABLE c(p REFERENCES price DEFERRABLE INITIALLY DEFERRED)",
+        "INSERT INTO c VALUES(1)",
+    ];
+    let drop =
+        ["PRAGMA foreign_keys = ON", "DROP TABLE price", "SELECT changes() + total_changes() n"];
+    assert_eq!(last(&[execute(&PRICES), execute(&child), request(&drop)]), "n: 0");
+}
