@@ -12,7 +12,9 @@
 //!    refused statement.
 //! 5. **A request cannot react to an error.** If one ends its transaction, the rest of that does
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
-//! 6. **`?transaction`** takes BEGIN as a savepoint, and a load fails if it ends with ROLLBACK.
+//!    The rest fails in a session too, unless its SQL asked for the rollback.
+//! 6. **`?transaction`** takes BEGIN as a savepoint, and stops at an error unless it only reads. A
+//!    load fails if it ends with ROLLBACK.
 //! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
 //!    one of them still hides a table or fires on it, or if a request has only just made its first.
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
@@ -69,9 +71,14 @@ pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer
     };
     client.has_virtual = !client.virtual_tables().is_empty();
     let answers = match call.route.is_session() {
-        true => {
-            Session { client: &mut client, path, savepoints: Vec::new(), orphans: None }.run(call)
+        true => Session {
+            client: &mut client,
+            path,
+            savepoints: Vec::new(),
+            orphans: None,
+            is_aborted: false,
         }
+        .run(call),
         false => Request::new(&mut client).run(call),
     };
     let is_unknown = client.stock.has_random_rowid()
@@ -225,6 +232,8 @@ impl<'a> Request<'a> {
             self.client.stock.run("BEGIN");
         }
         let (all, mut position) = (call.statements().collect::<Vec<_>>(), 0);
+        let only_reads =
+            call.route == Route::AtomicRequest && all.iter().all(|sql| sql.starts_with("SELECT"));
         for unit in call.units() {
             let mut answer = Answer::DONE;
             for (at, sql) in unit.iter().enumerate() {
@@ -239,7 +248,7 @@ impl<'a> Request<'a> {
                 }
             }
             position += unit.len();
-            let stops = answer.is_failure() && call.route.is_atomic();
+            let stops = answer.is_failure() && call.route.is_atomic() && !only_reads; // (6)
             self.answers.push(answer);
             if stops {
                 return self.answers;
@@ -292,6 +301,7 @@ impl<'a> Request<'a> {
             if is_change && !has_effect(all) && !pragma.contains("defer") {
                 // `/db/request` takes it for a read, which ignores foreign keys.
                 let is_ignored = pragma.ends_with("keys")
+                    && !all.iter().any(|sql| sql.starts_with("SAVEPOINT"))
                     && matches!(self.client.route, Route::Request | Route::AtomicRequest);
                 return if is_ignored { Answer::Any } else { REFUSED };
             }
@@ -324,7 +334,9 @@ impl<'a> Request<'a> {
             }
         }
         self.client.reload_schema();
-        answer
+        // (7)
+        let ends_well = later.is_empty() && self.begun.is_none() && !answer.is_failure();
+        ends_well.then(|| self.client.leftover()).flatten().unwrap_or(answer)
     }
 
     /// (7) The last statement commits nothing while a temporary table hides another.
@@ -371,6 +383,8 @@ struct Session<'a> {
     savepoints: Vec<String>,
     /// (8) The rows without a parent before the open transaction dropped a parent table.
     orphans: Option<(usize, Vec<String>)>,
+    /// (5) SQLite has rolled the transaction back, and the client has not ended it.
+    is_aborted: bool,
 }
 
 /// (7) How many statements of a batch precede a VACUUM, or a transaction that it leaves open.
@@ -407,7 +421,7 @@ impl Session<'_> {
         self.statement("BEGIN", true);
         for sql in all {
             answers.push(self.statement(sql, true));
-            if !self.client.stock.in_transaction() {
+            if !self.client.stock.in_transaction() && !self.is_aborted {
                 return answers;
             }
         }
@@ -441,6 +455,10 @@ impl Session<'_> {
     }
 
     fn statement(&mut self, sql: &str, is_interactive: bool) -> Answer {
+        if self.is_aborted {
+            self.is_aborted = !is_end(sql);
+            return if sql == "ROLLBACK" { Answer::DONE } else { Answer::failed("is rolled back") };
+        }
         let stock = &self.client.stock;
         let (verb, name) = sql.rsplit_once(' ').unwrap_or((sql, ""));
         let depth = self.savepoints.iter().rposition(|it| it == name);
@@ -460,6 +478,8 @@ impl Session<'_> {
         };
         match (verb, depth) {
             _ if !self.client.stock.in_transaction() => {
+                self.is_aborted = !self.savepoints.is_empty()
+                    && matches!(&answer, Answer::Failed(text) if text.contains("is full"));
                 (self.savepoints, self.orphans) = (Vec::new(), None)
             }
             _ if answer.is_failure() => {}
