@@ -5,11 +5,12 @@
 //!    node, and the rowids after the largest one or after a concurrent transaction.
 //! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and
 //!    ours less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
-//! 3. **The schema** is read again after a transaction with DDL, and virtual tables are connected
-//!    before DDL.
+//! 3. **The schema** is read again after a transaction with DDL and after DDL that fails, and
+//!    virtual tables are connected before DDL.
 //! 4. **Refusals.** ATTACH, tables that describe the node in a write, indexes on shadow tables, and
 //!    in a request a PRAGMA that would have no effect. A request runs nothing that may rely on a
-//!    refused statement.
+//!    refused statement. A COMMIT fails if a deferred violation remains, even where SQLite lets the
+//!    removal of an old orphan offset one that `defer_foreign_keys` has deferred.
 //! 5. **A request cannot react to an error.** If one ends its transaction, the rest of that does
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
 //!    The rest fails in a session too, unless its SQL asked for the rollback.
@@ -17,6 +18,8 @@
 //!    load fails if it ends with ROLLBACK.
 //! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
 //!    one of them still hides a table or fires on it, or if a request has only just made its first.
+//!    A rollback by SQL or a failed COMMIT may end a batch early, and the rest runs as another one.
+//!    Such a call is not compared if it has temporary objects or `total_changes()`.
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
 //!    only without new orphans, and without any if it had violated a foreign key before.
 
@@ -68,6 +71,7 @@ pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer
         has_ddl: false,
         has_temporary: false,
         has_virtual: false,
+        may_be_split: false,
     };
     client.has_virtual = !client.virtual_tables().is_empty();
     let answers = match call.route.is_session() {
@@ -82,7 +86,9 @@ pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer
         false => Request::new(&mut client).run(call),
     };
     let is_unknown = client.stock.has_random_rowid()
-        || client.stock.has_read_moved_counter() && client.has_virtual;
+        || client.stock.has_read_moved_counter() && client.has_virtual
+        || client.may_be_split
+            && (client.has_temporary || call.statements().any(|sql| sql.contains("total_changes")));
     (!is_unknown).then_some(answers)
 }
 
@@ -107,6 +113,8 @@ struct Client {
     has_ddl: bool,
     has_temporary: bool,
     has_virtual: bool,
+    /// (7)
+    may_be_split: bool,
 }
 
 impl Client {
@@ -114,6 +122,9 @@ impl Client {
         // (4)
         if sql.starts_with("ATTACH") || sql.contains("pragma_database_list") {
             return REFUSED;
+        }
+        if matches!(sql, "COMMIT" | "END") && self.stock.has_violations() {
+            return Answer::failed("FOREIGN KEY constraint failed");
         }
         if self.meets_shadow_index(sql) {
             return REFUSED;
@@ -132,13 +143,20 @@ impl Client {
             }
         }
         // (2)
-        if is_ddl && self.stock.in_transaction() && self.stock.may_write(sql) {
+        let has_savepoint = is_ddl && self.stock.in_transaction() && self.stock.may_write(sql);
+        if has_savepoint {
             self.stock.run("SAVEPOINT ours");
-            self.stock.run("RELEASE ours");
         }
         let is_unknown = describes_node(sql) // (1)
             || sql == "SELECT total_changes()" && self.has_virtual; // (2)
-        match self.stock.run_counted(sql, is_ddl) {
+        let answer = self.stock.run_counted(sql, is_ddl);
+        if has_savepoint {
+            if answer.is_failure() {
+                self.stock.run("ROLLBACK TO ours"); // (3)
+            }
+            self.stock.run("RELEASE ours");
+        }
+        match answer {
             Answer::Done(_) if is_unknown => Answer::Any,
             Answer::Done(done) => Answer::Done(self.reported(done)),
             failed => failed,
@@ -444,14 +462,25 @@ impl Session<'_> {
             for sql in part {
                 if goes_on(&answers) {
                     answers.push(self.statement(sql, closed == 0));
+                    self.client.may_be_split |=
+                        closed > 1 && answers.last().is_some_and(|it| self.may_split(sql, it));
                 }
             }
+            self.client.may_be_split |= closed > 0 && self.client.stock.in_transaction();
             if let (Some(refusal), Some(before)) = (self.end_scope(), before) {
                 std::fs::write(self.path, before).expect("space");
                 answers[from..].fill(refusal);
             }
         }
         answers
+    }
+
+    /// (7) The error may have rolled back more than its statement.
+    fn may_split(&self, sql: &str, answer: &Answer) -> bool {
+        const ROLLS_BACK: &str = "SELECT 1 FROM (SELECT sql FROM sqlite_master UNION ALL SELECT sql FROM sqlite_temp_master) WHERE sql LIKE '%ROLLBACK%'";
+        let (Answer::Failed(text), stock) = (answer, &self.client.stock) else { return false };
+        !stock.in_transaction()
+            && (text.contains("is full") || sql.contains("OR ROLLBACK") || stock.finds(ROLLS_BACK))
     }
 
     fn statement(&mut self, sql: &str, is_interactive: bool) -> Answer {
