@@ -17,6 +17,7 @@ pub struct Captured {
     /// Most bytes of `rows`.
     bytes_max: usize,
     is_full: bool,
+    ends_with_deletion: bool,
 }
 
 #[derive(Debug)]
@@ -32,11 +33,21 @@ impl Captured {
         unlisted: Vec::new(),
         bytes_max: 0,
         is_full: false,
+        ends_with_deletion: false,
     };
 
     /// For the next statement, which may list changes up to this size.
     pub fn with_limit(bytes_max: usize) -> Captured {
         Captured { bytes_max, ..Captured::NOTHING }
+    }
+
+    /// For a statement that an unforeseen error has ended. REPLACE announces the deletion of a row
+    /// before it checks the one that will overwrite it, so that may never have happened.
+    pub(crate) fn doubt_last_deletion(&mut self) {
+        if self.ends_with_deletion {
+            self.rows.clear();
+            std::mem::take(&mut self.runs).iter().for_each(|run| self.note_unlisted(&run.table));
+        }
     }
 
     fn note_unlisted(&mut self, table: &str) {
@@ -46,6 +57,7 @@ impl Captured {
     }
 
     fn add(&mut self, row: &RowAccess<'_>) {
+        self.ends_with_deletion = row.new_rowid.is_none();
         let columns = row.columns();
         let old = |column: usize| row.before(column);
         let new = |column: usize| row.after(column);

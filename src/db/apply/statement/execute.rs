@@ -82,6 +82,9 @@ impl Core<'_> {
         if meta.dml {
             context::with(|c| c.changes.set(Changes::Counted));
         }
+        if rules.knows_effects && executed.aftermath == Some(Aftermath::Unjournaled) {
+            context::with(|c| c.captured.borrow_mut().doubt_last_deletion());
+        }
         let fate = match (&executed.stepped, rules.knows_effects) {
             (Ok(_), _) => Fate::Succeeded,
             (Err(_), true) if executed.has_effects => Fate::FailedPartly,
