@@ -60,5 +60,8 @@ pub fn create_tables(cluster: &Cluster) -> Result<(), String> {
         ));
     }
     let leader = cluster.leader(crate::cluster::HEALTHY_LIMIT)?;
+    // Otherwise a follower that lags could show the bank without its accounts.
+    statements.insert(0, "BEGIN".to_owned());
+    statements.push("COMMIT".to_owned());
     execute(cluster.members[leader].http_port, &statements)
 }
