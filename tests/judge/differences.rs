@@ -319,7 +319,8 @@ impl<'a> Request<'a> {
             if is_change && !has_effect(all) && !pragma.contains("defer") {
                 // `/db/request` takes it for a read, which ignores foreign keys.
                 let is_ignored = pragma.ends_with("keys")
-                    && !all.iter().any(|sql| sql.starts_with("SAVEPOINT"))
+                    && (!self.client.route.is_atomic()
+                        || all.iter().all(|sql| sql.starts_with("PRAGMA")))
                     && matches!(self.client.route, Route::Request | Route::AtomicRequest);
                 return if is_ignored { Answer::Any } else { REFUSED };
             }

@@ -99,6 +99,10 @@ impl Stock {
             unsafe { ffi::sqlite3_set_last_insert_rowid(self.connection.handle(), rowid) };
             return answer;
         }
+        // Only the flush of a full-text table moves the rowid in these.
+        self.seen.lock().has_read_moved_counter |= starts_with_any(sql, &["UPDATE", "DELETE"])
+            && self.in_transaction()
+            && self.connection.last_insert_rowid() != rowid;
         let changes = counters(&self.connection).0;
         self.seen.lock().changes = changes;
         if let Answer::Done(done) = &mut answer {
