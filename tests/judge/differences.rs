@@ -318,9 +318,10 @@ impl<'a> Request<'a> {
             let is_change = stock.run(pragma).rows() != [[i64::from(value == "ON").into()]];
             if is_change && !has_effect(all) && !pragma.contains("defer") {
                 // `/db/request` takes it for a read, which ignores foreign keys.
+                let is_read =
+                    |sql: &&str| sql.starts_with("PRAGMA") && (acts(sql) || sql.contains("keys"));
                 let is_ignored = pragma.ends_with("keys")
-                    && (!self.client.route.is_atomic()
-                        || all.iter().all(|sql| sql.starts_with("PRAGMA")))
+                    && (!self.client.route.is_atomic() || all.iter().all(is_read))
                     && matches!(self.client.route, Route::Request | Route::AtomicRequest);
                 return if is_ignored { Answer::Any } else { REFUSED };
             }
