@@ -199,9 +199,15 @@ fn a_refusal_stops_the_request_also_with_a_temporary_table_or_a_crash() {
 fn the_change_stream_has_every_row_that_remains() {
     let (node, _) = apply(&[KEEP, execute(&PRICES), execute(&[RAISE, "BEGIN", RAISE, "COMMIT"])]);
     assert!(matches!(changes(&node, 3)[..], [Change::Row(_)]));
-    let replace = execute(&["BEGIN", "REPLACE INTO price VALUES(3, 3), (1, 'x')", "COMMIT"]);
-    let (node, _) = apply(&[KEEP, execute(&PRICES), replace]);
-    assert_eq!(changes(&node, 3), [Change::Unlisted("price".to_owned())], "row 1 is not deleted");
+    let words = execute(&["CREATE VIRTUAL TABLE f USING fts4(b)"]);
+    let replace =
+        execute(&["BEGIN; INSERT INTO f VALUES(1); REPLACE INTO price VALUES(1, 'x')", "COMMIT"]);
+    let (node, _) = apply(&[KEEP, execute(&PRICES), words, replace]);
+    assert_eq!(
+        changes(&node, 4),
+        ["f", "price"].map(|it| Change::Unlisted(it.to_owned())),
+        "row 1 is not deleted"
+    );
     let child = ["CREATE TABLE c(p REFERENCES price ON DELETE CASCADE)", "INSERT INTO c VALUES(1)"];
     let drop = execute(&["PRAGMA foreign_keys = ON", "DROP TABLE price"]);
     let (node, _) = apply(&[KEEP, execute(&PRICES), execute(&child), drop]);
