@@ -1,14 +1,20 @@
 //! `ferrolite recover`: shows what a stopped node holds, and writes the `peers.json` with which it
 //! goes on alone. The next start does the recovery, because only that has the node's flags.
+//! It also lists the data that the node has set aside, and puts that back.
 
-use crate::cluster::{identity, peers_json};
+use crate::cluster::identity::{self, FormingRecord, Identity};
+use crate::cluster::{peers_json, rejoin};
 use crate::config::command_line::{Arguments, print};
+use crate::db;
+use crate::node::Node;
 use crate::node::epoch::Cause;
 use crate::node::inventory::{self, Inventory};
 use crate::node::open::DATABASE_FILE;
+use crate::node::retire::{self, Aside};
+use crate::sys::random;
 use crate::text::{size, time};
-use anyhow::{Context, Result, bail};
-use raft::{Member, NodeId, Suffrage};
+use anyhow::{Context, Result, bail, ensure};
+use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::path::{Path, PathBuf};
 
 pub(super) const USAGE: &str = "\
@@ -18,41 +24,68 @@ read replica. Writes that only other nodes had are not in the new cluster.
 
 Usage: ferrolite recover [flags] <data directory>
 
-  -dry-run        Only show what the node holds. Of several survivors, recover
-                  the one whose log ends in the highest term, and within that
-                  at the highest index.
+  -dry-run        Only show what the node holds, and what it has set aside. Of
+                  several survivors, recover the one whose log ends in the
+                  highest term, and within that at the highest index.
+  -put-back NAME  Instead of a recovery, put back the data that was set aside
+                  in the subdirectory NAME. What it replaces is set aside.
 
 Stop the other nodes first. Read replicas follow the recovered node by
 themselves. Voters stop serving when they meet it, until they are started with
 -rejoin and -join. Both keep their old data in their directories.
 ";
 
+enum Action {
+    Recover,
+    Show,
+    PutBack(String),
+}
+
 pub fn run(arguments: &[String]) -> i32 {
-    super::command::run("recover", USAGE, parse(arguments), |(dir, is_dry)| {
-        recover(&dir, is_dry).with_context(|| format!("cannot recover {}", dir.display()))
+    super::command::run("recover", USAGE, parse(arguments), |(dir, action)| {
+        act(&dir, action).with_context(|| format!("cannot recover {}", dir.display()))
     })
 }
 
-/// The directory, and whether only to show it. `None`: the help is wanted.
-fn parse(arguments: &[String]) -> Result<Option<(PathBuf, bool)>> {
-    let (mut arguments, mut is_dry) = (Arguments::new(arguments), false);
+/// `None`: the help is wanted.
+fn parse(arguments: &[String]) -> Result<Option<(PathBuf, Action)>> {
+    let (mut arguments, mut is_dry, mut name) = (Arguments::new(arguments), false, None);
     while let Some(flag) = arguments.next_flag() {
         match flag.name {
             _ if flag.is_help() => return Ok(None),
             "dry-run" if flag.inline.is_none() => is_dry = true,
+            "put-back" => name = Some(arguments.value(&flag).context("-put-back needs a name")?),
             _ => bail!(flag.not_defined()),
         }
     }
+    let action = match (is_dry, name) {
+        (false, None) => Action::Recover,
+        (true, None) => Action::Show,
+        (false, Some(name)) => Action::PutBack(name.to_owned()),
+        (true, Some(_)) => bail!("-dry-run and -put-back exclude each other"),
+    };
     match &arguments.positionals[..] {
-        [dir] => Ok(Some((dir.into(), is_dry))),
+        [dir] => Ok(Some((dir.into(), action))),
         _ => bail!("recover needs one data directory"),
     }
 }
 
-fn recover(dir: &Path, is_dry: bool) -> Result<i32> {
-    let (held, _lock) = inventory::inspect(dir)?;
+fn act(dir: &Path, action: Action) -> Result<i32> {
+    let has_database = || dir.join(DATABASE_FILE).exists();
+    // The lock would create the directory.
+    let is_used = has_database() || !retire::list(dir).is_empty();
+    ensure!(is_used, "there is no {DATABASE_FILE} in {}", dir.display());
+    let lock = Node::lock(dir)?;
     let owner = identity::owner(dir)?.context("no node has been started there: start one")?;
-    let mut text = describe(dir, &owner, &held);
+    if let Action::PutBack(name) = &action {
+        return Ok(print(&put_back(dir, &owner, name)?));
+    }
+    let (listing, is_dry) = (list_aside(dir), matches!(action, Action::Show));
+    if is_dry && !has_database() {
+        return Ok(print(&format!("{:12}{owner}\n{:12}none\n{listing}", "node", "database")));
+    }
+    let held = inventory::inspect(dir, &lock).inspect_err(|_| _ = print(&listing))?;
+    let mut text = describe(dir, &owner, &held) + &listing;
     if !is_dry {
         // A node that was removed is not among its members. Its next start corrects the address.
         let own = held.members.iter().find(|member| member.id == owner);
@@ -67,6 +100,89 @@ fn recover(dir: &Path, is_dry: bool) -> Result<i32> {
     Ok(print(&text))
 }
 
+/// Returns the text for the operator.
+fn put_back(dir: &Path, owner: &NodeId, name: &str) -> Result<String> {
+    // The shell completes the name to a path.
+    let is_named = |it: &Aside| Path::new(name).ends_with(&it.name);
+    let aside = retire::list(dir).into_iter().find(is_named);
+    let aside = aside
+        .with_context(|| format!("nothing is set aside as {name}: -dry-run lists the names"))?;
+    let source = dir.join(&aside.name);
+    ensure!(
+        aside.has_log,
+        "{name} holds a database without a log. To begin a cluster with it, run ferrolite restore {} NEW_DIRECTORY",
+        source.join(DATABASE_FILE).display()
+    );
+    if identity::owner(&source)?.is_none() {
+        // Earlier releases kept no identity with the data.
+        let held = inspect_aside(&source)?;
+        let own = held.members.iter().find(|it| it.id == *owner && it.incarnation.0 != 0);
+        let incarnation = own.map_or(Incarnation(random::u64()?.max(1)), |it| it.incarnation);
+        let (cluster, forming) = (Some(held.cluster), FormingRecord::default());
+        identity::write(&source, &Identity { node: owner.clone(), incarnation, cluster, forming })?;
+    }
+    let mut text = format!("The data of {} is back in place.\n", aside.name);
+    if Node::exists(dir)? {
+        let moved_to = retire::set_aside(dir, "replaced")?;
+        text += &format!("The data that it replaces is in {}\n", moved_to.display());
+    }
+    rejoin::cancel(dir)?;
+    retire::put_back(dir, &aside)?;
+    text += match peers_json::is_there(dir) {
+        true => "The next start recovers this data, unless you delete raft/peers.json.\n",
+        false => {
+            "Start the node without -rejoin. If its cluster is lost, run ferrolite recover first.\n"
+        }
+    };
+    Ok(text)
+}
+
+fn inspect_aside(dir: &Path) -> Result<Inventory> {
+    Ok(inventory::inspect(dir, &Node::lock(dir)?)?)
+}
+
+/// Empty if nothing was set aside.
+fn list_aside(dir: &Path) -> String {
+    let line = |aside: &Aside| {
+        let path = dir.join(&aside.name);
+        let held = match aside.has_log.then(|| inspect_aside(&path)) {
+            Some(Ok(held)) => {
+                let (write, time) =
+                    (write_text(held.last_write.index), time_text(held.last_time_us));
+                format!("last write {write}{time}, cluster {}", held.cluster)
+            }
+            _ => match db::last_write(&path.join(DATABASE_FILE)) {
+                Ok((index, time_us)) => {
+                    format!("last write {}{}, no usable log", write_text(index), time_text(time_us))
+                }
+                Err(error) => format!("last write unknown ({error})"),
+            },
+        };
+        format!("{:12}{}: {held}\n", "set aside", aside.name)
+    };
+    let all = retire::list(dir);
+    let mut text: String = all.iter().map(line).collect();
+    if let Some(Aside { name, .. }) = all.iter().rfind(|it| it.has_log) {
+        text +=
+            &format!("\nTo put data back: ferrolite recover -put-back {name} {}\n", dir.display());
+    }
+    text
+}
+
+fn write_text(index: Index) -> String {
+    match index {
+        Index(0) => "none".to_owned(),
+        index => format!("index {index}"),
+    }
+}
+
+fn time_text(time_us: i64) -> String {
+    match time_us {
+        0 => String::new(),
+        _ => format!(", {}", time::utc_us(time_us)),
+    }
+}
+
 fn describe(dir: &Path, owner: &NodeId, held: &Inventory) -> String {
     let member = |it: &Member| {
         let role = if it.suffrage == Suffrage::NonVoter { "read replica" } else { "voter" };
@@ -77,14 +193,7 @@ fn describe(dir: &Path, owner: &NodeId, held: &Inventory) -> String {
         Some(Cause::Restore | Cause::AutoRestore) => ", restored from a backup".to_owned(),
         Some(Cause::Recovery { parent, .. }) => format!(", recovered from {parent}"),
     };
-    let last_write = match held.last_write.index.0 {
-        0 => "none".to_owned(),
-        index => format!("index {index}"),
-    };
-    let time = match held.last_time_us {
-        0 => String::new(),
-        time_us => format!(", {}", time::utc_us(time_us)),
-    };
+    let (last_write, time) = (write_text(held.last_write.index), time_text(held.last_time_us));
     let bytes = std::fs::metadata(dir.join(DATABASE_FILE)).map_or(0, |file| file.len());
     let members: Vec<String> = held.members.iter().map(member).collect();
     [

@@ -71,7 +71,7 @@ impl Own {
         neighbours: &'a [Neighbour],
     ) -> Option<&'a Neighbour> {
         let leads = |it: &Neighbour| it.info.is_leader && it.info.cluster == Some(self.cluster);
-        if (self.leader.is_some() || neighbours.iter().any(leads)) && !settings.flags.rejoin {
+        if self.leader.is_some() || neighbours.iter().any(leads) {
             return None;
         }
         // A node that was removed before its recovery may still be among the `-join` addresses.
@@ -83,7 +83,7 @@ impl Own {
         };
         let was_member =
             |other: &Neighbour| self.members.iter().any(|it| other.stands_for(it) && !answers(it));
-        let counts = |other: &&Neighbour| settings.flags.rejoin || was_member(other);
+        let counts = |other: &&Neighbour| was_member(other);
         neighbours.iter().filter(counts).find(|other| self.is_superseded_by(other))
     }
 

@@ -17,7 +17,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The name of the file in the data directory.
-pub const IDENTITY_FILE: &str = "node-identity";
+pub const IDENTITY_FILE: &str = crate::node::retire::IDENTITY_FILE;
 
 /// The first line of the file.
 const HEADER: &str = "ferrolite node identity 2";

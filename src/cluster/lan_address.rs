@@ -5,7 +5,7 @@ use super::{identity, peers_json};
 use crate::cluster::disco::lan;
 use crate::config::address::{is_unspecified, split_host_port};
 use crate::config::{Config, DiscoMode};
-use crate::node::inventory;
+use crate::node::{Node, inventory};
 use crate::sys::cancel::Cancel;
 use crate::sys::random;
 use std::io;
@@ -76,7 +76,8 @@ fn put(address: &mut String, own: IpAddr) {
 fn name(config: &Config) -> io::Result<String> {
     let known = identity::owner(&config.data_dir).map_err(io::Error::other)?;
     // The first boot of an image or a package leaves the same name on every machine.
-    let is_unused = || inventory::inspect(&config.data_dir).is_ok_and(|(held, _)| held.is_unused);
+    let inspect = || inventory::inspect(&config.data_dir, &Node::lock(&config.data_dir)?);
+    let is_unused = || inspect().is_ok_and(|held| held.is_unused);
     let stays = config.cluster.bootstrap_expect == 1 || peers_json::is_there(&config.data_dir);
     if let Some(known) = known.filter(|_| stays || !is_unused()) {
         return Ok(known.to_string());

@@ -12,7 +12,7 @@
 //! - The leader changes the membership: `service` (calls from other nodes), `admit`, `readmit`
 //!   (keeps removed nodes out), `reaper` (removes dead members), `leave` (a graceful stop).
 //! - Recovery: `peers_json` (by hand), `survivors` (which log is used then), `recovery` (the new
-//!   epoch), `claimed` (a member that has lost its data and forgot its cluster).
+//!   epoch), `claimed` (a member that has lost its data and forgot its cluster), `rejoin`.
 //! - Other histories: `neighbours` (how nodes ask each other), `histories` (who gives way),
 //!   `superseded` (a node that has), `watch` (the same while the node runs, and the alarm).
 //!
@@ -50,6 +50,7 @@ mod readmit;
 mod reaper;
 mod recovery;
 mod register;
+pub(crate) mod rejoin;
 mod report;
 mod service;
 mod state;

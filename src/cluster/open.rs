@@ -14,7 +14,7 @@ use crate::coordinator::Coordinator;
 use crate::net::Claimant;
 use crate::node::epoch::Mark;
 use crate::node::inventory::Inventory;
-use crate::node::{OpenError, Origin, Store, diverged_database, known_incarnation};
+use crate::node::{OpenError, Origin, Store, diverged_database, known_incarnation, retire};
 use crate::sys::durable;
 use raft::{Incarnation, Index, NodeId, RecoveredState};
 use std::io;
@@ -78,15 +78,24 @@ pub(crate) struct Opener {
 impl Opener {
     /// `exists`: the node has a log. `by_hand`: the contents of `peers.json`.
     pub fn run(self, cx: &Context, exists: bool, by_hand: Option<Peers>) -> Step<Opened> {
-        let dir = &cx.settings.data_dir;
-        if let Some(peers) = by_hand {
-            return self.recover(cx, exists, peers);
+        match by_hand {
+            Some(peers) => self.recover(cx, exists, peers),
+            None if exists && cx.settings.flags.rejoin => self.rejoin(cx),
+            None => self.resume(cx, exists),
         }
+    }
+
+    /// Goes on from what the directory holds.
+    pub(super) fn resume(self, cx: &Context, exists: bool) -> Step<Opened> {
+        let dir = &cx.settings.data_dir;
         if let Some(superseded) = check!(Superseded::read(dir)) {
             return self.follow_successor(cx, superseded, exists);
         }
         if let Some(claim) = check!(claimed::read(dir)) {
             return self.follow_claim(cx, claim, exists);
+        }
+        if !exists && !cx.settings.seeks_peers() {
+            check!(refuse_empty_start(dir));
         }
         self.open_as_it_is(cx, exists)
     }
@@ -132,7 +141,7 @@ impl Opener {
         let others = own.members.iter().filter(|member| member.id != cx.settings.node);
         let others: Vec<String> = others.map(|member| member.address.to_string()).collect();
         // Discovery may be slow, and an ordinary start does not wait for it.
-        let targets = match own.seeks(&cx.settings) || cx.settings.flags.rejoin {
+        let targets = match own.seeks(&cx.settings) {
             true => look_up().map(cx, |_, targets| targets.unwrap_or_default()),
             false => Step::Done(cx.settings.flags.join.clone()),
         };
@@ -191,14 +200,22 @@ impl Opener {
         self.open_as_it_is(cx, false)
     }
 
-    /// Serves nobody until the process is stopped.
+    /// Serves nobody until the process is stopped, or `-rejoin` finds a leader.
     fn bar(self, cx: &Context, why: String) -> Step<Opened> {
         log::error!(target: "store", "{why}");
         self.coordinator.bar(why.clone());
+        if cx.settings.flags.rejoin {
+            return self.rejoin_when_possible(cx);
+        }
         sleep(FOR_EVER).map(cx, |_, ()| Err(StoreError::Undecided(why).into()))
     }
 
-    fn follow_successor(self, cx: &Context, superseded: Superseded, exists: bool) -> Step<Opened> {
+    pub(super) fn follow_successor(
+        self,
+        cx: &Context,
+        superseded: Superseded,
+        exists: bool,
+    ) -> Step<Opened> {
         let dir = &cx.settings.data_dir;
         if exists {
             let inventory =
@@ -207,7 +224,7 @@ impl Opener {
                 check!(Superseded::forget(dir));
                 return self.open_as_it_is(cx, true);
             }
-            if !superseded.follows && !cx.settings.flags.rejoin {
+            if !superseded.follows {
                 return self.bar(cx, superseded.why_barred(dir));
             }
             let has_more = |it: Inventory| it.has_more_than(superseded.epoch.as_ref(), it.cluster);
@@ -243,26 +260,12 @@ impl Opener {
         if !exists {
             self.coordinator.seeks_cluster();
         }
-        cx.form(exists).then(cx, |cx, formed| {
-            let formation = check!(formed.map_err(StartError::Cluster));
-            match self.files.open(formation.origin.clone()) {
-                Err(error) if error.is_damage() && cx.settings.flags.rejoin => {
-                    let moved_to = check!(self.files.retire("damaged"));
-                    log::error!(
-                        target: "store",
-                        "{error}. As -rejoin says, log and database are moved to {} and this node joins its cluster anew",
-                        moved_to.display()
-                    );
-                    cx.form(false).map(cx, |_, formed| {
-                        self.create(formed).map(|(store, formation)| (self, store, formation))
-                    })
-                }
-                opened => Step::Done(Ok((self, check!(opened), formation))),
-            }
+        cx.form(exists).map(cx, |_, formed| {
+            self.create(formed).map(|(store, formation)| (self, store, formation))
         })
     }
 
-    /// Creates the log and the database of a new node.
+    /// Opens the log and the database, or creates those of a new node.
     pub(super) fn create(&self, formed: Formed) -> Opened {
         let formation = formed.map_err(StartError::Cluster)?;
         Ok((self.files.open(formation.origin.clone())?, formation))
@@ -296,6 +299,21 @@ impl Opener {
             Ok(created)
         })
     }
+}
+
+/// A node that has set its data aside must not begin an empty cluster in its place.
+fn refuse_empty_start(dir: &Path) -> Result<(), StoreError> {
+    let Some(newest) =
+        retire::list(dir).into_iter().rfind(|it| it.has_log && it.kind != "mistaken")
+    else {
+        return Ok(());
+    };
+    Err(StoreError::Undecided(format!(
+        "this node has set its data aside, and has got no other since. Start it with -join, or put the data back with \
+         ferrolite recover -put-back {} {}. To begin an empty cluster, use an empty directory",
+        newest.name,
+        dir.display()
+    )))
 }
 
 /// Whether the leader has another entry than one of `marks`. An entry that is not applied here may

@@ -278,7 +278,7 @@ pub const FLAGS: &[Flag] = &[
         "Bytes of log entries after which the log is compacted; 0 turns this trigger off."),
     ours("raft-wal-segment-size", Uint(4 * MIB), Raft, "Size of a segment of the Raft log in bytes."),
     ours("rejoin", Bool(false), Cluster,
-        "If the data of this node is damaged, or its cluster was recovered or restored without it, set the data aside and join again (-join, -disco-mode)."),
+        "If the data of this node is corrupt, or -join or -disco-mode leads to another epoch of its cluster, set the data aside and join the leader there."),
     ours("skip-entry", Uint(0), Raft,
         "Index of a log entry that crashes every node that applies it. The entry then fails instead. Give this flag to every node of the cluster."),
     ours("slow-ms", Uint(0), Sqlite,

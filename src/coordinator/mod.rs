@@ -155,7 +155,7 @@ pub struct Coordinator {
     seeking: AtomicBool,
     restart: restart::Restart,
     /// Why the store stays closed.
-    barred: OnceLock<String>,
+    barred: Mutex<Option<String>>,
     /// The log from which an operator recovers this node, for other nodes that are recovered too.
     recovering: Mutex<Option<(ClusterId, LogId)>>,
     /// If it is set, this coordinator asks nobody for anything in another term.
@@ -190,7 +190,7 @@ impl Coordinator {
             node: OnceLock::new(),
             seeking: AtomicBool::new(false),
             restart: Default::default(),
-            barred: OnceLock::new(),
+            barred: Mutex::new(None),
             recovering: Mutex::default(),
             term: OnceLock::new(),
             preparing: OnceLock::new(),
@@ -261,7 +261,13 @@ impl Coordinator {
     /// with `why`, which is also an alarm.
     pub fn bar(&self, why: String) {
         self.board.raise(Alarm::Barred, "", why.clone());
-        let _ = self.barred.set(why);
+        *self.barred.lock() = Some(why);
+    }
+
+    /// Ends what [`Coordinator::bar`] has begun.
+    pub(crate) fn unbar(&self) {
+        *self.barred.lock() = None;
+        self.board.clear(Alarm::Barred, "");
     }
 
     /// Until the store is open, other nodes can ask from which log it is recovered by hand.
@@ -304,7 +310,7 @@ impl Coordinator {
     }
 
     fn node(&self) -> Result<&NodeHandle, Error> {
-        self.node.get().ok_or_else(|| match self.barred.get() {
+        self.node.get().ok_or_else(|| match &*self.barred.lock() {
             Some(why) => Error::Barred(why.clone()),
             None if self.seeking.load(Ordering::Acquire) => Error::LeaderNotFound,
             None => Error::StoreNotOpen,
@@ -326,8 +332,8 @@ impl Coordinator {
     /// # Errors
     /// The store stays closed, a statement is never allowed, or the disk is nearly full.
     pub fn check_queued(&self, statements: &[Statement]) -> Result<(), Error> {
-        if let Some(why) = self.barred.get() {
-            return Err(Error::Barred(why.clone()));
+        if let Err(barred @ Error::Barred(_)) = self.node() {
+            return Err(barred);
         }
         Self::check_statements(statements)?;
         let refusal = self.node.get().and_then(|node| node.shared().space.refusal());

@@ -54,7 +54,7 @@ impl Coordinator {
                 self.can_serve()
                     || node.shared().facts.started.elapsed() >= self.settings.election_wait
             }
-            None => self.barred.get().is_some() || self.seeking.load(Ordering::Acquire),
+            None => self.barred.lock().is_some() || self.seeking.load(Ordering::Acquire),
         };
         self.restart.is_returning.fetch_and(!is_over, Ordering::AcqRel);
         !is_over

@@ -85,7 +85,7 @@ impl Fatal {
         self.is_undecided
     }
 
-    /// SQLite has checked the file and found this damage.
+    /// The file was checked, and has this damage.
     pub(super) fn damaged(found: &str) -> Fatal {
         Fatal { sqlite_code: Some(code::SQLITE_CORRUPT), ..Fatal::new(found) }
     }

@@ -74,6 +74,7 @@ pub use policy::pragma::is_disallowed_pragma;
 pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};
 pub(crate) use read::reader::{TEXT_READ_CANCELLED, TEXT_READ_MEMORY};
 pub use snapshot::check_integrity;
+pub(crate) use snapshot::{check_pages, last_write};
 pub use sqlite::pace;
 pub use status::DbStatus;
 pub(crate) use status::FileSpace;

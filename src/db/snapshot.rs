@@ -9,6 +9,7 @@ use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
 use crate::db::sqlite::{Access, Connection};
 use crate::sys::machine::threads::give_way;
+use raft::Index;
 use std::path::Path;
 
 /// How long to wait for a lock. Other connections hold it only for short moments.
@@ -23,7 +24,23 @@ const STEPS_PER_CHECK: i32 = 100;
 /// # Errors
 /// It is damaged, or cannot be read.
 pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
+    check(&pin(path)?.0, path)
+}
+
+/// The same without the checks that virtual tables make of themselves. Clients can make those fail
+/// with SQL, on every replica alike.
+pub(crate) fn check_pages(path: &Path) -> Result<(), Fatal> {
     let (connection, _) = pin(path)?;
+    connection.drop_modules();
+    check(&connection, path)
+}
+
+/// The index of the last write in a database, and the time of its last entry. Changes nothing.
+pub(crate) fn last_write(path: &Path) -> Result<(Index, i64), Fatal> {
+    pin(path).map(|(_, record)| (record.changed, record.time_us))
+}
+
+fn check(connection: &Connection, path: &Path) -> Result<(), Fatal> {
     connection.set_progress_handler(STEPS_PER_CHECK, |_| {
         give_way();
         false

@@ -22,7 +22,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const PREFIX: &str = "diverged-";
 /// The directory has this name until it is complete.
 const UNFINISHED_DIR: &str = "diverged.tmp";
-const REASON_FILE: &str = "reason";
+pub(super) const REASON_FILE: &str = "reason";
 
 /// One replacement of a database that is in quarantine.
 pub(super) struct Repair {

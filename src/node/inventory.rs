@@ -2,7 +2,7 @@
 
 use super::consensus::Skips;
 use super::epoch::{Descent, Epoch};
-use super::open::{DATABASE_FILE, Lock, Node};
+use super::open::{DATABASE_FILE, Lock};
 use super::recover::{OpenError, each_entry, recovered};
 use crate::db::{Item, Writer, WriterOptions};
 use crate::sys::random;
@@ -83,17 +83,16 @@ pub(super) fn of(
     })
 }
 
-/// Examines the directory of a node that does not run. It stays locked until the lock is dropped.
+/// Examines the locked directory of a node that does not run.
 ///
 /// # Errors
-/// A node runs there, or the files cannot be read.
-pub(crate) fn inspect(dir: &Path) -> Result<(Inventory, Lock), OpenError> {
+/// The files cannot be read.
+pub(crate) fn inspect(dir: &Path, lock: &Lock) -> Result<Inventory, OpenError> {
     if !dir.join(DATABASE_FILE).exists() {
         return Err(OpenError::Setup(format!("there is no {DATABASE_FILE} in {}", dir.display())));
     }
-    let lock = Node::lock(dir)?;
     let (mut wal, found) = Wal::open(lock.disk.clone(), &WalOptions::new(None, random::u64()?))?;
     let options = WriterOptions { foreign_keys: false, cluster: found.cluster_id };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options)?;
-    Ok((of(dir, &mut wal, &found, &writer)?, lock))
+    of(dir, &mut wal, &found, &writer)
 }

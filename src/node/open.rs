@@ -267,7 +267,9 @@ pub(crate) fn assemble(
         last_at_start: found.last.index,
         is_whole: note.is_whole(writer.applied().id.index),
     };
-    let is_set_back = is_sole_voter && !bounds.is_whole;
+    let awaits_data =
+        writer.applied().changed.0 == 0 && !super::retire::list(&options.data_dir).is_empty();
+    let is_set_back = is_sole_voter && !bounds.is_whole || awaits_data;
     state.is_set_back.store(is_set_back, Ordering::Relaxed);
     let clock = EntryClock::new(writer.applied().time_us, random::u64()?);
     let handle = NodeHandle {

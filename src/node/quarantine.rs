@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The mark of a replica that differs. The file says why.
-const MARK_FILE: &str = "quarantine";
+pub(super) const MARK_FILE: &str = "quarantine";
 /// The end of that file. Without it, the format is 1 too. A mark counts whatever its format.
 const MARK_FORMAT: &str = "\n(format 1)";
 /// The last hash of this node's replica.

@@ -70,12 +70,14 @@ fn advice_for_log(error: &WalError) -> &'static str {
 }
 
 impl OpenError {
-    /// Whether this node's files are the cause. Then the other nodes can give it new ones.
+    /// Whether this node's files are proven to be corrupt. A wrong flag, a busy file, a failing
+    /// system call and a newer format prove nothing.
     pub fn is_damage(&self) -> bool {
         match self {
             OpenError::Io(_) | OpenError::Setup(_) => false,
-            OpenError::Database(error) => !error.is_of_full_disk(),
-            OpenError::Wal(_) | OpenError::Mismatch(_) => true,
+            OpenError::Database(error) => error.is_damage(),
+            OpenError::Wal(error) => matches!(error, WalError::Corrupt { .. }),
+            OpenError::Mismatch(_) => true,
         }
     }
 }
@@ -199,6 +201,13 @@ impl Store {
             }
         }
         Ok(marks)
+    }
+
+    /// Reads the whole log and the whole database, and fails if either is corrupt.
+    pub(crate) fn scan(&mut self) -> Result<(), OpenError> {
+        let indexes = self.found.first.index.next()..=self.found.last.index;
+        each_entry(&mut self.wal, indexes, |_| Ok(()))?;
+        Ok(crate::db::check_pages(self.writer.file())?)
     }
 
     pub(crate) fn inventory(&mut self) -> Result<Inventory, OpenError> {
@@ -496,7 +505,7 @@ fn entry_to_skip(
             "-skip-entry {index}: the raft log ends at {}, there is no such entry to skip",
             found.last
         );
-        return Err(OpenError::Mismatch(text));
+        return Err(OpenError::Setup(text));
     }
     let entry =
         wal.read(index..index.next(), SCAN_BYTES_MAX)?.pop().expect("the index lies in the log");
@@ -504,7 +513,7 @@ fn entry_to_skip(
         let text = format!(
             "-skip-entry {index}: this entry is Raft's own and changes no data, it cannot be skipped"
         );
-        return Err(OpenError::Mismatch(text));
+        return Err(OpenError::Setup(text));
     }
     log::warn!(target: "store", "entry {index} will not be applied but fail (-skip-entry)");
     Ok(Some(entry.id))

@@ -29,12 +29,9 @@ fn denial(config: &Config) -> Option<String> {
     let dir = &config.data_dir;
     let log = dir.join(WAL_DIR);
     let mut needed = vec![log.join(LOCK_FILE)];
-    // With `-rejoin`, a node sets aside what it cannot open.
-    if !config.cluster.rejoin {
-        let names = [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE];
-        needed.extend(names.map(|name| dir.join(name)));
-        needed.extend(entries(&log).filter(|path| path.extension().is_some_and(|it| it == "wal")));
-    }
+    let names = [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE];
+    needed.extend(names.map(|name| dir.join(name)));
+    needed.extend(entries(&log).filter(|path| path.extension().is_some_and(|it| it == "wal")));
     let of_file = |path: &PathBuf| match path.is_dir() {
         true => Some(format!("{} is a directory, and must be a file", path.display())),
         false => access::denial(path, dir),

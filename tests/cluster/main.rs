@@ -27,6 +27,7 @@ mod old_objects;
 mod probes;
 mod rebuilt;
 mod recovery;
+mod rejoining;
 mod remote;
 mod repairs;
 mod reserved;

@@ -140,7 +140,7 @@ impl Record {
 
     pub(in crate::db) fn decode(bytes: &[u8]) -> Result<Record, Fatal> {
         let bytes: &[u8; RECORD_BYTES] =
-            bytes.try_into().map_err(|_| Fatal::new("the applied row has an unknown size"))?;
+            bytes.try_into().map_err(|_| Fatal::damaged("the applied row has an unknown size"))?;
         let mut rest = &bytes[..];
         let format = u32::from_le_bytes(take(&mut rest));
         if !(FORMAT_MIN..=FORMAT).contains(&format) {
@@ -191,12 +191,12 @@ impl Record {
             };
         }
         let bytes = read_row(connection, ROW_RECORD)?
-            .ok_or_else(|| Fatal::new("the applied row is missing"))?;
+            .ok_or_else(|| Fatal::damaged("the applied row is missing"))?;
         let record = Record::decode(&bytes)?;
         if record.cluster != cluster {
             let text =
                 format!("the database belongs to cluster {}, not to {cluster}", record.cluster);
-            return Err(Fatal::new(text));
+            return Err(Fatal::damaged(&text));
         }
         Ok(Some(record))
     }
@@ -266,15 +266,17 @@ fn rows_since_format_2() -> String {
 /// The membership that was in force at the applied index, as the log carries it; empty when none
 /// was applied.
 pub fn read_membership(connection: &Connection) -> Result<Vec<u8>, Fatal> {
-    read_row(connection, ROW_MEMBERSHIP)?.ok_or_else(|| Fatal::new("the membership row is missing"))
+    read_row(connection, ROW_MEMBERSHIP)?
+        .ok_or_else(|| Fatal::damaged("the membership row is missing"))
 }
 
 /// The index of the entry that holds that membership. 0: there is none, or an older program that
 /// did not keep the index has applied it.
 pub fn read_membership_index(connection: &Connection) -> Result<Index, Fatal> {
     let Some(bytes) = read_row(connection, ROW_MEMBERSHIP_INDEX)? else { return Ok(Index(0)) };
-    let bytes =
-        bytes.try_into().map_err(|_| Fatal::new("the membership's index has an unknown size"))?;
+    let bytes = bytes
+        .try_into()
+        .map_err(|_| Fatal::damaged("the membership's index has an unknown size"))?;
     Ok(Index(u64::from_le_bytes(bytes)))
 }
 
@@ -303,7 +305,7 @@ pub fn read_installed(connection: &Connection) -> Result<Option<LogId>, Fatal> {
     let Some(bytes) = read_row(connection, ROW_INSTALLED)? else { return Ok(None) };
     let bytes: [u8; 16] = bytes
         .try_into()
-        .map_err(|_| Fatal::new("the mark of the installed snapshot has an unknown size"))?;
+        .map_err(|_| Fatal::damaged("the mark of the installed snapshot has an unknown size"))?;
     Ok(Some(decode_id(&bytes)))
 }
 
@@ -325,7 +327,7 @@ pub fn read_skipped(connection: &Connection) -> Result<Vec<LogId>, Fatal> {
     let bytes = read_row(connection, ROW_SKIPPED)?.unwrap_or_default();
     match bytes.as_chunks() {
         (ids, []) => Ok(ids.iter().map(decode_id).collect()),
-        _ => Err(Fatal::new("the list of entries that were passed over has an unknown size")),
+        _ => Err(Fatal::damaged("the list of entries that were passed over has an unknown size")),
     }
 }
 

@@ -334,6 +334,12 @@ impl Connection {
         unsafe { ffi::sqlite3_limit(self.db, limit as c_int, value) }
     }
 
+    /// Removes all modules of virtual tables from this connection.
+    pub(crate) fn drop_modules(&self) {
+        // SAFETY: `db` is open, and a null list keeps no module.
+        unsafe { ffi::sqlite3_drop_modules(self.db, std::ptr::null_mut()) };
+    }
+
     /// Milliseconds to wait for locks of other connections.
     pub fn set_busy_timeout_ms(&self, timeout_ms: i32) {
         // SAFETY: `db` is open.
