@@ -159,7 +159,7 @@ impl Origin {
     }
 
     pub(crate) fn epoch(&self, cluster: ClusterId, cause: Cause) -> Epoch {
-        Epoch { cluster, ancestors: self.0.clone(), cause }
+        Epoch { cluster, ancestors: self.0.clone(), forks: epoch::Forks::new(), cause }
     }
 
     /// `None`: this cluster was neither restored nor recovered. If the file is damaged, the next

@@ -147,16 +147,37 @@ impl Context<'_> {
 
     /// The same. `is_replica`: as a read replica, also without the flag.
     pub(super) fn join_as(&self, address: String, is_replica: bool) -> Step<Formed> {
+        self.join_any(Some(address), is_replica)
+    }
+
+    /// The same. Without an address, it joins a cluster that the flags lead to, and founds none.
+    pub(super) fn join_any(&self, address: Option<String>, is_replica: bool) -> Step<Formed> {
         let identity = check!(identity::prepare(&self.settings.data_dir, &self.settings.node));
         self.begin_bootstrap(&identity);
         self.with_bootstrap_state(BootstrapState::begin_joining);
-        // The address is enough, but its node may be gone by now.
+        self.keep_joining(identity.incarnation, address, is_replica)
+    }
+
+    fn keep_joining(
+        &self,
+        own: Incarnation,
+        address: Option<String>,
+        is_replica: bool,
+    ) -> Step<Formed> {
+        // The node at the address may be gone by now, and discovery may find others later.
         look_up().then(self, move |cx, targets| {
-            let mut joiner = cx.joiner(identity.incarnation, targets.unwrap_or_default());
-            joiner.targets.retain(|target| *target != address);
-            joiner.targets.insert(0, address);
+            let mut joiner = cx.joiner(own, targets.unwrap_or_default());
+            joiner.targets.retain(|target| Some(target) != address.as_ref());
+            joiner.targets.splice(..0, address.clone());
             joiner.request.voter &= !is_replica;
-            cx.join(Joiner { attempts: usize::MAX, ..joiner })
+            // A round ends with a pause, unless it is the last.
+            joiner.attempts = joiner.attempts.max(2);
+            cx.join(joiner).then(cx, move |cx, joined| match joined {
+                Err(FormError::Join(JoinError::Failed)) => {
+                    cx.keep_joining(own, address, is_replica)
+                }
+                joined => Step::Done(joined),
+            })
         })
     }
 

@@ -1,18 +1,13 @@
-//! What a node does about neighbours that have another history of the database. `open` asks this
-//! before the node serves, and `watch` while it runs.
-//!
-//! - An operator's recovery or restore wins over the cluster that it replaces, unless that one has
-//!   a leader: clients depend on it, and the operator may have made the new one only for a test.
-//! - A cluster that was never used gives way to any that its flags name.
-//! - In all other cases both go on, and raise an alarm.
+//! Decides who gives way when nodes have different histories of the database. `open` asks
+//! [`decide`] before the node serves, and `watch` while it runs. A node gives way only on proof:
+//! an address, a list of members or the word of a read replica is none.
 
 use super::ClusterSettings;
 use super::neighbours::Neighbour;
 use super::survivors::voters;
 use crate::node::epoch::Epoch;
-use raft::{ClusterId, Index, Member, Suffrage};
-
-const WITH_DISCOVERY: &str = " (only -rejoin with -disco-mode)";
+use crate::node::inventory::Inventory;
+use raft::{ClusterId, Member, Suffrage};
 
 /// The history of this node.
 #[derive(Clone, Debug)]
@@ -20,10 +15,105 @@ pub(super) struct Own {
     pub cluster: ClusterId,
     pub epoch: Option<Epoch>,
     pub members: Vec<Member>,
-    /// See [`Inventory`](crate::node::inventory::Inventory).
+    /// See [`Inventory`].
     pub is_unused: bool,
     /// The address of its leader.
     pub leader: Option<String>,
+    /// What its files hold. `None`: the node runs, so they may still change.
+    pub files: Option<Inventory>,
+    /// The clusters that have already run beside this one (`conflicts`).
+    pub rivals: Vec<ClusterId>,
+}
+
+/// What a node does, and because of which other node.
+#[derive(Debug)]
+pub(super) enum Verdict<'a> {
+    /// Nothing is proven. Other histories only raise an alarm.
+    Serve,
+    /// Its cluster has outlived any recovery, so even a barred node serves again.
+    Resume,
+    /// It leads, and removes this member, which answers from a successor.
+    Remove(&'a Member),
+    /// It gives up its unused cluster.
+    Unite,
+    /// It sets its data aside, and joins the successor.
+    Follow(&'a Neighbour),
+    /// It keeps its files and serves nobody, also after a restart.
+    Bar(&'a Neighbour),
+    /// It does not serve in this run, because it is a clone of that node.
+    CloneOf(&'a Neighbour),
+    /// The same, because it is the only voter and lacks entries which that node has committed.
+    Behind(&'a Neighbour),
+}
+
+/// `found` are the nodes that have just answered.
+pub(super) fn decide<'a>(
+    settings: &ClusterSettings,
+    own: &'a Own,
+    found: &'a [Neighbour],
+) -> Verdict<'a> {
+    let (me, is_only_voter) = (&settings.node, own.is_only_voter(settings));
+    let ours = || found.iter().filter(|it| it.info.cluster == Some(own.cluster));
+    let answers = |member: &Member| member.id == *me || ours().any(|it| it.has_id(&member.id));
+    let member_at = |other: &Neighbour| own.members.iter().find(|it| other.answers_as(it));
+
+    // Of two unused clusters that seek each other, the one with the lower address stays.
+    let stays = |it: &Neighbour| !it.seeks || it.advertised.as_ref() < Some(&settings.address);
+    let clone = found.iter().find(|it| own.is_clone(settings, it));
+    if own.seeks(settings) && found.iter().any(|it| own.is_foreign(settings, it) && stays(it)) {
+        let original = clone.filter(|it| it.lists(me) && own.files.is_some());
+        return original.map_or(Verdict::Unite, Verdict::CloneOf);
+    }
+    let original = ours().find(|it| it.has_id(me) && member_at(it).is_some());
+    if let Some(original) = original.filter(|_| !is_only_voter) {
+        return Verdict::CloneOf(original);
+    }
+
+    if own.leader.is_some() || ours().any(|it| it.info.is_leader) {
+        // A removal shrinks the quorum at once, so the voters must have one before it.
+        let (present, absent): (Vec<_>, Vec<_>) = voters(&own.members).partition(|it| answers(it));
+        let may = own.leader.as_ref() == Some(&settings.address) && present.len() > absent.len();
+        let gone = found.iter().filter(|it| it.succeeds(own.cluster)).find_map(member_at);
+        return gone.filter(|it| may && !answers(it)).map_or(Verdict::Resume, Verdict::Remove);
+    }
+    // This node may have missed that removal.
+    let is_member = |other: &Neighbour| own.members.iter().any(|it| other.has_id(&it.id));
+    if found.iter().any(|it| it.outlived_by.contains(&own.cluster) && is_member(it)) {
+        return Verdict::Resume;
+    }
+
+    let is_evidence = |other: &&Neighbour| {
+        let member = own.members.iter().find(|it| other.has_id(&it.id));
+        let (Some(member), Some(epoch)) = (member, &other.epoch) else { return false };
+        // No operator's command has named this cluster, so the node id must prove it.
+        let replaces_only_voter = (epoch.ancestors.is_empty() || epoch.descends_from(own.cluster))
+            && own.only_voter() == Some(member)
+            && *member.id.0 != *member.address
+            && own.is_replica(settings)
+            && !other.is_blank;
+        // A clone that was recovered for a test has a member's id too, but has taken no member.
+        let is_taken =
+            |it: &Neighbour| it.info.cluster == other.info.cluster && member_at(it).is_some();
+        other.info.cluster.is_some_and(|it| it != own.cluster && !own.descends_from(it))
+            && other.voters.contains(&other.info.id)
+            && (other.succeeds(own.cluster) || replaces_only_voter)
+            && (found.iter().any(is_taken)
+                || !answers(member) && !own.rivals.contains(&epoch.cluster))
+    };
+    if let Some(other) = found.iter().filter(is_evidence).min_by_key(|it| it.leader.is_none()) {
+        let loses_nothing = |it: &Inventory| !it.has_more_than(other.epoch.as_ref(), own.cluster);
+        let is_expected = other.lists(me) && own.files.as_ref().is_some_and(loses_nothing);
+        let can_join = other.leader.is_some() && !other.has_id(me);
+        return match own.is_replica(settings) {
+            is_replica if can_join && (is_replica || is_expected) => Verdict::Follow(other),
+            true => Verdict::Serve,
+            false => Verdict::Bar(other),
+        };
+    }
+
+    let end = own.files.as_ref().filter(|_| is_only_voter).map(|files| files.log_end.index);
+    let ahead = ours().find(|it| end.is_some_and(|end| it.info.commit_index > end));
+    ahead.map_or(Verdict::Serve, Verdict::Behind)
 }
 
 impl Own {
@@ -42,49 +132,12 @@ impl Own {
         voters.next().filter(|_| voters.next().is_none())
     }
 
-    fn is_only_voter(&self, settings: &ClusterSettings) -> bool {
+    pub fn is_only_voter(&self, settings: &ClusterSettings) -> bool {
         self.only_voter().is_some_and(|voter| voter.id == settings.node)
     }
 
-    fn is_ancestor(&self, cluster: ClusterId) -> bool {
+    pub fn descends_from(&self, cluster: ClusterId) -> bool {
         self.epoch.as_ref().is_some_and(|epoch| epoch.descends_from(cluster))
-    }
-
-    /// Whether `other` runs in an epoch that has replaced this cluster.
-    fn is_superseded_by(&self, other: &Neighbour) -> bool {
-        let (Some(cluster), Some(epoch)) = (other.info.cluster, &other.epoch) else { return false };
-        if cluster == self.cluster || self.is_ancestor(cluster) {
-            return false;
-        }
-        match epoch.descends_from(self.cluster) {
-            true if epoch.is_decided() => true,
-            false if !epoch.ancestors.is_empty() => false,
-            // A weaker sign is enough if this cluster cannot go on anyway.
-            _ => self.only_voter().is_some_and(|voter| other.stands_for(voter)),
-        }
-    }
-
-    /// The node to follow, or to stop serving for.
-    pub fn successor<'a>(
-        &self,
-        settings: &ClusterSettings,
-        neighbours: &'a [Neighbour],
-    ) -> Option<&'a Neighbour> {
-        let leads = |it: &Neighbour| it.info.is_leader && it.info.cluster == Some(self.cluster);
-        if self.leader.is_some() || neighbours.iter().any(leads) {
-            return None;
-        }
-        // A node that was removed before its recovery may still be among the `-join` addresses.
-        // And a clone that was recovered for a test has the id of a member that still answers.
-        let answers = |member: &Member| {
-            let is_it =
-                |it: &Neighbour| it.stands_for(member) && it.info.cluster == Some(self.cluster);
-            member.id == settings.node || neighbours.iter().any(is_it)
-        };
-        let was_member =
-            |other: &Neighbour| self.members.iter().any(|it| other.stands_for(it) && !answers(it));
-        let counts = |other: &&Neighbour| was_member(other);
-        neighbours.iter().filter(counts).find(|other| self.is_superseded_by(other))
     }
 
     /// Whether `other` leads this same cluster, although only one of the two can. A leader that has
@@ -100,79 +153,11 @@ impl Own {
             && (self.is_only_voter(settings) || is_alone_there && self.leader.is_some())
     }
 
-    fn is_foreign(&self, settings: &ClusterSettings, other: &Neighbour) -> bool {
+    pub fn is_foreign(&self, settings: &ClusterSettings, other: &Neighbour) -> bool {
         other.info.cluster.is_some_and(|it| it != self.cluster) || self.is_clone(settings, other)
-    }
-
-    /// Whether to give up an unused cluster. `found` are the nodes that the flags lead to. Of two
-    /// unused clusters that seek each other, the one with the lower address stays.
-    pub fn unites(&self, settings: &ClusterSettings, found: &[Neighbour]) -> bool {
-        let stays = |it: &Neighbour| !it.seeks || it.advertised.as_ref() < Some(&settings.address);
-        self.seeks(settings) && found.iter().any(|it| self.is_foreign(settings, it) && stays(it))
-    }
-
-    /// A replica that has committed entries which its only voter lacks.
-    pub fn ahead_of<'a>(
-        &self,
-        settings: &ClusterSettings,
-        log_end: Index,
-        neighbours: &'a [Neighbour],
-    ) -> Option<&'a Neighbour> {
-        neighbours.iter().filter(|_| self.is_only_voter(settings)).find(|other| {
-            other.info.cluster == Some(self.cluster) && other.info.commit_index > log_end
-        })
-    }
-
-    /// The text of the alarm, if `other` has another history.
-    pub fn conflict(&self, settings: &ClusterSettings, other: &Neighbour) -> Option<String> {
-        let cluster = other.info.cluster.filter(|_| self.is_foreign(settings, other))?;
-        let (here, there) = (&settings.address, &other.address);
-        let is_decided = self.epoch.as_ref().is_some_and(Epoch::is_decided);
-        let cause_and_remedy = if is_decided && self.is_ancestor(cluster) {
-            format!(
-                "it belongs to the cluster that this one was recovered or restored from. Stop all nodes of the old cluster, and \
-                 start them with -rejoin -join {here}, which sets their data aside{WITH_DISCOVERY}"
-            )
-        } else if self.is_superseded_by(other) {
-            format!(
-                "it was recovered or restored from this cluster. To go on with that one, stop all nodes of this cluster, and start \
-                 them with -rejoin -join {there}, which sets their data aside{WITH_DISCOVERY}. \
-                 To go on with this one, stop that node, move its \
-                 directory away, and start it with -join {here}"
-            )
-        } else {
-            let cause = match cluster == self.cluster {
-                true => "one of the two runs on a clone or an old copy of a data directory",
-                false => "the two belong to different clusters",
-            };
-            format!(
-                "{cause}. Decide which database to keep. Then stop the nodes with the other one, move their directories away, and \
-                 start each with -join and a -node-id of its own. If both are to stay, take each out of the other's members and \
-                 -join addresses"
-            )
-        };
-        Some(format!("{} has another history of the database: {cause_and_remedy}", other.name()))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::testing::settings;
-    use super::*;
-    use crate::net::call::NodeInfo;
-
-    #[test]
-    fn a_replica_that_waits_for_its_first_snapshot_does_not_take_its_leader_for_a_clone() {
-        let (cluster, address) = (ClusterId(1), "a:1".to_owned());
-        let id = "a".to_owned();
-        let info = NodeInfo { id, cluster: Some(cluster), is_leader: true, ..NodeInfo::default() };
-        let (advertised, voters) = (Some(address.clone()), vec![info.id.clone()]);
-        let other = Neighbour { address, info, advertised, voters, ..Neighbour::default() };
-        let has_conflict = |leader: &str| {
-            let leader = Some(leader.to_owned());
-            let own = Own { cluster, epoch: None, members: Vec::new(), is_unused: false, leader };
-            own.conflict(&settings("b", "data".as_ref(), &[]), &other).is_some()
-        };
-        assert!(!has_conflict("a:1") && has_conflict("c:1"));
-    }
-}
+#[path = "histories_tests.rs"]
+mod tests;

@@ -14,7 +14,8 @@
 //! - Recovery: `peers_json` (by hand), `survivors` (which log is used then), `recovery` (the new
 //!   epoch), `claimed` (a member that has lost its data and forgot its cluster), `rejoin`.
 //! - Other histories: `neighbours` (how nodes ask each other), `histories` (who gives way),
-//!   `superseded` (a node that has), `watch` (the same while the node runs, and the alarm).
+//!   `superseded` (a node that has), `watch` (the same while the node runs), `conflicts` (the
+//!   alarm).
 //!
 //! `driver` runs a machine on the calling thread and performs its effects, with the help of `ask`
 //! (calls to other nodes), `disco` (discovery) and `probe` (finds wrong `-join` addresses). In
@@ -33,6 +34,7 @@ mod ask;
 mod bootstrap;
 mod bootstrap_state;
 pub mod claimed;
+mod conflicts;
 mod control;
 pub mod disco;
 mod driver;

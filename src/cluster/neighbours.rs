@@ -2,8 +2,10 @@
 //! answers.
 //!
 //! ```text
-//! question = {"entry": index or null, "conflict": the caller's address or null}
-//! answer   = {"address", "epoch", "leader", "voters", "replicas", "seeks", "entry"}
+//! question = {"entry": index or null, "conflict": the caller's address or null,
+//!             "clone": the caller's id and address, or null}
+//! answer   = {"address", "epoch", "leader", "voters", "replicas", "seeks", "blank", "outlived_by",
+//!             "entry"}
 //!            only the first two while the store is closed
 //! ```
 //!
@@ -11,9 +13,10 @@
 
 use super::step::{Context, Step, ask_all, read_entry};
 use crate::net::call::{Call, CallAnswer, NodeInfo};
-use crate::net::handshake::printable;
-use crate::node::epoch::{Epoch, Mark};
-use raft::{Index, Member, NodeId, Suffrage};
+use crate::net::handshake::{clone_text, printable};
+use crate::node::epoch::{Epoch, Mark, parse_cluster};
+use crate::telemetry::alarms::Alarm;
+use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,6 +38,10 @@ pub(super) struct Neighbour {
     pub replicas: Vec<String>,
     /// It would give up its unused cluster for one that it finds.
     pub seeks: bool,
+    /// Its database holds no write yet.
+    pub is_blank: bool,
+    /// The ancestors whose leader it has seen go on without it.
+    pub outlived_by: Vec<ClusterId>,
     /// Its entry at the index in the question.
     pub entry: Option<Mark>,
 }
@@ -44,6 +51,7 @@ impl Neighbour {
         let text = |key: &str| answer[key].as_str().map(printable);
         let ids = |key: &str| serde_json::from_value(answer[key].clone()).unwrap_or_default();
         let epoch = Epoch::from_json(&answer["epoch"]);
+        let outlived_by = answer["outlived_by"].as_array().into_iter().flatten();
         Neighbour {
             advertised: text("address"),
             leader: text("leader"),
@@ -51,6 +59,8 @@ impl Neighbour {
             voters: ids("voters"),
             replicas: ids("replicas"),
             seeks: answer["seeks"] == true,
+            is_blank: answer["blank"] == true,
+            outlived_by: outlived_by.filter_map(parse_cluster).collect(),
             entry: answer["entry"].as_str().and_then(Mark::parse),
             address,
             info,
@@ -61,9 +71,19 @@ impl Neighbour {
         self.voters.iter().chain(&self.replicas).any(|id| **id == *node.0)
     }
 
-    /// Whether it has the id or the address of this member.
-    pub fn stands_for(&self, member: &Member) -> bool {
-        *member.id.0 == *self.info.id || *member.address == *self.address
+    pub fn has_id(&self, node: &NodeId) -> bool {
+        *self.info.id == *node.0
+    }
+
+    /// Whether it has both the id and the address of this member.
+    pub fn answers_as(&self, member: &Member) -> bool {
+        self.has_id(&member.id) && *member.address == *self.address
+    }
+
+    /// Whether it runs in a cluster that an operator has recovered or restored from `cluster`.
+    pub fn succeeds(&self, cluster: ClusterId) -> bool {
+        self.info.cluster.is_some_and(|it| it != cluster)
+            && self.epoch.as_ref().is_some_and(|it| it.is_decided() && it.descends_from(cluster))
     }
 
     /// For messages.
@@ -77,6 +97,8 @@ pub(super) struct Question {
     pub entry: Option<Index>,
     /// The caller has found another history there, and wants that node to check it too.
     pub is_conflict: bool,
+    /// The caller has found that it is a clone of a running member.
+    pub is_clone: bool,
 }
 
 impl Context<'_> {
@@ -91,7 +113,9 @@ impl Context<'_> {
             return Step::Done(Vec::new());
         }
         let conflict = question.is_conflict.then_some(&self.settings.address);
-        let text = json!({"entry": question.entry.map(|index| index.0), "conflict": conflict});
+        let clone = question.is_clone.then_some([&*self.settings.node.0, &self.settings.address]);
+        let entry = question.entry.map(|index| index.0);
+        let text = json!({"entry": entry, "conflict": conflict, "clone": clone});
         let calls = addresses.iter().flat_map(|address| {
             [Call::Meta, Call::History(text.to_string())].map(|call| (address.clone(), call))
         });
@@ -141,6 +165,14 @@ impl Context<'_> {
         let Some(own) = self.own_history() else {
             return Step::Done(CallAnswer::History(answer.to_string()));
         };
+        let original = own.members.iter().find(|it| question["clone"][0] == *it.id.0);
+        if let Some((original, address)) = original.zip(question["clone"][1].as_str()) {
+            let text = clone_text(&original.id, address, &original.address);
+            let node = &self.watched.get().expect("the node runs").node;
+            if node.shared().alarms.raise(Alarm::TwoProcesses, "", &text) {
+                log::error!(target: "cluster", "{text}");
+            }
+        }
         let (replicas, voters): (Vec<_>, Vec<_>) =
             own.members.iter().partition(|member| member.suffrage == Suffrage::NonVoter);
         for (key, members) in [("voters", voters), ("replicas", replicas)] {
@@ -148,6 +180,9 @@ impl Context<'_> {
         }
         answer["leader"] = json!(own.leader);
         answer["seeks"] = json!(own.seeks(&self.settings));
+        answer["blank"] = json!(!self.holds_writes());
+        let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
+        answer["outlived_by"] = ancestors.map(ToString::to_string).collect();
         let entry = question["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
         entry.map(self, move |_, entry| {
             answer["entry"] = json!(entry.map(|entry| entry.to_string()));

@@ -3,15 +3,16 @@
 //! know this node as its member, or another history may have replaced its own.
 
 use super::form::{FormError, Formation, Formed};
-use super::histories::Own;
+use super::histories::{Own, Verdict, decide};
 use super::identity::IdentityError;
 use super::neighbours::{Neighbour, Question};
 use super::peers_json::{Peers, PeersError};
 use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
 use super::superseded::Superseded;
-use super::{claimed, identity};
+use super::{claimed, conflicts, identity};
 use crate::coordinator::Coordinator;
 use crate::net::Claimant;
+use crate::net::handshake::clone_text;
 use crate::node::epoch::Mark;
 use crate::node::inventory::Inventory;
 use crate::node::{OpenError, Origin, Store, diverged_database, known_incarnation, retire};
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 /// A member that does not answer delays the start by this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a barred node asks whether it may go on.
+const BARRED_PAUSE: Duration = Duration::from_secs(2);
 
 pub(crate) type Opened = Result<(Store, Formation), StartError>;
 
@@ -94,8 +97,14 @@ impl Opener {
         if let Some(claim) = check!(claimed::read(dir)) {
             return self.follow_claim(cx, claim, exists);
         }
-        if !exists && !cx.settings.seeks_peers() {
-            check!(refuse_empty_start(dir));
+        if !exists && let Err(refusal) = refuse_empty_start(dir) {
+            if !cx.settings.seeks_peers() {
+                return Step::Done(Err(refusal.into()));
+            }
+            // With `-bootstrap-expect` or a key-value service, it could found a cluster too.
+            log::warn!(target: "store", "waiting for a leader to join: {refusal}");
+            self.coordinator.seeks_cluster();
+            return cx.join_any(None, false).map(cx, move |_, formed| self.create(formed));
         }
         self.open_as_it_is(cx, exists)
     }
@@ -133,13 +142,11 @@ impl Opener {
 
     /// Asks the members and the nodes that the flags name, before this node serves anybody.
     fn meet_neighbours(self, cx: &Context, mut store: Store, formation: Formation) -> Step<Opened> {
-        let Inventory { cluster, epoch, members, is_unused, .. } = check!(store.inventory());
-        let own = Own { cluster, epoch, members, is_unused, leader: None };
+        let own = Own::of(&check!(store.inventory()), &cx.settings.data_dir);
         if own.seeks(&cx.settings) && cx.settings.flags.bootstrap_expect > 1 {
             return self.unite(cx, store);
         }
-        let others = own.members.iter().filter(|member| member.id != cx.settings.node);
-        let others: Vec<String> = others.map(|member| member.address.to_string()).collect();
+        let others = own.addresses(cx);
         // Discovery may be slow, and an ordinary start does not wait for it.
         let targets = match own.seeks(&cx.settings) {
             true => look_up().map(cx, |_, targets| targets.unwrap_or_default()),
@@ -159,22 +166,28 @@ impl Opener {
         (mut store, formation): (Store, Formation),
     ) -> Step<Opened> {
         let settings = &cx.settings;
+        let by = |other| Superseded::by(settings, &own, other);
+        match decide(settings, &own, found) {
+            Verdict::Serve | Verdict::Resume | Verdict::Remove(_) => {}
+            Verdict::Unite => return self.unite(cx, store),
+            Verdict::Follow(other) => return self.leave(cx, store, by(other).followed()),
+            Verdict::Bar(other) => return self.leave(cx, store, by(other)),
+            Verdict::Behind(other) => {
+                return self.bar(cx, why_rolled_back(cx, store.log_end().index, other));
+            }
+            Verdict::CloneOf(other) if own.is_unused => {
+                return self.bar(cx, why_same_id(cx, other));
+            }
+            Verdict::CloneOf(other) => {
+                let why = clone_text(&settings.node, &settings.address, &other.address)
+                    + ". To move the node instead, stop the first process and start this one again";
+                let notice = Question { is_clone: true, ..Question::default() };
+                let told = cx.inquire(own.addresses(cx), notice, ASK_TIMEOUT);
+                return told.then(cx, |cx, _| self.bar(cx, why));
+            }
+        }
         let clone = found.iter().find(|other| own.is_clone(settings, other));
-        if own.unites(settings, found) {
-            return match clone.filter(|other| other.lists(&settings.node)) {
-                Some(other) => self.bar(cx, why_same_id(cx, other)),
-                None => self.unite(cx, store),
-            };
-        }
-        if let Some(successor) = own.successor(settings, found) {
-            return self.leave(cx, store, Superseded::by(settings, &own, successor));
-        }
-        let log_end = store.log_end().index;
-        // Of two that lead, neither can tell which is the original.
-        if let Some(ahead) = own.ahead_of(settings, log_end, found).filter(|_| clone.is_none()) {
-            return self.bar(cx, why_rolled_back(cx, log_end, ahead));
-        }
-        let conflicts = found.iter().filter(|other| own.conflict(settings, other).is_some());
+        let conflicts = found.iter().filter(|other| own.is_foreign(settings, other));
         conflicts.for_each(|other| cx.suspect(other.address.clone()));
         let leads = |it: &&Neighbour| it.info.is_leader && it.info.cluster == Some(own.cluster);
         let Some(leader) = found.iter().find(leads).filter(|_| clone.is_none()).cloned() else {
@@ -225,7 +238,13 @@ impl Opener {
                 return self.open_as_it_is(cx, true);
             }
             if !superseded.follows {
-                return self.bar(cx, superseded.why_barred(dir));
+                let why = superseded.why_barred(dir);
+                let Some(inventory) = inventory.filter(|_| !cx.settings.flags.rejoin) else {
+                    return self.bar(cx, why);
+                };
+                log::error!(target: "store", "{why}");
+                self.coordinator.bar(why);
+                return self.stay_barred(cx, Own::of(&inventory, dir), superseded);
             }
             let has_more = |it: Inventory| it.has_more_than(superseded.epoch.as_ref(), it.cluster);
             check!(self.give_way(&superseded.by, inventory.is_none_or(has_more)));
@@ -235,7 +254,33 @@ impl Opener {
             let created = self.create(formed)?;
             Superseded::forget(&cx.settings.data_dir)?;
             claimed::forget(&cx.settings.data_dir)?;
+            conflicts::forget(&cx.settings.data_dir)?;
             Ok(created)
+        })
+    }
+
+    /// Serves nobody until the old cluster proves to be alive, or this node may join the new one.
+    fn stay_barred(self, cx: &Context, own: Own, superseded: Superseded) -> Step<Opened> {
+        let addresses = [own.addresses(cx), vec![superseded.address.clone()]].concat();
+        cx.inquire_with_leaders(addresses, ASK_TIMEOUT).then(cx, |cx, found| {
+            let (settings, dir) = (&cx.settings, &cx.settings.data_dir);
+            match decide(settings, &own, &found) {
+                Verdict::Resume => {
+                    log::info!(target: "store", "the cluster of this node has kept its quorum: the node serves again");
+                    check!(Superseded::forget(dir));
+                }
+                Verdict::Follow(other) => {
+                    check!(Superseded::by(settings, &own, other).followed().write(dir));
+                }
+                _ => {
+                    return sleep(BARRED_PAUSE).then(cx, |cx, ()| match cx.is_cancelled {
+                        true => self.bar(cx, superseded.why_barred(&cx.settings.data_dir)),
+                        false => self.stay_barred(cx, own, superseded),
+                    });
+                }
+            }
+            self.coordinator.unbar();
+            self.resume(cx, true)
         })
     }
 
@@ -314,6 +359,23 @@ fn refuse_empty_start(dir: &Path) -> Result<(), StoreError> {
         newest.name,
         dir.display()
     )))
+}
+
+impl Own {
+    /// The history of a node that does not run yet.
+    pub(super) fn of(files: &Inventory, data_dir: &Path) -> Own {
+        let Inventory { cluster, epoch, members, is_unused, .. } = files.clone();
+        let (files, rivals) = (Some(files.clone()), conflicts::rivals(data_dir, cluster));
+        Own { cluster, epoch, members, is_unused, leader: None, files, rivals }
+    }
+
+    /// Where the members are. The original of this node may still run at its old address; but a
+    /// clone of an only voter is free to serve on its own.
+    fn addresses(&self, cx: &Context) -> Vec<String> {
+        let asks_itself = !self.is_only_voter(&cx.settings);
+        let asked = self.members.iter().filter(|it| asks_itself || it.id != cx.settings.node);
+        asked.map(|member| member.address.to_string()).collect()
+    }
 }
 
 /// Whether the leader has another entry than one of `marks`. An entry that is not applied here may

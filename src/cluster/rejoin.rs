@@ -139,6 +139,14 @@ impl Opener {
             if let Some(leader) = findings.leader(&cx.settings.node, &found) {
                 return self.start_over(cx, &findings, leader);
             }
+            // A leader of its own cluster lifts the bar, as it does without the flag.
+            let leads = |it: &Neighbour| it.info.is_leader && it.info.cluster == findings.cluster;
+            let dir = &cx.settings.data_dir;
+            if found.iter().any(leads) && check!(Superseded::read(dir)).is_some_and(|it| !it.follows) {
+                check!(Superseded::forget(dir));
+                self.coordinator.unbar();
+                return self.resume(cx, true);
+            }
             if until.is_none_or(|until| cx.now < until && findings.expects_leader(&found)) {
                 return sleep(ASK_INTERVAL).then(cx, move |cx, ()| self.seek_leader(cx, findings, until));
             }

@@ -1,5 +1,6 @@
 //! The file `superseded`: this node has met the history that replaces its own. It stays until the
-//! node has joined that one, so that no restart brings the old history back into service.
+//! node has joined that one, or its own cluster proves to be alive, so that no mere restart brings
+//! the old history back into service.
 
 use super::ClusterSettings;
 use super::histories::Own;
@@ -30,12 +31,10 @@ pub(super) struct Superseded {
 }
 
 impl Superseded {
-    /// A read replica follows by itself, because it decides nothing. So does a node that the
-    /// operator has named as a member of the new cluster.
+    /// The node keeps its role, unless the new cluster lists it with another one.
     pub fn by(settings: &ClusterSettings, own: &Own, other: &Neighbour) -> Superseded {
-        let (is_listed, name) = (other.lists(&settings.node), &settings.node.0);
-        let is_replica = match is_listed {
-            true => other.replicas.iter().any(|id| **id == **name),
+        let is_replica = match other.lists(&settings.node) {
+            true => other.replicas.iter().any(|id| **id == *settings.node.0),
             false => own.is_replica(settings),
         };
         Superseded {
@@ -43,10 +42,13 @@ impl Superseded {
             by: other.name(),
             address: other.address.clone(),
             epoch: other.epoch.clone(),
-            // A clone of the recovered node has its id, and must not try to replace it.
-            follows: is_replica || is_listed && other.info.id != **name,
+            follows: false,
             is_replica,
         }
+    }
+
+    pub fn followed(self) -> Superseded {
+        Superseded { follows: true, ..self }
     }
 
     /// The leader of this node's own cluster has other entries than this node.
@@ -56,7 +58,7 @@ impl Superseded {
             "the leader, {}, has another history than this node: one of them was started from a clone or an old copy of its directory",
             leader.name()
         );
-        Superseded { follows: true, ..Superseded::by(settings, own, leader) }
+        Superseded::by(settings, own, leader).followed()
     }
 
     pub fn why_barred(&self, data_dir: &Path) -> String {

@@ -4,7 +4,8 @@
 //! when it has a reason: it has no leader, it has fewer members than its flags suggest, or a node
 //! of another history has called it.
 
-use super::histories::Own;
+use super::conflicts::{self, Conflict, Conflicts};
+use super::histories::{Own, Verdict, decide};
 use super::neighbours::{Neighbour, Question};
 use super::state::ClusterState;
 use super::step::{Context, Step, look_up, read_entry};
@@ -12,7 +13,7 @@ use super::superseded::Superseded;
 use crate::node::NodeHandle;
 use crate::node::epoch::Epoch;
 use crate::telemetry::alarms::Alarm;
-use raft::{Index, Member};
+use raft::{Index, Member, Suffrage};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -63,6 +64,8 @@ impl ClusterState {
             epoch: Epoch::read(&self.settings.data_dir, cluster),
             is_unused: watched.was_unused && members.len() == 1 && !self.holds_writes(),
             leader: node.leader().map(|leader| leader.address),
+            files: None,
+            rivals: conflicts::rivals(&self.settings.data_dir, cluster),
             cluster,
             members,
         })
@@ -82,14 +85,18 @@ pub(super) struct Watch {
     is_first: bool,
     pause: Duration,
     next_survey: Instant,
-    /// The addresses at which the last survey found another history.
-    conflicts: BTreeSet<String>,
+    /// What the last survey found.
+    seen: BTreeSet<String>,
+    /// The conflicts that have an alarm, and those of them that are in the file.
+    raised: Conflicts,
+    saved: Conflicts,
 }
 
 impl Watch {
     pub fn start(cx: &Context) -> Option<Step<()>> {
         let node = cx.watched.get()?.node.clone();
-        let watch = Watch {
+        let saved = conflicts::read(&cx.settings.data_dir, cx.node().cluster());
+        let mut watch = Watch {
             applied: node.shared().facts.applied_at_start,
             logged: Index(node.shared().raft_status().last_log_index),
             node,
@@ -100,8 +107,11 @@ impl Watch {
             is_first: true,
             pause: TICK,
             next_survey: cx.now,
-            conflicts: BTreeSet::new(),
+            seen: BTreeSet::new(),
+            raised: Conflicts::new(),
+            saved: saved.clone(),
         };
+        watch.raise(cx, saved);
         Some(watch.wait(cx))
     }
 
@@ -171,13 +181,15 @@ impl Watch {
     }
 
     fn survey_if_due(mut self, cx: &Context) -> Step<()> {
+        self.forget_cleared(cx);
         let members = cx.node().configuration().members;
+        let known: BTreeSet<_> = self.seen.iter().chain(self.raised.keys()).cloned().collect();
         let is_leaderless = cx.now - self.led_at >= LEADERLESS_TIME_MIN;
         let is_short = members.len() < cx.settings.flags.bootstrap_expect.max(2);
         let seeks = cx.settings.seeks_peers() && (is_short || is_leaderless || self.is_first);
         let mut addresses = std::mem::take(&mut *cx.suspects.lock());
-        let is_news = !addresses.is_subset(&self.conflicts);
-        if !(seeks || is_leaderless || is_news || !self.conflicts.is_empty()) {
+        let is_news = !addresses.is_subset(&self.seen);
+        if !(seeks || is_leaderless || is_news || !known.is_empty()) {
             self.pause = TICK;
             return self.wait(cx);
         }
@@ -186,15 +198,20 @@ impl Watch {
         }
         self.pause = if is_news { TICK } else { PAUSE_MAX.min(2 * self.pause) };
         (self.is_first, self.next_survey) = (false, cx.now + self.pause);
-        addresses.extend(self.conflicts.iter().cloned());
-        let address = |member: &Member| member.address.to_string();
-        addresses.extend(members.iter().filter(|_| is_leaderless).map(address));
+        addresses.extend(known);
+        // Before it removes a member, a leader must hear a quorum.
+        let may_remove =
+            cx.is_leader() && members.iter().any(|it| addresses.contains(&*it.address));
+        let is_asked = |it: &&Member| is_leaderless || may_remove && it.suffrage == Suffrage::Voter;
+        addresses.extend(members.iter().filter(is_asked).map(|it| it.address.to_string()));
         let targets = if seeks { look_up() } else { Step::Done(Ok(Vec::new())) };
         targets.then(cx, move |cx, targets| {
             let mut targets = targets.unwrap_or_default();
             targets.retain(|target| members.iter().all(|member| *member.address != **target));
             cx.inquire_with_leaders(targets, ASK_TIMEOUT).then(cx, move |cx, mut found| {
-                if cx.own_history().is_some_and(|own| own.unites(&cx.settings, &found)) {
+                // Only the nodes that the flags lead to can end an unused cluster.
+                let own = cx.own_history().expect("the node runs");
+                if matches!(decide(&cx.settings, &own, &found), Verdict::Unite) {
                     cx.restart();
                     return Step::Done(());
                 }
@@ -203,37 +220,118 @@ impl Watch {
                     cx,
                     move |cx, more| {
                         found.extend(more);
-                        self.judge(cx, &found, is_leaderless)
+                        self.judge(cx, &found, members, is_leaderless)
                     },
                 )
             })
         })
     }
 
-    fn judge(mut self, cx: &Context, neighbours: &[Neighbour], is_leaderless: bool) -> Step<()> {
+    /// `members`: those from before the survey.
+    fn judge(
+        mut self,
+        cx: &Context,
+        found: &[Neighbour],
+        members: Vec<Member>,
+        is_leaderless: bool,
+    ) -> Step<()> {
         let (own, settings) = (cx.own_history().expect("the node runs"), &cx.settings);
-        if let Some(successor) = own.successor(settings, neighbours).filter(|_| is_leaderless) {
-            return self.leave(cx, &Superseded::by(settings, &own, successor));
-        }
-        let (alarms, before) = (&self.node.shared().alarms, std::mem::take(&mut self.conflicts));
-        for other in neighbours {
-            let Some(text) = own.conflict(settings, other) else { continue };
-            self.conflicts.insert(other.address.clone());
-            // Many conflicts end at once, because the other node gives way.
-            if before.contains(&other.address)
-                && alarms.raise(Alarm::OtherHistory, &other.address, &text)
-            {
-                log::error!(target: "cluster", "{text}");
+        let by = |other| Superseded::by(settings, &own, other);
+        let removal = match decide(settings, &own, found) {
+            Verdict::Follow(it) if is_leaderless => return self.leave(cx, &by(it).followed()),
+            Verdict::Bar(it) if is_leaderless => return self.leave(cx, &by(it)),
+            // An election may still end, and the members have not been asked.
+            Verdict::Follow(it) | Verdict::Bar(it) => {
+                cx.suspect(it.address.clone());
+                return self.wait(cx);
             }
-        }
-        before.difference(&self.conflicts).for_each(|it| alarms.clear(Alarm::OtherHistory, it));
-        if !self.conflicts.is_subset(&before) {
-            (self.pause, self.next_survey) = (TICK, cx.now + 2 * TICK);
-        }
+            Verdict::Remove(member) => remove(cx, member.clone(), members),
+            _ => Step::Done(()),
+        };
+        let unaware = self.note_conflicts(cx, &own, found);
         let notice = Question { is_conflict: true, ..Question::default() };
-        cx.inquire(self.conflicts.iter().cloned().collect(), notice, ASK_TIMEOUT)
+        removal
+            .then(cx, move |cx, ()| cx.inquire(unaware, notice, ASK_TIMEOUT))
             .then(cx, |cx, _| self.wait(cx))
     }
+
+    /// Returns the addresses of the nodes that may not know of their conflict with this one.
+    fn note_conflicts(&mut self, cx: &Context, own: &Own, found: &[Neighbour]) -> Vec<String> {
+        if self.forget_cleared(cx) {
+            return Vec::new();
+        }
+        let (before, mut unaware) = (std::mem::take(&mut self.seen), Vec::new());
+        let mut raised = self.raised.clone();
+        raised.retain(|_, conflict| conflict.lasts);
+        for other in found.iter().filter(|other| other.info.cluster.is_some()) {
+            let (address, earlier) = (&other.address, raised.remove(&other.address));
+            let Some(mut conflict) = Conflict::with(&cx.settings, own, other) else { continue };
+            let earlier = earlier.filter(|it| it.cluster == conflict.cluster);
+            conflict.has_outlived |= earlier.as_ref().is_some_and(|it| it.has_outlived);
+            // Not for ever, or an operator could not clear the alarm there.
+            if earlier.is_none() || other.lists(&cx.settings.node) {
+                unaware.push(address.clone());
+            }
+            // Many conflicts end at once, because the other node gives way. Two leaders do not.
+            let both_lead = conflict.lasts && other.info.is_leader && cx.is_leader();
+            if before.contains(address) || earlier.is_some() || both_lead {
+                raised.insert(address.clone(), conflict);
+            }
+            self.seen.insert(address.clone());
+        }
+        if !self.seen.is_subset(&before) {
+            (self.pause, self.next_survey) = (TICK, cx.now + 2 * TICK);
+        }
+        self.raise(cx, raised);
+        unaware
+    }
+
+    /// Ends the lasting alarms if the operator has deleted their file. Returns whether it did.
+    fn forget_cleared(&mut self, cx: &Context) -> bool {
+        let is_cleared = !self.saved.is_empty() && conflicts::is_deleted(&cx.settings.data_dir);
+        if is_cleared {
+            self.seen.retain(|address| !self.saved.contains_key(address));
+            let others = self.raised.clone().into_iter().filter(|(_, it)| !it.lasts);
+            self.raise(cx, others.collect());
+        }
+        is_cleared
+    }
+
+    /// Makes these the conflicts that have an alarm.
+    fn raise(&mut self, cx: &Context, now: Conflicts) {
+        let lasting: Conflicts = now.clone().into_iter().filter(|(_, it)| it.lasts).collect();
+        if lasting != self.saved {
+            match conflicts::write(&cx.settings.data_dir, cx.node().cluster(), &lasting) {
+                Ok(()) => self.saved = lasting,
+                Err(error) => log::warn!(target: "cluster", "the alarm cannot be saved: {error}"),
+            }
+        }
+        let alarms = &self.node.shared().alarms;
+        let ended = self.raised.keys().filter(|address| !now.contains_key(*address));
+        ended.for_each(|address| alarms.clear(Alarm::OtherHistory, address));
+        for (address, Conflict { alarm, .. }) in &now {
+            if alarms.raise(Alarm::OtherHistory, address, alarm) {
+                log::error!(target: "cluster", "{alarm}");
+            }
+        }
+        self.raised = now;
+    }
+}
+
+/// Removes a member that answers from a successor. That commit proves to every later start that the
+/// quorum has outlived the recovery. If it fails, the next survey tries again.
+fn remove(cx: &Context, member: Member, surveyed: Vec<Member>) -> Step<()> {
+    let deadline = cx.now + ASK_TIMEOUT;
+    let removal = cx.exclusively(deadline, move |cx| {
+        // The node may have joined again since it answered.
+        if cx.node().configuration().members != surveyed {
+            return Step::Done(Ok(()));
+        }
+        let Member { id, address, .. } = member;
+        log::warn!(target: "cluster", "removing node {id} at {address}, which now belongs to a cluster that was recovered or restored from this one");
+        cx.remove_member(id, deadline)
+    });
+    removal.map(cx, |_, _| ())
 }
 
 /// Every member must be able to name the ancestors of its cluster, not only its founder.

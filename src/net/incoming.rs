@@ -5,7 +5,7 @@
 use super::answers::AnswerQueue;
 use super::builds::LEVEL_BITS;
 use super::bulk_in::BulkReceiver;
-use super::call::{Call, CallAnswer, CallFailure, FailureKind};
+use super::call::{Call, CallAnswer, CallFailure, FailureKind, refused};
 use super::codec::decode_call;
 use super::error::{Cause, ConnectionError, Refusal};
 use super::features::{self, PACED, TIMED};
@@ -591,12 +591,18 @@ impl Connection {
                 Some(failure) => reply.send(CallAnswer::Failed(failure)),
                 None => {
                     count_call(&call.call);
-                    // The connection may be from before its node knew its incarnation.
+                    // The connection may be from before its node knew its incarnation. The
+                    // handshake then could not tell a member that moves from its clone.
                     if let Call::Join(join) = &call.call
                         && *join.id == *hello.node_id.0
                         && frame.cluster.is_some()
                         && frame.cluster == shared.cluster()
                     {
+                        let named = Hello { incarnation: join.incarnation, ..hello.clone() };
+                        if let Err(refusal) = self.name(&named, true) {
+                            reply.send(refused(&refusal.to_string()));
+                            continue;
+                        }
                         self.service.heard_of(hello.node_id.clone(), join.incarnation, &address);
                     }
                     self.service.call(Some(hello.node_id.clone()), call, reply);

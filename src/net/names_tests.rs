@@ -1,7 +1,7 @@
 //! Two processes that claim to be one node, on real sockets. Every time in [`RivalTimes`] is either
 //! zero or endless here, so the order of events alone decides.
 
-use super::call::{Call, CallWithCredentials};
+use super::call::{Call, CallAnswer, CallWithCredentials, JoinRequest};
 use super::frame::{self, FrameKind, FrameReader};
 use super::handshake::{Hello, Lane};
 use super::names::RivalTimes;
@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 const CLUSTER: ClusterId = ClusterId(7);
+const IDENTITY: NetIdentity = NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) };
 const SOON: Duration = Duration::from_secs(60);
 const ENDLESS: Duration = Duration::from_secs(3600);
 /// No process is replaced because it is slow or silent.
@@ -35,7 +36,9 @@ impl Service for LastRound {
 
     fn disconnected(&self, _: NodeId) {}
 
-    fn call(&self, _: Option<NodeId>, _: CallWithCredentials, _: AnswerSender) {}
+    fn call(&self, _: Option<NodeId>, _: CallWithCredentials, reply: AnswerSender) {
+        reply.send(CallAnswer::Done);
+    }
 
     fn snapshot(
         &self,
@@ -64,6 +67,13 @@ impl Process {
     }
 
     fn start_at(id: &str, listener: TcpListener, times: RivalTimes) -> Process {
+        let process = Process::starting(id, listener, times);
+        process.handle.identify(IDENTITY);
+        process
+    }
+
+    /// It has not opened its log yet.
+    fn starting(id: &str, listener: TcpListener, times: RivalTimes) -> Process {
         let address = listener.local_addr().expect("it is bound").to_string();
         let options = NetOptions {
             connect_timeout: SOON,
@@ -78,7 +88,6 @@ impl Process {
         let last_round = Arc::new(LastRound::default());
         let net = Net::start_with(vec![listener], state, last_round.clone()).expect("it starts");
         let handle = net.handle();
-        handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
         Process { net, handle, peer: (NodeId(id.into()), address), last_round }
     }
 
@@ -182,6 +191,23 @@ fn a_clone_that_connects_first_is_refused_while_the_original_answers_at_its_addr
     // Nothing listens at the old address any more: the node has moved.
     assert_eq!(original.net.stop(), 0);
     clone.is_heard_by(&b, 2);
+}
+
+#[test]
+fn a_clone_cannot_move_its_member_over_a_connection_from_before_it_opened_its_log() {
+    let [b, original] = ["b", "a"].map(|id| Process::start(id, PATIENT));
+    b.handle.set_peers(std::slice::from_ref(&original.peer));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let clone = Process::starting("a", listener, PATIENT);
+    let ask = |call: Call| clone.handle.call_wait(&b.peer.1, call, SOON);
+    assert_eq!(ask(Call::Meta), Ok(CallAnswer::Done));
+    clone.handle.identify(IDENTITY);
+    let (id, address, incarnation) = ("a".to_owned(), clone.peer.1.clone(), IDENTITY.incarnation);
+    let join = Call::Join(JoinRequest { id, address, incarnation, voter: true, has_log: true });
+    let answer = format!("{:?}", ask(join.clone()));
+    assert!(answer.contains("two processes run as node a"), "{answer}");
+    assert_eq!(original.net.stop(), 0);
+    assert_eq!(ask(join), Ok(CallAnswer::Done));
 }
 
 #[test]

@@ -33,13 +33,17 @@ const BLIND_SKIP: u64 = 1 << 36;
 /// Cluster ids, each with the last index that its successor knows of.
 pub(crate) type Ancestors = BTreeMap<String, u64>;
 
+/// Cluster ids, each with the point where its successor left it: the index, and also the term if
+/// that entry may not have been committed.
+pub(crate) type Forks = BTreeMap<String, (u64, Option<u64>)>;
+
 /// How a cluster relates to an epoch that may be its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Descent {
     Unrelated,
     /// It is an ancestor, and its successor knows of all its writes.
     Complete,
-    /// It is an ancestor, and has writes that its successor lacks.
+    /// It is an ancestor, and may have writes that its successor lacks.
     Forked,
 }
 
@@ -58,6 +62,8 @@ pub(crate) struct Epoch {
     pub cluster: ClusterId,
     /// Empty: it was restored from a file that names no cluster.
     pub ancestors: Ancestors,
+    /// What it is proven to hold of its ancestors. After a restore, their backups may go further.
+    pub forks: Forks,
     pub cause: Cause,
 }
 
@@ -86,16 +92,24 @@ impl Epoch {
         start: LogId,
         earlier: Option<Epoch>,
     ) -> Epoch {
-        let mut ancestors = earlier.map(|earlier| earlier.ancestors).unwrap_or_default();
+        let (mut ancestors, mut forks) =
+            earlier.map(|it| (it.ancestors, it.forks)).unwrap_or_default();
         let fork = ancestors.remove(&parent.to_string()).unwrap_or(fork.0);
         // Indexes rise from each epoch to the next.
         while ancestors.len() >= ANCESTORS_MAX {
             let oldest = ancestors.iter().min_by_key(|(_, index)| **index);
             let oldest = oldest.expect("there are many").0.clone();
             ancestors.remove(&oldest);
+            forks.remove(&oldest);
         }
         ancestors.insert(parent.to_string(), fork);
-        Epoch { cluster, ancestors, cause: Cause::Recovery { parent, start, is_pending: false } }
+        forks.entry(parent.to_string()).or_insert((fork, Some(start.term.0)));
+        Epoch {
+            cluster,
+            ancestors,
+            forks,
+            cause: Cause::Recovery { parent, start, is_pending: false },
+        }
     }
 
     /// Whether an operator's command began it.
@@ -104,26 +118,26 @@ impl Epoch {
     }
 
     pub fn descent(&self, cluster: ClusterId, last_write: LogId) -> Descent {
-        let descent = descent(&self.ancestors, &cluster.to_string(), last_write.index.0);
-        match self.cause {
-            // The survivor's log may end in entries that a later leader has replaced.
-            Cause::Recovery { parent, start, .. }
-                if parent == cluster && last_write.term > start.term =>
-            {
-                Descent::Forked
-            }
-            _ => descent,
+        // A survivor's log may end in entries that a later leader has replaced.
+        let holds = |(index, term): &(u64, Option<u64>)| {
+            last_write.index.0 <= *index && term.is_none_or(|term| last_write.term.0 <= term)
+        };
+        match self.forks.get(&cluster.to_string()) {
+            _ if !self.descends_from(cluster) => Descent::Unrelated,
+            Some(fork) if holds(fork) => Descent::Complete,
+            _ => Descent::Forked,
         }
     }
 
     pub fn descends_from(&self, cluster: ClusterId) -> bool {
-        self.descent(cluster, LogId::default()) != Descent::Unrelated
+        self.ancestors.contains_key(&cluster.to_string())
     }
 
     /// Readers ignore keys that they do not know.
     pub fn to_json(&self) -> Value {
         let mut value =
             json!({"format": 1, "cluster": self.cluster.to_string(), "replaces": self.ancestors});
+        value["forks"] = json!(self.forks);
         match self.cause {
             Cause::Restore => {}
             Cause::AutoRestore => value["automatic"] = json!(true),
@@ -149,8 +163,15 @@ impl Epoch {
                 is_pending: recovery["pending"] == true,
             },
         };
-        let ancestors = serde_json::from_value(value["replaces"].clone()).ok()?;
-        Some(Epoch { cluster: parse_cluster(&value["cluster"])?, ancestors, cause })
+        let ancestors: Ancestors = serde_json::from_value(value["replaces"].clone()).ok()?;
+        let mut forks: Forks = serde_json::from_value(value["forks"].clone()).unwrap_or_default();
+        // Release 0.3 recorded the fork only for a recovery.
+        if let Cause::Recovery { parent, start, .. } = cause
+            && let Some(index) = ancestors.get(&parent.to_string())
+        {
+            forks.entry(parent.to_string()).or_insert((*index, Some(start.term.0)));
+        }
+        Some(Epoch { cluster: parse_cluster(&value["cluster"])?, ancestors, forks, cause })
     }
 
     /// Durable on return.
@@ -307,6 +328,20 @@ mod tests {
             let epoch = Epoch { cause, ..epoch.clone() };
             assert_eq!(Epoch::from_json(&epoch.to_json()), Some(epoch));
         }
+    }
+
+    #[test]
+    fn only_a_recorded_fork_proves_that_a_successor_holds_a_write() {
+        let old = ClusterId(1).to_string();
+        let descents = |key: &str, value: Value| {
+            let file = json!({"cluster": "2", "replaces": {&old: 90}, key: value});
+            let epoch = Epoch::from_json(&file).unwrap();
+            [50, 51, 91].map(|it| epoch.descent(ClusterId(1), at(3, it)) == Descent::Complete)
+        };
+        assert_eq!(descents("forks", json!({&old: [50, null]})), [true, false, false]);
+        assert_eq!(descents("format", json!(1)), [false; 3], "a restore by release 0.3");
+        let recovery = json!({"parent": old, "term": 3, "index": 90});
+        assert_eq!(descents("recovered", recovery), [true, true, false]);
     }
 
     #[test]

@@ -52,6 +52,7 @@ impl Image {
     pub fn write_to(&self, dir: &Path) {
         fs::create_dir_all(dir.join("raft")).unwrap();
         for (name, bytes) in &self.0 {
+            fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
             fs::write(dir.join(name), bytes).unwrap();
         }
     }

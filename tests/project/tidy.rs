@@ -48,6 +48,7 @@ const MACHINES: &[&str] = &[
     "src/cluster/bootstrap",
     "src/cluster/bootstrap_state",
     "src/cluster/claimed",
+    "src/cluster/conflicts",
     "src/cluster/form",
     "src/cluster/histories",
     "src/cluster/join",

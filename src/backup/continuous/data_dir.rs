@@ -12,6 +12,7 @@ use crate::db::load::{LoadSource, Staging, Upload};
 use crate::db::{Item, Writer, WriterOptions, extensions};
 use crate::node::applier_thread::now_us;
 use crate::node::database::Database;
+use crate::node::epoch::{Cause, Epoch, Forks};
 use crate::node::open::{DATABASE_FILE, WAL_DIR, create_durably};
 use crate::sys::random;
 use raft::disk::FsDisk;
@@ -90,7 +91,13 @@ impl Target {
 
     /// Makes the database the beginning of a new cluster, whose only member is the node that is
     /// started here first. Durable on return.
-    pub fn finish(self, mut database: Database, origin: &Origin) -> Result<(), BackupError> {
+    /// `forks`: how far the database is known to hold the old history.
+    pub fn finish(
+        self,
+        mut database: Database,
+        origin: &Origin,
+        forks: Forks,
+    ) -> Result<(), BackupError> {
         let on_disk = "the restored files cannot be kept";
         let cluster = ClusterId(random::u128().context(on_disk)?);
         let applied = database.begin_cluster(cluster).map_err(fatal)?;
@@ -101,7 +108,7 @@ impl Target {
             .context("the raft log cannot be created")?;
         let keep = || {
             File::open(work.join(DATABASE_FILE))?.sync_all()?;
-            origin.write(&work, cluster)?;
+            Epoch { forks, ..origin.epoch(cluster, Cause::Restore) }.write(&work)?;
             for name in [ORIGIN_FILE, WAL_DIR, DATABASE_FILE] {
                 std::fs::rename(work.join(name), self.dir.join(name))?;
             }

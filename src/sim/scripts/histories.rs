@@ -5,10 +5,13 @@ use crate::command::Action;
 use crate::coordinator::Level;
 use crate::node::diverged_database;
 use crate::node::epoch::{Cause, Epoch};
+use crate::node::open::WAL_DIR;
+use crate::sim::client::options;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
 use crate::telemetry::alarms::Alarm;
 use raft::{ClusterId, NodeId};
+use std::sync::atomic::Ordering;
 
 /// One voter and one read replica, with one row in the table `t`.
 fn pair() -> World {
@@ -62,8 +65,12 @@ impl World {
             let (node, leader) = (world.node(at)?, world.node(leader)?);
             let is_member =
                 leader.members().iter().any(|it| it.incarnation == world.hosts[at].incarnation);
-            (is_member && node.known_leader().is_some() && node.applied() == leader.applied())
-                .then_some(())
+            let is_caught_up = node.shared().applier.caught_up.load(Ordering::Acquire);
+            (is_member
+                && is_caught_up
+                && node.known_leader().is_some()
+                && node.applied() == leader.applied())
+            .then_some(())
         });
     }
 
@@ -123,6 +130,171 @@ fn an_old_cluster_with_a_leader_goes_on_and_both_sides_raise_an_alarm() {
     (0..2).for_each(|at| world.restart_with(at, &["-rejoin", "-join=n2:4002"]));
     assert_rows(&mut world, &[1, 3]);
     assert!(world.has_kept_writes(0) && world.has_kept_writes(1));
+    world.assert_calm();
+}
+
+/// Three voters and two read replicas. The replica `n3` is recovered by mistake, while the hosts in
+/// `away` are down, and the voters write the row 2.
+fn mistaken_promotion(away: &[usize]) -> World {
+    let mut world = World::new(1, Setup { replicas: 2, ..Setup::voters(3) });
+    world.write(0, "CREATE TABLE t AS SELECT 1 AS x");
+    world.assert_equal_replicas();
+    away.iter().chain(&[3]).for_each(|at| world.kill(*at));
+    world.hosts[3].flags.clear();
+    world.recover_alone(3);
+    world.until("the removal", |world| (world.node(0)?.members().len() == 4).then_some(()));
+    world.write(0, "INSERT INTO t VALUES(2)");
+    world.run_for(secs(10));
+    world
+}
+
+#[test]
+fn a_quorum_that_has_outlived_a_recovery_serves_after_every_restart() {
+    for away in [&[][..], &[2, 4]] {
+        let mut world = mistaken_promotion(away);
+        (0..5).for_each(|at| world.kill(at));
+        for at in [3, 4, 2, 1, 0] {
+            world.start(at);
+            world.run_for(secs(15));
+            assert_eq!(world.alarm(at, Alarm::Barred), None, "n{at}");
+        }
+        [0, 1, 2, 4].into_iter().for_each(|at| assert_eq!(world.rows(at), [1, 2], "n{at}"));
+    }
+}
+
+#[test]
+fn the_alarm_about_a_successor_lasts_until_it_has_joined_or_the_operator_clears_it() {
+    for joins in [true, false] {
+        let mut world = mistaken_promotion(&[]);
+        let leader = (0..3).find(|at| world.node(*at).unwrap().is_leader()).unwrap();
+        world.isolate(&[3]);
+        for at in [leader, 3] {
+            world.restart(at);
+            world.run_for(secs(30));
+            assert!(world.alarm(at, Alarm::OtherHistory).unwrap().ends_with("other-history"));
+        }
+        world.network.heal();
+        if joins {
+            world.lose_disk(3);
+            world.restart_with(3, &["-join=n0:4002", "-raft-non-voter"]);
+        } else {
+            for at in 0..4 {
+                world.run_for(secs(30));
+                if world.alarm(at, Alarm::OtherHistory).is_some() {
+                    std::fs::remove_file(world.hosts[at].dir.join("other-history")).unwrap();
+                }
+            }
+        }
+        world.assert_calm();
+    }
+}
+
+#[test]
+fn a_barred_voter_serves_again_when_the_recovery_is_called_off() {
+    for flags in [&[][..], &["-rejoin", "-join=n1:4002"]] {
+        let mut world = World::new(1, Setup { replicas: 1, ..Setup::voters(3) });
+        world.write(0, "CREATE TABLE t AS SELECT 1 AS x");
+        world.assert_equal_replicas();
+        (0..4).for_each(|at| world.kill(at));
+        world.recover_alone(3);
+        world.start(0);
+        world.await_alarm(0, Alarm::Barred);
+        world.kill(3);
+        world.restart_with(0, flags);
+        world.await_alarm(0, Alarm::Barred);
+        (1..3).for_each(|at| world.start(at));
+        world.assert_calm();
+        assert_eq!(world.rows(0), [1]);
+    }
+}
+
+#[test]
+fn the_original_serves_again_after_its_replica_has_followed_a_copy() {
+    let mut world = pair();
+    world.stop(0);
+    let original = world.hosts[0].image();
+    world.recover_alone(0);
+    world.write(0, "DELETE FROM t");
+    assert_rows(&mut world, &[]);
+    world.run_for(secs(5));
+    world.stop(0);
+    world.hosts[0].put_image(&original);
+    world.start(0);
+    (0..2).for_each(|at| drop(world.await_alarm(at, Alarm::OtherHistory)));
+    assert_eq!(world.rows(0), [1]);
+}
+
+#[test]
+fn a_listed_voter_without_the_file_joins_only_if_it_loses_no_write() {
+    for has_more in [false, true] {
+        let mut world = World::new(1, Setup::voters(5));
+        world.write(0, "CREATE TABLE t AS SELECT 1 AS x");
+        world.assert_equal_replicas();
+        (0..2).for_each(|at| world.kill(at));
+        if has_more {
+            let leader = world.await_leader();
+            world.write(leader, "INSERT INTO t VALUES(2)");
+        }
+        (2..5).for_each(|at| world.kill(at));
+        (0..2).for_each(|at| world.put_peers_file(at, &[0, 1, 2]));
+        (0..2).for_each(|at| world.start(at));
+        world.await_leader();
+        world.start(2);
+        world.run_for(secs(30));
+        assert_eq!(world.alarm(2, Alarm::Barred).is_some(), has_more);
+        assert_eq!(world.cluster_of(2) == world.cluster_of(0), !has_more);
+        assert!(!world.has_kept_writes(2));
+    }
+}
+
+#[test]
+fn clones_of_all_voters_stay_out_even_while_their_originals_restart() {
+    let mut world = World::empty(1, Setup { replicas: 3, ..Setup::voters(3) });
+    (0..3).for_each(|at| world.start(at));
+    let leader = world.await_leader();
+    world.write(leader, "CREATE TABLE t AS SELECT 1 AS x");
+    let members = world.node(leader).unwrap().members();
+    for at in 0..3 {
+        world.stop(at);
+        let image = world.hosts[at].image();
+        world.start(at);
+        world.run_for(secs(10));
+        world.hosts[at + 3].put_image(&image);
+        world.hosts[at + 3].id = world.hosts[at].id.clone();
+    }
+    (3..6).for_each(|at| world.restart_with(at, &[&format!("-join=n{}:4002", 3 + (at + 1) % 3)]));
+    (3..6).for_each(|at| assert!(world.await_alarm(at, Alarm::Barred).contains("two processes")));
+    world.await_alarm(0, Alarm::TwoProcesses);
+    world.run_for(secs(121));
+    assert_eq!(world.alarm(0, Alarm::TwoProcesses), None);
+    (0..3).for_each(|at| world.kill(at));
+    world.run_for(secs(30));
+    (0..3).for_each(|at| world.start(at));
+    let leader = world.await_leader();
+    assert_eq!((world.nodes().count(), world.node(leader).unwrap().members()), (3, members));
+}
+
+#[test]
+fn a_node_that_has_set_its_data_aside_serves_no_empty_database() {
+    let mut world = pair();
+    world.lose_disk(1);
+    world.isolate(&[1]);
+    let start_with = |world: &mut World, flags: &[&str]| {
+        world.kill(1);
+        world.hosts[1].files.0.insert(format!("overtaken-1/{WAL_DIR}/LOCK").into(), Vec::new());
+        world.restart_with(1, flags);
+    };
+    start_with(&mut world, &["-bootstrap-expect=1", "-join=n1:4002"]);
+    world.run_for(secs(60));
+    assert!(world.node(1).is_none());
+    world.network.heal();
+    start_with(&mut world, &["-join=n0:4002", "-raft-non-voter"]);
+    world.until("it to join", |world| world.node(1).map(drop));
+    world.isolate(&[1]);
+    let read = world.query(1, "SELECT count(*) FROM sqlite_schema", options(Level::None));
+    assert!(world.wait(read).is_err());
+    world.network.heal();
+    assert_rows(&mut world, &[1]);
     world.assert_calm();
 }
 
@@ -213,7 +385,12 @@ fn a_replica_follows_its_restored_voter_even_if_the_backup_names_no_cluster() {
         world.lose_disk(0);
         world.restart_with(0, &[]);
         world.await_lead(0);
-        let epoch = Epoch { cluster: world.cluster_of(0).unwrap(), ancestors: [].into(), cause };
+        let epoch = Epoch {
+            cluster: world.cluster_of(0).unwrap(),
+            ancestors: [].into(),
+            forks: [].into(),
+            cause,
+        };
         epoch.write(&world.hosts[0].dir).unwrap();
         world.write(0, "CREATE TABLE t AS SELECT 7 AS x");
         world.network.heal();
@@ -248,7 +425,9 @@ fn a_node_that_restored_by_itself_does_not_outvote_the_old_voters() {
     world.start(0);
     world.await_lead(0);
     let (cluster, ancestors) = (world.cluster_of(0).unwrap(), [(old.to_string(), 9)].into());
-    Epoch { cluster, ancestors, cause: Cause::AutoRestore }.write(&world.hosts[0].dir).unwrap();
+    Epoch { cluster, ancestors, forks: [].into(), cause: Cause::AutoRestore }
+        .write(&world.hosts[0].dir)
+        .unwrap();
     world.write(0, "CREATE TABLE t AS SELECT 7 AS x");
     (1..3).for_each(|at| world.start(at));
     world.await_alarm(0, Alarm::Barred);

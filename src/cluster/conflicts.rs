@@ -1,0 +1,119 @@
+//! The other histories that a running node has met, for the alarm `other_history`.
+//!
+//! A cluster and its successor soon share no member, and would not meet again after a restart. So
+//! those conflicts are kept in the file `other-history`. They last while the other node is silent,
+//! because it may be serving behind a partition.
+
+use super::ClusterSettings;
+use super::histories::Own;
+use super::neighbours::Neighbour;
+use crate::node::epoch::{Epoch, parse_cluster};
+use crate::sys::durable;
+use raft::ClusterId;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+const FILE: &str = "other-history";
+const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// By the address of the other node.
+pub(super) type Conflicts = BTreeMap<String, Conflict>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Conflict {
+    pub cluster: ClusterId,
+    pub alarm: String,
+    /// One of the two clusters is a successor of the other.
+    pub lasts: bool,
+    /// The older cluster had a leader beside its successor. A node of the successor believes that
+    /// only if that leader no longer lists it.
+    pub has_outlived: bool,
+}
+
+impl Conflict {
+    /// `None`: `other` has no other history.
+    pub fn with(settings: &ClusterSettings, own: &Own, other: &Neighbour) -> Option<Conflict> {
+        let cluster = other.info.cluster.filter(|_| own.is_foreign(settings, other))?;
+        let (here, there) = (&settings.address, &other.address);
+        let is_ancestor =
+            own.descends_from(cluster) && own.epoch.as_ref().is_some_and(Epoch::is_decided);
+        let lasts = is_ancestor || other.succeeds(own.cluster);
+        let cause = match lasts {
+            _ if is_ancestor => {
+                "it belongs to the cluster that this one was recovered or restored from"
+            }
+            true => "it was recovered or restored from this cluster",
+            _ if cluster == own.cluster => {
+                "one of the two runs on a clone or an old copy of a data directory"
+            }
+            false => "the two belong to different clusters",
+        };
+        let remedy = if lasts {
+            let (new, old) = if is_ancestor { (here, there) } else { (there, here) };
+            format!(
+                "To go on with the new cluster, stop all nodes of the old one, and start them with -rejoin -join {new}, which sets \
+                 their data aside (only -rejoin with -disco-mode). To go on with the old cluster, start the nodes of the new one with \
+                 -rejoin -join {old}. If that node is gone for good, or both are to stay, delete {}",
+                settings.data_dir.join(FILE).display()
+            )
+        } else {
+            "Decide which database to keep. Then stop the nodes with the other one, move their directories away, and start each with \
+             -join and a -node-id of its own. If both are to stay, take each out of the other's members and -join addresses"
+                .to_owned()
+        };
+        let alarm =
+            format!("{} has another history of the database: {cause}. {remedy}", other.name());
+        let has_outlived = match is_ancestor {
+            true => {
+                other.info.is_leader && !other.voters.is_empty() && !other.lists(&settings.node)
+            }
+            false => lasts && own.leader.is_some(),
+        };
+        Some(Conflict { cluster, alarm, lasts, has_outlived })
+    }
+}
+
+/// The lasting conflicts of the cluster `own`. A damaged file counts as none.
+pub(super) fn read(data_dir: &Path, own: ClusterId) -> Conflicts {
+    let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
+    let value: Value = serde_json::from_str(&text).unwrap_or_default();
+    let nodes = value["nodes"].as_array().filter(|_| parse_cluster(&value["cluster"]) == Some(own));
+    let parse = |node: &Value| {
+        let (cluster, alarm) = (parse_cluster(&node["cluster"])?, node["alarm"].as_str()?.into());
+        let has_outlived = node["outlived"] == true;
+        Some((
+            node["address"].as_str()?.into(),
+            Conflict { cluster, alarm, lasts: true, has_outlived },
+        ))
+    };
+    nodes.into_iter().flatten().filter_map(parse).collect()
+}
+
+/// The clusters in the file that have run beside `own`, while the older of the two had a leader.
+pub(super) fn rivals(data_dir: &Path, own: ClusterId) -> Vec<ClusterId> {
+    read(data_dir, own).values().filter(|it| it.has_outlived).map(|it| it.cluster).collect()
+}
+
+/// Durable on return.
+pub(super) fn write(data_dir: &Path, own: ClusterId, conflicts: &Conflicts) -> io::Result<()> {
+    if conflicts.is_empty() {
+        return forget(data_dir);
+    }
+    let node = |(address, it): (&String, &Conflict)| {
+        let (cluster, outlived) = (it.cluster.to_string(), it.has_outlived);
+        json!({"address": address, "cluster": cluster, "alarm": it.alarm, "outlived": outlived})
+    };
+    let nodes: Vec<Value> = conflicts.iter().map(node).collect();
+    let text = json!({"format": 1, "cluster": own.to_string(), "nodes": nodes});
+    durable::replace(data_dir, FILE, text.to_string().as_bytes())
+}
+
+pub(super) fn forget(data_dir: &Path) -> io::Result<()> {
+    durable::remove(data_dir, FILE)
+}
+
+pub(super) fn is_deleted(data_dir: &Path) -> bool {
+    matches!(data_dir.join(FILE).try_exists(), Ok(false))
+}
