@@ -3,17 +3,8 @@
 
 use crate::db::policy::pragma;
 use crate::db::policy::settings::{FLAGS, PragmaSetting};
-use crate::db::tokens::{self, Token, Tokens};
+use crate::db::tokens::{Token, Tokens};
 use std::collections::BTreeMap;
-
-/// A query is the same without these, unless it asks for their value.
-const OF_WRITES: [&str; 5] = [
-    "analysis_limit",
-    "defer_foreign_keys",
-    "foreign_keys",
-    "legacy_alter_table",
-    "recursive_triggers",
-];
 
 /// The setting and its value, if the text is exactly one PRAGMA that sets something that holds.
 pub fn assignment(sql: &str) -> Option<(PragmaSetting, i64)> {
@@ -65,7 +56,7 @@ impl Pragmas {
     }
 
     pub fn affect_read(&self, sql: &str) -> bool {
-        self.0.keys().any(|name| !OF_WRITES.contains(name) || tokens::mentions(sql, name))
+        self.0.keys().filter_map(|name| PragmaSetting::named(name)).any(|it| it.affects_read(sql))
     }
 
     /// The SQL string to send first in a request.

@@ -3,6 +3,8 @@
 //!
 //! This module only holds the data; `apply::applier` applies them.
 
+use crate::db::tokens;
+
 /// What a PRAGMA sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PragmaSetting {
@@ -34,6 +36,22 @@ impl PragmaSetting {
             "defer_foreign_keys" => Some(PragmaSetting::DeferForeignKeys),
             "analysis_limit" => Some(PragmaSetting::AnalysisLimit),
             _ => FLAGS.iter().position(|(flag, _)| *flag == name).map(PragmaSetting::Flag),
+        }
+    }
+
+    /// Whether its value may change what this read answers. A read sees the settings for writes
+    /// only in its plan, in a check, or by their names.
+    pub(crate) fn affects_read(self, sql: &str) -> bool {
+        let mentions = |word: &str| tokens::mentions(sql, word);
+        match self.name() {
+            name @ ("foreign_keys" | "defer_foreign_keys") => mentions(name),
+            name @ ("analysis_limit"
+            | "ignore_check_constraints"
+            | "legacy_alter_table"
+            | "recursive_triggers") => {
+                [name, "explain", "integrity_check", "quick_check"].into_iter().any(mentions)
+            }
+            _ => true,
         }
     }
 

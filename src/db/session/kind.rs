@@ -4,7 +4,7 @@
 
 use crate::command::{SessionState, Step};
 use crate::db::policy::pragma::{self, Rule};
-use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
+use crate::db::policy::settings::{FLAGS, PragmaSetting, PragmaSettings};
 use crate::db::tokens::{self, Token, Tokens};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,16 +91,10 @@ impl Kind {
 /// Whether the PRAGMAs of a session may change what this read answers. Then it needs a layer, where
 /// the limits and refusals of writes apply.
 pub(crate) fn depends_on_pragmas(sql: &str, state: &SessionState) -> bool {
-    /// They are usually 0. A read sees them only in its plan, in a check, or by their names.
-    const OF_WRITES: [&str; 4] =
-        ["analysis_limit", "ignore_check_constraints", "legacy_alter_table", "recursive_triggers"];
-    if !state.has_unusual_pragmas() {
-        return false;
-    }
-    let of_writes = OF_WRITES.into_iter().filter_map(PragmaSetting::named);
-    let others = of_writes.fold(PragmaSettings::decode(state.pragmas), |all, it| all.with(it, 0));
-    let mut words = OF_WRITES.iter().chain(&["explain", "integrity_check", "quick_check"]);
-    others.unusual != 0 || words.any(|word| tokens::mentions(sql, word))
+    let PragmaSettings { unusual, analysis_limit, .. } = PragmaSettings::decode(state.pragmas);
+    let flags = (0..FLAGS.len()).filter(|number| unusual >> number & 1 != 0);
+    let limit = (analysis_limit != 0).then_some(PragmaSetting::AnalysisLimit);
+    flags.map(PragmaSetting::Flag).chain(limit).any(|it| it.affects_read(sql))
 }
 
 /// Whether one of the steps only reads.
