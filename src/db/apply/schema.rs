@@ -30,8 +30,6 @@ pub struct StatementInfo {
     /// The statement must not run, for this reason.
     pub refusal: Option<&'static str>,
     pub noticed: Noticed,
-    /// The text contains `changes`. It matters up to feature level 4.
-    pub mentions_changes: bool,
     /// In a request, its rows describe the node: its file, its settings or its query plans.
     pub is_local: bool,
     /// The PRAGMAs under which it was compiled.

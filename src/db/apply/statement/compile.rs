@@ -133,6 +133,5 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
         ddl,
         refusal: if ddl { authorizer::ddl_refusal(statement.sql()) } else { None },
         noticed,
-        mentions_changes: tokens::mentions(statement.sql(), "changes"),
     }
 }

@@ -10,7 +10,7 @@ use crate::db::apply::{maintenance, rowids};
 use crate::db::fatal::Fatal;
 use crate::db::policy::{context, shadow};
 use crate::db::sqlite::{Connection, SqliteError, code};
-use crate::db::table_info;
+use crate::db::{table_info, tokens};
 
 const TEXT_SAME_NAMES: &str = "too many columns of the same name: give them names";
 
@@ -166,7 +166,9 @@ impl Legacy<'_, '_> {
 
     fn run_once(&mut self) -> Result<Ran, Fatal> {
         let meta = self.compiled.meta;
-        if meta.mentions_changes && !self.core.db.observers.counters.uses_changes {
+        if !self.core.db.observers.counters.uses_changes
+            && tokens::mentions(self.compiled.statement.sql(), "changes")
+        {
             self.core.db.observers.counters.uses_changes = true;
             if self.begins_without_changes() && !self.core.db.connection.is_autocommit() {
                 self.core.db.reset_changes()?;
