@@ -144,11 +144,6 @@ impl SessionState {
         SessionState { is_native: true, ..SessionState::new(None) }
     }
 
-    /// A PRAGMA other than `foreign_keys` is set. It may change what a read answers.
-    pub(crate) fn has_unusual_pragmas(&self) -> bool {
-        self.pragmas[1..] != [0; 3]
-    }
-
     pub fn encode(self) -> [u8; SessionState::BYTES] {
         let mut bytes = [0; SessionState::BYTES];
         bytes[..8].copy_from_slice(&self.last_insert_rowid.to_le_bytes());
@@ -221,8 +216,9 @@ impl Observed {
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchResult {
     /// `None`: the step was skipped. If there are fewer results than steps, nothing remains of the
-    /// other steps, and the session must run them again. An interactive transaction has one
-    /// result: that of its COMMIT.
+    /// other steps, and the session must run them again. If there is one more, it is the error with
+    /// which the session's open transaction was aborted. An interactive transaction has one result:
+    /// that of its COMMIT.
     pub steps: Vec<Option<StepResult>>,
     /// After the last of them.
     pub state: SessionState,

@@ -70,6 +70,70 @@ fn a_script_that_fails_leaves_its_transaction_open() {
     assert_eq!(server.node.number("SELECT sum(a) FROM t"), 1 + 4 + 8);
 }
 
+/// The first value or the error of each step.
+fn batch(stream: &mut Stream, steps: &[&str]) -> Vec<String> {
+    let steps: Vec<_> = steps.iter().map(|sql| json!({"stmt": {"sql": sql}})).collect();
+    let answer = stream.send(json!([{"type": "batch", "batch": {"steps": steps}}]));
+    let result = &answer[0]["response"]["result"];
+    let text = |at: usize| {
+        let value = result["step_results"][at]["rows"][0][0]["value"].as_str();
+        value.or(result["step_errors"][at]["message"].as_str()).unwrap_or("").to_owned()
+    };
+    (0..steps.len()).map(text).collect()
+}
+
+#[test]
+fn temporary_tables_and_counters_outlast_a_rollback_in_their_batch() {
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    let (scratch, fails) =
+        ("CREATE TEMP TABLE s AS SELECT 1 a", "INSERT OR ROLLBACK INTO t SELECT a FROM s");
+    let results = batch(
+        &mut stream,
+        &[
+            scratch,
+            fails,
+            fails,
+            "BEGIN",
+            "INSERT INTO t VALUES(2)",
+            fails,
+            "COMMIT",
+            "INSERT INTO t SELECT a + 3 FROM s",
+            "SELECT total_changes()",
+        ],
+    );
+    assert!(results[2].contains("UNIQUE") && results[5].contains("UNIQUE"), "{results:?}");
+    assert_eq!(results[7..], ["", "3"]);
+    assert_eq!(server.node.number("SELECT sum(a) FROM t"), 1 + 4);
+
+    let results = batch(&mut stream, &[&[scratch][..], &[fails; 10]].concat());
+    assert!(results[1..9].iter().all(|it| it.contains("UNIQUE")), "{results:?}");
+    assert!(results[9..].iter().all(|it| it.contains("too many errors")), "{results:?}");
+
+    let pair = ["INSERT INTO t SELECT max(a) + 1 FROM t", "INSERT OR ROLLBACK INTO t VALUES(1)"];
+    let results = batch(&mut stream, &pair.repeat(20));
+    assert!(
+        results.chunks(2).all(|it| it[0].is_empty() && it[1].contains("UNIQUE")),
+        "{results:?}"
+    );
+    assert_eq!(server.node.number("SELECT count(*) FROM t"), 2 + 20);
+}
+
+#[test]
+fn a_script_with_a_temporary_table_reports_the_error_that_leaves_its_transaction_open() {
+    let server = Server::start(&[]);
+    let mut stream = Stream::of(&server.node);
+    stream.run("CREATE TABLE child(a REFERENCES t(a) DEFERRABLE INITIALLY DEFERRED)");
+    let script = "CREATE TEMP TABLE s AS SELECT 7 a; INSERT INTO t VALUES(1);
+        BEGIN; INSERT INTO child SELECT a FROM s; COMMIT";
+    assert!(sequence(&mut stream, script)["error"].to_string().contains("FOREIGN KEY"));
+    assert!(!is_autocommit(&mut stream));
+    assert!(stream.error("INSERT INTO t VALUES(7)").to_string().contains("temporary tables"));
+    stream.run("ROLLBACK");
+    assert_eq!(server.node.number("SELECT sum(a) FROM t"), 1);
+    assert_eq!(server.node.number("SELECT count(*) FROM child"), 0);
+}
+
 #[test]
 fn pragmas_and_counters_last_from_request_to_request() {
     let server = Server::start(&[]);

@@ -13,13 +13,14 @@
 //!    removal of an old orphan offset one that `defer_foreign_keys` has deferred.
 //! 5. **A request cannot react to an error.** If one ends its transaction, the rest of that does
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
-//!    The rest fails in a session too, unless its SQL asked for the rollback.
+//!    The rest fails in a session too, unless its SQL asked for the rollback. A ROLLBACK may follow
+//!    the failed COMMIT of such a transaction.
 //! 6. **`?transaction`** takes BEGIN as a savepoint, and stops at an error unless it only reads. A
 //!    load fails if it ends with ROLLBACK.
 //! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
 //!    one of them still hides a table or fires on it, or if a request has only just made its first.
-//!    A rollback by SQL or a failed COMMIT may end a batch early, and the rest runs as another one.
-//!    Such a call is not compared if it has temporary objects or `total_changes()`.
+//!    A transaction that outlasts its batch is no part of it. If an error has left it open, and the
+//!    batch has older temporary objects, it is rolled back as in (5).
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
 //!    only without new orphans, and without any if it had violated a foreign key before.
 
@@ -63,6 +64,26 @@ pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
 
 /// Runs the call on the database at `path`. `None`: (1, 2) it has used an unpredictable value.
 pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
+    let before = call.route.is_hrana().then(|| std::fs::read(path).expect("a database"));
+    let mut outlasting = Vec::new();
+    loop {
+        match attempt(path, call, foreign_keys, &outlasting) {
+            Ok(answers) => return answers,
+            Err(Outlasts(begin)) => outlasting.push(begin),
+        }
+        std::fs::write(path, before.as_ref().expect("a batch")).expect("space");
+    }
+}
+
+/// (7) The transaction that begins with this statement has turned out to outlast its batch.
+struct Outlasts(usize);
+
+fn attempt(
+    path: &Path,
+    call: &Call,
+    foreign_keys: bool,
+    outlasting: &[usize],
+) -> Result<Option<Vec<Answer>>, Outlasts> {
     let stock = Stock::open(path);
     stock.set_foreign_keys(foreign_keys || call.route.is_hrana());
     let mut client = Client {
@@ -71,25 +92,24 @@ pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer
         has_ddl: false,
         has_temporary: false,
         has_virtual: false,
-        may_be_split: false,
     };
     client.has_virtual = !client.virtual_tables().is_empty();
     let answers = match call.route.is_session() {
         true => Session {
             client: &mut client,
             path,
+            outlasting,
             savepoints: Vec::new(),
             orphans: None,
             is_aborted: false,
+            has_failed_commit: false,
         }
-        .run(call),
+        .run(call)?,
         false => Request::new(&mut client).run(call),
     };
     let is_unknown = client.stock.has_random_rowid()
-        || client.stock.has_read_moved_counter() && client.has_virtual
-        || client.may_be_split
-            && (client.has_temporary || call.statements().any(|sql| sql.contains("total_changes")));
-    (!is_unknown).then_some(answers)
+        || client.stock.has_read_moved_counter() && client.has_virtual;
+    Ok((!is_unknown).then_some(answers))
 }
 
 fn is_end(sql: &str) -> bool {
@@ -113,8 +133,6 @@ struct Client {
     has_ddl: bool,
     has_temporary: bool,
     has_virtual: bool,
-    /// (7)
-    may_be_split: bool,
 }
 
 impl Client {
@@ -405,6 +423,9 @@ struct Session<'a> {
     orphans: Option<(usize, Vec<String>)>,
     /// (5) SQLite has rolled the transaction back, and the client has not ended it.
     is_aborted: bool,
+    has_failed_commit: bool,
+    /// See [`Outlasts`].
+    outlasting: &'a [usize],
 }
 
 /// (7) How many statements of a batch precede a VACUUM, or a transaction that it leaves open.
@@ -424,16 +445,18 @@ fn closed_part(all: &[&str]) -> usize {
 }
 
 impl Session<'_> {
-    fn run(mut self, call: &Call) -> Vec<Answer> {
+    fn run(mut self, call: &Call) -> Result<Vec<Answer>, Outlasts> {
         let all: Vec<_> = call.statements().collect();
-        match call.route {
-            Route::HranaStream => all.chunks(1).flat_map(|one| self.batch(one)).collect(),
-            Route::HranaBatch => self.batch(&all),
+        Ok(match call.route {
+            Route::HranaStream => {
+                all.chunks(1).map(|one| self.batch(one)).collect::<Result<Vec<_>, _>>()?.concat()
+            }
+            Route::HranaBatch => self.batch(&all)?,
             Route::HranaSequence => {
-                vec![self.batch(&all).into_iter().find(Answer::is_failure).unwrap_or(Answer::DONE)]
+                vec![self.batch(&all)?.into_iter().find(Answer::is_failure).unwrap_or(Answer::DONE)]
             }
             _ => self.transaction(&all),
-        }
+        })
     }
 
     fn transaction(&mut self, all: &[&str]) -> Vec<Answer> {
@@ -449,45 +472,56 @@ impl Session<'_> {
         answers
     }
 
-    fn batch(&mut self, all: &[&str]) -> Vec<Answer> {
+    fn batch(&mut self, all: &[&str]) -> Result<Vec<Answer>, Outlasts> {
         let stops_at_error = self.client.route == Route::HranaSequence;
         let goes_on =
             |answers: &[Answer]| !(stops_at_error && answers.iter().any(Answer::is_failure));
         let mut answers = Vec::new();
         while answers.len() < all.len() && goes_on(&answers) {
             let from = answers.len();
-            let closed =
-                if self.client.stock.in_transaction() { 0 } else { closed_part(&all[from..]) };
+            let end = self.outlasting.iter().copied().filter(|at| *at >= from).min();
+            let closed = match self.client.stock.in_transaction() || self.is_aborted {
+                true => 0,
+                false => closed_part(&all[from..]).min(end.unwrap_or(all.len()) - from),
+            };
             let part = &all[from..from + closed.max(1)];
             let has_temporary = part.iter().any(|sql| sql.starts_with("CREATE TEMP"));
             let before = has_temporary.then(|| std::fs::read(self.path).expect("a database"));
+            let mut settled = from;
             for sql in part {
                 if goes_on(&answers) {
                     answers.push(self.statement(sql, closed == 0));
-                    self.client.may_be_split |=
-                        closed > 1 && answers.last().is_some_and(|it| self.may_split(sql, it));
+                }
+                if !self.client.stock.in_transaction() {
+                    settled = answers.len();
                 }
             }
-            self.client.may_be_split |= closed > 0 && self.client.stock.in_transaction();
+            // (7)
+            if closed > 0 && self.client.stock.in_transaction() {
+                self.statement("ROLLBACK", false);
+                let any = "SELECT 1 FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'";
+                if !self.client.stock.finds(any) {
+                    return Err(Outlasts(settled));
+                }
+                self.is_aborted = true;
+            }
             if let (Some(refusal), Some(before)) = (self.end_scope(), before) {
                 std::fs::write(self.path, before).expect("space");
                 answers[from..].fill(refusal);
+                self.is_aborted = false;
             }
         }
-        answers
-    }
-
-    /// (7) The error may have rolled back more than its statement.
-    fn may_split(&self, sql: &str, answer: &Answer) -> bool {
-        const ROLLS_BACK: &str = "SELECT 1 FROM (SELECT sql FROM sqlite_master UNION ALL SELECT sql FROM sqlite_temp_master) WHERE sql LIKE '%ROLLBACK%'";
-        let (Answer::Failed(text), stock) = (answer, &self.client.stock) else { return false };
-        !stock.in_transaction()
-            && (text.contains("is full") || sql.contains("OR ROLLBACK") || stock.finds(ROLLS_BACK))
+        Ok(answers)
     }
 
     fn statement(&mut self, sql: &str, is_interactive: bool) -> Answer {
+        // (5)
+        if std::mem::take(&mut self.has_failed_commit) && sql == "ROLLBACK" {
+            return Answer::DONE;
+        }
         if self.is_aborted {
             self.is_aborted = !is_end(sql);
+            self.has_failed_commit = is_interactive && matches!(sql, "COMMIT" | "END");
             return if sql == "ROLLBACK" { Answer::DONE } else { Answer::failed("is rolled back") };
         }
         let stock = &self.client.stock;

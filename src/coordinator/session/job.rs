@@ -367,7 +367,12 @@ impl Job {
                 self.transaction().write_lock.iter().for_each(WriteLock::give_back)
             }
             (Need::Entry { end }, answer) => match self.batch_result(answer) {
-                Ok(BatchResult { steps, state }) => {
+                Ok(BatchResult { mut steps, state }) => {
+                    if self.results.len() + steps.len() > end
+                        && let Some(Some(Err(error))) = steps.pop()
+                    {
+                        self.abort(error);
+                    }
                     // Without results, a transaction was left open: it needs a layer.
                     self.unlogged_until = self.results.len() + 1;
                     self.session.state = SessionState { ignores_rows: false, ..state };

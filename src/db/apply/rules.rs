@@ -35,6 +35,8 @@ pub(crate) struct Rules {
     pub is_reproducible: bool,
     /// A logged commit has no budget, and is applied whole or not at all.
     pub commits_whole: bool,
+    /// A batch keeps its temporary objects and counters after an error that rolls back.
+    pub continues_batches: bool,
     /// The COMMIT of a rebuild compares the violations of foreign keys, and not their number.
     pub compares_violations: bool,
     /// Requests may have temporary objects too.
@@ -61,6 +63,7 @@ impl Rules {
             knows_effects: fifth,
             is_reproducible: fifth,
             commits_whole: fifth,
+            continues_batches: fifth,
             compares_violations: fifth,
             has_temporary_in_requests: fifth,
             cancels_all_work: fifth,

@@ -79,6 +79,12 @@ pub(super) fn refuse_at_end_of_request(db: &Applier) -> Result<Option<String>, F
     }))
 }
 
+/// Whether the client has any.
+pub(super) fn exist(db: &Applier) -> Result<bool, Fatal> {
+    let any = "SELECT name FROM temp.sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1";
+    Ok(db.observers.schema.has_temporary && find(db, any)?.is_some())
+}
+
 fn find(db: &Applier, sql: &str) -> Result<Option<String>, Fatal> {
     let found = db.connection.query_texts(sql);
     Ok(found.map_err(|error| Fatal::sqlite("listing temporary tables", &error))?.pop())

@@ -1,12 +1,11 @@
 //! Applies a [`Batch`]: steps that were sent together, or an interactive transaction of feature
 //! level 3, which commits only if its steps give the results that its client has observed.
 
-use super::{SessionRun, Stepped, begin_entry};
+use super::{SessionRun, Stepped, begin_entry, whole_batch};
 use crate::command::{
     Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult, StepRows,
 };
 use crate::db::apply::applier::Applier;
-use crate::db::apply::temporary_objects::{Ending, refuse_leftovers};
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
 use crate::db::session::statement::{conflict, matches_observed};
@@ -35,86 +34,10 @@ pub(crate) fn apply(
             session.leave(db)?;
             result.map(|result| BatchResult { steps: vec![Some(result)], state: session.state })
         }
-        None => run_whole(db, batch, || new(index.0, seed))?,
+        None => whole_batch::run(db, batch, || new(index.0, seed))?,
     };
     let results = result.map(|result| vec![StatementResult::Batch(Box::new(result))]);
     Ok(results.map(|results| Outcome { results, ..Outcome::default() }))
-}
-
-/// Runs the steps by their conditions. A transaction that they leave open is undone, and has no
-/// results.
-fn run_whole(
-    db: &mut Applier,
-    batch: &Batch,
-    new: impl Fn() -> SessionRun,
-) -> Result<Option<BatchResult>, Fatal> {
-    let (mut steps, mut cancelled) = (&batch.steps[..], None);
-    'again: loop {
-        let mut session = new();
-        session.is_whole = true;
-        session.enter(db)?;
-        let mut results = Vec::with_capacity(steps.len());
-        // At the last moment outside of a transaction.
-        let (mut settled, mut state, mut has_written) = (0, session.state, false);
-        for step in steps {
-            let was_open = !session.is_autocommit();
-            let stepped = match step.is_due(&results, session.is_autocommit()) {
-                true => Some(session.run_step(db, &step.statement)?),
-                false => None,
-            };
-            results.push(match stepped {
-                None => None,
-                Some(Stepped::Done(result)) => Some(result),
-                Some(Stepped::NeedsAlone) => {
-                    return session.leave(db).map(|()| None);
-                }
-                Some(Stepped::Lost(error)) if session.scope.used.is_cancelled() => {
-                    // What the client had committed runs again. All other steps fail.
-                    db.begin()?;
-                    session.leave(db)?;
-                    (steps, cancelled) = (&steps[..settled], Some(Err(error)));
-                    continue 'again;
-                }
-                Some(Stepped::Lost(error)) => {
-                    db.begin()?;
-                    // The later steps of a transaction that we have ended must not be committed.
-                    let is_aborted = db.rules.commits_whole && was_open && !error.is_constraint();
-                    if has_written || is_aborted {
-                        // What the client had committed is gone too, and runs again. The entry
-                        // ends with that, and the coordinator sees to the rest.
-                        steps = &steps[..settled];
-                        continue 'again;
-                    }
-                    session.has_written = false;
-                    Some(Err(error))
-                }
-            });
-            if session.is_autocommit() {
-                (settled, state) = (results.len(), session.state);
-                has_written = session.has_written;
-            }
-        }
-        let is_intact = session.undo_transaction(db)?;
-        session.leave(db)?;
-        if is_intact && let Some(error) = refuse_leftovers(db, &state, Ending::Batch)? {
-            // If only the step that made it failed, those after it would get the other table.
-            db.roll_back()?;
-            db.begin()?;
-            let steps = vec![Some(Err(error)); batch.steps.len()];
-            return Ok(Some(BatchResult { steps, state: batch.state }));
-        }
-        if is_intact {
-            results.truncate(settled);
-            if cancelled.is_some() {
-                results.resize(batch.steps.len(), cancelled);
-            }
-            return Ok(Some(BatchResult { steps: results, state }));
-        }
-        if !session.scope.is_alone {
-            return Ok(None);
-        }
-        steps = &steps[..settled];
-    }
 }
 
 impl SessionRun {

@@ -13,6 +13,7 @@ pub(super) mod commit;
 mod control;
 mod drop_table;
 mod violations;
+mod whole_batch;
 
 use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, StepRows};
 use crate::db::apply::applier::Applier;
