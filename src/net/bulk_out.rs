@@ -39,6 +39,10 @@ impl BulkSender {
         self.chunks.is_fast()
     }
 
+    pub(super) fn receipt(&mut self, position: u64) {
+        self.chunks.receipt(position);
+    }
+
     /// Sends an Append. Its end may wait for `flush`.
     pub(super) fn send(&mut self, to: &mut Connected, mut envelope: Envelope) -> io::Result<()> {
         let Message::Append { term, mut prev, entries, commit } = envelope.message else {

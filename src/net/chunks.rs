@@ -132,6 +132,11 @@ impl ChunkSender {
         Ok(())
     }
 
+    /// Takes a receipt that was read elsewhere.
+    pub(super) fn receipt(&mut self, position: u64) {
+        self.pacer.receipt(&self.stream, position, false);
+    }
+
     /// The next frame of the receiver. A receipt shows as a `KeepAlive`.
     pub(super) fn listen(
         &mut self,
@@ -143,7 +148,7 @@ impl ChunkSender {
         }
         let reply = read_reply(&self.stream, reader, deadline)?;
         if reply.kind == FrameKind::KeepAlive {
-            self.pacer.receipt(&self.stream, reply.tag, false);
+            self.receipt(reply.tag);
         }
         Ok(reply)
     }

@@ -17,6 +17,8 @@ pub(super) const METERED: u32 = 1 << 4;
 
 /// The node takes requests for the streams and transactions that it holds (`Call::Stream`).
 pub(super) const STREAMS: u32 = 1 << 8;
+/// The node returns pings, and sends them while it prepares a fetch (`liveness`).
+pub(super) const PINGS: u32 = 1 << 10;
 
 /// Not sent, but concluded: no proxy or tunnel ends TCP between the nodes. The tags of hello and
 /// welcome hold the port of the caller as each end sees it, and they are equal.
@@ -24,7 +26,7 @@ pub(super) const DIRECT: u32 = 1 << 5;
 
 /// The bits that this node sends.
 pub(super) fn offered(shared: &NetState) -> u32 {
-    STREAMS | PACED | DELTA | TIMED | if shared.traffic.is_metered() { METERED } else { 0 }
+    PINGS | STREAMS | PACED | DELTA | TIMED | if shared.traffic.is_metered() { METERED } else { 0 }
 }
 
 /// Sets up a connection after the handshake with `peer`, which has sent the bits `theirs`.

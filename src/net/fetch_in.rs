@@ -4,6 +4,7 @@
 //! ```text
 //! requester                       sender
 //! SnapshotOpen (request)  ->
+//!                         <-      KeepAlive... while it prepares the stream (feature `PINGS`)
 //!                         <-      SnapshotResume when it starts, or SnapshotFailed (text)
 //!                         <-      SnapshotChunk...
 //! SnapshotAck (tag: bytes taken) ->
@@ -18,15 +19,18 @@
 use super::chunks::ChunkSender;
 use super::codec::decode_fetch;
 use super::error::ConnectionError;
+use super::features::PINGS;
 use super::frame::{FrameError, FrameKind, FrameReader};
 use super::limits::{
     FETCH_ACK_WAIT_MAX, FETCH_CHUNK_BYTES, FETCH_WINDOW_BYTES, HANDSHAKE_MAX, IO_TICK,
     WRITE_STALL_MAX,
 };
+use super::liveness::{PING_INTERVAL, ping};
 use super::service::{Feed, Service};
 use super::shared::NetState;
 use super::stream::Stream;
 use super::transfer;
+use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use raft::{ClusterId, NodeId};
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -42,6 +46,20 @@ struct Feeder<'a> {
     acknowledged_bytes: u64,
     /// Since when this node waits for a frame; `None`: it does not.
     waits_since: Option<Instant>,
+    /// Stops the pings before the first frame.
+    stop_pings: Option<Sender<()>>,
+}
+
+/// Shows the requester that the connection works, until the channel is used or dropped. It has no
+/// capacity, so no ping is written after a send has returned.
+fn start_pings(shared: &NetState, stream: &Arc<Stream>) -> Option<Sender<()>> {
+    let ((stop_tx, stop_rx), stream) = (bounded(0), Arc::clone(stream));
+    let started = shared.threads.spawn("fetch", move || {
+        while stop_rx.recv_timeout(PING_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            ping(&stream);
+        }
+    });
+    started.ok().map(|()| stop_tx)
 }
 
 /// Serves one fetch. Returns why it failed, if that should be logged.
@@ -66,6 +84,7 @@ pub fn serve(
         sent_bytes,
         acknowledged_bytes,
         waits_since,
+        stop_pings: stream.has(PINGS).then(|| start_pings(shared, stream)).flatten(),
     };
     let asked =
         decode_fetch(&request).map_err(|error| format!("the request is not understood: {error}"));
@@ -92,6 +111,9 @@ pub fn serve(
 
 impl Feeder<'_> {
     fn frame(&mut self, kind: FrameKind, payload: &[u8]) -> io::Result<()> {
+        if let Some(stop) = self.stop_pings.take() {
+            let _ = stop.send(());
+        }
         transfer::send(self.stream, self.cluster, (kind, self.sent_bytes, payload), WRITE_STALL_MAX)
     }
 

@@ -8,7 +8,7 @@ use super::bulk_in::BulkReceiver;
 use super::call::{Call, CallAnswer, CallFailure, FailureKind, refused};
 use super::codec::decode_call;
 use super::error::{Cause, ConnectionError, Refusal};
-use super::features::{self, PACED, TIMED};
+use super::features::{self, PACED, PINGS, TIMED};
 use super::fetch_in;
 use super::frame::{self, FrameError, FrameKind, FrameReader, Header};
 use super::handshake::{Hello, Lane, Welcome, clone_text};
@@ -18,6 +18,7 @@ use super::limits::{
     GREETING_PATIENCE, HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_POLL_INTERVAL,
     STRANGER_CALL_BYTES_MAX, WRITE_STALL_MAX,
 };
+use super::liveness::ping;
 use super::names::{Claim, Name, Names, Rival, TakeOver};
 use super::outgoing::process_at;
 use super::pacer::receive;
@@ -493,6 +494,10 @@ impl Connection {
         loop {
             let deadline = Instant::now() + IDLE_IN_MAX;
             let frame = match receive(&mut self.reader, stream, deadline, max, |_| true) {
+                Ok(frame) if frame.kind == FrameKind::KeepAlive && stream.has(PINGS) => {
+                    ping(stream);
+                    continue;
+                }
                 Ok(frame) => frame,
                 Err(error) => return ended_by(error),
             };
@@ -546,6 +551,10 @@ impl Connection {
         loop {
             let deadline = Instant::now() + IDLE_IN_MAX;
             let frame = match receive(&mut self.reader, stream, deadline, max, is_member) {
+                Ok(frame) if frame.kind == FrameKind::KeepAlive && stream.has(PINGS) => {
+                    ping(stream);
+                    continue;
+                }
                 Ok(frame) => frame,
                 // The commit of a migration may take that long.
                 Err(FrameError::Idle) if answers.is_awaited() => continue,

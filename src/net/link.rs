@@ -17,6 +17,7 @@ use super::limits::{
     IDLE_OUT_MAX, IO_TICK, LARGE_CALL_BYTES, PACED_CALL_BYTES, WRITE_BATCH_BYTES, WRITE_STALL_MAX,
 };
 use super::links::{Done, Outgoing};
+use super::liveness::{Liveness, STALLED};
 use super::outgoing::{Connected, DialError, connect};
 use super::pacer::Pacer;
 use super::packed_call;
@@ -24,7 +25,7 @@ use super::service::{CallError, PeerLink};
 use super::shared::NetState;
 use super::stream::Stream;
 use crate::telemetry::vars::cluster;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -39,6 +40,8 @@ pub struct Link {
     is_large: bool,
     state: Mutex<State>,
     wakeup: Condvar,
+    /// Of the current connection. Only the writer uses it.
+    liveness: Mutex<Option<Liveness>>,
 }
 
 #[derive(Default)]
@@ -60,6 +63,8 @@ struct State {
     receipt: Option<u64>,
     /// Of the last handshake, or of an answer if that was faster.
     round_trip: Duration,
+    /// A call has timed out since the last ping.
+    has_timed_out: bool,
 }
 
 struct Waiting {
@@ -104,6 +109,7 @@ impl Link {
             is_large,
             state: Mutex::default(),
             wakeup: Condvar::new(),
+            liveness: Mutex::default(),
         }
     }
 
@@ -182,6 +188,7 @@ impl Link {
                     cluster::NUM_CLIENT_WRITE_TIMEOUTS.add(1);
                 } else {
                     cluster::NUM_CLIENT_READ_TIMEOUTS.add(1);
+                    state_now.has_timed_out = true;
                 }
                 let text = match (waiting.stage, &state_now.last_error) {
                     (Stage::Queued, Some(error)) => format!("no connection in time: {error}"),
@@ -259,6 +266,22 @@ impl Link {
                 batch => write(&stream, batch, &mut out),
             };
             self.record_written(&mut batch, generation, &stream, written);
+            self.end_if_stalled(shared, &stream, generation);
+        }
+    }
+
+    /// Ends a connection that carries nothing. It is pinged only if an answer is late.
+    fn end_if_stalled(&self, shared: &NetState, stream: &Stream, generation: u64) {
+        let wants_ping = || {
+            let mut state = self.state.lock();
+            std::mem::take(&mut state.has_timed_out)
+                || state.calls.values().any(|waiting| waiting.began.elapsed() >= IO_TICK)
+        };
+        let is_stalled =
+            |it: &mut Liveness| it.is_stalled(shared, &self.address, stream, wants_ping);
+        if self.liveness.lock().as_mut().is_some_and(is_stalled) {
+            self.connection_lost(generation, STALLED);
+            stream.shutdown();
         }
     }
 
@@ -310,8 +333,15 @@ impl Link {
                 return true;
             }
             state.is_asleep = true;
-            let is_late = self.wakeup.wait_until(&mut state, idle_by).timed_out();
+            let is_tick = self.wakeup.wait_for(&mut state, IO_TICK).timed_out();
             state.is_asleep = false;
+            if is_tick && let Some(stream) = state.stream.clone() {
+                let generation = state.generation;
+                MutexGuard::unlocked(&mut state, || {
+                    self.end_if_stalled(shared, &stream, generation)
+                });
+            }
+            let is_late = is_tick && Instant::now() >= idle_by;
             if is_late && state.queue.is_empty() && !state.is_closed {
                 if !state.calls.is_empty() {
                     idle_by = Instant::now() + IDLE_OUT_MAX;
@@ -355,6 +385,7 @@ impl Link {
                 }
             };
         let Connected { stream, reader, round_trip, .. } = connected;
+        *self.liveness.lock() = Some(Liveness::new(&stream, round_trip));
         let generation = {
             let mut state = self.state.lock();
             if state.is_closed {
@@ -503,7 +534,8 @@ impl Link {
                 Ok(frame) if frame.kind == FrameKind::Answer => frame,
                 Ok(frame) if frame.kind == FrameKind::KeepAlive => {
                     let mut state = self.state.lock();
-                    if state.generation == generation {
+                    // The tag 0 is that of a ping.
+                    if state.generation == generation && frame.tag > 0 {
                         state.receipt = Some(frame.tag);
                         self.wakeup.notify_one();
                     }

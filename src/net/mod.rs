@@ -6,7 +6,7 @@
 //! threads: `peer` (outgoing Raft messages), `links` and `link` (outgoing calls), `incoming`
 //! (everything incoming), `names` (which process speaks for a node), `answers`, `snapshot_out`,
 //! `snapshot_in`, `fetch_out`, `fetch_in`. These use `transfer`, `batch_queue`, `clock`,
-//! `outgoing`, `hosts`, `shared`, `error` and `limits`.
+//! `outgoing`, `liveness`, `hosts`, `shared`, `error` and `limits`.
 //!
 //! For narrow links: `features` (what two nodes agree on), `window` and `pacer` (how fast bulk data
 //! goes), `chunks`, `bulk_out`, `bulk_in` and `packed_call` (its frames), `traffic` (the figures).
@@ -27,7 +27,7 @@
 //! | `net-in` | each incoming connection | its socket, the service |
 //! | `call-out` | each incoming connection for calls | its answers, its socket |
 //! | `peer-<id>`, `bulk-<id>` | each lane of a peer | its queue, its socket |
-//! | `fetch` | each fetch of this node | its socket |
+//! | `fetch` | each fetch of this node, and each that it prepares for another | its socket |
 //! | `resolve` | each lookup of a host name | the name server |
 //! | `call-<address>`, `call-in` | each link for calls: writer, reader | its queue, its socket |
 //!
@@ -55,6 +55,7 @@ mod incoming;
 pub mod limits;
 mod link;
 mod links;
+mod liveness;
 mod names;
 #[cfg(test)]
 mod names_tests;

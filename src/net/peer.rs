@@ -16,14 +16,15 @@
 
 use super::batch_queue::{BatchQueue, Taken};
 use super::bulk_out::BulkSender;
-use super::features::{PACED, TIMED};
-use super::frame::{self, FrameKind};
+use super::features::{PACED, PINGS, TIMED};
+use super::frame::{self, FrameError, FrameKind};
 use super::handshake::Lane;
 use super::limits::{
     BACK_OFF_MAX, BACK_OFF_MIN, BUFFER_KEPT_BYTES, BULK_FRAME_BYTES_MAX, BULK_QUEUE_BYTES_MAX,
     BULK_QUEUE_MAX, CONTROL_FRAME_BYTES_MAX, CONTROL_QUEUE_MAX, IDLE_OUT_MAX, RAFT_CONNECT_MAX,
     REFUSED_PAUSE, SLOW_CONNECT_EVERY, SLOW_CONNECT_MAX, WRITE_BATCH_BYTES, WRITE_STALL_MAX,
 };
+use super::liveness::{CHECK_INTERVAL, Liveness, STALLED};
 use super::outgoing::{Connected, DialError, connect, with_jitter};
 use super::service::PeerLink;
 use super::shared::NetState;
@@ -96,6 +97,8 @@ struct Direct {
     /// When any thread last used the connection.
     used: Instant,
     fast_until: Instant,
+    /// From then on, the next message goes through the lane's thread, which checks the connection.
+    check_at: Instant,
     out: Vec<u8>,
 }
 
@@ -116,6 +119,7 @@ impl PeerLanes {
             let direct = Mutex::new(Direct {
                 used: Instant::now(),
                 fast_until: Instant::now(),
+                check_at: Instant::now(),
                 out: Vec::new(),
             });
             let (id, address) = (id.clone(), address.clone());
@@ -225,7 +229,9 @@ impl LaneOut {
         let Some(cluster) = shared.cluster() else { return false };
         let mut direct = self.direct.lock();
         let now = Instant::now();
-        if now.duration_since(direct.used) > CHECK_AFTER && !stream.is_open() {
+        if now >= direct.check_at
+            || (now.duration_since(direct.used) > CHECK_AFTER && !stream.is_open())
+        {
             return false;
         }
         direct.out.clear();
@@ -251,6 +257,8 @@ impl LaneOut {
             shared,
             connected: None,
             bulk: None,
+            liveness: None,
+
             pause: BACK_OFF_MIN,
             failures: 0,
             connect_time: Duration::ZERO,
@@ -258,9 +266,17 @@ impl LaneOut {
         let mut batch = VecDeque::new();
         let mut out = Vec::new();
         loop {
-            match self.queue.take(&mut batch, IDLE_OUT_MAX) {
+            let has_pinged = sender.liveness.as_ref().is_some_and(Liveness::has_pinged);
+            match self
+                .queue
+                .take(&mut batch, if has_pinged { CHECK_INTERVAL } else { IDLE_OUT_MAX })
+            {
                 Taken::Closed => break,
-                Taken::Timeout if self.direct.lock().used.elapsed() < IDLE_OUT_MAX => continue,
+                Taken::Timeout if self.direct.lock().used.elapsed() < IDLE_OUT_MAX => {
+                    if let Some(why) = sender.why_unusable(false) {
+                        sender.disconnect(Some(why));
+                    }
+                }
                 Taken::Timeout => sender.disconnect(None),
                 Taken::Some => {}
             }
@@ -314,6 +330,7 @@ struct Sender<'a> {
     shared: &'a NetState,
     connected: Option<Connected>,
     bulk: Option<BulkSender>,
+    liveness: Option<Liveness>,
     pause: Duration,
     /// Connection attempts that have failed in a row.
     failures: u32,
@@ -335,6 +352,9 @@ impl Sender<'_> {
             && self.connected.as_ref().is_some_and(|connected| !connected.stream.is_open())
         {
             self.disconnect(Some("the peer closed the connection".to_owned()));
+        }
+        if let Some(why) = self.why_unusable(true) {
+            self.disconnect(Some(why));
         }
         // The old connection may be dead although the peer can be reached with a new one.
         let attempts = if self.connected.is_some() { 2 } else { 1 };
@@ -360,6 +380,31 @@ impl Sender<'_> {
             batch.pop_front();
         }
         self.write(out, attempts)
+    }
+
+    /// Checks the connection, if that is due. Unless this thread `is_sending`, the raft thread may
+    /// be writing, so no ping is sent.
+    fn why_unusable(&mut self, is_sending: bool) -> Option<String> {
+        let (now, mut direct) = (Instant::now(), self.lane.direct.lock());
+        if now < direct.check_at {
+            return None;
+        }
+        direct.check_at = now + CHECK_INTERVAL;
+        drop(direct);
+        let Connected { stream, reader, .. } =
+            self.connected.as_mut().filter(|it| it.stream.has(PINGS))?;
+        while reader.has_bytes() || stream.is_readable() {
+            match (reader.next(&**stream, now, |_| 0), &mut self.bulk) {
+                (Ok(frame), Some(bulk)) if frame.tag > 0 => bulk.receipt(frame.tag),
+                (Ok(_), _) => {}
+                (Err(FrameError::Idle), _) => break,
+                (Err(error), _) => return Some(error.to_string()),
+            }
+        }
+        let liveness = self.liveness.as_mut()?;
+        liveness
+            .is_stalled(self.shared, &self.lane.address, stream, || is_sending)
+            .then(|| STALLED.to_owned())
     }
 
     fn send_paced(&mut self, cluster: ClusterId, batch: &mut VecDeque<Out>) -> io::Result<()> {
@@ -431,6 +476,7 @@ impl Sender<'_> {
                 if lane.queue.is_closed() {
                     return false;
                 }
+                self.liveness = Some(Liveness::new(&connected.stream, connected.round_trip));
                 self.connected = Some(connected);
                 (self.pause, self.failures, self.connect_time) = (BACK_OFF_MIN, 0, began.elapsed());
                 true
@@ -453,7 +499,7 @@ impl Sender<'_> {
     }
 
     fn disconnect(&mut self, why: Option<String>) {
-        (self.connected, self.bulk) = (None, None);
+        (self.connected, self.bulk, self.liveness) = (None, None, None);
         let mut status = self.lane.status.lock();
         status.stream = None;
         if why.is_some() {

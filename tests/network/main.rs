@@ -6,3 +6,4 @@ mod support;
 mod discovery;
 mod hazards;
 mod narrow;
+mod stalls;

@@ -51,7 +51,7 @@ pub struct Seen {
     pub resume_from: AtomicU64,
     /// If not zero, a snapshot fails after so many bytes.
     pub snapshot_fails_at: AtomicU64,
-    /// How long the node works on a snapshot before it answers.
+    /// How long the node works on a snapshot or a fetch before it answers.
     pub install_ms: AtomicU64,
 }
 
@@ -145,6 +145,7 @@ impl Service for Seen {
         feed: &mut dyn Feed,
     ) -> Result<(), String> {
         self.transfers.fetch_add(1, Ordering::SeqCst);
+        std::thread::sleep(Duration::from_millis(self.install_ms.load(Ordering::SeqCst)));
         let begun = feed.begin().and_then(|()| feed.write_all(b"a stream"));
         begun.map_err(|error| error.to_string())
     }

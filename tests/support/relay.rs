@@ -26,6 +26,7 @@ pub struct Link {
     /// The longest wait in a queue.
     pub longest_wait_ms: AtomicU64,
     free_at: [Mutex<Option<Instant>>; 2],
+    stalls: AtomicU64,
     is_over: AtomicBool,
 }
 
@@ -44,6 +45,11 @@ impl Relay {
             }
         });
         relay
+    }
+
+    /// The present connections stay open, and lose everything from now on. New ones work.
+    pub fn stall(&self) {
+        self.link.stalls.fetch_add(1, SeqCst);
     }
 
     /// The bytes since the last call.
@@ -76,6 +82,8 @@ impl Link {
 fn carry(link: Arc<Link>, direction: usize, from: Arc<TcpStream>, to: Arc<TcpStream>) {
     let (queue_tx, queue_rx) = mpsc::sync_channel(10_000);
     drop(to.set_nodelay(true));
+    let (shared, stalls) = (Arc::clone(&link), link.stalls.load(SeqCst));
+    let works = move || shared.stalls.load(SeqCst) == stalls;
     thread::spawn(move || {
         let (mut room, mut carried) = ([0; 4096], 0);
         while let Ok(count @ 1..) = (&*from).read(&mut room) {
@@ -90,11 +98,13 @@ fn carry(link: Arc<Link>, direction: usize, from: Arc<TcpStream>, to: Arc<TcpStr
     thread::spawn(move || {
         for (arrival, bytes) in queue_rx {
             thread::sleep(arrival.saturating_duration_since(Instant::now()));
-            if (&*to).write_all(&bytes).is_err() {
+            if works() && (&*to).write_all(&bytes).is_err() {
                 break;
             }
         }
-        drop(to.shutdown(Shutdown::Write));
+        if works() {
+            drop(to.shutdown(Shutdown::Write));
+        }
     });
 }
 
