@@ -97,6 +97,10 @@ impl Https {
         self.server.days_left()
     }
 
+    pub(crate) fn expiry_alarm(&self) -> Option<String> {
+        self.server.first_to_expire().alarm()
+    }
+
     /// The part `http.tls` of `/status`.
     pub fn status(&self) -> Value {
         let HttpsConfig { files, authorities, clients } = &self.config;
@@ -114,8 +118,8 @@ impl Https {
     }
 
     fn remind(&self) {
-        let file = &self.config.files.certificate;
-        self.reminder.check("http", "clients", file, self.server.days_left());
+        let first = self.server.first_to_expire();
+        self.reminder.check("http", "clients", &first.file, first.days_left());
     }
 }
 

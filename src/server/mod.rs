@@ -456,10 +456,11 @@ fn start(
 
 fn watch_expiry(coordinator: &Coordinator, https: Option<Arc<Https>>, tls: Option<Arc<NodeTls>>) {
     coordinator.board().watch(Alarm::CertificateExpired, move || {
-        let of_api = ("-http-cert", https.as_ref().map(|https| https.days_left()));
-        let of_node = ("-node-cert", tls.as_ref().and_then(|tls| tls.days_left()));
-        let expired = [of_api, of_node].into_iter().filter(|it| it.1.is_some_and(|days| days < 0));
-        expired.map(|(flag, _)| format!("the certificate of {flag} has expired"))
+        let of_api = ("-http-cert", https.as_ref().and_then(|https| https.expiry_alarm()));
+        let of_node = ("-node-cert", tls.as_ref().and_then(|tls| tls.expiry_alarm()));
+        [of_api, of_node]
+            .into_iter()
+            .filter_map(|(flag, text)| Some(format!("{} (on the port of {flag})", text?)))
     });
 }
 

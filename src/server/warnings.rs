@@ -17,12 +17,9 @@ pub(super) fn warn(config: &Config) {
     warnings.extend(config.services.cdc.as_deref().into_iter().flat_map(cdc::warnings::find));
     if let Some(https) = &config.http.https {
         warnings.extend(certificates::too_early(&https.files.certificate));
-        warnings.extend(https.authorities.as_deref().and_then(certificates::of_authorities));
     }
     if let NodeProtection::Certificates(settings) = &config.cluster.protection {
         warnings.extend(certificates::too_early(&settings.own.certificate));
-        let other = settings.authorities.as_deref().filter(|it| *it != settings.own.certificate);
-        warnings.extend(other.and_then(certificates::of_authorities));
         let (host, _) = split_host_port(&config.raft.adv_addr).unwrap_or_default();
         warnings.extend(certificates::of_node(settings, host));
     }

@@ -8,11 +8,11 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// With fewer days left, the log warns.
-pub(super) const DAYS_LEFT_MIN: i64 = 14;
+const DAYS_LEFT_MIN: i64 = 14;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 /// When a certificate ends, in seconds since 1970.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Expiry(i64);
 
 impl Expiry {

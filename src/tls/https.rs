@@ -1,7 +1,7 @@
 //! HTTPS for the API: its certificate, and what it demands of clients.
 
+use super::chain::FirstToExpire;
 use super::error::SetupError;
-use super::expiry::Expiry;
 use super::material::{Certificate, CertificateFiles, ClientCheck, demand_client, set_common};
 use super::session::Session;
 use openssl::ssl::{AlpnError, Ssl, SslAcceptor, SslContext, SslMethod, SslMode, SslOptions};
@@ -29,7 +29,7 @@ const SESSIONS_MAX: i32 = 256;
 pub struct HttpsServer {
     files: CertificateFiles,
     clients: Option<ClientCheck>,
-    current: RwLock<(SslContext, Expiry)>,
+    current: RwLock<(SslContext, FirstToExpire)>,
 }
 
 impl HttpsServer {
@@ -73,7 +73,11 @@ impl HttpsServer {
             .collect()
     }
 
-    /// Whole days until the certificate ends; negative if it has ended.
+    pub(crate) fn first_to_expire(&self) -> FirstToExpire {
+        self.current.read().1.clone()
+    }
+
+    /// Whole days until the certificate or its chain ends; negative if it has ended.
     pub fn days_left(&self) -> i64 {
         self.current.read().1.days_left()
     }
@@ -82,7 +86,7 @@ impl HttpsServer {
 fn context(
     files: &CertificateFiles,
     clients: Option<&ClientCheck>,
-) -> Result<(SslContext, Expiry), SetupError> {
+) -> Result<(SslContext, FirstToExpire), SetupError> {
     let certificate = Certificate::load(files)?;
     // The recommendation of Mozilla for servers with clients of all kinds: TLS 1.2 and newer.
     let mut builder = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server())?;
@@ -105,7 +109,9 @@ fn context(
     if let Some(check) = clients {
         demand_client(&mut builder, check)?;
     }
-    Ok((builder.build().into_context(), certificate.end))
+    let ca_file = clients.and_then(|check| check.authorities.as_deref());
+    let first = FirstToExpire::find(&certificate.chain, &files.certificate, ca_file)?;
+    Ok((builder.build().into_context(), first))
 }
 
 #[cfg(test)]

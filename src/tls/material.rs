@@ -46,7 +46,7 @@ impl ClientCheck {
 
 /// A certificate with its private key, read and checked.
 pub struct Certificate {
-    chain: Vec<X509>,
+    pub(super) chain: Vec<X509>,
     key: PKey<Private>,
     /// When the first certificate of the chain ends.
     pub end: Expiry,

@@ -5,6 +5,7 @@
 //! - `material`: reads certificates and keys from files
 //! - `error`: what can be wrong with them, and with a connection
 //! - `expiry`: the end of a certificate
+//! - `chain`: which of the certificates that a port needs expires first
 //! - `warnings`: warnings about certificates that others will refuse
 //! - `https`: the HTTP API as a server
 //! - `nodes`: connections between nodes, with certificates or with a cluster key
@@ -17,6 +18,7 @@
 //! that `openssl req -x509` makes by default are refused by some younger libraries.
 
 mod advice;
+mod chain;
 pub mod digest;
 mod error;
 mod expiry;

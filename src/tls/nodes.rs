@@ -1,8 +1,9 @@
 //! Encryption between nodes: with certificates, or with the cluster key alone.
 
 use super::advice;
+use super::chain::FirstToExpire;
 use super::error::SetupError;
-use super::expiry::{Expiry, Reminder};
+use super::expiry::Reminder;
 use super::key::ClusterKeys;
 use super::material::{
     Certificate, CertificateFiles, ClientCheck, authorities, demand_client, set_common, store_of,
@@ -59,7 +60,7 @@ enum Credentials {
 struct Contexts {
     incoming: SslContext,
     outgoing: Outgoing,
-    end: Option<Expiry>,
+    end: Option<FirstToExpire>,
 }
 
 enum Outgoing {
@@ -103,11 +104,13 @@ impl NodeTls {
 
     /// Warns in time before the certificate ends.
     fn remind(&self) {
-        if let (Credentials::Certificates(settings), Some(days)) =
-            (&self.credentials, self.days_left())
-        {
-            self.reminder.check("mux", "other nodes", &settings.own.certificate, days);
+        if let Some(first) = &self.current.read().end {
+            self.reminder.check("mux", "other nodes", &first.file, first.days_left());
         }
+    }
+
+    pub(crate) fn expiry_alarm(&self) -> Option<String> {
+        self.current.read().end.as_ref()?.alarm()
     }
 
     /// How many ways there are to call another node, at least one. While the cluster key is being
@@ -189,10 +192,10 @@ impl NodeTls {
         }
     }
 
-    /// Whole days until the certificate ends; negative if it has ended. `None` with a cluster key,
-    /// which never ends.
+    /// Whole days until the certificate or its chain ends; negative if it has ended. `None` with a
+    /// cluster key, which never ends.
     pub fn days_left(&self) -> Option<i64> {
-        self.current.read().end.map(Expiry::days_left)
+        self.current.read().end.as_ref().map(FirstToExpire::days_left)
     }
 
     /// The file with the secret, if other users of this machine can read it.
@@ -259,10 +262,13 @@ fn with_certificates(settings: &NodeCertificates) -> Result<Contexts, SetupError
     } else {
         outgoing.set_verify(SslVerifyMode::NONE);
     }
+    let of_callers = settings.callers.as_ref().and_then(|check| check.authorities.as_deref());
+    let ca_files =
+        settings.authorities.as_deref().filter(|_| settings.verifies).into_iter().chain(of_callers);
     Ok(Contexts {
         incoming: incoming.build().into_context(),
         outgoing: Outgoing::Certificates(Box::new(outgoing.build())),
-        end: Some(certificate.end),
+        end: Some(FirstToExpire::find(&certificate.chain, &settings.own.certificate, ca_files)?),
     })
 }
 

@@ -32,12 +32,21 @@ fn number() -> u32 {
     COUNT.fetch_add(1, Ordering::Relaxed)
 }
 
-fn new_key() -> PKey<Private> {
+pub(super) fn new_key() -> PKey<Private> {
     let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).expect("known");
     PKey::from_ec_key(EcKey::generate(&curve).expect("random")).expect("valid")
 }
 
 fn certificate(name: &str, key: &PKey<Private>, issuer: Option<(&X509, &PKey<Private>)>) -> X509 {
+    lasting(365, name, key, issuer)
+}
+
+pub(super) fn lasting(
+    days: u32,
+    name: &str,
+    key: &PKey<Private>,
+    issuer: Option<(&X509, &PKey<Private>)>,
+) -> X509 {
     let mut subject = X509NameBuilder::new().expect("memory");
     subject.append_entry_by_nid(Nid::COMMONNAME, name).expect("short");
     let subject = subject.build();
@@ -50,7 +59,7 @@ fn certificate(name: &str, key: &PKey<Private>, issuer: Option<(&X509, &PKey<Pri
     builder.set_issuer_name(issuer_name).expect("valid");
     builder.set_pubkey(key).expect("valid");
     builder.set_not_before(&Asn1Time::days_from_now(0).expect("valid")).expect("valid");
-    builder.set_not_after(&Asn1Time::days_from_now(365).expect("valid")).expect("valid");
+    builder.set_not_after(&Asn1Time::days_from_now(days).expect("valid")).expect("valid");
     if issuer.is_none() {
         let is_authority = BasicConstraints::new().critical().ca().build().expect("valid");
         builder.append_extension(is_authority).expect("valid");

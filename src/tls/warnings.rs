@@ -1,6 +1,5 @@
 //! Certificates that can be loaded, but that the other end will probably refuse.
 
-use super::expiry::{DAYS_LEFT_MIN, Expiry};
 use super::material::{add_system_authorities, common_name, read_certificates};
 use super::nodes::NodeCertificates;
 use openssl::asn1::Asn1Time;
@@ -16,14 +15,6 @@ pub(crate) fn too_early(file: &Path) -> Option<String> {
     let (chain, now) = (read_certificates(file).ok()?, Asn1Time::days_from_now(0).ok()?);
     let begin = chain.iter().map(|it| it.not_before()).find(|begin| *begin > now)?;
     Some(format!("the certificate in {} is not valid before {begin}", file.display()))
-}
-
-/// A warning if all authorities in `file` have expired, or will soon.
-pub(crate) fn of_authorities(file: &Path) -> Option<String> {
-    let all = read_certificates(file).ok()?;
-    let days = all.chunks(1).filter_map(|one| Expiry::of(one).ok()).map(Expiry::days_left).max()?;
-    let end = if days < 0 { "has expired".to_owned() } else { format!("expires in {days} days") };
-    (days < DAYS_LEFT_MIN).then(|| format!("the authority in {} {end}", file.display()))
 }
 
 /// Why a node with the same flags would refuse this one, which it calls at `host`.

@@ -231,3 +231,23 @@ fn changed_files_are_used_without_a_failed_request() {
     });
     server.node.wait_for_log("reloading certificate at");
 }
+
+#[test]
+fn an_expired_ca_of_clients_raises_the_alarm_until_it_is_renewed() {
+    needs!("openssl");
+    let pki = Pki::new();
+    let (own, file) = (pki.server("own"), pki.path("clients.pem"));
+    pki.openssl("x509 -in ca.pem -signkey ca.key -days -1 -out expired.pem");
+    std::fs::write(&file, pki.read("ca.pem")).expect("writable");
+    let flags = [&own.flags()[..], &["-http-ca-cert", &file, "-http-verify-client"]].concat();
+    // Its connection is from before the expiry.
+    let client = client(&pki, Some(&pki.client("monitor")));
+    let server = Server::start(&flags, &client);
+    for (ca, is_on) in [("ca.pem", false), ("expired.pem", true), ("ca.pem", false)] {
+        std::fs::write(&file, pki.read(ca)).expect("writable");
+        poll(ca, LIMIT, || {
+            let alarms = get(&client, &server.url("/status?key=alarms"));
+            (alarms.contains("clients.pem has expired") == is_on).then_some(())
+        });
+    }
+}
