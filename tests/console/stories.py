@@ -748,6 +748,32 @@ def a_user_signs_in(browser, server, folder):
         node.kill()
 
 
+def an_alarm_is_shown_until_it_ends(browser, server, folder):
+    users = os.path.join(folder, "<b>users.json")
+    valid = json.dumps([{"username": "*", "perms": ["all"]}])
+
+    def write_users(text):
+        with open(users, "w") as file:
+            file.write(text)
+
+    write_users(valid)
+    node = Node(server, "serve", os.path.join(folder, "alarmed"), ["-auth", users])
+    node.start()
+    page = browser.new_page()
+    page.goto("http://127.0.0.1:%d/console/" % node.port)
+    expect(page.locator("#state")).to_contain_text("leader")
+    expect(page.locator("#alarms")).to_be_hidden()
+    write_users("[")
+    page.get_by_role("link", name="1 alarm").click()
+    expect(page.get_by_role("alert")).to_contain_text(re.compile("reload users not changed.*<b>users.json"))
+    assert Axe().run(page).violations_count == 0
+    write_users(valid)
+    expect(page.locator("#alarms")).to_be_hidden()
+    expect(page.get_by_role("alert")).to_be_hidden()
+    page.close()
+    node.kill()
+
+
 def first_load(page, address):
     """The bytes that a new visitor gets."""
     requests = []
@@ -851,6 +877,8 @@ def main(server, browser_path, only, pictures):
             run("a_page_of_another_site_can_do_nothing", lambda: a_page_of_another_site_can_do_nothing(browser, node))
         if only in "a_user_signs_in":
             run("a_user_signs_in", lambda: a_user_signs_in(browser, server, folder))
+        if only in "an_alarm_is_shown_until_it_ends":
+            run("an_alarm_is_shown_until_it_ends", lambda: an_alarm_is_shown_until_it_ends(browser, server, folder))
         browser.close()
     return 1 if failed else 0
 

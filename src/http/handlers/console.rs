@@ -62,6 +62,7 @@ const MODULES: &[(&str, &str)] = modules![
     "profile",
     "builds",
     "activity",
+    "alarms",
     "cluster",
     "structure",
     "editor",

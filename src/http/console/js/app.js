@@ -1,6 +1,7 @@
 // Starts the console: shows the page of the current address, and handles what belongs to all pages.
 
 import { currentAddress } from "./address.js";
+import { countAlarms } from "./alarms.js";
 import { showBackups } from "./backups.js";
 import { showCluster } from "./cluster.js";
 import { dialog, failure, h } from "./dom.js";
@@ -129,3 +130,4 @@ prepareImport();
 byId("keys").addEventListener("click", showKeys);
 addEventListener("hashchange", showPage);
 whenWatched(showState);
+countAlarms(byId("alarms"));

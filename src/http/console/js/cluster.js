@@ -2,6 +2,7 @@
 // done in the last minutes.
 
 import { watchActivity } from "./activity.js";
+import { listAlarms } from "./alarms.js";
 import { json } from "./api.js";
 import { buildFacts } from "./builds.js";
 import { failure, h, svg } from "./dom.js";
@@ -18,6 +19,7 @@ const short = (value) =>
   value >= 100 ? count(Math.round(value)) : value.toFixed(value >= 10 || value === 0 ? 0 : 1);
 
 export async function showCluster(container) {
+  const alarms = h("section", { class: "alarms", role: "alert", hidden: true });
   const picture = h("div", { class: "picture" });
   const activity = h("div");
   const cards = MEASURES.map((measure) =>
@@ -43,6 +45,7 @@ export async function showCluster(container) {
     h(
       "div",
       { class: "content" },
+      alarms,
       picture,
       h("h2", { class: "over" }, "Running now"),
       activity,
@@ -77,6 +80,7 @@ export async function showCluster(container) {
     setTimeout(drawNodes, PERIOD_MS);
   };
   return () => {
+    listAlarms(alarms);
     drawNodes();
     watchActivity(activity);
     whenWatched(drawMeasures);
@@ -93,7 +97,7 @@ function nodePicture(nodes, own, links) {
   const summary = !leader
     ? "There is no leader, so that nothing can be written."
     : spare > 0
-      ? `All is well: ${spare === 1 ? "one node" : `${spare} nodes`} may fail.`
+      ? `The cluster has a quorum: ${spare === 1 ? "one node" : `${spare} nodes`} may fail.`
       : voters === 1
         ? "A single node. With three, one may fail."
         : "It works, but no further node may fail.";

@@ -14,6 +14,7 @@ export const SAMPLES_MAX = 300;
 export const samples = [];
 const watchers = new Set();
 let last = null;
+let alarms = [];
 let isAllowed = true;
 
 addEventListener("signin", () => (isAllowed = true));
@@ -27,10 +28,12 @@ export function poll(path, options) {
 export async function watchNode() {
   if (isAllowed && !document.hidden) {
     try {
-      const [vars, store] = await Promise.all([
+      const [vars, store, raised] = await Promise.all([
         poll("debug/vars", { quiet: true }),
         poll("status?key=store", { quiet: true }),
+        poll("status?key=alarms", { quiet: true }),
       ]);
+      alarms = raised;
       take(vars, store);
     } catch (error) {
       isAllowed = error.status !== 401;
@@ -51,6 +54,8 @@ export function whenWatched(act) {
 
 /** The part `store` of the last status. */
 export const lastStatus = () => last?.store;
+/** The alarms of the last status: `{ name, detail }`. */
+export const lastAlarms = () => alarms;
 
 function take(vars, store) {
   const now = { at: performance.now(), writes: vars.db.executions, reads: vars.db.queries, store };
