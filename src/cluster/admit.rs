@@ -287,8 +287,10 @@ impl Context<'_> {
         if self.control().is_none() {
             return Step::Done(self.not_leader());
         }
-        self.as_leader(deadline, move |cx| cx.notify_and_remove(id, deadline))
-            .map(self, |cx, removed| removed.map_or_else(|it| cx.failed(it), |()| CallAnswer::Done))
+        self.as_leader(deadline, move |cx| {
+            cx.revoke_reaping(&id).then(cx, move |cx, ()| cx.notify_and_remove(id, deadline))
+        })
+        .map(self, |cx, removed| removed.map_or_else(|it| cx.failed(it), |()| CallAnswer::Done))
     }
 
     fn notify_and_remove(&self, id: NodeId, deadline: Instant) -> Step<Changed> {

@@ -85,7 +85,9 @@ impl Context<'_> {
         let uses_lookups = !self.has_registry && self.settings.flags.disco.is_some();
         let lookups = uses_lookups.then(|| ("report", self.retry_lookups(true)));
         let watch = Watch::start(self).map(|watch| ("histories", watch));
-        [self.announce(formation), self.reaper(), lookups, watch].into_iter().flatten().collect()
+        let machines =
+            [self.announce(formation), self.reaper(), self.watch_membership(), lookups, watch];
+        machines.into_iter().flatten().collect()
     }
 
     fn announce(&self, formation: &Formation) -> Option<Background> {
@@ -111,7 +113,7 @@ impl Context<'_> {
     }
 
     /// The incarnation of this node. It is on disk since the log was opened.
-    fn saved_incarnation(&self) -> Option<Incarnation> {
+    pub(super) fn saved_incarnation(&self) -> Option<Incarnation> {
         match identity::read(&self.settings.data_dir, &self.settings.node) {
             Ok(identity) => identity.map(|identity| identity.incarnation),
             Err(error) => {
@@ -213,7 +215,7 @@ impl Context<'_> {
     /// Where other nodes may be. The members that this node knows are among them, because the list
     /// of `-join` may be as old as the node. The node itself is not, though all nodes may have the
     /// same list.
-    fn others(&self) -> Step<Vec<String>> {
+    pub(super) fn others(&self) -> Step<Vec<String>> {
         self.look_up().map(self, |cx, found| {
             let mut targets = found.unwrap_or_else(|error| {
                 log::warn!(target: "cluster-join", "provider lookup failed {error}");

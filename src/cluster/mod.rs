@@ -49,6 +49,7 @@ pub(crate) mod open;
 pub mod peers_json;
 mod probe;
 mod readmit;
+mod reaped;
 mod reaper;
 mod recovery;
 mod register;

@@ -12,7 +12,7 @@
 //!   how long the process has been running. Only the leader that removed the node knows this.
 //!
 //! A node that was removed because it did not answer (`reaper`) is not notified: no one has decided
-//! that it must go, and it may come back.
+//! that it must go, and it comes back by itself (`reaped`).
 
 use super::admit::Changed;
 use super::step::{Context, Step};
@@ -37,6 +37,8 @@ pub(super) struct Removals {
     own: Mutex<Option<(ClusterId, Incarnation)>>,
     /// The nodes that this leader has removed and could not tell.
     unnotified: Mutex<VecDeque<Unnotified>>,
+    /// Held while the list of `reaped` is changed.
+    pub(super) saving: Mutex<()>,
 }
 
 struct Unnotified {

@@ -101,10 +101,13 @@ impl Announced {
 }
 
 impl Context<'_> {
+    pub(super) fn reaps(&self) -> bool {
+        self.settings.reap_after.or(self.settings.reap_read_only_after).is_some()
+    }
+
     /// The machine that removes dead members, if any timeout is set.
     pub(super) fn reaper(&self) -> Option<Background> {
-        let is_wanted = self.settings.reap_after.or(self.settings.reap_read_only_after).is_some();
-        is_wanted.then(|| ("reaper", self.check_members(ReaperState::default())))
+        self.reaps().then(|| ("reaper", self.check_members(ReaperState::default())))
     }
 
     fn check_members(&self, mut watch: ReaperState) -> Step<()> {
@@ -143,7 +146,9 @@ impl Context<'_> {
         // date. While the lock is held no node is added, so the result after this pause is about
         // the same member.
         let body = move |cx: &Context| {
-            sleep(CONTACTS_AGE_MAX).then(cx, move |cx, ()| cx.remove_if_silent(&contact, deadline))
+            cx.record_reaping(&contact.id)
+                .then(cx, |_, ()| sleep(CONTACTS_AGE_MAX))
+                .then(cx, move |cx, ()| cx.remove_if_silent(&contact, deadline))
         };
         self.exclusively(deadline, body).map(self, |_, it| {
             it.unwrap_or(Err(ReapError::Postponed("another change is under way")))

@@ -3,6 +3,7 @@
 use super::bootstrap_state::BootstrapState;
 use super::form::is_member;
 use super::identity::ClusterPlan;
+use super::reaped;
 use super::step::{Context, Step};
 use crate::net::call::{Call, CallAnswer, Candidate, not_ready, refused};
 use raft::NodeId;
@@ -17,7 +18,10 @@ impl Context<'_> {
     /// Answers a call from another node, or from this node's own API if it leads.
     pub(crate) fn answer(&self, call: Call) -> Step<CallAnswer> {
         match call {
-            Call::History(question) => self.on_history(&question),
+            Call::History(question) => match reaped::question_in(&question) {
+                Some(question) => self.on_reaped(&question),
+                None => self.on_history(&question),
+            },
             Call::Notify(candidate) => self.on_notify(candidate),
             Call::Promise { founder, cluster, membership } => {
                 let plan = ClusterPlan { cluster, membership };

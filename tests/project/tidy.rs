@@ -56,6 +56,7 @@ const MACHINES: &[&str] = &[
     "src/cluster/neighbours",
     "src/cluster/open",
     "src/cluster/readmit",
+    "src/cluster/reaped",
     "src/cluster/reaper",
     "src/cluster/recovery",
     "src/cluster/register",

@@ -110,7 +110,8 @@ alarms! {
             cluster](cluster.md#quorum-loss).";
     Removed("removed", "cluster", None)
         "This node was removed from its cluster."
-        => "Stop it, or start it with `-join`.";
+        => "Stop it, or start it with `-join`. If it was removed for its silence, it joins again \
+            by itself.";
     TwoLeaders("two_leaders", "cluster", DAY)
         "Two nodes led in the same term. A data directory was cloned or rolled back."
         => "Stop both and compare their databases. Let the wrong one join with an empty directory.";
@@ -148,8 +149,8 @@ alarms! {
          its passwords, and the next start would fail."
         => "Correct the file. The node reads it again within seconds.";
     CertificateExpired("certificate_expired", "tls", None)
-        "The certificate of the API or of this node has expired, so clients or peers refuse new \
-         connections."
+        "The certificate of the API or of this node, an intermediate or a CA has expired, so new \
+         connections with clients or peers fail."
         => "[Replace the file](security.md). `ferrolite_certificate_remaining_seconds` warns in \
             advance.";
 

@@ -1,0 +1,284 @@
+//! Brings back a node that was removed for its silence (`reaper`).
+//!
+//! The log does not say why a member was removed, and the member was not there to be told. So the
+//! voters keep a list in the file `reaped`. A node that hears no leader reads their lists, and asks
+//! to join only if it finds itself there. Any other removal leaves it out.
+//!
+//! ```text
+//! list = {"cluster", "reaped": [{"id", "incarnation", "address", "voter", "index", "revoked"}]}
+//! ```
+//!
+//! Lists travel as answers to `Call::History`. Anybody may make that call, so a voter takes no list
+//! from a caller: it is told that there is news, and asks its leader.
+
+use super::announce::Background;
+use super::join::join_failure_text;
+use super::step::{Context, Step, ask_all};
+use crate::net::call::{Call, CallAnswer, JoinRequest};
+use crate::sys::durable;
+use raft::{Incarnation, Member, NodeId, Suffrage};
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::time::Duration;
+
+const FILE: &str = "reaped";
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// Beyond this many, the oldest removals are forgotten.
+const RECORDS_MAX: usize = 1000;
+
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// A voter that is down delays a removal by this time.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two checks. It doubles while the node has no leader.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+const TARGET: &str = "cluster-join";
+
+/// The last removal of a node for its silence.
+#[derive(Clone, Debug, PartialEq)]
+struct Record {
+    id: String,
+    incarnation: Incarnation,
+    address: String,
+    voter: bool,
+    /// The leader's commit index before the removal.
+    index: u64,
+    /// An operator has removed the node since.
+    revoked: bool,
+}
+
+impl Record {
+    fn from_json(value: &Value) -> Option<Record> {
+        Some(Record {
+            id: value["id"].as_str()?.to_owned(),
+            incarnation: Incarnation(value["incarnation"].as_u64()?),
+            address: value["address"].as_str()?.to_owned(),
+            voter: value["voter"].as_bool()?,
+            index: value["index"].as_u64()?,
+            revoked: value["revoked"].as_bool()?,
+        })
+    }
+
+    fn to_json(&self) -> Value {
+        let Record { id, incarnation, address, voter, index, revoked } = self;
+        json!({
+            "id": id, "incarnation": incarnation.0, "address": address,
+            "voter": voter, "index": index, "revoked": revoked,
+        })
+    }
+}
+
+/// Keeps the latest record of each node.
+fn latest(mut records: Vec<Record>) -> Vec<Record> {
+    records.sort_by_key(|record| Reverse((record.index, record.revoked)));
+    let mut seen = HashSet::new();
+    records.retain(|record| seen.insert(record.id.clone()));
+    records.truncate(RECORDS_MAX);
+    records
+}
+
+/// A question about the list: `{"reaped": {"id": only this node, "news": ask your leader}}`.
+pub(super) fn question_in(text: &str) -> Option<Value> {
+    serde_json::from_str::<Value>(text).ok()?.get_mut("reaped").map(Value::take)
+}
+
+impl Context<'_> {
+    /// Notes on all voters that this leader is about to remove a silent member.
+    pub(super) fn record_reaping(&self, id: &str) -> Step<()> {
+        let member = self.node().configuration().members.into_iter().find(|it| *it.id.0 == *id);
+        let record = member.zip(self.watched.get()).map(|(member, watched)| Record {
+            id: id.to_owned(),
+            incarnation: member.incarnation,
+            address: member.address.to_string(),
+            voter: member.suffrage != Suffrage::NonVoter,
+            index: watched.node.shared().raft_status().commit_index,
+            revoked: false,
+        });
+        record.map_or(Step::Done(()), |record| self.share_record(record))
+    }
+
+    /// An operator removes this node, which may be out for its silence already.
+    pub(super) fn revoke_reaping(&self, id: &NodeId) -> Step<()> {
+        let record = self.saved_records().into_iter().find(|record| *record.id == *id.0);
+        record.map_or(Step::Done(()), |it| self.share_record(Record { revoked: true, ..it }))
+    }
+
+    fn share_record(&self, record: Record) -> Step<()> {
+        let (voters, news) = (self.voters_but(&record.id), json!({"id": record.id, "news": true}));
+        self.save_records(vec![record]);
+        self.ask_for_records(voters, &news, SHARE_TIMEOUT).map(self, |_, _| ())
+    }
+
+    /// The addresses of the other voters, without that of node `id`.
+    fn voters_but(&self, id: &str) -> Vec<String> {
+        let mut members = self.node().configuration().members;
+        members.retain(|it| {
+            it.suffrage != Suffrage::NonVoter && it.id != self.settings.node && *it.id.0 != *id
+        });
+        members.iter().map(|member| member.address.to_string()).collect()
+    }
+
+    pub(super) fn on_reaped(&self, question: &Value) -> Step<CallAnswer> {
+        let Some(node) = self.control() else { return Step::Done(self.not_leader()) };
+        if question["news"] == true {
+            let leader = Vec::from_iter(node.leader().map(|leader| leader.address));
+            return self.copy_records(leader).map(self, |_, ()| CallAnswer::Done);
+        }
+        let mut records = self.saved_records();
+        records.retain(|record| question["id"].as_str().is_none_or(|id| id == record.id));
+        Step::Done(CallAnswer::History(self.list_of(&records)))
+    }
+
+    fn copy_records(&self, from: Vec<String>) -> Step<()> {
+        self.ask_for_records(from, &json!({}), ASK_TIMEOUT).map(self, |cx, it| cx.save_records(it))
+    }
+
+    fn ask_for_records(
+        &self,
+        addresses: Vec<String>,
+        question: &Value,
+        timeout: Duration,
+    ) -> Step<Vec<Record>> {
+        if addresses.is_empty() {
+            return Step::Done(Vec::new());
+        }
+        let call = Call::History(json!({"reaped": question}).to_string());
+        let calls = addresses.into_iter().map(|address| (address, call.clone())).collect();
+        ask_all(calls, timeout).map(self, |cx, answers| {
+            let lists = answers.iter().filter_map(|answer| match answer {
+                Ok(CallAnswer::History(list)) => cx.records_in(list),
+                _ => None,
+            });
+            latest(lists.flatten().collect())
+        })
+    }
+
+    fn list_of(&self, records: &[Record]) -> String {
+        let records: Vec<_> = records.iter().map(Record::to_json).collect();
+        json!({"cluster": self.node().cluster().to_string(), "reaped": records}).to_string()
+    }
+
+    /// `None`: the text is no list of this cluster.
+    fn records_in(&self, list: &str) -> Option<Vec<Record>> {
+        let list: Value = serde_json::from_str(list).ok()?;
+        let cluster = self.node().cluster().to_string();
+        let records = list["reaped"].as_array().filter(|_| list["cluster"] == cluster)?;
+        records.iter().map(Record::from_json).collect()
+    }
+
+    fn saved_records(&self) -> Vec<Record> {
+        let list = durable::read(&self.settings.data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
+        list.and_then(|list| self.records_in(&list)).unwrap_or_default()
+    }
+
+    fn save_records(&self, more: Vec<Record>) {
+        let _saving = self.removals.saving.lock();
+        let (dir, before) = (&self.settings.data_dir, self.saved_records());
+        let all = latest([before.clone(), more].concat());
+        if all != before
+            && let Err(error) = durable::replace(dir, FILE, self.list_of(&all).as_bytes())
+        {
+            log::warn!(target: "store", "{} cannot be written: {error}", dir.join(FILE).display());
+        }
+    }
+
+    /// The machine that brings this node back.
+    pub(super) fn watch_membership(&self) -> Option<Background> {
+        self.watched.get().map(|_| ("reaped", MembershipWatch::default().wait(self)))
+    }
+}
+
+#[derive(Default)]
+struct MembershipWatch {
+    /// The last committed configuration with this node. Earlier removals were undone.
+    member_index: u64,
+    /// The last term in which this node copied the lists of the other voters.
+    copied_term: u64,
+    /// Zero while this node is a member with a leader.
+    pause: Duration,
+    /// The last failure. Only changes are logged.
+    logged: String,
+}
+
+impl MembershipWatch {
+    fn wait(self, cx: &Context) -> Step<()> {
+        cx.after(self.pause.max(PAUSE_MIN), |cx| self.check(cx))
+    }
+
+    fn check(mut self, cx: &Context) -> Step<()> {
+        let raft = cx.watched.get().expect("the node runs").node.shared().raft_status();
+        let members = cx.node().configuration().members;
+        let own = members.iter().find(|member| member.id == cx.settings.node);
+        if own.is_some() && raft.configuration_index <= raft.commit_index {
+            self.member_index = raft.configuration_index;
+        }
+        if let Some(own) = own.filter(|_| cx.node().leader().is_some()) {
+            self.pause = Duration::ZERO;
+            return self.catch_up(cx, own, raft.term);
+        }
+        // An election is no reason to ask.
+        let is_first = self.pause.is_zero();
+        self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        // `-raft-remove-shutdown` makes every removal final.
+        if is_first || cx.removals.has_own() || raft.state == "Shutdown" {
+            return self.wait(cx);
+        }
+        cx.others().then(cx, |cx, others| cx.inquire_with_leaders(others, ASK_TIMEOUT)).then(
+            cx,
+            |cx, mut found| {
+                found.retain(|it| it.info.cluster == Some(cx.node().cluster()));
+                match found.iter().find(|it| it.info.is_leader && !it.lists(&cx.settings.node)) {
+                    Some(leader) => {
+                        let all = found.iter().map(|it| it.address.clone()).collect();
+                        self.join_if_reaped(cx, leader.address.clone(), all)
+                    }
+                    None => self.wait(cx),
+                }
+            },
+        )
+    }
+
+    /// A voter may have been down at a removal, or have joined after it.
+    fn catch_up(mut self, cx: &Context, own: &Member, term: u64) -> Step<()> {
+        let is_new_term = std::mem::replace(&mut self.copied_term, term) != term;
+        if !is_new_term || !cx.reaps() || own.suffrage == Suffrage::NonVoter {
+            return self.wait(cx);
+        }
+        cx.copy_records(cx.voters_but(&own.id.0)).then(cx, |cx, ()| self.wait(cx))
+    }
+
+    fn join_if_reaped(self, cx: &Context, leader: String, members: Vec<String>) -> Step<()> {
+        let Some(incarnation) = cx.saved_incarnation() else { return Step::Done(()) };
+        let request = cx.settings.join_request(incarnation);
+        let records = cx.ask_for_records(members, &json!({"id": request.id}), ASK_TIMEOUT);
+        records.then(cx, move |cx, records| {
+            // At another address, this may be a clone of the node that was removed.
+            let own = records.iter().find(|it| {
+                (&it.id, &it.address) == (&request.id, &request.address)
+                    && it.incarnation.matches(incarnation)
+            });
+            match own.filter(|it| !it.revoked && it.index >= self.member_index) {
+                Some(&Record { voter, .. }) => {
+                    self.join(cx, leader, &JoinRequest { voter, has_log: true, ..request })
+                }
+                None => self.wait(cx),
+            }
+        })
+    }
+
+    fn join(mut self, cx: &Context, leader: String, request: &JoinRequest) -> Step<()> {
+        cx.join_through(&leader, request).then(cx, move |cx, joined| {
+            let failure = joined.err().map(|why| join_failure_text(cx, &leader, &why));
+            let what = "this node was removed while it could not be reached";
+            match &failure {
+                None => log::info!(target: TARGET, "{what}, and has joined again"),
+                Some(why) if *why == self.logged => {}
+                Some(why) => log::warn!(target: TARGET, "{what}, and keeps asking to join: {why}"),
+            }
+            self.logged = failure.unwrap_or_default();
+            self.wait(cx)
+        })
+    }
+}
