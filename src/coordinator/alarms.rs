@@ -21,7 +21,7 @@ const LONG_WRITE: Duration = Duration::from_secs(5);
 
 impl Coordinator {
     /// The alarms that are on, in the order of their table.
-    pub(super) fn raised(&self) -> Vec<Raised> {
+    pub(crate) fn raised(&self) -> Vec<Raised> {
         let mut all = self.board.raised();
         all.extend(self.member().into_iter().flat_map(of_store));
         all.extend(self.net().into_iter().flat_map(|net| net.alarms().raised()));

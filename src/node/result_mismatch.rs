@@ -7,6 +7,7 @@
 use super::NodeHandle;
 use crate::net::NetHandle;
 use crate::net::call::Call;
+use crate::sys::clock;
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +33,7 @@ pub(crate) struct ResultMismatch {
 }
 
 impl ResultMismatch {
-    pub(super) fn note(&self, index: Index, now: Instant) {
+    pub fn note(&self, index: Index, now: Instant) {
         self.newest.store(index.0, Ordering::Relaxed);
         self.doubt(index);
         let mut last = self.last.lock();
@@ -52,7 +53,10 @@ impl ResultMismatch {
     }
 
     pub fn alarm(&self) -> Option<String> {
-        self.last.lock().filter(|(_, at)| at.elapsed() < ALARM_TIME).map(|(index, _)| text(index))
+        self.last
+            .lock()
+            .filter(|(_, at)| clock::since(*at) < ALARM_TIME)
+            .map(|(index, _)| text(index))
     }
 }
 

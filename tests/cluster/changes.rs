@@ -324,4 +324,5 @@ fn changes_that_nobody_receives_any_more_do_not_pile_up_unnoticed() {
     group.replan(0, &[size, "-cdc-config=off"]);
     group.restart(0);
     poll("room", LIMIT, || is_gone_after_more(group.node(0)).then_some(()));
+    group.node(0).wait_cleared("changes_unclaimed");
 }

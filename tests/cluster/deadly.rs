@@ -84,6 +84,7 @@ fn a_node_restarts_despite_a_log_entry_that_crashes_it() {
     send_deadly(&group);
     let ends = until_the_entry_is_past(&mut group, LIMIT);
     assert!(ends[0] <= 3, "{ends:?}");
+    group.node(0).wait_raised("entry_skipped");
     assert_serves_without_it(&group);
 }
 
@@ -124,4 +125,26 @@ fn one_faulty_machine_cannot_skip_an_entry_that_others_applied() {
     assert_eq!(ends[..2], [0, 0]);
     group.assert_equal_copies(&["honest", "victim"]);
     assert_eq!(local_rows(group.node(0), "victim"), json!([[DEADLY]]));
+}
+
+#[test]
+fn an_entry_is_withheld_with_an_alarm_until_the_other_nodes_are_back() {
+    let mut group = group("deadly-withheld", 1, 1);
+    group.add(&["-raft-non-voter"]);
+    group.stop(1);
+    let sound = group.launches[1].clone();
+    group.launches[1] = make_deadly(sound.clone(), DEADLY);
+    group.restart(1);
+    send_deadly(&group);
+    group.nodes[1].as_mut().expect("it was started").wait_exit();
+    for _ in 0..2 {
+        group.launches[1].spawn().wait_exit();
+    }
+    group.stop(0);
+    // The next attempt succeeds.
+    group.launches[1] = sound;
+    group.spawn(1);
+    group.node(1).wait_raised("entry_withheld");
+    group.restart(0);
+    group.node(1).wait_cleared("entry_withheld");
 }

@@ -325,9 +325,12 @@ fn a_message_that_was_given_up_is_announced() {
     hook.received.lock().expect("no panic").is_down = true;
     insert(&node, 0..1);
     poll("it to give up", LIMIT, || status(&node, "cdc")["error"].as_str().map(drop));
+    node.wait_raised("cdc_delivery");
+    node.wait_raised("changes_lost");
     hook.received.lock().expect("no panic").is_down = false;
     insert(&node, 1..2);
     hook.expect([GAP, 1]);
+    node.wait_cleared("cdc_delivery");
 }
 
 #[test]

@@ -7,6 +7,7 @@
 mod support;
 
 mod activity;
+mod alarms;
 mod any_moment;
 mod auth;
 mod backups;

@@ -244,6 +244,22 @@ fn a_slow_statement_is_logged_with_its_plan_and_without_values() {
     assert!(!node.log().contains("secret"), "{}", node.log());
 }
 
+fn take_report(collector: &TcpListener) -> String {
+    let (mut stream, _) = collector.accept().expect("the node calls");
+    let mut seen = Vec::new();
+    let mut part = [0; 4096];
+    // The report is one JSON object, which ends like this.
+    while !seen.ends_with(b"}]}]}") {
+        let bytes = stream.read(&mut part).expect("the node sends");
+        assert!(bytes > 0, "the report was cut off");
+        seen.extend_from_slice(&part[..bytes]);
+    }
+    stream
+        .write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}")
+        .expect("it listens");
+    String::from_utf8_lossy(&seen).into_owned()
+}
+
 #[test]
 fn a_collector_gets_the_counters_and_a_last_report_at_the_stop() {
     let collector = TcpListener::bind("127.0.0.1:0").expect("a port is free");
@@ -251,19 +267,7 @@ fn a_collector_gets_the_counters_and_a_last_report_at_the_stop() {
     let flags = [endpoint.as_str(), "-otlp-insecure", "-otlp-interval=1h"];
     let mut group = Group::start("metrics-otlp", 1, &flags);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
-    let reports = std::thread::spawn(move || {
-        let (mut stream, _) = collector.accept().expect("the node calls");
-        let mut seen = Vec::new();
-        let mut part = [0; 4096];
-        // The report is one JSON object, which ends like this.
-        while !seen.ends_with(b"}]}]}") {
-            let bytes = stream.read(&mut part).expect("the node sends");
-            assert!(bytes > 0, "the report was cut off");
-            seen.extend_from_slice(&part[..bytes]);
-        }
-        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").expect("it listens");
-        String::from_utf8_lossy(&seen).into_owned()
-    });
+    let reports = std::thread::spawn(move || take_report(&collector));
     group.stop(0);
     let report = reports.join().expect("no panic");
     assert!(report.starts_with("POST /v1/metrics HTTP/1.1\r\n"), "{report}");
@@ -281,4 +285,22 @@ fn a_collector_that_fails_raises_an_alarm_and_stops_nothing() {
         alarms.contains("otlp: metrics are not exported").then_some(())
     });
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
+}
+
+#[test]
+fn the_alarm_about_a_collector_ends_when_it_takes_a_report() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let group = Group::start(
+        "otlp-returns",
+        1,
+        &["-otlp-endpoint", &address, "-otlp-insecure", "-otlp-interval=1s"],
+    );
+    group.node(0).wait_raised("otlp_delivery");
+    let collector = TcpListener::bind(address).expect("the port is free");
+    std::thread::spawn(move || {
+        loop {
+            take_report(&collector);
+        }
+    });
+    group.node(0).wait_cleared("otlp_delivery");
 }

@@ -160,12 +160,19 @@ fn a_read_that_finds_a_damaged_page_raises_an_alarm() {
     let _ = std::fs::remove_file(group.data(0).join("db.sqlite-wal"));
     let file = group.data(0).join("db.sqlite");
     let mut bytes = std::fs::read(&file).expect("it is there");
+    let sound = bytes.clone();
     let page = bytes.chunks_mut(4096).find(|page| page.ends_with(b"on this page"));
     page.expect("a checkpoint wrote it").fill(0xff);
+    let at = bytes.iter().zip(&sound).position(|(a, b)| a != b).expect("it is damaged");
     std::fs::write(&file, bytes).expect("writable");
     group.restart(0);
     group.node(0).client().get("/db/query?q=SELECT+x+FROM+t").expect("an answer");
     group.node(0).wait_for_alarms("store: the database cannot be read: ");
+    let disk = std::fs::File::options().write(true).open(&file).expect("writable");
+    std::os::unix::fs::FileExt::write_all_at(&disk, &sound[at..at + 4096], at as u64)
+        .expect("writable");
+    group.node(0).client().post("/verify", "").expect("an answer");
+    group.node(0).wait_cleared("damaged");
 }
 
 #[test]

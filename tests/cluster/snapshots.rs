@@ -155,11 +155,13 @@ fn status_shows_the_quarantine_until_the_copy_is_replaced() {
         let reply = group.node(victim).client().get("/status?key=store.quarantine").ok()?;
         (reply.json() == mark).then_some(())
     });
+    group.node(victim).wait_raised("quarantine");
     for path in ["/readyz", "/db/changes?since=1"] {
         let reply = group.node(victim).client().get(path).expect("an answer");
         assert_eq!(reply.status, 503, "{path}");
     }
     (0..3).filter(|at| *at != victim).for_each(|at| group.spawn(at));
+    group.node(victim).wait_cleared("quarantine");
     poll("another copy", LIMIT, || {
         (status(group.node(victim), "store.quarantine") == json!({})).then_some(())
     });

@@ -74,6 +74,7 @@ fn a_full_node_takes_reads_and_deletes_and_recovers_by_itself() {
     assert!(ready.status == 200 && ready.text().contains("[-]disk: "), "{}", ready.text());
     assert_eq!(node.client().get("/readyz?alarms").expect("an answer").status, 503);
     assert_eq!(status(node, "disk.state"), "low");
+    node.wait_raised("disk_space");
     round.check(node);
 
     // The space of deleted rows is used again, although the file does not get smaller.
@@ -102,6 +103,8 @@ fn a_full_node_takes_reads_and_deletes_and_recovers_by_itself() {
     group.spawn(0);
     std::fs::remove_file(disk.path().join("of-another-program")).expect("it is there");
     poll("room after the other program", LIMIT, || accepts(group.node(0), INSERT).then_some(()));
+    disk.resize(1 << 30);
+    group.node(0).wait_cleared("disk_space");
     assert!(group.nodes[0].as_mut().expect("it runs").try_exit().is_none());
 }
 
@@ -185,9 +188,11 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
         reply.ok()?.json()["results"][0]["values"][0][0].as_u64()
     };
     assert_eq!(count(&group), Some(1), "it still answers reads");
+    group.node(0).wait_raised("applier_stopped");
     disk.resize(1 << 30);
     poll("the write after a start", LIMIT, || (count(&group)? == ROWS + 1).then_some(()));
     group.node(0).wait_for_log("the disk has space again: starting again");
+    group.node(0).wait_cleared("applier_stopped");
     assert!(
         group.nodes[0].as_mut().expect("it runs").try_exit().is_none(),
         "it is the same process"

@@ -119,6 +119,7 @@ fn different_flags_at_level_1_raise_an_alarm_and_the_replica_is_repaired() {
     group.add(&[]);
     wait_repaired(group.node(2));
     group.node(group.leader()).wait_for_alarms("needs feature level 2");
+    group.node(group.leader()).wait_raised("upgrade_check");
 }
 
 #[test]

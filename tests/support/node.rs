@@ -265,6 +265,24 @@ impl Node {
         numbers
     }
 
+    /// Whether `/status` has the alarm with this name. `None`: the node does not answer.
+    pub fn has_alarm(&self, name: &str) -> Option<bool> {
+        let reply = self.client().get("/status?key=alarms").ok().filter(|it| it.status == 200)?;
+        Some(reply.json().as_array()?.iter().any(|alarm| alarm["name"] == name))
+    }
+
+    pub fn wait_raised(&self, name: &str) {
+        poll(&format!("the alarm {name}"), LOG_LIMIT, || {
+            self.has_alarm(name).filter(|is_on| *is_on)
+        });
+    }
+
+    pub fn wait_cleared(&self, name: &str) {
+        poll(&format!("the end of {name}"), LOG_LIMIT, || {
+            self.has_alarm(name).filter(|is_on| !is_on)
+        });
+    }
+
     /// Waits for this text in the answer of `/readyz?alarms`.
     pub fn wait_for_alarms(&self, text: &str) {
         poll(&format!("{text:?} in the alarms"), LOG_LIMIT, || {

@@ -1,5 +1,6 @@
 //! Stories about a cluster, one in each test. They take no real time, and end alike on every run.
 
+mod alarms;
 mod clocks;
 mod concurrent;
 mod failover;
@@ -10,6 +11,7 @@ mod long_writes;
 mod membership;
 mod readiness;
 mod reads;
+mod reaping;
 mod recovery;
 mod validation;
 mod write_lock;

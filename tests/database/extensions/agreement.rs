@@ -64,9 +64,11 @@ fn extensions_are_introduced_replaced_and_removed_node_by_node() {
                 wait.as_str().filter(|wait| wait.contains("has none")).map(str::to_owned)
             });
             assert!(wait.contains("different extensions"), "{wait}");
+            group.node(at).wait_raised("extensions");
         }
     }
     let since = wait_agreed(&group, 0);
+    (0..3).for_each(|at| group.node(at).wait_cleared("extensions"));
     for at in 0..3 {
         assert_eq!(write_edition(group.node(at))["rows_affected"], 1);
         // Also while the nodes have different files, all of them compute the same.

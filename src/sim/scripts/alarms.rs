@@ -1,0 +1,131 @@
+//! Alarms that need virtual time or a forged message, from their cause to their end. The others
+//! are tested with their features.
+
+use super::kit::cluster;
+use crate::coordinator::{Level, Service};
+use crate::sim::client::options;
+use crate::sim::host::Host;
+use crate::sim::secs;
+use crate::sim::world::{Setup, World};
+use crate::telemetry::alarms::{Alarm, TABLE};
+use parking_lot::Mutex;
+use raft::{Envelope, Index, LogId, Message, Term};
+use std::sync::Arc;
+
+impl World {
+    pub(super) fn has_alarm(&mut self, at: usize, name: &str) -> bool {
+        self.show_clock(at);
+        self.process(at).coordinator.raised().iter().any(|it| it.alarm.row().name == name)
+    }
+
+    #[track_caller]
+    fn until_alarm_is(&mut self, at: usize, name: &str, is_on: bool) {
+        self.until(name, |world| (world.has_alarm(at, name) == is_on).then_some(()));
+    }
+}
+
+#[test]
+fn disk_stalled_lasts_until_the_sync_returns() {
+    let (mut world, leader, _) = cluster(Setup::voters(3));
+    world.hosts[leader].sync_time = secs(50);
+    let _write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Level::Weak));
+    world.until_alarm_is(leader, "disk_stalled", true);
+    world.hosts[leader].sync_time = Host::SYNC_TIME;
+    world.until_alarm_is(leader, "disk_stalled", false);
+}
+
+#[test]
+fn peer_set_back_lasts_until_another_node_leads() {
+    let (mut world, leader, victim) = cluster(Setup::voters(3));
+    world.stop(victim);
+    let old = world.hosts[victim].image();
+    world.start(victim);
+    world.write(leader, "INSERT INTO t VALUES(1)");
+    world.await_replicas();
+    world.run_for(secs(1));
+    world.stop(victim);
+    world.hosts[victim].put_image(&old);
+    world.start(victim);
+    world.write(leader, "INSERT INTO t VALUES(2)");
+    world.until_alarm_is(leader, "peer_set_back", true);
+    world.pause(leader, secs(10));
+    world.until_alarm_is(leader, "peer_set_back", false);
+    world.assert_equal_replicas();
+}
+
+#[test]
+fn two_leaders_lasts_a_day() {
+    let (mut world, leader, other) = cluster(Setup::voters(3));
+    let (from, to, node) = (world.member(other), world.member(leader), world.node(leader).unwrap());
+    let message = Message::Append {
+        term: Term(node.shared().raft_status().term),
+        prev: LogId::default(),
+        entries: Vec::new(),
+        commit: Index(0),
+    };
+    let envelope = Envelope {
+        from: from.id,
+        from_incarnation: from.incarnation,
+        to: to.id,
+        to_incarnation: to.incarnation,
+        message,
+    };
+    node.message(envelope, from.address);
+    world.until_alarm_is(leader, "two_leaders", true);
+    world.hosts[leader].clock.skip(secs(24 * 3600));
+    assert!(!world.has_alarm(leader, "two_leaders"));
+}
+
+#[test]
+fn alarms_about_events_end_after_their_time() {
+    use Alarm::{
+        ChangesLost, Deviation, EntrySkipped, QueueDropped, TwoLeaders, TwoProcesses, UpgradeCheck,
+    };
+    let all = [
+        ChangesLost,
+        Deviation,
+        EntrySkipped,
+        QueueDropped,
+        TwoLeaders,
+        TwoProcesses,
+        UpgradeCheck,
+    ];
+    assert_eq!(all.len(), TABLE.iter().filter(|row| row.lasts.is_some()).count());
+    let (mut world, at, _) = cluster(Setup::voters(1));
+    for alarm in all {
+        let (row, state) = (alarm.row(), world.node(at).unwrap().shared());
+        world.show_clock(at);
+        match alarm {
+            Deviation => state.result_mismatch.note(Index(1), crate::sys::clock::now()),
+            _ => assert!(state.alarms.raise(alarm, "", "it has happened")),
+        }
+        for (time, is_on) in [(row.lasts.unwrap() - secs(1), true), (secs(1), false)] {
+            world.hosts[at].clock.skip(time);
+            assert_eq!(world.has_alarm(at, row.name), is_on, "{}", row.name);
+        }
+    }
+}
+
+#[test]
+fn embedded_lasts_while_the_service_reports_it() {
+    struct Pump(Mutex<Vec<String>>);
+    impl Service for Pump {
+        fn name(&self) -> &'static str {
+            "pump"
+        }
+
+        fn status(&self) -> serde_json::Value {
+            serde_json::Value::Null
+        }
+
+        fn alarms(&self) -> Vec<String> {
+            self.0.lock().clone()
+        }
+    }
+    let (mut world, at, _) = cluster(Setup::voters(1));
+    let pump = Arc::new(Pump(Mutex::new(vec!["it is dry".to_owned()])));
+    world.process(at).coordinator.attach_service(Arc::clone(&pump) as _);
+    assert!(world.has_alarm(at, "embedded"));
+    pump.0.lock().clear();
+    assert!(!world.has_alarm(at, "embedded"));
+}
