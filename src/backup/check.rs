@@ -2,7 +2,7 @@
 
 use super::access::PROBE_TIME_MAX;
 use super::continuous::{self, Settings};
-use super::periodic::settings::{self, BackupSettings, RestoreSettings};
+use super::periodic::settings::{self, BackupSettings, IfMissing, RestoreSettings};
 use super::storage::{Kind, Location};
 use super::warnings;
 use crate::backup::error::BackupError::{self, Failed};
@@ -128,8 +128,11 @@ fn source(file: &Path, has_data: bool) -> Verdict {
     if has_data {
         return Ok(None);
     }
+    let if_missing = IfMissing::read(file)?;
     match continuous::restorable(&settings.location, &Cancel::default()) {
-        Err(error) if settings.continue_on_failure => {
+        Err(error)
+            if settings.continue_on_failure || if_missing.is_some_and(|it| it.permits(&error)) =>
+        {
             Ok(Some(format!("a new cluster would start empty: {error}")))
         }
         verdict => verdict,
@@ -172,5 +175,13 @@ mod tests {
         };
         assert_eq!(counts(r#""version": 1"#), (1, 0));
         assert_eq!(counts(r#""continue_on_failure": true"#), (0, 1));
+        let if_missing = r#""continue_if_missing": true"#;
+        assert_eq!(counts(if_missing), (1, 0), "the directory is not mounted");
+        std::fs::create_dir(scratch.dir().join("nas")).expect("a directory");
+        assert_eq!(counts(if_missing), (0, 1));
+        assert_eq!(counts(r#""continue_if_missing": true, "continue_on_failure": true"#), (1, 0));
+        std::fs::write(scratch.dir().join("nas/METADATA.json"), r#"{"name": "a.gz"}"#)
+            .expect("a file");
+        assert_eq!(counts(if_missing), (1, 0), "there was a backup");
     }
 }

@@ -23,6 +23,10 @@ pub enum BackupError {
     /// A reason that has no cause.
     #[error("{0}")]
     Failed(String),
+    /// The destination has answered, and holds nothing. Credentials for continuous backups may lack
+    /// the right to list periodic ones.
+    #[error("{text}")]
+    NoBackup { text: String, lists_periodic: bool },
     /// `what` names the file, the object or the step.
     #[error("{what}: {cause}")]
     Context { what: String, cause: Cause },

@@ -7,6 +7,9 @@
 //! - `schedule`: which node makes the next backup of either kind, and when
 //! - `age`, `access`: retention, and the check that a destination takes writes
 //! - `check`, `warnings`: find mistakes in the configuration before a start
+//! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
+//! - `empty_start`: remembers that `-auto-restore` has restored nothing
+//! - `work_dir`: temporary directories
 //! - `error`: why any of this has failed
 //! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
 //! - [`rqlite`]: takes over the data of a stopped rqlite node
@@ -15,14 +18,18 @@ pub(crate) mod access;
 pub(crate) mod age;
 pub(crate) mod check;
 pub mod continuous;
+pub(crate) mod empty_start;
 pub(crate) mod error;
 pub(crate) mod history;
+pub(crate) mod journals;
 pub(crate) mod lineage;
 pub mod periodic;
 pub mod rqlite;
 pub(crate) mod schedule;
 pub mod storage;
+mod wal_file;
 mod warnings;
+pub(crate) mod work_dir;
 
 #[doc(hidden)]
 pub use crate::released::backup::*;

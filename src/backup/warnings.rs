@@ -26,7 +26,7 @@ pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec
         warnings.extend(retention(keys));
         warnings.extend(in_data_directory(keys, data_dir));
         if let Some(Ok(restore)) = &restore_keys {
-            warnings.extend(overwritten_after_failure(keys, restore));
+            warnings.extend(empty_after_failure(keys, restore));
         }
         found.extend(warnings.iter().map(|warning| format!("-auto-backup: {warning}")));
     }
@@ -141,13 +141,14 @@ fn in_data_directory(keys: &Object, data_dir: &Path) -> Option<String> {
     })
 }
 
-fn overwritten_after_failure(backup: &Object, restore: &Object) -> Option<String> {
+fn empty_after_failure(backup: &Object, restore: &Object) -> Option<String> {
     let overwrites = !is_set(backup, "timestamp") && !is_set(backup, "continuous");
     let location = Location::from_keys(backup).ok()?.to_string();
     let is_same = location == Location::from_keys(restore).ok()?.to_string();
     (overwrites && is_same && is_set(restore, "continue_on_failure")).then(|| {
         format!(
-            "if -auto-restore fails, \"continue_on_failure\" starts an empty database, whose first backup overwrites {location}. Set \"timestamp\": true"
+            "if -auto-restore fails, \"continue_on_failure\" starts an empty database, even if {location} exists. \
+             It never overwrites that backup, but \"continue_if_missing\" is safer"
         )
     })
 }

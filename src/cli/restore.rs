@@ -34,6 +34,9 @@ an address such as s3://bucket/path, or the configuration file of -auto-backup.
 It may also be a single backup, compressed with gzip or not. If it is not clear
 which backup is the newest, the choices are listed and nothing is restored.
 
+A SQLite file is read together with its -wal or -journal file. So the db.sqlite
+of a node whose Raft log is damaged can be the source. It is not changed.
+
 Then start one node on the directory: ferrolite serve <new directory>. It is the
 first node of a new cluster. Other nodes join it with -join.
 ";

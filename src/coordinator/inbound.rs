@@ -6,7 +6,7 @@
 //! is made may do it.
 
 use super::machine::read::check_ready;
-use super::{Coordinator, Error, ReportStatus, access, readiness};
+use super::{Coordinator, Error, ReportStatus, access, log_fetch, readiness};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Level, codec};
@@ -159,11 +159,14 @@ impl Service for Inbound {
 
     fn fetch(
         &self,
-        _from: NodeId,
+        from: NodeId,
         callers: &Callers,
         wanted: &[u8],
         feed: &mut dyn Feed,
     ) -> Result<(), String> {
+        if let Some(request) = wanted.strip_prefix(log_fetch::PREFIX) {
+            return self.coordinator.log_for_peer(&from, request, feed);
+        }
         if !self.access.permits_all(callers, Operation::Backup) {
             return Err(UNAUTHORIZED.to_owned());
         }

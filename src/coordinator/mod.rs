@@ -26,6 +26,7 @@ mod leader;
 mod leaderless;
 mod links;
 pub mod load;
+mod log_fetch;
 mod machine;
 pub mod options;
 pub mod peers;
@@ -166,6 +167,7 @@ pub struct Coordinator {
     calls: OnceLock<Box<dyn Calls>>,
     verifier: OnceLock<VerifierHandle>,
     membership: OnceLock<Arc<dyn Membership>>,
+    log_server: OnceLock<log_fetch::LogServer>,
     relay: OnceLock<relay::RelayReceiver>,
     workers: OnceLock<delegated_read::Workers>,
     /// The number of threads that cancel an activity.
@@ -198,6 +200,7 @@ impl Coordinator {
             calls: OnceLock::new(),
             verifier: OnceLock::new(),
             membership: OnceLock::new(),
+            log_server: OnceLock::new(),
             relay: OnceLock::new(),
             workers: OnceLock::new(),
             cancellations: AtomicUsize::new(0),

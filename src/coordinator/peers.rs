@@ -142,6 +142,15 @@ impl Coordinator {
         }
     }
 
+    /// Makes a new connection to the leader, for what its handshake tells. Blocks.
+    pub(crate) fn greet_leader(&self, timeout: Duration) {
+        if let (Some(net), Some((id, address))) = (self.net(), self.leader())
+            && id != self.settings.node_id
+        {
+            net.ask_profile(&raft::NodeId(id.as_str().into()), &address, timeout);
+        }
+    }
+
     /// The open store, and the id and Raft address of the leader.
     fn known_leader(&self) -> Result<(&NodeHandle, String, String), Error> {
         let node = self.node().map_err(without_leader)?;

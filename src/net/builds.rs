@@ -99,13 +99,16 @@ pub(crate) struct Builds {
     own: Mutex<Option<Profile>>,
     others: Mutex<HashMap<NodeId, Profile>>,
     in_force: Mutex<Level>,
-    restored: Mutex<Restored>,
+    /// The cluster began with a restore.
+    restored: Mutex<Fact>,
+    /// It began empty, although it had `-auto-restore`.
+    started_empty: Mutex<Fact>,
 }
 
-/// Whether this node's cluster began with a restore. Members tell each other, because any of them
-/// may make its first backup.
+/// How this node's cluster began. Members tell each other, because any of them may make its first
+/// backup.
 #[derive(Default)]
-enum Restored {
+enum Fact {
     #[default]
     Unknown,
     /// Is called when a node says so of this cluster.
@@ -125,12 +128,27 @@ impl Builds {
 
     /// Tells other nodes that `cluster` began with a restore.
     pub fn tell_restored(&self, cluster: ClusterId) {
-        *self.restored.lock() = Restored::Known(cluster.to_string());
+        *self.restored.lock() = Fact::Known(cluster.to_string());
     }
 
     /// Calls `learn` once, when another node tells that of `cluster`.
     pub fn when_restored(&self, cluster: ClusterId, learn: impl FnOnce() + Send + 'static) {
-        *self.restored.lock() = Restored::Awaited(cluster.to_string(), Box::new(learn));
+        *self.restored.lock() = Fact::Awaited(cluster.to_string(), Box::new(learn));
+    }
+
+    /// Tells other nodes that `cluster` began empty in place of a restore.
+    pub fn tell_started_empty(&self, cluster: ClusterId) {
+        *self.started_empty.lock() = Fact::Known(cluster.to_string());
+    }
+
+    /// Calls `learn` once, when another node tells that of `cluster`.
+    pub fn when_started_empty(&self, cluster: ClusterId, learn: impl FnOnce() + Send + 'static) {
+        *self.started_empty.lock() = Fact::Awaited(cluster.to_string(), Box::new(learn));
+    }
+
+    /// Each with its key in a welcome.
+    fn facts(&self) -> [(&str, &Mutex<Fact>); 2] {
+        [("restored", &self.restored), ("started_empty", &self.started_empty)]
     }
 
     pub fn own(&self) -> Option<Profile> {
@@ -153,8 +171,10 @@ impl Builds {
                 let mut reported = own.to_json();
                 reported["clock_us"] =
                     json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64);
-                if let Restored::Known(cluster) = &*self.restored.lock() {
-                    reported["restored"] = json!(cluster);
+                for (key, fact) in self.facts() {
+                    if let Fact::Known(cluster) = &*fact.lock() {
+                        reported[key] = json!(cluster);
+                    }
                 }
                 format!("{fingerprint}\n{reported}")
             }
@@ -168,14 +188,16 @@ impl Builds {
             None => self.others.lock().remove(&welcome.node_id),
         };
         let reported = reported_in(welcome).unwrap_or_default();
-        let Some(reported) = reported["restored"].as_str() else { return };
-        let mut restored = self.restored.lock();
-        if matches!(&*restored, Restored::Awaited(cluster, _) if cluster == reported)
-            && let Restored::Awaited(_, learn) =
-                std::mem::replace(&mut *restored, Restored::Known(reported.to_owned()))
-        {
-            drop(restored);
-            learn();
+        for (key, fact) in self.facts() {
+            let Some(reported) = reported[key].as_str() else { continue };
+            let mut fact = fact.lock();
+            if matches!(&*fact, Fact::Awaited(cluster, _) if cluster == reported)
+                && let Fact::Awaited(_, learn) =
+                    std::mem::replace(&mut *fact, Fact::Known(reported.to_owned()))
+            {
+                // Under the lock, so that no other handshake ends before the fact is recorded.
+                learn();
+            }
         }
     }
 

@@ -62,10 +62,16 @@ pub enum OpenError {
     Setup(String),
 }
 
-fn advice_for_log(error: &WalError) -> &'static str {
+/// For each error that leaves a database without a usable log.
+const SALVAGE: &str =
+    "To save the data of a single node, run ferrolite restore DIRECTORY/db.sqlite NEW_DIRECTORY";
+
+fn advice_for_log(error: &WalError) -> String {
     match error {
-        WalError::Corrupt { .. } => ". In a cluster the flags -rejoin and -join do this",
-        _ => "",
+        WalError::Corrupt { .. } => {
+            format!(". In a cluster the flags -rejoin and -join do this. {SALVAGE}")
+        }
+        _ => String::new(),
     }
 }
 
@@ -361,7 +367,7 @@ fn open_wal(
             }
             None => Err(OpenError::Mismatch(format!(
                 "there is a database in {} but no raft log in its {WAL_DIR} directory: the log was lost. Restore both \
-                 from a copy, or move both away, start on an empty directory and write the data anew",
+                 from a copy. {SALVAGE}",
                 options.data_dir.display()
             ))),
         },
@@ -399,7 +405,7 @@ fn check_no_entry_lost(
     }
     Err(OpenError::Mismatch(format!(
         "the database in {} holds the log up to {applied}, but the raft log ends at {}: acknowledged entries were lost \
-         from the log. Do not start this copy; restore the directory from a copy or a backup",
+         from the log. Do not start this copy; restore the directory from a copy or a backup. {SALVAGE}",
         options.data_dir.display(),
         found.last
     )))

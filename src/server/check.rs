@@ -1,7 +1,7 @@
 //! `ferrolite check`: the steps of a start that only read, and what the others would need.
 
 use super::{directory, warnings};
-use crate::backup::continuous::restore_test::WorkDir;
+use crate::backup::work_dir::WorkDir;
 use crate::client::{Client, ClientSettings};
 use crate::cluster::{disco, identity, peers_json};
 use crate::config::{CDC_OFF, Config};

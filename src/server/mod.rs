@@ -324,6 +324,7 @@ fn start(
     log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
     net.handle().set_metered(config.metered_link);
     coordinator.attach_net(net.handle());
+    coordinator.attach_log_server(continuous::serve_log);
     let ask = Arc::new(NetAsk::new(net.handle(), user));
     let settings = cluster::ClusterSettings::from_config(config);
     let cluster = Cluster::new(settings, ask, Arc::clone(&discovery));

@@ -3,7 +3,7 @@
 
 use crate::backup::periodic::Restore;
 use crate::backup::rqlite::first_start;
-use crate::backup::{continuous, lineage};
+use crate::backup::{continuous, empty_start, lineage};
 use crate::cluster::open::{Files, Opener, StartError, is_unused, settle};
 use crate::cluster::{Cluster, Watched, identity, peers_json};
 use crate::config::ServerConfig;
@@ -95,6 +95,9 @@ impl Startup<'_> {
         }
         let (recovered, incarnation) = settle(dir, &name, &mut store, &mut formation, exists)?;
         self.share_origin(store.cluster());
+        if self.restore.is_none() {
+            self.share_empty_start(store.cluster());
+        }
         let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config).context(FAILED)?;
         let last_write_us = store.last_write_us();
         let was_unused = is_unused(&mut store, &formation)?;
@@ -134,6 +137,7 @@ impl Startup<'_> {
             coordinator.attach_net(self.net.handle());
             restore.run(dir, &coordinator, &node.handle(), &cancel).map_err(Error::msg)?;
             self.share_origin(node.handle().shared().facts.cluster);
+            self.share_empty_start(node.handle().shared().facts.cluster);
             self.coordinator.attach_node(node.handle());
             return Ok(node);
         }
@@ -156,6 +160,19 @@ impl Startup<'_> {
                 && let Err(error) = lineage::Origin::default().write(&dir, cluster)
             {
                 log::warn!(target: "store", "{}: {error}", dir.join(lineage::ORIGIN_FILE).display());
+            }
+        });
+    }
+
+    /// Members that join later must not overwrite the backup that was not restored either.
+    fn share_empty_start(&self, cluster: ClusterId) {
+        let (dir, net) = (self.config.data_dir.clone(), self.net.handle());
+        if empty_start::is_recorded(&dir) {
+            return net.builds().tell_started_empty(cluster);
+        }
+        net.builds().when_started_empty(cluster, move || {
+            if let Err(error) = empty_start::record(&dir, true) {
+                log::warn!(target: "store", "{}: {error}", dir.display());
             }
         });
     }

@@ -41,7 +41,7 @@ pub enum WalError {
     #[error(
         "the log is damaged: {file} at byte {offset}: {reason}. Nothing was cut or repaired. Keep a copy of \
          the directory, check the disk, then remove this node from the cluster and let it join again as a \
-         new one with an empty directory (or restore a backup if it is the only one)"
+         new one with an empty directory"
     )]
     Corrupt {
         /// The damaged or missing file.

@@ -3,13 +3,13 @@
 use super::catalog::Moment;
 use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
-use super::restore_test::{self, WorkDir};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::{Restore, fetch_single};
 use crate::backup::storage::Location;
+use crate::backup::work_dir::{self, WorkDir};
 use crate::node::open::DATABASE_FILE;
 use crate::sys::cancel::Cancel;
 use raft::{ClusterId, Index};
@@ -51,9 +51,13 @@ fn fetch(
     }
     let fetched = match inventory.choose(&Wanted::NEWEST)? {
         Choice::Continuous(cluster, _) => replayed(&inventory, cluster, dir)?,
-        Choice::Single(storage, single) => {
+        Choice::Single(singles, single) => {
             log::info!(target: "downloader", "restoring the backup {}", single.entry.name);
-            fetch_single(storage, &single.entry.name, dir)?
+            work_dir::clear(dir).context(dir.display())?;
+            match singles.merged(single, dir, &|line| log::warn!(target: "downloader", "{line}"))? {
+                Some(merged) => merged,
+                None => fetch_single(&*singles.storage, &single.entry.name, dir)?,
+            }
         }
     };
     Ok((fetched, inventory.origin()))
@@ -62,7 +66,7 @@ fn fetch(
 /// The newest state as a database file, which is loaded like a periodic backup.
 fn replayed(inventory: &Inventory, cluster: ClusterId, dir: &Path) -> Result<Fetched, BackupError> {
     let shown = &dir.display();
-    let work = restore_test::clear(dir).and_then(|()| WorkDir::create(dir)).context(shown)?;
+    let work = work_dir::clear(dir).and_then(|()| WorkDir::create(dir)).context(shown)?;
     let report = |line: &str| log::info!(target: "downloader", "{line}");
     let replay = recover(inventory, cluster, None, Moment::Newest, &work.path, &report)?;
     if let Some(difference) = replay.checks.difference() {

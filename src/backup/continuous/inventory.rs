@@ -12,7 +12,7 @@ use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
 use crate::backup::periodic::forks::Branch;
 use crate::backup::periodic::survey::Single;
-use crate::backup::storage::{Location, Storage};
+use crate::backup::storage::{Error, Location};
 use crate::sys::cancel::Cancel;
 use raft::ClusterId;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ impl Wanted {
 pub enum Choice<'a> {
     /// With the objects of the chosen history, if the cluster has several.
     Continuous(ClusterId, Option<&'a Backups>),
-    Single(&'a dyn Storage, &'a Single),
+    Single(&'a Singles, &'a Single),
 }
 
 /// The history that the operator names.
@@ -73,14 +73,14 @@ impl Inventory {
             Ok(catalog) => (catalog, None),
         };
         let is_continuous = !catalog.clusters.is_empty();
-        let singles = Singles::find(location, cancel);
-        let unasked = singles.as_ref().err().filter(|_| location.directory_and_name().is_ok());
-        let unasked = unasked.map(|error| format!(" (periodic backups cannot be read: {error})"));
-        let singles = match singles {
+        let (singles, unasked) = match Singles::find(location, cancel) {
             Err(error) if error.may_pass() => return Err(error.into()),
-            Ok(singles) if is_continuous && singles.survey.unlisted.is_some() => None,
-            singles => singles.ok().filter(|singles| !singles.survey.backups.is_empty()),
+            Err(error) => (None, location.directory_and_name().is_ok().then_some(error)),
+            Ok(singles) if is_continuous && singles.survey.unlisted.is_some() => (None, None),
+            Ok(singles) => (Some(singles), None),
         };
+        let loss = singles.as_ref().and_then(Singles::warning);
+        let singles = singles.filter(|singles| !singles.survey.backups.is_empty());
         let periodic = singles.as_ref().map_or(&[][..], |singles| &singles.survey.timelines);
         let holds =
             |prefix| destination.storage.list(prefix, LIST_TIME_MAX).is_ok_and(|it| !it.is_empty());
@@ -90,8 +90,13 @@ impl Inventory {
             _ if singles.is_some() => periodic.to_vec(),
             Some(error) => return Err(error.into()),
             None => {
-                let nothing = single::nothing_at(location, &*destination.storage);
-                return Err(Failed(nothing + &unasked.unwrap_or_default()));
+                let found = destination.storage.list("", LIST_TIME_MAX)?;
+                return Err(no_backups(
+                    location,
+                    single::instead_of_backups(location, &found),
+                    loss,
+                    unasked,
+                ));
             }
         };
         let mut forks = BTreeMap::new();
@@ -194,7 +199,7 @@ impl Inventory {
             })
         };
         let why = match (single.filter(|(_, single)| is_ahead(single)), continuous) {
-            (Some((all, single)), _) if is_newest => return Ok(Choice::Single(&*all.storage, single)),
+            (Some((all, single)), _) if is_newest => return Ok(Choice::Single(all, single)),
             (Some(_), _) => "a single backup holds only one moment. Leave out -to-time and -to-index, and name one of these".to_owned(),
             (None, Some(cluster)) if end.is_some() => return Ok(Choice::Continuous(cluster, None)),
             (None, Some(cluster)) => format!("there is no complete backup of cluster {cluster}. Name another one with -cluster"),
@@ -267,4 +272,23 @@ fn no_bases(location: &Location) -> BackupError {
     Failed(format!(
         "{location}: every description of a base backup is missing, which should lie in {BASES}. Without one, nothing can be restored."
     ))
+}
+
+/// `other`: what the location holds instead. `loss`: why there should be a backup. `unasked`: why
+/// periodic backups cannot be listed.
+fn no_backups(
+    location: &Location,
+    other: Option<String>,
+    loss: Option<String>,
+    unasked: Option<Error>,
+) -> BackupError {
+    let is_empty =
+        other.is_none() && loss.is_none() && unasked.as_ref().is_none_or(Error::is_denial);
+    let mut text = other.unwrap_or_else(|| format!("there are no backups at {location}"));
+    text.extend(unasked.iter().map(|error| format!(" (periodic backups cannot be read: {error})")));
+    text.extend(loss.map(|loss| format!(". {loss}")));
+    match is_empty {
+        true => BackupError::NoBackup { text, lists_periodic: unasked.is_none() },
+        false => Failed(text),
+    }
 }

@@ -51,6 +51,7 @@ mod verify;
 
 use crate::node::applier_thread::now_us;
 
+pub(crate) use archiver::serve_log;
 pub use archiver::{Archive, Archiving};
 pub(crate) use auto_restore::{auto_restore, last_index, restorable};
 pub use data_dir::refusal;

@@ -59,10 +59,13 @@ pub fn of_choice(
     report: Reporter<'_>,
 ) -> Result<Recovered, BackupError> {
     match *choice {
-        Choice::Single(storage, single) => {
+        Choice::Single(singles, single) => {
             let name = &single.entry.name;
             report(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
-            let file = unpack(storage, name, dir).context(name)?;
+            let file = match singles.merged(single, dir, report)? {
+                Some(merged) => merged.file,
+                None => unpack(&*singles.storage, name, dir).context(name)?,
+            };
             let database = of_file(file, dir)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
         }

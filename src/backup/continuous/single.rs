@@ -1,19 +1,22 @@
 //! Single backups, as `-auto-backup` makes them without `continuous`, for the commands.
 
 use super::table;
+use crate::backup::error::{BackupError, Context};
+use crate::backup::journals;
 use crate::backup::lineage::Timeline;
+use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::survey::{Single, Survey};
 use crate::backup::periodic::{objects, restore_test};
-use crate::backup::storage::{Error, Location, Storage};
-use crate::node::open::WAL_DIR;
+use crate::backup::storage::{Entry, Error, Kind, Location, Storage};
+use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::cancel::Cancel;
 use crate::text::size::friendly;
 use crate::text::time::utc_us;
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LIST_TIME_MAX: Duration = Duration::from_secs(600);
 /// The limit for reading one.
 pub const READ_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -31,13 +34,37 @@ pub enum Verdict {
 pub struct Singles {
     pub storage: Arc<dyn Storage>,
     name: String,
+    /// The location, unless it is in a bucket.
+    path: Option<PathBuf>,
     pub survey: Survey,
 }
 
 impl Singles {
     pub fn find(location: &Location, cancel: &Cancel) -> Result<Singles, Error> {
         let (storage, name) = location.open_object(cancel)?;
-        Ok(Singles { survey: Survey::take(&*storage, &name)?, storage, name })
+        let path = (location.kind() == Kind::File).then(|| location.to_string().into());
+        Ok(Singles { survey: Survey::take(&*storage, &name)?, storage, name, path })
+    }
+
+    /// The database with its `-wal` or `-journal` file, as one file in `dir`. `None`: it has none.
+    pub fn merged(
+        &self,
+        single: &Single,
+        dir: &Path,
+        warn: &dyn Fn(&str),
+    ) -> Result<Option<Fetched>, BackupError> {
+        let name = &single.entry.name;
+        let merged = match &self.path {
+            // A node has made it, in one file. What lies beside it belongs to an earlier one.
+            _ if single.id.is_some() => Ok(None),
+            Some(path) => journals::merge_file(&path.with_file_name(name), dir),
+            None if self.survey.unlisted.is_some() => Ok(None),
+            None => journals::merge_object(&*self.storage, name, dir),
+        };
+        let Some(merged) = merged.context(name)? else { return Ok(None) };
+        merged.warning.as_deref().into_iter().for_each(warn);
+        let file = merged.into_file()?;
+        Ok(Some(Fetched { bytes: file.metadata()?.len(), file }))
     }
 
     /// If the location names one backup with its time: the timelines of all beside it.
@@ -81,11 +108,16 @@ impl Singles {
 
     /// Restores each into a temporary file, and compares its content with what the node has noted.
     pub fn verify(&self) -> Vec<Verdict> {
-        let verify = |Single { entry, metadata, .. }: &Single| {
+        let verify = |single @ Single { entry, metadata, .. }: &Single| {
             let content = objects::content(metadata);
             let (dir, limit) = (std::env::temp_dir(), READ_TIME_MAX);
-            restore_test::run(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
-                .map_err(|failure| failure.text)?;
+            let tested = match self.merged(single, &dir, &|_| {})? {
+                Some(merged) => restore_test::test(merged, None),
+                None => {
+                    restore_test::run(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
+                }
+            };
+            tested.map_err(|failure| failure.text)?;
             Ok(if content.is_some() { Verdict::Good } else { Verdict::Readable })
         };
         self.survey.backups.iter().map(|entry| verify(entry).unwrap_or_else(Verdict::Bad)).collect()
@@ -93,11 +125,8 @@ impl Singles {
 }
 
 /// Tells what there is at a location without backups, so that the operator finds the right one.
-pub fn nothing_at(location: &Location, storage: &dyn Storage) -> String {
-    let found = match storage.list("", LIST_TIME_MAX) {
-        Ok(found) => found,
-        Err(error) => return error.to_string(),
-    };
+/// `None`: there is nothing at all.
+pub fn instead_of_backups(location: &Location, found: &[Entry]) -> Option<String> {
     let below = |name: &str| format!("{}/{name}", location.to_string().trim_end_matches('/'));
     let continuous: BTreeSet<&str> = found
         .iter()
@@ -105,17 +134,21 @@ pub fn nothing_at(location: &Location, storage: &dyn Storage) -> String {
         .map(|(dir, _)| dir)
         .collect();
     if let Some(dir) = continuous.first() {
-        return format!("{location} holds no backups itself, but {} does", below(dir));
+        return Some(format!("{location} holds no backups itself, but {} does", below(dir)));
     }
     if found.iter().any(|entry| entry.name.starts_with(&format!("{WAL_DIR}/"))) {
-        return format!("{location} is the data directory of a node, and no backup");
+        return Some(format!(
+            "{location} is the data directory of a node, and no backup. For its data, name {}",
+            below(DATABASE_FILE)
+        ));
     }
-    let newest = found.iter().filter(|entry| !entry.name.ends_with(".json"));
-    match newest.max_by_key(|entry| entry.modified) {
-        Some(newest) => format!(
+    let newest =
+        found.iter().max_by_key(|entry| (!entry.name.ends_with(".json"), entry.modified))?;
+    Some(match newest.name.ends_with(".json") {
+        true => format!("there are no backups at {location}, but there is {}", newest.name),
+        false => format!(
             "{location} is no backup. Name one of the objects in it, such as {}",
             below(&newest.name)
         ),
-        None => format!("there are no backups at {location}"),
-    }
+    })
 }

@@ -7,12 +7,13 @@ use super::name::SegmentName;
 use super::progress::Meter;
 use super::recovery;
 use super::restore::{RestoreOptions, find, load_extensions};
-use super::restore_test::{self, User, WorkDir};
+use super::restore_test::{self, User};
 use super::segment;
 use super::single::{Singles, Verdict};
 use super::table::{self, Damage};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::work_dir::{self, WorkDir};
 use crate::config::command_line::say;
 use crate::text::size::friendly;
 
@@ -20,7 +21,7 @@ use crate::text::size::friendly;
 pub fn verify(options: &RestoreOptions) -> Result<(), BackupError> {
     let temporary = std::env::temp_dir();
     // A file of somebody else may be in the way of this, but not of the check.
-    let _ = restore_test::clear(&temporary);
+    let _ = work_dir::clear(&temporary);
     let work = WorkDir::create(&temporary).context(temporary.display());
     let work = work.advise(": name a writable directory in TMPDIR")?;
     load_extensions(options, &work.path)?;

@@ -6,8 +6,9 @@
 //! After a crash, the next start begins again, unless the load was applied.
 
 use super::restore_test::{self, Fetched};
-use super::settings::RestoreSettings;
+use super::settings::{IfMissing, RestoreSettings};
 use crate::auth::Callers;
+use crate::backup::empty_start;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::apply_committed;
@@ -47,13 +48,23 @@ type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin), BackupEr
 /// The `-auto-restore` of a starting node.
 pub struct Restore {
     settings: RestoreSettings,
+    if_missing: Option<IfMissing>,
     fetch: Fetch,
+}
+
+enum Outcome {
+    Restored,
+    /// The cluster has got data from another leader meanwhile.
+    Overtaken,
+    /// There is none, and the operator permits that.
+    NoBackup,
 }
 
 impl Restore {
     /// Reads the configuration file. Nothing is asked over the network.
     pub(crate) fn new(path: &Path, fetch: Fetch) -> Result<Restore, BackupError> {
-        Ok(Restore { settings: RestoreSettings::read(path).map_err(BackupError::other)?, fetch })
+        let settings = RestoreSettings::read(path).map_err(BackupError::other)?;
+        Ok(Restore { settings, if_missing: IfMissing::read(path)?, fetch })
     }
 
     /// Blocks until the cluster has its data, or does not need any. `dir` is the data directory.
@@ -82,20 +93,31 @@ impl Restore {
         let mut goal = None;
         let is_new =
             !dir.join(ORIGIN_FILE).exists() && applier.created_us.load(Ordering::Acquire) == 0;
+        let may_stay_empty = self.settings.continue_on_failure || self.if_missing.is_some();
+        // It is recorded in advance, because this node may end before it knows.
+        empty_start::record(dir, may_stay_empty).context(dir.display())?;
         loop {
             let leads = node.is_leader() && applier.caught_up.load(Ordering::Acquire);
             if !leads && goal.is_none() {
                 // Then that one has its data, or shall have none.
                 goal = coordinator.other_leader_commit(LEADER_TIME_MAX);
             }
-            if has_data() || goal.is_some_and(|goal| node.applied() >= goal) {
+            // Only a leader that serves can tell whether the data are from the backup.
+            let is_filled = has_data() && (leads || !may_stay_empty);
+            if is_filled || goal.is_some_and(|goal| node.applied() >= goal) {
                 vars::store::NUM_AUTO_RESTORES_SKIPPED.add(1);
                 log::info!(
                     target: "store", "different node became leader, not performing auto-restore"
                 );
                 // This node may come to lead before the cluster has made its first backup.
-                if is_new && has_data() && !self.settings.continue_on_failure {
+                if is_new && has_data() && !may_stay_empty {
                     note(&Origin::default(), dir, node)?;
+                }
+                if may_stay_empty && has_data() {
+                    // The leader says in its handshake whether the cluster was restored.
+                    coordinator.greet_leader(STEP_TIME_MAX);
+                    let origin = Origin::read(dir, node.shared().facts.cluster);
+                    empty_start::record(dir, origin.is_none()).context(dir.display())?;
                 }
                 return Ok(());
             }
@@ -103,11 +125,17 @@ impl Restore {
                 let opened = self.settings.location.open_directory(cancel);
                 opened.context("failed to create storage client")?;
                 match self.restore(dir, coordinator, node, cancel) {
-                    Ok(true) => {
+                    Ok(Outcome::Restored) => {
                         vars::store::NUM_AUTO_RESTORES.add(1);
                         return Ok(());
                     }
-                    Ok(false) => continue,
+                    Ok(Outcome::Overtaken) => continue,
+                    Ok(Outcome::NoBackup) => {
+                        durable::remove(dir, ORIGIN_FILE).context(dir.display())?;
+                        let location = &self.settings.location;
+                        log::info!(target: "rqlited", "there is no backup at {location}, starting empty");
+                        return Ok(());
+                    }
                     Err(_) if cancel.is_cancelled() => {}
                     // Another node leads now, and restores.
                     Err(error) if !node.is_leader() => {
@@ -133,20 +161,24 @@ impl Restore {
         }
     }
 
-    /// Returns false if the cluster has got data meanwhile.
     fn restore(
         &self,
         dir: &Path,
         coordinator: &Coordinator,
         node: &NodeHandle,
         cancel: &Cancel,
-    ) -> Result<bool, BackupError> {
+    ) -> Result<Outcome, BackupError> {
         let location = &self.settings.location;
         log::info!(target: "rqlited", "auto-restore requested, initiating download");
         let began = Instant::now();
         let fetch = |location: &Location, end: &Cancel| (self.fetch)(location, dir, end);
-        let (fetched, origin) = self
-            .within(DOWNLOAD_TIME_MAX, cancel, fetch)
+        let fetched = self.within(DOWNLOAD_TIME_MAX, cancel, fetch);
+        if let (Err(error), Some(if_missing)) = (&fetched, &self.if_missing)
+            && if_missing.permits(error)
+        {
+            return Ok(Outcome::NoBackup);
+        }
+        let (fetched, mut origin) = fetched
             .inspect_err(|_| vars::downloader::NUM_DOWNLOADS_FAIL.add(1))
             .context("failed to download auto-restore file")?;
         vars::downloader::NUM_DOWNLOADS_OK.add(1);
@@ -168,14 +200,22 @@ impl Restore {
         loader.only_in(node.term());
         apply_committed(node)?;
         if node.shared().applier.changed_index.load(Ordering::Acquire) > 0 {
-            return Ok(false);
+            return Ok(Outcome::Overtaken);
         }
         log::info!(target: "store", "this node is now leader, auto-restoring from {location}");
-        note(&origin, dir, node)?;
+        // A cluster that is still empty may find its own backups. It is not its own ancestor.
+        let own = origin.0.remove(&node.shared().facts.cluster.to_string());
+        let has_ancestor = own.is_none() || !origin.0.is_empty();
+        if has_ancestor {
+            note(&origin, dir, node)?;
+        }
         load(&loader, fetched, cancel)
             .context(format_args!("failed to auto-restore from {location}"))?;
+        if has_ancestor {
+            empty_start::record(dir, false).context(dir.display())?;
+        }
         log::info!(target: "store", "node auto-restored successfully from {location}");
-        Ok(true)
+        Ok(Outcome::Restored)
     }
 
     /// Asks the destination within `limit` and the operator's `timeout`, however many requests it

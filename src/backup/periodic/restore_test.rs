@@ -79,9 +79,17 @@ pub fn run(
     expected: Option<&LogicalHash>,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    let bad = |text: String| Failure { text, is_final: true };
-    let Fetched { file, bytes } = fetch(storage, name, dir, timeout)
+    let fetched = fetch(storage, name, dir, timeout)
         .map_err(|error| Failure { is_final: !error.may_pass(), text: error.to_string() })?;
+    test(fetched, expected)
+}
+
+/// The same for a backup that is fetched.
+pub(crate) fn test(
+    Fetched { file, bytes }: Fetched,
+    expected: Option<&LogicalHash>,
+) -> Result<(), Failure> {
+    let bad = |text: String| Failure { text, is_final: true };
     let space = file.try_clone();
     let tested =
         Upload::check(LoadSource::File { file, bytes }).and_then(|upload| match expected {

@@ -1,6 +1,7 @@
 //! Reads the configuration files of `-auto-backup` and `-auto-restore`: JSON, in which variables of
 //! the environment are replaced. The keys are those of rqlite, and `verify` and `keep`.
 
+use crate::backup::error::{BackupError, Context};
 use crate::backup::storage::Location;
 use crate::text::expand::expand_strictly;
 use crate::text::file::read_text;
@@ -8,7 +9,7 @@ use crate::text::json_config::{Case, Object, SettingsError, Time};
 use crate::text::json_config::{from_object, from_value, parse_object};
 use serde::Deserialize;
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[doc(hidden)]
@@ -23,9 +24,9 @@ pub(crate) const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The keys of both flags: one file can serve for both. If `continuous` is true,
 /// `backup::continuous` takes the file.
 const KEYS: &str = "version type interval no_compress vacuum timestamp verify keep timeout \
-                    continue_on_failure sub continuous";
-pub(crate) const CONTINUOUS_KEYS: &str =
-    "version type continuous lag base_interval keep verify timeout continue_on_failure sub";
+                    continue_on_failure continue_if_missing sub continuous";
+pub(crate) const CONTINUOUS_KEYS: &str = "version type continuous lag base_interval keep verify \
+                                          timeout continue_on_failure continue_if_missing sub";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSettings {
@@ -75,6 +76,7 @@ struct BackupKeys {
 struct RestoreKeys {
     continuous: bool,
     continue_on_failure: bool,
+    continue_if_missing: bool,
     timeout: Option<Time>,
 }
 
@@ -123,14 +125,57 @@ impl RestoreSettings {
 
     fn parse(text: &str) -> Result<RestoreSettings, SettingsError> {
         let keys = parse_keys(text)?;
-        let RestoreKeys { continuous, continue_on_failure, timeout } = from_object(&keys)?;
+        let RestoreKeys { continuous, continue_on_failure, continue_if_missing, timeout } =
+            from_object(&keys)?;
         refuse_unknown(&keys, if continuous { CONTINUOUS_KEYS } else { KEYS }.split(' '))?;
+        if continue_on_failure && continue_if_missing {
+            return Err(SettingsError::invalid(
+                "\"continue_on_failure\" also starts empty when the storage is away: set only one of it and \"continue_if_missing\"",
+            ));
+        }
         // Continuous backups need no name. But a forgotten one must not start an empty database.
-        let location = match continue_on_failure && !continuous {
+        let location = match (continue_on_failure || continue_if_missing) && !continuous {
             true => Location::object_from_keys(&keys)?,
             false => Location::from_keys(&keys)?,
         };
         Ok(RestoreSettings { timeout: timeout.map(|time| time.0), continue_on_failure, location })
+    }
+}
+
+/// `continue_if_missing`: a new cluster starts empty if it is certain that there is no backup.
+pub(crate) struct IfMissing {
+    is_continuous: bool,
+    /// `dir` of a destination that is a directory.
+    dir: Option<PathBuf>,
+}
+
+impl IfMissing {
+    /// `None`: the key is not set. Call it before `-auto-backup` creates a missing directory.
+    pub fn read(path: &Path) -> Result<Option<IfMissing>, BackupError> {
+        let read = read_file("auto-restore", path, |text| {
+            let keys = parse_keys(text)?;
+            let RestoreKeys { continuous, continue_if_missing, .. } = from_object(&keys)?;
+            let dir = keys.get("sub").and_then(|sub| sub["dir"].as_str()).map(PathBuf::from);
+            Ok(continue_if_missing.then_some(IfMissing { is_continuous: continuous, dir }))
+        });
+        let read = read.map_err(BackupError::other)?;
+        read.iter().try_for_each(IfMissing::check_directory)?;
+        Ok(read)
+    }
+
+    /// Whether this error of a restore proves that there is no backup.
+    pub fn permits(&self, error: &BackupError) -> bool {
+        let BackupError::NoBackup { lists_periodic, .. } = error else { return false };
+        (*lists_periodic || self.is_continuous) && self.check_directory().is_ok()
+    }
+
+    fn check_directory(&self) -> Result<(), BackupError> {
+        let Some(dir) = &self.dir else { return Ok(()) };
+        let read = dir
+            .read_dir()
+            .map(drop)
+            .context(format_args!("cannot tell whether there is a backup in {}", dir.display()));
+        read.advise(". Is a mount missing? For a first start, create the directory")
     }
 }
 

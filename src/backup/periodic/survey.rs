@@ -19,6 +19,8 @@ use std::time::{Duration, UNIX_EPOCH};
 const TERM: &str = "ferrolite-term";
 const REPLACES: &str = "ferrolite-replaces";
 const AFTER: &str = "ferrolite-after";
+/// Its cluster has started empty, so it does not replace the backup without a time in its name.
+pub(super) const UNRESTORED: &str = "ferrolite-unrestored";
 
 const LIST_TIME_MAX: Duration = Duration::from_secs(600);
 /// In a bucket, metadata cost a request each. They are read of so many backups with the latest
@@ -205,6 +207,12 @@ impl Survey {
                 heads.iter().filter_map(|it| self.newest_of(&it.cluster)).collect()
             }
             [.., before, last] if self.is_doubtful(before, last) => vec![before, last],
+            [earlier @ .., last] if last.metadata.contains_key(UNRESTORED) => {
+                match earlier.iter().find(|it| it.id.is_none() && it.stamp_us.is_none()) {
+                    Some(unrestored) => vec![unrestored, last],
+                    None => return Ok(Some(last)),
+                }
+            }
             all => return Ok(all.last()),
         };
         let line = |it: &Single| {

@@ -8,11 +8,11 @@
 //! - versions 8 and 9: `rsnapshots/<id>/`, and the database beside it as `rsnapshots/<id>.db`.
 //! - version 7: `snapshots/<id>/state.bin`, a compressed database behind two numbers.
 
-use super::wal_file::{End, WalFile};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::journals;
+use crate::backup::wal_file::{End, WalFile};
 use crate::db::sqlite::overlay::JOURNAL_BYTES;
-use crate::db::sqlite::{Access, Connection};
 use crate::text::time;
 use flate2::read::GzDecoder;
 use rustix::fs::FlockOperation;
@@ -273,7 +273,9 @@ impl Snapshot {
             let apply_whole = || {
                 check_sum(wal, copy_to(File::open(wal)?, &mut io::sink())?)?;
                 match apply(wal, into)? {
-                    End::Unfinished => Err(Failed("it ends within a transaction".into())),
+                    End::Unfinished | End::Broken(_) => {
+                        Err(Failed("it ends within a transaction".into()))
+                    }
                     End::Clean => Ok(()),
                 }
             };
@@ -344,18 +346,6 @@ fn apply(wal: &Path, database: &Path) -> Result<End, BackupError> {
     let file = File::open(wal)?;
     let Some(found) = WalFile::check(&file)? else { return Ok(End::Clean) };
     let database = OpenOptions::new().read(true).write(true).open(database)?;
-    let mut header = [0; 18];
-    let has_pages = database.read_exact_at(&mut header, 0).is_ok();
-    let page_bytes = match u16::from_be_bytes([header[16], header[17]]) {
-        1 => 65_536,
-        page_bytes => u32::from(page_bytes),
-    };
-    if has_pages && page_bytes != found.page_bytes {
-        return Err(Failed(format!(
-            "it has pages of {} bytes, and its database has pages of {page_bytes}",
-            found.page_bytes
-        )));
-    }
     found.apply(&file, &database)?;
     Ok(found.end)
 }
@@ -365,8 +355,5 @@ fn roll_back(journal: &Path, database: &Path) -> Result<(), BackupError> {
     let mut beside = database.as_os_str().to_owned();
     beside.push("-journal");
     copy(File::open(journal)?, Path::new(&beside))?;
-    let connection =
-        Connection::open(database, Access::ReadWrite, None).map_err(|error| Failed(error.text))?;
-    let read = connection.query_integer("SELECT count(*) FROM sqlite_schema");
-    read.map(drop).map_err(|error| Failed(error.text))
+    journals::roll_back(database)
 }

@@ -16,7 +16,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-const NEXT_SUFFIX: &str = ".next";
+pub(crate) const NEXT_SUFFIX: &str = ".next";
 
 impl Writer {
     /// Replaces the database with a snapshot and opens it.
@@ -128,7 +128,7 @@ pub(crate) fn filled_wal(path: &Path) -> Option<PathBuf> {
     Some(with_suffix(path, "-wal")).filter(|wal| wal.metadata().is_ok_and(|file| file.len() > 0))
 }
 
-pub(in crate::db) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)

@@ -163,7 +163,8 @@ alarms! {
         "The continuous [backup](backups.md) is behind, has a gap or cannot be restored, \
          retention cannot delete, or a clone uses the destination."
         => "Check the destination, its credentials and its free space. The node keeps trying. \
-            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies).";
+            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies). \
+            For a [gap](backups.md#gaps), start the members that are down.";
 
     ChangesUnclaimed("changes_unclaimed", "store", None)
         "[Changes](changes.md) are kept for a receiver that is not configured on the leader."

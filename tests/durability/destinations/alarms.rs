@@ -9,12 +9,13 @@ fn is_repaired(site: &Site, node: &Node, damage: impl FnOnce()) {
     std::fs::write(site.path("hold"), "").expect("a file");
     damage();
     node.wait_for_alarms("_backups: the ");
+    node.wait_for_alarms("did not pass its restore test");
     std::fs::remove_file(site.path("hold")).expect("it is there");
     node.wait_for_alarms("no alarms");
     assert_eq!(site.restore(&[]), Ok(3));
 }
 
-fn wait_for_restore_test(node: &Node, upto: u64) {
+pub(super) fn wait_for_restore_test(node: &Node, upto: u64) {
     poll("a restore test", LIMIT, || {
         let Value::Object(verified) = &backups(node)["verified"] else { return None };
         let index = verified["index"].as_u64().or_else(|| verified["index"].as_str()?.parse().ok());
@@ -61,6 +62,48 @@ fn a_lost_base_backup_is_replaced() {
 #[test]
 fn a_lost_log_segment_is_replaced() {
     damage_each_way(&continuous(), |name| name.contains("/log/"));
+}
+
+/// Waits for an alarm by its name in the table, and by a part of its text.
+pub(super) fn wait_for_alarm(node: &Node, name: &str, text: &str) {
+    poll(&format!("the alarm {name}: {text}"), LIMIT, || {
+        let is_it = |it: &Value| it["name"] == name && it.to_string().contains(text);
+        status(node, "alarms").as_array()?.iter().any(is_it).then_some(())
+    });
+}
+
+#[test]
+fn retention_that_cannot_delete_raises_an_alarm_until_it_can() {
+    let by_count = json!({"interval": "200ms", "timestamp": true, "keep": 2});
+    let by_age = json!({"continuous": true, "lag": "100ms", "base_interval": "1s", "keep": "1s"});
+    for (keys, part, alarm) in
+        [(by_count, "nas/2", "periodic_backups"), (by_age, "/pages/", "continuous_backups")]
+    {
+        let site = Site::new(&keys);
+        let node = site.launch("node").start();
+        back_up(&node, 1);
+        // The metadata of an object are deleted with it, and not even root can unlink a directory.
+        let mut obstacles = Vec::new();
+        let has_alarm = || {
+            back_up(&node, 1);
+            let alarms = status(&node, "alarms").to_string();
+            alarms.contains(alarm) && alarms.contains("cannot be deleted")
+        };
+        poll("the alarm", LIMIT, || {
+            let mut objects = site.files("nas");
+            objects.retain(|name| name.contains(part) && !name.contains("/."));
+            // The newest may be written again.
+            objects.pop();
+            for (dir, name) in objects.iter().filter_map(|it| it.rsplit_once('/')) {
+                let obstacle = site.path(&format!("{dir}/.{name}.next"));
+                obstacles.extend(std::fs::create_dir(&obstacle).map(|()| obstacle));
+            }
+            has_alarm().then_some(())
+        });
+        obstacles.iter().for_each(|it| std::fs::remove_dir(it).expect("it is there"));
+        poll("the alarm to end", LIMIT, || (!has_alarm()).then_some(()));
+        node.wait_for_alarms("no alarms");
+    }
 }
 
 #[test]
@@ -112,5 +155,20 @@ fn a_node_with_data_serves_without_its_destination() {
         }});
         site.configure(&keys);
         launch.start().wait_for_alarms("no-key");
+    }
+}
+
+#[test]
+fn the_backups_of_another_cluster_raise_an_alarm_until_they_are_gone() {
+    for (keys, alarm) in [(verified(), "periodic_backups"), (continuous(), "continuous_backups")] {
+        let site = Site::new(&keys);
+        back_up(&site.launch("other").start(), 1);
+        let others = site.files("nas");
+        let node = site.launch("node").start();
+        back_up(&node, 2);
+        wait_for_alarm(&node, alarm, "would not choose this cluster");
+        others.iter().for_each(|name| std::fs::remove_file(site.path(name)).expect(name));
+        node.wait_for_alarms("no alarms");
+        assert_eq!(site.restore(&[]), Ok(2));
     }
 }

@@ -57,3 +57,14 @@ fn a_time_that_the_clock_has_shown_twice_leaves_the_choice() {
         site.restore(&["-to-time", &utc_us(now_us() + DAY_S * 1_000_000)]).expect_err("twice");
     assert_eq!(said.matches("  -to-index ").count(), 2, "{said}");
 }
+
+#[test]
+fn a_write_from_the_future_raises_an_alarm_until_the_next_write() {
+    let site = Site::new(&continuous());
+    let launch = site.launch("node");
+    back_up(&shift_clock(launch.clone(), DAY_S).start(), 1);
+    let node = launch.start();
+    alarms::wait_for_alarm(&node, "continuous_backups", "a clock was ahead");
+    back_up(&node, 2);
+    poll("the alarm to end", LIMIT, || backups(&node)["error"].is_null().then_some(()));
+}

@@ -191,3 +191,42 @@ fn a_bad_link_costs_no_restore_and_holds_up_no_log() {
     back_up(&node, 2);
     assert_eq!(deletes.load(Ordering::Relaxed), 1, "the first DELETE still waits for its answer");
 }
+
+#[test]
+fn only_an_empty_bucket_lets_a_service_without_a_volume_start_empty() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    for keys in [periodic(), continuous()] {
+        let mut site = Site::at(minio.port, &with(keys, "continue_if_missing"));
+        back_up(&site.rebuild("first").start(), 3);
+        let refuses = |site: &Site, name, cause| {
+            let exit = site.launch_with(name, &["-auto-restore"]).spawn().wait_exit();
+            assert!(exit.code == Some(1) && exit.log.contains(cause), "{}", exit.log);
+        };
+        site.set_profile("revoked", "");
+        refuses(&site, "second", "SignatureDoesNotMatch");
+        site.set_profile(SECRET, "");
+        let nobody = format!("http://127.0.0.1:{}", free_port());
+        site.environment.push(("AWS_ENDPOINT_URL".into(), nobody));
+        site.refuses_to_rebuild("second", "failed to download");
+        site.environment.pop();
+        assert_eq!(site.rebuild("second").start().number(COUNT), 3);
+        minio.call("DELETE", "", &["-H", "x-minio-force-delete: true"]);
+        refuses(&site, "third", "NoSuchBucket");
+        minio.call("PUT", "", &[]);
+    }
+}
+
+#[test]
+fn an_empty_start_during_an_outage_overwrites_no_object() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    let site = Site::at(minio.port, &with(periodic(), "continue_on_failure"));
+    back_up(&site.rebuild("first").start(), 3);
+    let nobody = format!("http://127.0.0.1:{}", free_port());
+    write(&site.rebuild("second").env("AWS_ENDPOINT_URL", nobody).start(), 1);
+    backed_up(&site.launch("second").start());
+    let said = site.restore(&[]).expect_err("there are two clusters");
+    assert_eq!(said.matches("  -backup ").count(), 2, "{said}");
+    assert_eq!(site.restore(&["-backup", "a+ü.db"]), Ok(3));
+}

@@ -5,11 +5,14 @@
 
 mod alarms;
 mod clocks;
+mod empty_start;
 mod forks;
+mod gaps;
+mod journals;
 mod minio;
 mod order;
 
-use crate::support::group::status;
+use crate::support::group::{Group, status};
 use crate::support::node::free_port;
 use crate::support::{Launch, Node, TempDir, poll};
 use ferrolite::db::sqlite::{Access, Connection};
@@ -35,6 +38,11 @@ fn verified() -> Value {
 
 fn continuous() -> Value {
     json!({"continuous": true, "lag": "100ms"})
+}
+
+fn with(mut keys: Value, key: &str) -> Value {
+    keys[key] = json!(true);
+    keys
 }
 
 /// Data directories that share a destination.
@@ -81,6 +89,15 @@ impl Site {
 
     fn rebuild(&self, name: &str) -> Launch {
         self.launch_with(name, &["-auto-backup", "-auto-restore"])
+    }
+
+    fn flag(&self, name: &str) -> String {
+        format!("{name}={}", self.path("backup.json").display())
+    }
+
+    fn refuses_to_rebuild(&self, name: &str, cause: &str) {
+        let exit = self.rebuild(name).spawn().wait_exit();
+        assert!(exit.code == Some(1) && exit.log.contains(cause), "{}", exit.log);
     }
 
     /// Runs a command in the directory of the site, and gives its output.
@@ -166,4 +183,15 @@ fn backed_up(node: &Node) -> u64 {
 fn back_up(node: &Node, rows: u32) -> u64 {
     write(node, rows);
     backed_up(node)
+}
+
+fn make_leader(group: &Group, at: usize) -> &Node {
+    let body = json!({"id": format!("n{}", at + 1)}).to_string();
+    poll("the transfer", LIMIT, || {
+        let leader = group.leader();
+        if leader != at {
+            let _ = group.node(leader).client().post("/leader?wait", &body);
+        }
+        (leader == at).then(|| group.node(at))
+    })
 }

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::support::fault::Fault;
-use crate::support::group::Group;
 use std::time::UNIX_EPOCH;
 
 #[test]

@@ -1,10 +1,13 @@
-//! Deletes old objects and audits the destination. Both have threads of their own, so that neither
-//! holds up log shipping when it is slow or fails.
+//! Deletes old objects, audits the destination and closes gaps. Each has a thread of its own, so
+//! that none holds up log shipping when it is slow or fails.
 
 use super::bases::BaseWork;
+use super::gaps::{Backfill, Remaining};
 use super::segments::Small;
+use super::source::Source;
 use super::{Archiver, Known, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
+use crate::backup::continuous::catalog::BadObjects;
 use crate::backup::continuous::destination::RestoreError;
 use crate::backup::continuous::fork_detection::{self, Dispute, Watch};
 use crate::backup::continuous::name::{BaseName, LOG};
@@ -24,6 +27,8 @@ const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(1);
 const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// A file server that hangs can hold an audit for ever.
 const AUDIT_TIME_USUAL: Duration = Duration::from_secs(900);
+/// Between attempts to close gaps whose alarm has ended. A member that starts keeps its log longer.
+const OLD_GAPS_PAUSE: Duration = Duration::from_secs(1800);
 /// More names do not wait in memory. Retention finds their objects again.
 const UNDELETED_MAX: usize = 100_000;
 
@@ -82,6 +87,13 @@ pub(super) struct Maintenance {
     is_announced: bool,
     /// What was lost, until an audit finds the next base backup complete.
     loss: Option<String>,
+    backfilling: Chore<Result<Remaining, BackupError>>,
+    /// Attempts in a row that have left a gap, or have failed.
+    failed_backfills: u32,
+    /// The base backups at the last attempt. Another is due when they change.
+    backfilled: Vec<BaseName>,
+    /// The segments that audits have found lost or damaged.
+    damaged: BadObjects,
 }
 
 impl Maintenance {
@@ -90,22 +102,98 @@ impl Maintenance {
         let hanging = running.filter(|since| since.elapsed() > AUDIT_TIME_USUAL);
         let hanging =
             hanging.map(|_| "the check of the backups does not come to an end".to_owned());
-        let problems =
-            [&self.fork, &self.loss, &self.auditing.problem, &self.rivalry, &self.deleting.problem];
+        let problems = [
+            &self.fork,
+            &self.loss,
+            &self.auditing.problem,
+            &self.rivalry,
+            &self.deleting.problem,
+            &self.backfilling.problem,
+        ];
         problems.into_iter().flatten().cloned().chain(hanging)
     }
 
     pub fn is_busy(&self) -> bool {
-        self.auditing.thread.is_some() || self.deleting.thread.is_some()
+        self.auditing.thread.is_some()
+            || self.deleting.thread.is_some()
+            || self.backfilling.thread.is_some()
+    }
+
+    /// Raises the alarm at once. The search for gaps follows the next base backup.
+    pub fn report_gap(&mut self, why: &str) {
+        counters::NUM_BREAKS.add(1);
+        log::warn!(
+            target: "archive",
+            "the continuous backups have a gap and begin again with a new base backup: {why}"
+        );
+        let problem = Some(format!("the archive has a gap: {why}"));
+        self.backfilling = Chore { problem, ..Chore::default() };
+    }
+
+    fn end_backfill(&mut self) {
+        let Some(result) = self.backfilling.result() else { return };
+        self.failed_backfills += 1;
+        let mut pause = retry_pause(self.failed_backfills);
+        match result {
+            Ok(Remaining { count: 0, .. }) => {
+                (self.failed_backfills, self.backfilling.problem) = (0, None);
+                self.damaged.clear();
+            }
+            Ok(Remaining { alarm: None, count }) => {
+                if self.failed_backfills == 1 {
+                    log::info!(target: "archive", "older gaps in the archive: {count}; ferrolite verify lists them");
+                }
+                (pause, self.backfilling.problem) = (OLD_GAPS_PAUSE, None);
+            }
+            Ok(Remaining { alarm: Some(alarm), .. }) => {
+                if self.backfilling.problem.as_ref() != Some(&alarm) {
+                    log::error!(target: "archive", "{alarm}");
+                }
+                self.backfilling.problem = Some(alarm);
+            }
+            Err(error) => {
+                counters::NUM_FAILURES.add(1);
+                self.backfilling
+                    .problem
+                    .get_or_insert(format!("the archive cannot be searched for gaps: {error}"));
+            }
+        }
+        self.backfilling.next = Some(Instant::now() + pause);
     }
 
     /// The destination is back after an outage, so what an audit said meanwhile is outdated.
     pub fn audit_anew(&mut self) {
         self.auditing = Chore::default();
+        self.backfilled.clear();
     }
 }
 
 impl Archiver {
+    pub(super) fn backfill(&self, known: &mut Known) -> Result<(), BackupError> {
+        let Known { maintenance, bases, is_broken, .. } = known;
+        maintenance.end_backfill();
+        let is_due = maintenance.backfilled != *bases
+            || maintenance.failed_backfills > 0 && maintenance.backfilling.is_due();
+        if !is_due || *is_broken || maintenance.backfilling.thread.is_some() {
+            return Ok(());
+        }
+        maintenance.backfilled.clone_from(bases);
+        if bases.len() < 2 {
+            maintenance.backfilling.problem = None;
+            return Ok(());
+        }
+        let backfill = Backfill {
+            node: self.node.clone(),
+            source: Source::new(&self.node, &self.coordinator),
+            calls: self.calls.for_another_thread(),
+            destination: self.archive.destination(),
+            history: self.history.clone(),
+            writer: history::writer(&self.node, &self.dir),
+            damaged: maintenance.damaged.clone(),
+        };
+        maintenance.backfilling.start("archive-gaps", || backfill.run())
+    }
+
     pub(super) fn delete_old(&self, known: &mut Known) -> Result<(), BackupError> {
         known.end_deleting();
         let is_sound = !known.is_broken && known.untested.is_none();
@@ -233,7 +321,11 @@ impl Archiver {
             // A destination that loses everything must not be flooded.
             known.next_base = Instant::now() + known.base_retry();
         }
-        if !name.starts_with(LOG) {
+        if name.starts_with(LOG) {
+            known.maintenance.damaged.insert(name.to_owned());
+            // An attempt that is under way does not know of it.
+            known.maintenance.backfilling.thread = None;
+        } else {
             known.old.names.extend(known.bases.pop().map(|base| base.text()));
         }
         // A base backup that is under way may have lost parts too.
@@ -267,5 +359,27 @@ impl Known {
         counters::NUM_FAILURES.add(1);
         maintenance.failed_deletes += 1;
         maintenance.deleting.next = Some(Instant::now() + retry_pause(maintenance.failed_deletes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audit_that_hangs_raises_an_alarm_until_the_destination_is_back() {
+        let (mut maintenance, (_end_tx, end_rx)) =
+            (Maintenance::default(), crossbeam_channel::bounded::<()>(0));
+        let base = BaseName::parse(&format!("bases/{:032}/1-1-0-00000000-1.json", 1)).unwrap();
+        let audit = move || {
+            let _ = end_rx.recv();
+            (Audit::default(), base, Ok(()))
+        };
+        maintenance.auditing.start("archive-audit", audit).unwrap();
+        assert_eq!(maintenance.alarms().count(), 0);
+        maintenance.auditing.next = Instant::now().checked_sub(2 * AUDIT_TIME_USUAL);
+        assert_eq!(maintenance.alarms().count(), 1);
+        maintenance.audit_anew();
+        assert_eq!(maintenance.alarms().count(), 0);
     }
 }

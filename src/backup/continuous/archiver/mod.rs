@@ -6,18 +6,24 @@
 //! leader: see `forks`.
 //!
 //! Nobody waits for this thread. While the destination does not answer, the log is kept for it up
-//! to `ARCHIVE_LOG_BYTES_MAX`. If entries are lost nevertheless, a new base backup begins where the
-//! log cannot go on.
+//! to `ARCHIVE_LOG_BYTES_MAX`. Entries that this node lacks come from another member. If none has
+//! them, a new base backup begins where the log cannot go on.
 //!
 //! - `resume`: where the last leader has stopped
 //! - `segments`: sends the log
+//! - `source`: makes a segment from the log of any member
+//! - `gaps`: finds and closes gaps between base backups
 //! - `bases`: makes, sends and tests base backups
-//! - `maintenance`: retention and audits
+//! - `maintenance`: schedules retention, audits and the search for gaps
 
 mod bases;
+mod gaps;
 mod maintenance;
 mod resume;
 mod segments;
+mod source;
+
+pub(crate) use source::serve_log;
 
 use crate::backup::age;
 use crate::backup::continuous::batch_size::BatchSize;
@@ -26,12 +32,13 @@ use crate::backup::continuous::destination::Destination;
 use crate::backup::continuous::fingerprint::{Fingerprint, History};
 use crate::backup::continuous::name::{BASES, BaseName, EntryHash};
 use crate::backup::continuous::report::{Report, RestoreTest, State};
-use crate::backup::continuous::restore_test;
 use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::settings::Settings;
 use crate::backup::error::{BackupError, Context};
+use crate::backup::history::Mark;
 use crate::backup::schedule::{Wait, backoff, leading_term};
 use crate::backup::storage::{Deferred, Storage};
+use crate::backup::work_dir;
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
@@ -130,8 +137,7 @@ impl Archive {
     ) -> Result<Archiving, String> {
         let fingerprint = Fingerprint::now(foreign_keys)?;
         let applied = node.shared().facts.applied_at_start;
-        let history =
-            restore_test::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
+        let history = work_dir::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
         let history = history.context(dir.display())?;
         let (send_tx, send_rx) = bounded(1);
         let (done_tx, done_rx) = bounded(1);
@@ -147,6 +153,7 @@ impl Archive {
             Calls { storage: Arc::clone(&self.storage), report, batch_size: BatchSize::default() };
         let archiver = Archiver {
             archive: self,
+            coordinator: coordinator.shared_self(),
             calls,
             node,
             dir: dir.to_owned(),
@@ -202,8 +209,15 @@ struct Position {
     time_us: i64,
 }
 
+impl Position {
+    fn mark(&self) -> Mark {
+        Mark { id: self.last, hash: self.hash }
+    }
+}
+
 struct Archiver {
     archive: Archive,
+    coordinator: Arc<Coordinator>,
     calls: Calls,
     node: NodeHandle,
     /// The data directory.
@@ -429,6 +443,7 @@ impl Archiver {
         self.audit(known)?;
         let has_more = self.work_on_base(known)?;
         self.delete_old(known)?;
+        self.backfill(known)?;
         if has_more {
             return Ok(Duration::ZERO);
         }
@@ -449,12 +464,4 @@ impl Known {
 
 fn retry_pause(failures: u32) -> Duration {
     backoff(failures, RETRY_MIN, RETRY_MAX)
-}
-
-fn report_gap(why: &str) {
-    counters::NUM_BREAKS.add(1);
-    log::warn!(
-        target: "archive",
-        "the continuous backups have a gap and begin again with a new base backup: {why}"
-    );
 }

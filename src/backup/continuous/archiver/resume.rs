@@ -3,7 +3,8 @@
 use super::bases::BaseWork;
 use super::maintenance::Maintenance;
 use super::segments::Small;
-use super::{Archiver, Known, Position, report_gap};
+use super::source::Source;
+use super::{Archiver, Known, Position};
 use crate::backup::age::unix_us;
 use crate::backup::continuous::catalog::{self, Backups, Segment};
 use crate::backup::continuous::forks;
@@ -11,7 +12,7 @@ use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
 use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::timeline;
 use crate::backup::error::BackupError;
-use crate::backup::history::{self, Mark};
+use crate::backup::history;
 use crate::backup::schedule::{Wait, rest_of};
 use crate::node::applier_thread::now_us;
 use crate::node::log_read::LogReadError;
@@ -29,7 +30,7 @@ impl Archiver {
         {
             return Ok(LIST_LAG.saturating_sub(since.elapsed()));
         }
-        let known = self.look_up()?;
+        let mut known = self.look_up()?;
         if known.position.is_none() && self.doubtful.is_none() && self.has_begun(&known)? {
             // To begin again makes a gap. Perhaps the list was only old.
             self.doubtful = Some(Instant::now());
@@ -38,7 +39,7 @@ impl Archiver {
         match known.position {
             Some(position) => self.node.keep_log_after(Some(position.last.index)),
             None if known.bases.is_empty() => {}
-            None => report_gap("its last entry there is not in the log of this node any more"),
+            None => known.maintenance.report_gap("no member that answers has its last entry"),
         }
         self.known = Some(known);
         self.doubtful = None;
@@ -133,13 +134,17 @@ impl Archiver {
         let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
         let log = backups.log_after(newest);
         let end = self.position_after(newest, log.last())?;
-        let position = self.check(end)?;
-        let is_foreign =
-            || history::owns(&self.node, Mark { id: end.last, hash: end.hash }) == Some(false);
-        if position.is_none() && is_foreign() {
+        if let Some(position) = self.check(end)? {
+            return Ok((Some(position), log));
+        }
+        if history::owns(&self.node, end.mark()) == Some(false) {
             return self.last_common(&backups, bases);
         }
-        Ok((position, log))
+        // The log of another member may reach further back.
+        let mut source = Source::new(&self.node, &self.coordinator);
+        let request = self.request(end, end.last.index.next(), 1);
+        let next = request.map_or(Ok(None), |it| source.segment(&it))?;
+        Ok((next.map(|_| end), log))
     }
 
     /// A clone has continued the log. This node goes on from where they parted, because only
@@ -200,7 +205,7 @@ impl Archiver {
 
 impl Position {
     /// `last`: the last object of the log that leads on from the base.
-    fn after(base: &BaseName, last: Option<&Segment>) -> Position {
+    pub(super) fn after(base: &BaseName, last: Option<&Segment>) -> Position {
         let (log_chain, time_us) = (base.applied.index, base.time_us);
         match last.map(|last| &last.name) {
             Some(name) => {

@@ -3,10 +3,10 @@
 use super::report::RestoreTest;
 use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
-use crate::backup::lineage;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
 use crate::backup::periodic::restore_test;
 use crate::backup::storage::{Error, ErrorKind};
+use crate::backup::{empty_start, lineage};
 use crate::telemetry::vars;
 use std::sync::Once;
 use std::time::SystemTime;
@@ -15,8 +15,9 @@ impl Uploader {
     /// Lists what the destination holds now, and forgets a backup that it has lost.
     pub(super) fn check_destination(&mut self) {
         let fork = self.renew_survey().map(|()| self.detect_fork());
+        self.known.is_surveyed = fork.is_ok();
         let doubt = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
-            Ok(fork) => fork.or_else(|| self.rivalry()),
+            Ok(fork) => fork.or_else(|| self.rivalry()).or_else(|| self.unrestored_alarm()),
             Err(_) if self.plan.cancel.is_cancelled() => return,
             Err(error) => self.unchecked(&error),
         };
@@ -93,6 +94,30 @@ impl Uploader {
         }
         state.loss = Some(loss);
         Ok(())
+    }
+
+    /// Whether the object without a time in its name may be a backup that this cluster has failed
+    /// to restore.
+    pub(super) fn may_hold_unrestored(&self) -> bool {
+        let (Known { survey, current, is_surveyed, .. }, name) = (&self.known, &self.plan.name);
+        if self.plan.settings.timestamp || !empty_start::is_recorded(&self.dir) {
+            return false;
+        }
+        if !is_surveyed {
+            return current.as_ref().is_none_or(|it| it.name != *name);
+        }
+        let ancestors = self.origin.iter().flat_map(|origin| origin.0.keys().cloned());
+        let mut own = ancestors.chain([self.cluster()]);
+        survey.named(name).is_some_and(|found| !own.any(|cluster| found.is_of(&cluster)))
+    }
+
+    fn unrestored_alarm(&self) -> Option<String> {
+        self.may_hold_unrestored().then(|| {
+            format!(
+                "this cluster has started empty, and does not overwrite the backup {}: restore that into a new cluster, or move it away",
+                self.plan.name
+            )
+})
     }
 
     fn rivalry(&self) -> Option<String> {

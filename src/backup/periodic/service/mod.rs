@@ -167,6 +167,8 @@ struct Known {
     /// `None`: there is none that can be restored.
     current: Option<Current>,
     survey: Survey,
+    /// The last attempt to renew the survey has succeeded.
+    is_surveyed: bool,
     replaced: Option<Replaced>,
     dispute: Dispute,
     /// The next backup does not wait for the interval.
@@ -260,10 +262,10 @@ impl Uploader {
         if self.known.is_urgent {
             return Wait::new(Duration::ZERO);
         }
+        let is_displaced = !foreign.is_empty() || self.may_hold_unrestored();
         let newest =
             survey.backups.iter().filter(|it| !foreign.contains(&it.entry.name)).rfind(|it| {
-                it.is_of(&cluster)
-                    && (it.stamp_us.is_some() == settings.timestamp || !foreign.is_empty())
+                it.is_of(&cluster) && (it.stamp_us.is_some() == settings.timestamp || is_displaced)
             });
         let Some((newest, id)) = newest.and_then(|it| Some((it, it.id.as_ref()?))) else {
             return self.first_wait;

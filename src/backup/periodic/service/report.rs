@@ -107,3 +107,27 @@ impl Service for Reporter {
         problems.chain(state.findings()).chain(self.access.alarm()).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::storage::Location;
+
+    #[test]
+    fn a_storage_that_takes_no_data_raises_an_alarm_until_it_does() {
+        let plan = BackupSettings {
+            location: Location::from_text("/nas/db").unwrap(),
+            interval: SILENCE_USUAL,
+            compress: true,
+            vacuum: false,
+            timestamp: false,
+            verify: false,
+            keep: None,
+        };
+        let report = Reporter { plan, access: Arc::default(), state: Mutex::default() };
+        report.state.lock().silent_since = Instant::now().checked_sub(2 * SILENCE_USUAL);
+        assert!(report.alarms()[0].contains("has not taken any data"));
+        report.state.lock().silent_since = Some(Instant::now());
+        assert_eq!(report.alarms(), [""; 0]);
+    }
+}

@@ -8,7 +8,7 @@ use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id};
 use crate::backup::periodic::pipe::pipe;
-use crate::backup::periodic::survey::Single;
+use crate::backup::periodic::survey::{Single, UNRESTORED};
 use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
 use crate::coordinator::LeaderBackup;
 use crate::db::backup::{BackupOptions, Format};
@@ -58,6 +58,9 @@ impl Uploader {
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.known.dispute.excluded, writer));
+        if self.may_hold_unrestored() {
+            metadata.insert(UNRESTORED.to_owned(), "true".to_owned());
+        }
         let bytes = storage.put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX);
         self.report.state.lock().silent_since = None;
         let bytes = bytes?;
@@ -151,14 +154,18 @@ impl Uploader {
             .collect()
     }
 
-    /// The backup of another history is never overwritten. Without `timestamp`, this history then
-    /// keeps its one backup under a name with a time.
+    /// The backup of another history is never overwritten, nor one that was not restored. Without
+    /// `timestamp`, this history then keeps its one backup under a name with a time.
     fn next_name(&self, time: SystemTime) -> String {
         let (Plan { settings, name, .. }, known) = (&self.plan, &self.known);
         match &known.current {
             _ if settings.timestamp => self.free_name(time),
-            _ if !known.dispute.foreign.contains(name) => name.clone(),
-            Some(current) if !known.is_shared(&current.name) => current.name.clone(),
+            _ if !known.dispute.foreign.contains(name) && !self.may_hold_unrestored() => {
+                name.clone()
+            }
+            Some(current) if current.name != *name && !known.is_shared(&current.name) => {
+                current.name.clone()
+            }
             _ => self.free_name(time),
         }
     }

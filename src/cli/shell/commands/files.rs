@@ -1,5 +1,6 @@
 //! The commands that back up and restore the database, and `.read`.
 
+use crate::backup::journals::{self, Merged};
 use crate::cli::shell::nodes::Call;
 use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::Script;
@@ -21,6 +22,9 @@ const DEPTH_MAX: usize = 16;
 
 pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.last().context("please specify an output file for the backup")?;
+    if let Some(journal) = journals::beside(Path::new(name)) {
+        bail!("SQLite would apply {} to the backup: choose another name", journal.display());
+    }
     download(session, "db/backup", name)?;
     session.say("backup file written successfully");
     Ok(())
@@ -114,13 +118,28 @@ fn start(name: &str) -> Result<Vec<u8>> {
     Ok(begin)
 }
 
+/// A database file together with its `-wal` or `-journal` file. `None`: it has none.
+fn merged(session: &mut Session, name: &str, start: &[u8]) -> Result<Option<Merged>> {
+    if start != SQLITE_MAGIC {
+        return Ok(None);
+    }
+    let merged =
+        journals::merge_file(Path::new(name), &std::env::temp_dir()).context(name.to_owned())?;
+    if let Some(warning) = merged.as_ref().and_then(|it| it.warning.as_ref()) {
+        session.say(warning);
+    }
+    Ok(merged)
+}
+
 pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.last().context("please specify an input file to restore from")?;
     let start = start(name)?;
     let is_binary = start == SQLITE_MAGIC || is_packed(&start);
     let content_type = if is_binary { "application/octet-stream" } else { "text/plain" };
     session.schema_is_old = true;
-    let call = Call::upload("db/load", Path::new(name), content_type);
+    let merged = merged(session, name, &start)?;
+    let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
+    let call = Call::upload("db/load", path, content_type);
     let text = session.nodes.send(&call)?.text()?;
     let answer: Value = serde_json::from_str(&text).unwrap_or_default();
     let result = &answer["results"][0];
@@ -146,7 +165,9 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
         bail!("{name} is not a valid SQLite file");
     }
     session.schema_is_old = true;
-    let call = Call::upload("boot", Path::new(name), "application/octet-stream");
+    let merged = merged(session, name, &start)?;
+    let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
+    let call = Call::upload("boot", path, "application/octet-stream");
     let answer = session.nodes.ask(&call)?;
     let (status, text) = (answer.status(), answer.text().unwrap_or_default());
     ensure!(status == 200, "boot failed, status code: {status}, {}", text.trim());

@@ -25,6 +25,8 @@ pub struct WalFile {
     pub committed: u64,
     /// The size of the database after it.
     pages: u32,
+    /// Names this generation of the file.
+    salt: [u32; 2],
     pub end: End,
 }
 
@@ -35,6 +37,8 @@ pub enum End {
     Clean,
     /// The beginning of a transaction, as a process leaves it that is killed.
     Unfinished,
+    /// The frame with this number is not valid, and a transaction ends behind it.
+    Broken(u64),
 }
 
 /// The running checksum.
@@ -73,6 +77,16 @@ impl WalFile {
     /// # Errors
     /// The file cannot be read, or is damaged: a transaction ends behind a frame that is not whole.
     pub fn check(file: &File) -> Result<Option<WalFile>, BackupError> {
+        match WalFile::read(file)? {
+            Some(WalFile { end: End::Broken(frame), .. }) => {
+                Err(Failed(format!("frame {frame} is damaged, and transactions follow it")))
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// As [`WalFile::check`], but the caller judges [`End::Broken`].
+    pub fn read(file: &File) -> Result<Option<WalFile>, BackupError> {
         let mut reader = at_start(file).context(UNREAD)?;
         let mut header = [0; HEADER_BYTES];
         if !fill(&mut reader, &mut header).context(UNREAD)? {
@@ -89,7 +103,8 @@ impl WalFile {
         if !is_sound {
             return Err(Failed("its header is damaged".into()));
         }
-        let mut found = WalFile { page_bytes, committed: 0, pages: 0, end: End::Clean };
+        let salt = [u32_at(&header, 16), u32_at(&header, 20)];
+        let mut found = WalFile { page_bytes, salt, committed: 0, pages: 0, end: End::Clean };
         let mut frame = vec![0; FRAME_HEADER_BYTES + page_bytes as usize];
         let (mut number, mut broken) = (0, None);
         while fill(&mut reader, &mut frame).context(UNREAD)? {
@@ -98,9 +113,7 @@ impl WalFile {
             let pages = u32_at(&frame, 4);
             match broken {
                 Some(first) if is_of_this_generation && pages > 0 => {
-                    return Err(Failed(format!(
-                        "frame {first} is damaged, and transactions follow it"
-                    )));
+                    return Ok(Some(WalFile { end: End::Broken(first), ..found }));
                 }
                 // Within a large transaction SQLite writes pages again, and mends the checksums
                 // behind them only at its end.
@@ -128,8 +141,28 @@ impl WalFile {
         Ok(Some(found))
     }
 
+    /// The committed frames according to the `-shm` file. `None`: it is not the index of this WAL.
+    pub fn committed_by(&self, index: &File) -> Option<u64> {
+        let mut header = [0; 40];
+        index.read_exact_at(&mut header, 0).ok()?;
+        let frames = u32::from_ne_bytes(header.as_chunks().0[4]);
+        ([u32_at(&header, 32), u32_at(&header, 36)] == self.salt).then_some(frames.into())
+    }
+
     /// Writes the pages of all whole transactions to the database that the WAL belongs to.
     pub fn apply(&self, file: &File, database: &File) -> io::Result<()> {
+        let mut header = [0; 18];
+        let has_pages = database.read_exact_at(&mut header, 0).is_ok();
+        let page_bytes = match u16::from_be_bytes([header[16], header[17]]) {
+            1 => 65_536,
+            page_bytes => u32::from(page_bytes),
+        };
+        if has_pages && page_bytes != self.page_bytes {
+            return Err(io::Error::other(format!(
+                "it has pages of {} bytes, and its database has pages of {page_bytes}",
+                self.page_bytes
+            )));
+        }
         if self.committed == 0 {
             return Ok(());
         }

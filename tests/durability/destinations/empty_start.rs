@@ -1,0 +1,108 @@
+//! A service without a volume starts empty only if it may, and then overwrites no backup.
+
+use super::alarms::wait_for_alarm;
+use super::*;
+
+/// Three nodes that form a cluster with both flags.
+fn bootstrap(site: &Site) -> Group {
+    let mut group = Group::plan("empty-start");
+    group.launches = (0..3).map(|at| group.launch(at, &[])).collect();
+    let join = format!("-join={}", [0, 1, 2].map(|at| group.raft_address(at)).join(","));
+    let [backup, restore] = ["-auto-backup", "-auto-restore"].map(|name| site.flag(name));
+    for at in 0..3 {
+        group.replan(at, &["-bootstrap-expect=3", &join, &backup, &restore]);
+        group.nodes.push(Some(group.launches[at].spawn()));
+    }
+    group.nodes.iter_mut().flatten().for_each(Node::wait_ready);
+    group
+}
+
+fn rename(site: &Site, from: &str, to: &str) {
+    std::fs::rename(site.path(from), site.path(to)).expect("it is there");
+}
+
+#[test]
+fn a_node_starts_empty_only_if_there_is_no_backup() {
+    for keys in [periodic(), stamped(), continuous()] {
+        let site = Site::new(&with(keys.clone(), "continue_if_missing"));
+        std::fs::create_dir(site.path("nas")).expect("a directory");
+        // Before the first write, the service restarts without its directory, and with it.
+        site.rebuild("unused").start().terminate();
+        let launch = site.rebuild("first");
+        launch.start().terminate();
+        back_up(&launch.start(), 3);
+
+        rename(&site, "nas", "unmounted");
+        site.refuses_to_rebuild("second", "Is a mount missing?");
+        assert!(!site.path("nas").exists());
+        rename(&site, "unmounted", "nas");
+        let node = site.rebuild("second").start();
+        assert_eq!(node.number(COUNT), 3, "{keys}");
+        back_up(&node, 4);
+        node.wait_for_alarms("no alarms");
+        drop(node);
+        assert_eq!(site.restore(&[]), Ok(4), "{keys}");
+
+        for name in site.files("nas") {
+            std::fs::write(site.path(&name), "damaged").expect("a file");
+        }
+        site.refuses_to_rebuild("third", "auto-restore");
+    }
+}
+
+#[test]
+fn a_cluster_that_finds_its_own_empty_backup_goes_on() {
+    let site = Site::new(&with(continuous(), "continue_if_missing"));
+    std::fs::create_dir(site.path("nas")).expect("a directory");
+    let launch = site.rebuild("node");
+    backed_up(&launch.start());
+    let node = launch.start();
+    back_up(&node, 1);
+    node.wait_for_alarms("no alarms");
+    assert_eq!(site.restore(&[]), Ok(1));
+}
+
+#[test]
+fn a_cluster_starts_empty_once_and_is_restored_from_then_on() {
+    for keys in [periodic(), continuous()] {
+        let site = Site::new(&with(keys, "continue_if_missing"));
+        std::fs::create_dir(site.path("nas")).expect("a directory");
+        for rows in [1, 2] {
+            let group = bootstrap(&site);
+            for at in 0..3 {
+                assert_eq!(group.data(at).join("started-empty").exists(), rows == 1);
+                assert!(rows == 1 || group.node(at).number(COUNT) == 1);
+            }
+            let leader = make_leader(&group, group.follower());
+            back_up(leader, rows);
+            leader.wait_for_alarms("no alarms");
+            assert_eq!(site.restore(&[]), Ok(rows));
+        }
+    }
+}
+
+#[test]
+fn no_member_overwrites_the_backup_that_its_cluster_failed_to_restore() {
+    for has_metadata in [true, false] {
+        let site = Site::new(&with(periodic(), "continue_on_failure"));
+        back_up(&site.launch("old").start(), 100);
+        if !has_metadata {
+            std::fs::remove_file(site.path("nas/METADATA.json")).expect("it is there");
+        }
+        rename(&site, "nas", "unmounted");
+        let mut group = bootstrap(&site);
+        rename(&site, "unmounted", "nas");
+        wait_for_alarm(group.node(group.leader()), "periodic_backups", "has started empty");
+
+        let (founder, newcomer) = (group.follower(), group.add(&[&site.flag("-auto-backup")]));
+        group.wait_voters(4);
+        for (at, rows) in [(newcomer, 1), (founder, 2)] {
+            back_up(make_leader(&group, at), rows);
+            assert_eq!(order::choices(&site), [rows, 100]);
+        }
+        rename(&site, "nas/db", "rescued");
+        group.node(founder).wait_for_alarms("no alarms");
+        back_up(group.node(founder), 3);
+        assert_eq!(site.restore(&[]), Ok(3));
+    }
+}
