@@ -118,15 +118,6 @@ impl Services {
         Ok(())
     }
 
-    /// A node that was rebuilt from a snapshot lacks the log before it. If it leads before that log
-    /// is archived, the archive has a gap, as `docs/backups.md` says.
-    pub(super) fn await_archive(&self, cluster: &Cluster) -> Result<(), String> {
-        match self.backups {
-            Some((_, true)) => await_backups(cluster, true),
-            _ => Ok(()),
-        }
-    }
-
     /// Waits until everything so far is backed up, and lets `server` restore it.
     pub(super) fn restore(
         &self,
@@ -134,7 +125,16 @@ impl Services {
         server: &Path,
     ) -> Result<Option<copies::Copy>, String> {
         let Some((file, continuous)) = &self.backups else { return Ok(None) };
-        await_backups(cluster, *continuous)?;
+        let (port, write) =
+            (cluster.members[0].http_port, json!(["INSERT INTO probe(at) VALUES(2)"]));
+        let index =
+            operator::request(port, "/db/execute?raft_index", None, &write)?["raft_index"].as_u64();
+        retry(HEALTHY_LIMIT, || match operator::backed_up(cluster, *continuous) {
+            saved if Some(saved) >= index => Ok(()),
+            saved => {
+                Err(format!("the backups stay at index {saved}: {}", operator::alarms(cluster)))
+            }
+        })?;
         let restored = operator::rehearse(server, file, self.extension.as_slice())?;
         copies::read(restored.members[0].http_port).map(Some)
     }
@@ -175,14 +175,4 @@ impl Services {
         }
         Ok(verdict)
     }
-}
-
-fn await_backups(cluster: &Cluster, continuous: bool) -> Result<(), String> {
-    let (port, write) = (cluster.members[0].http_port, json!(["INSERT INTO probe(at) VALUES(2)"]));
-    let index =
-        operator::request(port, "/db/execute?raft_index", None, &write)?["raft_index"].as_u64();
-    retry(HEALTHY_LIMIT, || match operator::backed_up(cluster, continuous) {
-        saved if Some(saved) >= index => Ok(()),
-        saved => Err(format!("the backups stay at index {saved}: {}", operator::alarms(cluster))),
-    })
 }

@@ -42,7 +42,6 @@ enum Build {
 struct Upgrade<'a> {
     nemesis: Nemesis<'a>,
     report: &'a mut Report,
-    services: &'a Services,
     faults: Vec<Fault>,
     old: PathBuf,
     new: PathBuf,
@@ -91,14 +90,13 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         builds: vec![Build::Old; cluster.members.len()],
         nemesis: Nemesis::new(&mut cluster, &context, rng),
         report: &mut setup.report,
-        services: &services,
         faults,
         old,
         new: new.clone(),
     };
     let played = match setup.repairs_expected {
         true => upgrade.change_sqlite(),
-        false => upgrade.back_and_forth(length).and_then(|()| upgrade.raise_level()),
+        false => upgrade.back_and_forth(length, &services).and_then(|()| upgrade.raise_level()),
     };
     upgrade.nemesis.heal();
     let failures = upgrade.nemesis.failures;
@@ -128,7 +126,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
 
 impl Upgrade<'_> {
     /// A whole upgrade, random moves in both directions, and a whole downgrade.
-    fn back_and_forth(&mut self, length: Duration) -> Result<(), String> {
+    fn back_and_forth(&mut self, length: Duration, services: &Services) -> Result<(), String> {
         self.move_all(Build::Held)?;
         let end = Instant::now() + length;
         while Instant::now() < end {
@@ -141,7 +139,7 @@ impl Upgrade<'_> {
             )?;
         }
         self.move_all(Build::Old)?;
-        self.services.restore(self.nemesis.cluster, &self.old).map(drop)
+        services.restore(self.nemesis.cluster, &self.old).map(drop)
     }
 
     /// One node holds the level back, first by its program and then by its flag, and lets go.
@@ -309,9 +307,6 @@ impl Upgrade<'_> {
                 .then_some(())
                 .ok_or("all nodes are ready, but no write succeeds")
         })?;
-        if fault == Fault::Wipe {
-            self.services.await_archive(self.nemesis.cluster)?;
-        }
         self.check_held()
     }
 
