@@ -15,7 +15,11 @@ impl Restore {
             let (storage, name) = location.open_object(cancel)?;
             let survey = Survey::take(&*storage, &name)?;
             let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
-            Ok((fetch_single(&*storage, name, dir)?, Origin::of(&survey.timelines)))
+            Ok((
+                fetch_single(&*storage, name, dir)?,
+                Origin::of(&survey.timelines),
+                Default::default(),
+            ))
         })?)
     }
 }

@@ -1,8 +1,10 @@
 //! Two histories meet, with real commands and processes. `src/sim/scripts/histories.rs` has more
 //! cases, and `docs/recovery.md` plays the failover of two machines.
 
+use crate::any_moment::{applied, configure, wait_until_sent};
+use crate::old_objects::wait_for_lasting_base;
 use crate::support::group::{Group, LIMIT, local_rows};
-use crate::support::{Node, poll};
+use crate::support::{Node, TempDir, poll};
 use serde_json::json;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -69,4 +71,39 @@ fn a_restored_voter_serves_and_its_old_replica_sets_its_data_aside_and_follows()
     wait_for_answer(group.node(1), READ, 200, "[[1],[3]]");
     wait_for_answer(group.node(1), "/readyz?alarms", 503, "may hold rows that the cluster lacks");
     wait_for_answer(group.node(0), "/readyz", 200, "");
+}
+
+#[test]
+fn a_replica_is_overtaken_only_by_a_restore_that_has_all_its_writes() {
+    let scratch = TempDir::new("histories-fork");
+    let (flag, place) = configure(scratch.path(), &json!({}));
+    let mut group = Group::start("histories-fork-nodes", 1, &[&flag]);
+    group.add(&["-raft-non-voter"]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
+    wait_for_lasting_base(&group);
+    let count = |group: &Group, kind: &str| {
+        let entries = std::fs::read_dir(group.data(1)).expect("it is there").flatten();
+        entries.filter(|it| it.file_name().to_string_lossy().starts_with(kind)).count()
+    };
+    for (how, overtaken, diverged) in [("earlier", 0, 1), ("newest", 1, 1), ("automatic", 2, 1)] {
+        wait_until_sent(&group, applied(&group));
+        let earlier = format!("-to-index={}", applied(&group));
+        group.node(0).execute(r#"["INSERT INTO t VALUES(1)"]"#);
+        group.assert_equal_copies(&["t"]);
+        wait_until_sent(&group, applied(&group));
+        group.stop(0);
+        std::fs::remove_dir_all(group.data(0)).expect("it is there");
+        if how == "automatic" {
+            group.replan(0, &[&flag.replace("-auto-backup", "-auto-restore")]);
+        } else {
+            let words = [Some("restore"), (how == "earlier").then_some(&*earlier), place.to_str()];
+            let restored = ferrolite(&Vec::from_iter(words.into_iter().flatten()), &group.data(0));
+            assert!(restored.status.success(), "{restored:?}");
+        }
+        group.restart(0);
+        group.node(0).execute(&json!([["INSERT INTO t VALUES(?)", how]]).to_string());
+        wait_for_answer(group.node(1), READ, 200, how);
+        let kept = (count(&group, "overtaken-"), count(&group, "diverged-"));
+        assert_eq!(kept, (overtaken, diverged), "{how}");
+    }
 }

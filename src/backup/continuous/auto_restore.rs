@@ -10,6 +10,7 @@ use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::{Restore, fetch_single};
 use crate::backup::storage::Location;
 use crate::backup::work_dir::{self, WorkDir};
+use crate::node::epoch::Forks;
 use crate::node::open::DATABASE_FILE;
 use crate::sys::cancel::Cancel;
 use raft::{ClusterId, Index};
@@ -44,13 +45,18 @@ fn fetch(
     location: &Location,
     dir: &Path,
     cancel: &Cancel,
-) -> Result<(Fetched, Origin), BackupError> {
+) -> Result<(Fetched, Origin, Forks), BackupError> {
     let inventory = Inventory::find(location, cancel)?;
     if let Some(warning) = inventory.warning() {
         log::warn!(target: "downloader", "{warning}");
     }
-    let fetched = match inventory.choose(&Wanted::NEWEST)? {
-        Choice::Continuous(cluster, _) => replayed(&inventory, cluster, dir)?,
+    let (choice, mut end) = (inventory.choose(&Wanted::NEWEST)?, Index(0));
+    let fetched = match choice {
+        Choice::Continuous(cluster, _) => {
+            let (fetched, index) = replayed(&inventory, cluster, dir)?;
+            end = index;
+            fetched
+        }
         Choice::Single(singles, single) => {
             log::info!(target: "downloader", "restoring the backup {}", single.entry.name);
             work_dir::clear(dir).context(dir.display())?;
@@ -60,11 +66,15 @@ fn fetch(
             }
         }
     };
-    Ok((fetched, inventory.origin()))
+    Ok((fetched, inventory.origin(), inventory.fork_point(&choice, end)))
 }
 
-/// The newest state as a database file, which is loaded like a periodic backup.
-fn replayed(inventory: &Inventory, cluster: ClusterId, dir: &Path) -> Result<Fetched, BackupError> {
+/// The newest state as a database file, which is loaded like a periodic backup, and its index.
+fn replayed(
+    inventory: &Inventory,
+    cluster: ClusterId,
+    dir: &Path,
+) -> Result<(Fetched, Index), BackupError> {
     let shown = &dir.display();
     let work = work_dir::clear(dir).and_then(|()| WorkDir::create(dir)).context(shown)?;
     let report = |line: &str| log::info!(target: "downloader", "{line}");
@@ -73,10 +83,11 @@ fn replayed(inventory: &Inventory, cluster: ClusterId, dir: &Path) -> Result<Fet
         return Err(Failed(difference));
     }
     replay.database.checkpoint()?;
+    let index = replay.applied().index;
     drop(replay);
     let path = work.path.join(DATABASE_FILE);
     let file = File::open(&path).context(shown)?;
     // The work directory frees the blocks of every file that it still holds.
     std::fs::remove_file(&path).context(shown)?;
-    Ok(Fetched { bytes: file.metadata().context(shown)?.len(), file })
+    Ok((Fetched { bytes: file.metadata().context(shown)?.len(), file }, index))
 }

@@ -13,8 +13,9 @@ use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
 use crate::backup::periodic::forks::Branch;
 use crate::backup::periodic::survey::Single;
 use crate::backup::storage::{Error, Location};
+use crate::node::epoch;
 use crate::sys::cancel::Cancel;
-use raft::ClusterId;
+use raft::{ClusterId, Index};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -130,6 +131,18 @@ impl Inventory {
         let summaries = forks.into_iter().flatten().map(|it| it.summary.clone());
         let histories: Vec<_> = summaries.chain(branches.map(|it| it.summary.clone())).collect();
         (!histories.is_empty()).then(|| Forked { cluster: cluster.to_owned(), histories })
+    }
+
+    /// Where a restore of `choice` leaves the old history. `replayed`: the last entry that it has
+    /// taken from continuous backups.
+    pub(super) fn fork_point(&self, choice: &Choice<'_>, replayed: Index) -> epoch::Forks {
+        let point = match choice {
+            Choice::Single(_, single) => single.id.clone().map(|id| (id.cluster, id.index)),
+            Choice::Continuous(cluster, _) => Some((cluster.to_string(), replayed.0)),
+        };
+        // Clones write different entries at the same indexes.
+        let proven = point.filter(|(cluster, _)| self.fork_list(cluster).is_none());
+        proven.into_iter().map(|(cluster, index)| (cluster, (index, None))).collect()
     }
 
     /// One for each cluster that has several histories.

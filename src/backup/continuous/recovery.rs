@@ -16,11 +16,10 @@ use crate::backup::storage::Storage;
 use crate::db::LogicalHash;
 use crate::db::load::unpacked_stream;
 use crate::node::database::Database;
-use crate::node::epoch::Forks;
 use crate::sys::machine::disk;
 use crate::text::size::friendly;
 use crate::text::time;
-use raft::{ClusterId, Index, LogId};
+use raft::{ClusterId, LogId};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -35,19 +34,6 @@ pub struct Recovered {
     pub what: String,
     /// Why it is not the database that the cluster had.
     pub difference: Option<String>,
-}
-
-impl Choice<'_> {
-    /// Where a restore leaves the old history. `replayed`: its last entry of continuous backups.
-    pub(super) fn fork(&self, replayed: Index) -> Forks {
-        let fork = match self {
-            Choice::Single(_, single) => single.id.clone().map(|id| (id.cluster, id.index)),
-            Choice::Continuous(cluster, None) => Some((cluster.to_string(), replayed.0)),
-            // Clones have written different entries at the same indexes.
-            Choice::Continuous(_, Some(_)) => None,
-        };
-        fork.into_iter().map(|(cluster, index)| (cluster, (index, None))).collect()
-    }
 }
 
 /// Puts the database together in `dir`.

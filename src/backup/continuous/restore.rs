@@ -42,7 +42,7 @@ pub fn restore(options: &RestoreOptions, path: &Path) -> Result<(), BackupError>
     load_extensions(options, &dir)?;
     let Recovered { database, what, difference } =
         recovery::of_choice(&inventory, &choice, options.wanted.moment, &dir, &|line| say(line))?;
-    let fork = choice.fork(database.applied().id.index);
+    let fork = inventory.fork_point(&choice, database.applied().id.index);
     target.finish(database, &inventory.origin(), fork)?;
     say(format_args!("Restored: {what}"));
     say(format_args!("Next: ferrolite serve {}", path.display()));

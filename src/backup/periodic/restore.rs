@@ -18,7 +18,7 @@ use crate::coordinator::{
     Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic, is_dump,
 };
 use crate::node::NodeHandle;
-use crate::node::epoch::Cause;
+use crate::node::epoch::{Cause, Epoch, Forks};
 use crate::sys::cancel::Cancel;
 use crate::sys::durable;
 use crate::sys::oneshot;
@@ -43,7 +43,7 @@ const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const DOWNLOADS_MAX: u32 = 3;
 
 /// Makes a database file in a directory of the newest state at a location.
-type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin), BackupError>;
+type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin, Forks), BackupError>;
 
 /// The `-auto-restore` of a starting node.
 pub struct Restore {
@@ -111,7 +111,7 @@ impl Restore {
                 );
                 // This node may come to lead before the cluster has made its first backup.
                 if is_new && has_data() && !may_stay_empty {
-                    note(&Origin::default(), dir, node)?;
+                    note(&Origin::default(), Forks::new(), dir, node)?;
                 }
                 if may_stay_empty && has_data() {
                     // The leader says in its handshake whether the cluster was restored.
@@ -178,7 +178,7 @@ impl Restore {
         {
             return Ok(Outcome::NoBackup);
         }
-        let (fetched, mut origin) = fetched
+        let (fetched, mut origin, forks) = fetched
             .inspect_err(|_| vars::downloader::NUM_DOWNLOADS_FAIL.add(1))
             .context("failed to download auto-restore file")?;
         vars::downloader::NUM_DOWNLOADS_OK.add(1);
@@ -207,7 +207,7 @@ impl Restore {
         let own = origin.0.remove(&node.shared().facts.cluster.to_string());
         let has_ancestor = own.is_none() || !origin.0.is_empty();
         if has_ancestor {
-            note(&origin, dir, node)?;
+            note(&origin, forks, dir, node)?;
         }
         load(&loader, fetched, cancel)
             .context(format_args!("failed to auto-restore from {location}"))?;
@@ -264,8 +264,9 @@ pub(crate) fn fetch_single(
     }
 }
 
-fn note(origin: &Origin, dir: &Path, node: &NodeHandle) -> Result<(), BackupError> {
-    let written = origin.epoch(node.shared().facts.cluster, Cause::AutoRestore).write(dir);
+fn note(origin: &Origin, forks: Forks, dir: &Path, node: &NodeHandle) -> Result<(), BackupError> {
+    let epoch = origin.epoch(node.shared().facts.cluster, Cause::AutoRestore);
+    let written = Epoch { forks, ..epoch }.write(dir);
     written.context(dir.join(ORIGIN_FILE).display())
 }
 
