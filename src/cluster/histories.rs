@@ -100,7 +100,9 @@ pub(super) fn decide<'a>(
             && (found.iter().any(is_taken)
                 || !answers(member) && !own.rivals.contains(&epoch.cluster))
     };
-    if let Some(other) = found.iter().filter(is_evidence).min_by_key(|it| it.leader.is_none()) {
+    // The leader knows best how much of this history its cluster has.
+    let rank = |it: &&Neighbour| (it.info.is_leader, it.leader.is_some());
+    if let Some(other) = found.iter().filter(is_evidence).max_by_key(rank) {
         let loses_nothing = |it: &Inventory| !it.has_more_than(other.epoch.as_ref(), own.cluster);
         let is_expected = other.lists(me) && own.files.as_ref().is_some_and(loses_nothing);
         let can_join = other.leader.is_some() && !other.has_id(me);

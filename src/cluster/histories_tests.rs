@@ -118,6 +118,7 @@ fn a_node_gives_way_only_on_proof() {
         ("+a b c", "b lacks", "follow b"),
         ("+a b c", "b leaderless", "serve"),
         ("a b c", "b lists", "follow b"),
+        ("a b c d", "b lists lacks, c lists leads, d lists lacks", "follow c"),
         ("a b c", "b lists lacks", "bar b"),
         ("a b c", "b lists leaderless", "bar b"),
         ("a b c runs", "b lists", "bar b"),

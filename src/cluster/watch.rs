@@ -338,7 +338,14 @@ fn remove(cx: &Context, member: Member, surveyed: Vec<Member>) -> Step<()> {
 fn learn_epoch(cx: &Context, leader: &Neighbour) {
     let (dir, Some(epoch)) = (&cx.settings.data_dir, &leader.epoch) else { return };
     let own = Epoch::read(dir, epoch.cluster);
-    if own.is_none_or(|own| own.ancestors.is_empty() && own != *epoch)
+    let epoch = match own.clone().filter(|own| !own.ancestors.is_empty()) {
+        // A survivor that was behind has recorded the end of its own log as the fork.
+        Some(own) => {
+            Epoch { forks: own.forks.into_iter().chain(epoch.forks.clone()).collect(), ..own }
+        }
+        None => epoch.clone(),
+    };
+    if own.as_ref() != Some(&epoch)
         && let Err(error) = epoch.write(dir)
     {
         log::warn!(target: "cluster", "the epoch cannot be saved in {}: {error}", dir.display());

@@ -248,6 +248,23 @@ fn a_listed_voter_without_the_file_joins_only_if_it_loses_no_write() {
 }
 
 #[test]
+fn a_late_voter_joins_although_another_survivor_had_less_than_it() {
+    let mut world = joined(&[]);
+    world.kill(0);
+    let leader = world.await_leader();
+    world.write(leader, "INSERT INTO t VALUES(2)");
+    (1..3).for_each(|at| world.kill(at));
+    (0..2).for_each(|at| world.put_peers_file(at, &[0, 1, 2]));
+    (0..2).for_each(|at| world.start(at));
+    world.run_for(secs(30));
+    let forks = |at: usize| Epoch::read_any(&world.hosts[at].dir).unwrap().forks;
+    assert_eq!(forks(0), forks(1));
+    world.start(2);
+    assert_rows(&mut world, &[1, 2]);
+    assert!(!world.has_kept_writes(2));
+}
+
+#[test]
 fn clones_of_all_voters_stay_out_even_while_their_originals_restart() {
     let mut world = World::empty(1, Setup { replicas: 3, ..Setup::voters(3) });
     (0..3).for_each(|at| world.start(at));
