@@ -2,7 +2,8 @@
 //!
 //! A cluster and its successor soon share no member, and would not meet again after a restart. So
 //! those conflicts are kept in the file `other-history`. They last while the other node is silent,
-//! because it may be serving behind a partition.
+//! because it may be serving behind a partition. The file `outlived` keeps what they have proven,
+//! also after an operator has cleared the alarm.
 
 use super::ClusterSettings;
 use super::histories::Own;
@@ -11,11 +12,12 @@ use crate::node::epoch::{Epoch, parse_cluster};
 use crate::sys::durable;
 use raft::ClusterId;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
 const FILE: &str = "other-history";
+const PROOF_FILE: &str = "outlived";
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// By the address of the other node.
@@ -75,11 +77,24 @@ impl Conflict {
     }
 }
 
-/// The lasting conflicts of the cluster `own`. A damaged file counts as none.
-pub(super) fn read(data_dir: &Path, own: ClusterId) -> Conflicts {
-    let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
+/// A file that is damaged, or not of the cluster `own`, counts as none.
+fn read_list(data_dir: &Path, file: &str, own: ClusterId) -> Vec<Value> {
+    let text = durable::read(data_dir, file, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
-    let nodes = value["nodes"].as_array().filter(|_| parse_cluster(&value["cluster"]) == Some(own));
+    let list = value["list"].as_array().filter(|_| parse_cluster(&value["cluster"]) == Some(own));
+    list.cloned().unwrap_or_default()
+}
+
+fn write_list(data_dir: &Path, file: &str, own: ClusterId, list: Vec<Value>) -> io::Result<()> {
+    if list.is_empty() {
+        return durable::remove(data_dir, file);
+    }
+    let text = json!({"format": 1, "cluster": own.to_string(), "list": list});
+    durable::replace(data_dir, file, text.to_string().as_bytes())
+}
+
+/// The lasting conflicts of the cluster `own`.
+pub(super) fn read(data_dir: &Path, own: ClusterId) -> Conflicts {
     let parse = |node: &Value| {
         let (cluster, alarm) = (parse_cluster(&node["cluster"])?, node["alarm"].as_str()?.into());
         let has_outlived = node["outlived"] == true;
@@ -88,30 +103,30 @@ pub(super) fn read(data_dir: &Path, own: ClusterId) -> Conflicts {
             Conflict { cluster, alarm, lasts: true, has_outlived },
         ))
     };
-    nodes.into_iter().flatten().filter_map(parse).collect()
+    read_list(data_dir, FILE, own).iter().filter_map(parse).collect()
 }
 
-/// The clusters in the file that have run beside `own`, while the older of the two had a leader.
+/// The clusters that have run beside `own`, while the older of the two had a leader.
 pub(super) fn rivals(data_dir: &Path, own: ClusterId) -> Vec<ClusterId> {
-    read(data_dir, own).values().filter(|it| it.has_outlived).map(|it| it.cluster).collect()
+    read_list(data_dir, PROOF_FILE, own).iter().filter_map(parse_cluster).collect()
 }
 
-/// Durable on return.
+/// Durable on return. The proof of a conflict that has ended by itself ends with it.
 pub(super) fn write(data_dir: &Path, own: ClusterId, conflicts: &Conflicts) -> io::Result<()> {
-    if conflicts.is_empty() {
-        return forget(data_dir);
-    }
+    let (before, mut rivals) = (read(data_dir, own), BTreeSet::from_iter(rivals(data_dir, own)));
+    let has = |all: &Conflicts, cluster| all.values().any(|it| it.cluster == cluster);
+    rivals.retain(|it| has(conflicts, *it) || !has(&before, *it));
+    rivals.extend(conflicts.values().filter(|it| it.has_outlived).map(|it| it.cluster));
+    write_list(data_dir, PROOF_FILE, own, rivals.iter().map(|it| it.to_string().into()).collect())?;
     let node = |(address, it): (&String, &Conflict)| {
         let (cluster, outlived) = (it.cluster.to_string(), it.has_outlived);
         json!({"address": address, "cluster": cluster, "alarm": it.alarm, "outlived": outlived})
     };
-    let nodes: Vec<Value> = conflicts.iter().map(node).collect();
-    let text = json!({"format": 1, "cluster": own.to_string(), "nodes": nodes});
-    durable::replace(data_dir, FILE, text.to_string().as_bytes())
+    write_list(data_dir, FILE, own, conflicts.iter().map(node).collect())
 }
 
 pub(super) fn forget(data_dir: &Path) -> io::Result<()> {
-    durable::remove(data_dir, FILE)
+    [FILE, PROOF_FILE].iter().try_for_each(|file| durable::remove(data_dir, file))
 }
 
 pub(super) fn is_deleted(data_dir: &Path) -> bool {

@@ -5,9 +5,9 @@
 use super::ClusterSettings;
 use super::neighbours::Neighbour;
 use super::survivors::voters;
-use crate::node::epoch::Epoch;
+use crate::node::epoch::{Cause, Epoch};
 use crate::node::inventory::Inventory;
-use raft::{ClusterId, Member, Suffrage};
+use raft::{ClusterId, Index, Member, Suffrage};
 
 /// The history of this node.
 #[derive(Clone, Debug)]
@@ -15,6 +15,7 @@ pub(super) struct Own {
     pub cluster: ClusterId,
     pub epoch: Option<Epoch>,
     pub members: Vec<Member>,
+    pub log_end: Index,
     /// See [`Inventory`].
     pub is_unused: bool,
     /// The address of its leader.
@@ -52,7 +53,7 @@ pub(super) fn decide<'a>(
     own: &'a Own,
     found: &'a [Neighbour],
 ) -> Verdict<'a> {
-    let (me, is_only_voter) = (&settings.node, own.is_only_voter(settings));
+    let (me, is_replica) = (&settings.node, own.is_replica(settings));
     let ours = || found.iter().filter(|it| it.info.cluster == Some(own.cluster));
     let answers = |member: &Member| member.id == *me || ours().any(|it| it.has_id(&member.id));
     let member_at = |other: &Neighbour| own.members.iter().find(|it| other.answers_as(it));
@@ -65,7 +66,7 @@ pub(super) fn decide<'a>(
         return original.map_or(Verdict::Unite, Verdict::CloneOf);
     }
     let original = ours().find(|it| it.has_id(me) && member_at(it).is_some());
-    if let Some(original) = original.filter(|_| !is_only_voter) {
+    if let Some(original) = original.filter(|_| own.members.len() > 1) {
         return Verdict::CloneOf(original);
     }
 
@@ -83,38 +84,60 @@ pub(super) fn decide<'a>(
     }
 
     let is_evidence = |other: &&Neighbour| {
-        let member = own.members.iter().find(|it| other.has_id(&it.id));
-        let (Some(member), Some(epoch)) = (member, &other.epoch) else { return false };
-        // No operator's command has named this cluster, so the node id must prove it.
-        let replaces_only_voter = (epoch.ancestors.is_empty() || epoch.descends_from(own.cluster))
-            && own.only_voter() == Some(member)
-            && *member.id.0 != *member.address
-            && own.is_replica(settings)
-            && !other.is_blank;
-        // A clone that was recovered for a test has a member's id too, but has taken no member.
+        let Some(epoch) = &other.epoch else { return false };
+        let is_there = |it: &&Neighbour| it.info.cluster == other.info.cluster;
         let is_taken =
-            |it: &Neighbour| it.info.cluster == other.info.cluster && member_at(it).is_some();
-        other.info.cluster.is_some_and(|it| it != own.cluster && !own.descends_from(it))
+            |member: &Member| found.iter().filter(is_there).any(|it| it.answers_as(member));
+        let is_rival =
+            own.rivals.contains(&epoch.cluster) || other.outlived_by.contains(&own.cluster);
+        let is_proven = match own.members.iter().find(|it| other.has_id(&it.id)) {
+            Some(member) => {
+                let is_sibling = is_taken(member) && own.shares_ancestor_with(epoch);
+                // No operator's command has named this cluster, so the node id must prove it.
+                let replaces_only_voter = is_replica
+                    && (epoch.ancestors.is_empty()
+                        || epoch.descends_from(own.cluster)
+                        || is_sibling)
+                    && own.only_voter() == Some(member)
+                    && *member.id.0 != *member.address
+                    && !other.is_blank;
+                // A clone that was recovered for a test has a member's id too, but has taken none.
+                (other.succeeds(own.cluster) || replaces_only_voter)
+                    && (own.members.iter().any(is_taken) || !answers(member) && !is_rival)
+            }
+            None => {
+                let (gone, left): (Vec<_>, Vec<_>) =
+                    voters(&own.members).partition(|it| is_taken(it));
+                // It became a member in entries that this node has missed.
+                let is_missed = matches!(epoch.cause, Cause::Recovery { parent, .. } if parent == own.cluster)
+                    && epoch.ancestors.get(&own.cluster.to_string()) > Some(&own.log_end.0);
+                is_replica
+                    && other.succeeds(own.cluster)
+                    && (gone.len() >= left.len().max(1) || is_missed && !is_rival)
+            }
+        };
+        is_proven
             && other.voters.contains(&other.info.id)
-            && (other.succeeds(own.cluster) || replaces_only_voter)
-            && (found.iter().any(is_taken)
-                || !answers(member) && !own.rivals.contains(&epoch.cluster))
+            && other.info.cluster.is_some_and(|it| it != own.cluster && !own.descends_from(it))
     };
     // The leader knows best how much of this history its cluster has.
     let rank = |it: &&Neighbour| (it.info.is_leader, it.leader.is_some());
     if let Some(other) = found.iter().filter(is_evidence).max_by_key(rank) {
         let loses_nothing = |it: &Inventory| !it.has_more_than(other.epoch.as_ref(), own.cluster);
         let is_expected = other.lists(me) && own.files.as_ref().is_some_and(loses_nothing);
-        let can_join = other.leader.is_some() && !other.has_id(me);
-        return match own.is_replica(settings) {
-            is_replica if can_join && (is_replica || is_expected) => Verdict::Follow(other),
+        // A node that was removed stays out, until it is started with `-join`.
+        let is_wanted = own.members.iter().any(|it| it.id == *me)
+            || own.files.is_some() && settings.seeks_peers();
+        let can_join = is_wanted && other.leader.is_some() && !other.has_id(me);
+        return match is_replica {
+            _ if can_join && (is_replica || is_expected) => Verdict::Follow(other),
             true => Verdict::Serve,
             false => Verdict::Bar(other),
         };
     }
 
-    let end = own.files.as_ref().filter(|_| is_only_voter).map(|files| files.log_end.index);
-    let ahead = ours().find(|it| end.is_some_and(|end| it.info.commit_index > end));
+    let starts_alone = own.files.is_some() && own.is_only_voter(settings);
+    let ahead = ours().find(|it| starts_alone && it.info.commit_index > own.log_end);
     ahead.map_or(Verdict::Serve, Verdict::Behind)
 }
 
@@ -134,12 +157,17 @@ impl Own {
         voters.next().filter(|_| voters.next().is_none())
     }
 
-    pub fn is_only_voter(&self, settings: &ClusterSettings) -> bool {
+    fn is_only_voter(&self, settings: &ClusterSettings) -> bool {
         self.only_voter().is_some_and(|voter| voter.id == settings.node)
     }
 
     pub fn descends_from(&self, cluster: ClusterId) -> bool {
         self.epoch.as_ref().is_some_and(|epoch| epoch.descends_from(cluster))
+    }
+
+    fn shares_ancestor_with(&self, other: &Epoch) -> bool {
+        let mut ancestors = self.epoch.iter().flat_map(|epoch| epoch.ancestors.keys());
+        ancestors.any(|it| other.ancestors.contains_key(it))
     }
 
     /// Whether `other` leads this same cluster, although only one of the two can. A leader that has

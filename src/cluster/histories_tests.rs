@@ -3,8 +3,7 @@
 use super::super::testing::settings;
 use super::*;
 use crate::net::call::NodeInfo;
-use crate::node::epoch::Cause;
-use raft::{Incarnation, Index, LogId, NodeId, Term};
+use raft::{Incarnation, LogId, NodeId, Term};
 
 const OLD: ClusterId = ClusterId(1);
 const NEW: ClusterId = ClusterId(2);
@@ -36,7 +35,18 @@ fn own(text: &str) -> Own {
     let leader = has("leads").then(|| address("a")).or(has("follows").then(|| address("c")));
     let (is_unused, rivals) = (files.is_unused, Vec::from_iter(has("alarmed").then_some(NEW)));
     let files = (leader.is_none() && !has("runs")).then_some(files);
-    Own { cluster: OLD, epoch: None, members, is_unused, leader, files, rivals }
+    let epoch = neighbour("x unrelated").epoch.filter(|_| has("restored"));
+    let epoch = epoch.map(|epoch| Epoch { cluster: OLD, ..epoch });
+    Own {
+        cluster: OLD,
+        epoch,
+        members,
+        log_end: if has("lags") { Index(9) } else { end.index },
+        is_unused,
+        leader,
+        files,
+        rivals,
+    }
 }
 
 /// `text` has its id, and how it differs from the leader of a successor that has all writes.
@@ -48,7 +58,13 @@ fn neighbour(text: &str) -> Neighbour {
         cluster: NEW,
         forks: [(ancestor.clone(), (if has("lacks") { 9 } else { 10 }, None))].into(),
         ancestors: if has("file") { [].into() } else { [(ancestor, 10)].into() },
-        cause: if has("auto") { Cause::AutoRestore } else { Cause::Restore },
+        cause: if has("auto") {
+            Cause::AutoRestore
+        } else if has("recovered") {
+            Cause::Recovery { parent: OLD, start: LogId::default(), is_pending: false }
+        } else {
+            Cause::Restore
+        },
     };
     let info = NodeInfo {
         id: id.to_owned(),
@@ -102,6 +118,19 @@ fn a_node_gives_way_only_on_proof() {
         ("+a b c", "b auto", "serve"),
         ("a +b", "b file", "serve"),
         ("a +b", "b file replica, a file @x", "serve"),
+        ("+a b restored", "b unrelated", "follow b"),
+        ("+a b restored", "b unrelated @x", "serve"),
+        // A replica follows an unknown voter that has taken the quorum, or whose join it missed.
+        ("+a b alarmed", "b replica, x outlived", "follow x"),
+        ("+a b c d", "b replica, x", "serve"),
+        ("+a b lags", "x recovered", "follow x"),
+        ("+a b lags", "x recovered outlived", "serve"),
+        ("+a b lags", "x", "serve"),
+        ("+a b", "x recovered", "serve"),
+        ("a b lags", "x recovered", "serve"),
+        // A removed replica stays out until its next start.
+        ("b runs", "b", "serve"),
+        ("b", "b", "follow b"),
         // A leader with a quorum removes the member, and nobody gives way.
         ("a b c leads", "b, c old", "remove b"),
         ("a +b leads", "b replica", "remove b"),
@@ -125,13 +154,14 @@ fn a_node_gives_way_only_on_proof() {
         // Clones, old copies and unused nodes.
         ("a b c", "a old", "clone a"),
         ("a b c", "a old @x", "serve"),
+        ("a +b", "a old leads", "clone a"),
         ("a", "a old leads", "resume"),
         ("a +b", "b old ahead", "behind b"),
         ("a b c", "b old ahead", "serve"),
         ("a unused", "b new", "unite"),
         ("a unused", "a old leads @x", "clone a"),
     ];
-    let settings = settings("a", "data".as_ref(), &["-join=b:1"]);
+    let settings = settings("a", "data".as_ref(), &["-join=b:1", "-raft-non-voter"]);
     let settings = ClusterSettings { address: address("a"), ..settings };
     for (here, there, expected) in table {
         let (own, found) = (own(here), Vec::from_iter(there.split(", ").map(neighbour)));

@@ -180,7 +180,8 @@ impl Opener {
             }
             Verdict::CloneOf(other) => {
                 let why = clone_text(&settings.node, &settings.address, &other.address)
-                    + ". To move the node instead, stop the first process and start this one again";
+                    + ". To move the node instead, stop the first process and start this one again. To make a separate cluster of it, \
+                       run ferrolite recover on its directory";
                 let notice = Question { is_clone: true, ..Question::default() };
                 let told = cx.inquire(own.addresses(cx), notice, ASK_TIMEOUT);
                 return told.then(cx, |cx, _| self.bar(cx, why));
@@ -252,6 +253,9 @@ impl Opener {
         self.coordinator.seeks_cluster();
         cx.join_as(superseded.address, superseded.is_replica).map(cx, move |cx, formed| {
             let created = self.create(formed)?;
+            if let Some(epoch) = superseded.epoch.filter(|it| it.cluster == created.0.cluster()) {
+                epoch.write(&cx.settings.data_dir)?;
+            }
             Superseded::forget(&cx.settings.data_dir)?;
             claimed::forget(&cx.settings.data_dir)?;
             conflicts::forget(&cx.settings.data_dir)?;
@@ -364,16 +368,25 @@ fn refuse_empty_start(dir: &Path) -> Result<(), StoreError> {
 impl Own {
     /// The history of a node that does not run yet.
     pub(super) fn of(files: &Inventory, data_dir: &Path) -> Own {
-        let Inventory { cluster, epoch, members, is_unused, .. } = files.clone();
+        let Inventory { cluster, epoch, members, is_unused, log_end, .. } = files.clone();
         let (files, rivals) = (Some(files.clone()), conflicts::rivals(data_dir, cluster));
-        Own { cluster, epoch, members, is_unused, leader: None, files, rivals }
+        Own {
+            cluster,
+            epoch,
+            members,
+            log_end: log_end.index,
+            is_unused,
+            leader: None,
+            files,
+            rivals,
+        }
     }
 
     /// Where the members are. The original of this node may still run at its old address; but a
-    /// clone of an only voter is free to serve on its own.
+    /// clone of a single node can take no member, and is free to serve.
     fn addresses(&self, cx: &Context) -> Vec<String> {
-        let asks_itself = !self.is_only_voter(&cx.settings);
-        let asked = self.members.iter().filter(|it| asks_itself || it.id != cx.settings.node);
+        let asked =
+            self.members.iter().filter(|it| self.members.len() > 1 || it.id != cx.settings.node);
         asked.map(|member| member.address.to_string()).collect()
     }
 }

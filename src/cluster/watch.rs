@@ -64,6 +64,7 @@ impl ClusterState {
             epoch: Epoch::read(&self.settings.data_dir, cluster),
             is_unused: watched.was_unused && members.len() == 1 && !self.holds_writes(),
             leader: node.leader().map(|leader| leader.address),
+            log_end: Index(watched.node.shared().raft_status().last_log_index),
             files: None,
             rivals: conflicts::rivals(&self.settings.data_dir, cluster),
             cluster,
@@ -329,7 +330,8 @@ fn remove(cx: &Context, member: Member, surveyed: Vec<Member>) -> Step<()> {
         }
         let Member { id, address, .. } = member;
         log::warn!(target: "cluster", "removing node {id} at {address}, which now belongs to a cluster that was recovered or restored from this one");
-        cx.remove_member(id, deadline)
+        // No operator has removed it, so its original directory may come back.
+        cx.record_reaping(&id.0).then(cx, move |cx, ()| cx.remove_member(id, deadline))
     });
     removal.map(cx, |_, _| ())
 }

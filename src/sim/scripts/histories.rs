@@ -152,6 +152,9 @@ fn mistaken_promotion(away: &[usize]) -> World {
 fn a_quorum_that_has_outlived_a_recovery_serves_after_every_restart() {
     for away in [&[][..], &[2, 4]] {
         let mut world = mistaken_promotion(away);
+        // The proof outlasts the alarm.
+        std::fs::remove_file(world.hosts[3].dir.join("other-history")).unwrap();
+        world.run_for(secs(20));
         (0..5).for_each(|at| world.kill(at));
         for at in [3, 4, 2, 1, 0] {
             world.start(at);
@@ -543,10 +546,35 @@ fn a_clone_of_the_only_voter_finds_its_original_through_their_replica() {
     world.hosts[2].put_image(&image);
     world.hosts[2].id = world.hosts[0].id.clone();
     world.restart_with(2, &[]);
-    world.until("the clone to run", |world| world.node(2).map(drop));
+    assert!(world.await_alarm(2, Alarm::Barred).contains("two processes"));
+    // The original moves, and the clone starts at its old address.
+    [0, 2].into_iter().for_each(|at| world.stop(at));
+    let original = world.hosts[0].image();
+    world.hosts[2].put_image(&original);
+    world.start(2);
+    world.run_for(secs(20));
+    world.hosts[0].put_image(&image);
+    world.restart_with(0, &[]);
+    world.until("the clone to run", |world| world.node(0).map(drop));
     // The real network listens only to the first process of a node.
-    world.network.link(2, 1).is_up = false;
+    world.network.link(0, 1).is_up = false;
     [0, 2].into_iter().for_each(|at| drop(world.await_alarm(at, Alarm::OtherHistory)));
+}
+
+#[test]
+fn a_member_that_was_removed_for_its_recovered_copy_comes_back_without_flags() {
+    let mut world = joined(&[]);
+    world.stop(0);
+    let original = world.hosts[0].image();
+    world.await_leader();
+    world.recover_alone(0);
+    world.until("the removal", |world| (world.node(1)?.members().len() == 2).then_some(()));
+    world.stop(0);
+    world.run_for(secs(30));
+    world.hosts[0].put_image(&original);
+    world.start(0);
+    assert_rows(&mut world, &[1]);
+    world.assert_calm();
 }
 
 #[test]
