@@ -43,6 +43,8 @@ pub(super) enum Verdict<'a> {
     Bar(&'a Neighbour),
     /// It does not serve in this run, because it is a clone of that node.
     CloneOf(&'a Neighbour),
+    /// The same, because it has a new address and is to join that clone of a running member.
+    ClonedWith(&'a Neighbour),
     /// The same, because it is the only voter and lacks entries which that node has committed.
     Behind(&'a Neighbour),
 }
@@ -68,6 +70,18 @@ pub(super) fn decide<'a>(
     let original = ours().find(|it| it.has_id(me) && member_at(it).is_some());
     if let Some(original) = original.filter(|_| own.members.len() > 1) {
         return Verdict::CloneOf(original);
+    }
+    // Its own original may just be restarting.
+    let has_moved = own.members.iter().any(|it| it.id == *me && *it.address != *settings.address);
+    let is_second = |it: &&Neighbour| {
+        let is_first =
+            |first: &Neighbour| first.info.id == it.info.id && first.advertised != it.advertised;
+        it.info.cluster.is_none()
+            && it.advertised.is_some()
+            && ours().filter(|it| member_at(it).is_some()).any(is_first)
+    };
+    if let Some(second) = found.iter().find(is_second).filter(|_| has_moved) {
+        return Verdict::ClonedWith(second);
     }
 
     if own.leader.is_some() || ours().any(|it| it.info.is_leader) {

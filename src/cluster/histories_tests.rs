@@ -18,7 +18,7 @@ fn own(text: &str) -> Own {
     let member = |word: &str| {
         let id = word.trim_start_matches('+');
         let suffrage = if id == word { Suffrage::Voter } else { Suffrage::NonVoter };
-        let address = address(id).into();
+        let address = address(if id == "a" && has("moved") { "y" } else { id }).into();
         Member { id: NodeId(id.into()), incarnation: Incarnation(1), suffrage, address }
     };
     let members: Vec<_> = text.split(' ').filter(|word| word.len() < 4).map(member).collect();
@@ -155,6 +155,9 @@ fn a_node_gives_way_only_on_proof() {
         ("a b c", "a old", "clone a"),
         ("a b c", "a old @x", "serve"),
         ("a +b", "a old leads", "clone a"),
+        ("a b c moved", "b old leads, b closed @x", "cloned with b"),
+        ("a b c moved", "c old, b closed @x", "serve"),
+        ("a b c", "b old, b closed @x", "serve"),
         ("a", "a old leads", "resume"),
         ("a +b", "b old ahead", "behind b"),
         ("a b c", "b old ahead", "serve"),
@@ -173,6 +176,7 @@ fn a_node_gives_way_only_on_proof() {
             Verdict::Follow(other) => format!("follow {}", other.info.id),
             Verdict::Bar(other) => format!("bar {}", other.info.id),
             Verdict::CloneOf(other) => format!("clone {}", other.info.id),
+            Verdict::ClonedWith(other) => format!("cloned with {}", other.info.id),
             Verdict::Behind(other) => format!("behind {}", other.info.id),
         };
         assert_eq!(verdict, expected, "{here} finds {there}");

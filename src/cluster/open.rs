@@ -172,6 +172,7 @@ impl Opener {
             Verdict::Unite => return self.unite(cx, store),
             Verdict::Follow(other) => return self.leave(cx, store, by(other).followed()),
             Verdict::Bar(other) => return self.leave(cx, store, by(other)),
+            Verdict::ClonedWith(other) => return self.bar(cx, why_cloned_with(other)),
             Verdict::Behind(other) => {
                 return self.bar(cx, why_rolled_back(cx, store.log_end().index, other));
             }
@@ -412,6 +413,15 @@ fn why_same_id(cx: &Context, other: &Neighbour) -> String {
         other.name(),
         cx.settings.node,
         other.address
+    )
+}
+
+fn why_cloned_with(other: &Neighbour) -> String {
+    format!(
+        "this node has a new address, and -join leads to {}, a clone of a member that still runs. So this node seems to be a clone \
+         too, and serves nobody. To make a separate cluster of the clones, give them a peers.json. To move this member, take that \
+         address out of -join",
+        other.name()
     )
 }
 
