@@ -2,6 +2,7 @@
 //! history has used the destination.
 
 use super::machine::{Machine, copy, remove};
+use super::mistakes::Trial;
 use super::model::{CLONE, Rows};
 use super::step::{Step, Word, name};
 use super::view::{View, status};
@@ -32,18 +33,26 @@ impl World<'_> {
         self.model.has_quorum(production).then(|| self.model.running_voters(production)[0])
     }
 
+    /// The same, if production makes backups.
+    fn archiving_voter(&self) -> Option<usize> {
+        self.voter().filter(|_| self.has_backups && !self.model.current().is_trial)
+    }
+
     pub(super) fn download(&mut self) -> Result<(), Failure> {
         let Some(at) = self.voter() else { return Ok(()) };
-        let file =
-            retry(LIMIT, || match Client::new(self.machines[at].http_port).get("/db/backup") {
-                Ok(reply) if reply.status == 200 => Ok(reply.body),
-                other => {
-                    failure("no backup is made", format!("{:?}", other.map(|reply| reply.text())))
-                }
-            })?;
-        fs::write(self.dir.join("backup.sqlite"), file).expect("the directory is writable");
+        self.save_backup(self.machines[at].http_port, "backup.sqlite")?;
         self.download = Some((self.model.production, self.model.nodes[at].rows.clone()));
         Ok(())
+    }
+
+    pub(super) fn save_backup(&self, port: u16, name: &str) -> Result<PathBuf, Failure> {
+        let bytes = retry(LIMIT, || match Client::new(port).get("/db/backup") {
+            Ok(reply) if reply.status == 200 => Ok(reply.body),
+            other => failure("no backup is made", format!("{:?}", other.map(|reply| reply.text()))),
+        })?;
+        let path = self.dir.join(name);
+        fs::write(&path, bytes).expect("the directory is writable");
+        Ok(path)
     }
 
     /// Waits until one of the nodes reports an index as backed up. Returns false if they have an
@@ -76,16 +85,17 @@ impl World<'_> {
         }
     }
 
-    fn restored(&self) -> PathBuf {
+    pub(super) fn restored(&self) -> PathBuf {
         self.dir.join("restored")
     }
 
-    fn run_restore(&mut self, source: &Path) -> Result<(), String> {
+    pub(super) fn run_restore(&mut self, source: &Path, flags: &[String]) -> Result<(), String> {
         let target = self.restored();
         remove(&target);
-        self.note(format!("ferrolite restore {} restored", source.display()));
+        let shown: String = flags.iter().flat_map(|flag| [flag, " "]).collect();
+        self.note(format!("ferrolite restore {shown}{} restored", source.display()));
         let mut command = Command::new(&self.setting.server);
-        operator::run(command.arg("restore").args([source, &target])).map(drop)
+        operator::run(command.arg("restore").args(flags).args([source, &target])).map(drop)
     }
 
     /// The rows in the restored directory. A copy of it is served, so that it stays unused.
@@ -102,7 +112,7 @@ impl World<'_> {
     /// Writes a row, waits for its backup, and restores the newest state. Returns its rows, if
     /// they are all of production's.
     pub(super) fn rehearse(&mut self) -> Result<Option<Rows>, Failure> {
-        let Some(at) = self.voter().filter(|_| self.has_backups) else { return Ok(None) };
+        let Some(at) = self.archiving_voter() else { return Ok(None) };
         let index = self.insert(at)?.expect("production must serve");
         let voters = self.model.running_voters(self.model.production);
         let wanted = self.model.current().rows.clone();
@@ -111,7 +121,7 @@ impl World<'_> {
         let mut gave = String::new();
         let restored = retry(LIMIT, || {
             let is_stored = self.wait_stored(&voters, index)?;
-            if let Err(text) = self.run_restore(&self.backup_configuration()) {
+            if let Err(text) = self.run_restore(&self.backup_configuration(), &[]) {
                 let is_empty = !self.restored().join("db.sqlite").exists();
                 let lists = text.contains("-cluster") || text.contains("-history");
                 return Ok(match self.is_disputed && is_empty && lists {
@@ -134,6 +144,36 @@ impl World<'_> {
         self.settle().map(|()| restored)
     }
 
+    /// Writes rows, waits for their backup, and restores the state before the last one.
+    fn restore_earlier(&mut self, at: usize) -> Result<Rows, Failure> {
+        let voters = self.model.running_voters(self.model.production);
+        let write = |world: &mut Self| {
+            let index = world.insert(at)?.expect("production must serve");
+            world.wait_stored(&voters, index).map(|_| index)
+        };
+        // The first base backup must be older than that state.
+        write(self)?;
+        let (index, rows) = (write(self)?, self.model.current().rows.clone());
+        write(self)?;
+        // An index means something only within one cluster.
+        let identity =
+            fs::read_to_string(self.machines[at].dir.join("node-identity")).unwrap_or_default();
+        let id =
+            identity.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap_or_default();
+        let moment = [format!("-cluster={id}"), format!("-to-index={index}")];
+        self.run_restore(&self.backup_configuration(), &moment)
+            .or_else(|text| failure("a restore fails", text))?;
+        self.settle().map(|()| rows)
+    }
+
+    /// What a node replaces that does not prove where its data comes from. A read replica has nobody
+    /// else to follow if it was the only voter, but an ID that is merely an address proves nothing.
+    fn replaced_by_id(&self, at: usize) -> Vec<usize> {
+        let is_only_voter = self.model.current().voters.iter().eq([&at]);
+        let is_known = is_only_voter && self.model.nodes[at].id_flag.is_some();
+        Vec::from_iter(is_known.then_some(self.model.production))
+    }
+
     pub(super) fn restore(&mut self, step: &Step) -> Result<(), Failure> {
         let (at, old) = (step.nodes[0], self.model.production);
         if !self.model.is_in_production(at) {
@@ -144,11 +184,14 @@ impl World<'_> {
                 return Ok(());
             };
             let file = self.dir.join("backup.sqlite");
-            self.run_restore(&file).or_else(|text| failure("a restore fails", text))?;
-            // A plain SQLite file need not say where it comes from. Still, a read replica has
-            // nobody else to follow if the node was its only voter.
+            self.run_restore(&file, &[]).or_else(|text| failure("a restore fails", text))?;
+            // A plain SQLite file need not say where it comes from.
             self.is_disputed = true;
-            (rows, Vec::from_iter(self.model.current().voters.iter().eq([&at]).then_some(old)))
+            (rows, self.replaced_by_id(at))
+        } else if let Some(voter) =
+            self.archiving_voter().filter(|_| step.has(Word::Earlier) && !self.is_disputed)
+        {
+            (self.restore_earlier(voter)?, self.model.lineage(old))
         } else {
             let Some(rows) = self.rehearse()? else { return Ok(()) };
             // The old members are ahead of the backup.
@@ -157,6 +200,12 @@ impl World<'_> {
             (rows, self.model.lineage(old))
         };
         self.kill_all();
+        let node = self.model.nodes[at].clone();
+        let is_trial = step.has(Word::Trial) && self.model.current().voters.iter().eq([&at]);
+        if is_trial {
+            self.note(format!("cp -a {} original", name(at)));
+            copy(&self.machines[at].dir, &self.dir.join("original"));
+        }
         self.empty(at);
         self.note(format!("mv restored {}", name(at)));
         fs::rename(self.restored(), &self.machines[at].dir).expect("the directory is writable");
@@ -165,6 +214,9 @@ impl World<'_> {
             self.set_join(at, &[], false);
         }
         self.succeed(&[at], rows, ancestors);
+        if is_trial {
+            self.begin_trial(Trial { at, node, has_original: true });
+        }
         self.start(at, &[]);
         Ok(())
     }
@@ -185,7 +237,7 @@ impl World<'_> {
         self.copies.remove(&at);
         self.set_join(at, &[], false);
         if voters.len() == 1 {
-            self.succeed(&[at], rows, vec![self.model.production]);
+            self.succeed(&[at], rows, self.replaced_by_id(at));
         } else {
             self.model.begin(&[at], rows, Vec::new());
         }

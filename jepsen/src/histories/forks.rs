@@ -2,6 +2,7 @@
 //! started apart, recoveries, and copies of directories.
 
 use super::machine::copy;
+use super::mistakes::Trial;
 use super::model::{CLONE, History, Node, Rows};
 use super::step::{Step, Verb, Word, name};
 use super::world::World;
@@ -91,7 +92,12 @@ impl World<'_> {
     }
 
     /// Prepares stopped nodes for a recovery to the members `listed`.
-    fn prepare(&mut self, nodes: &[usize], listed: &[usize], command: bool) -> Result<(), Failure> {
+    pub(super) fn prepare(
+        &mut self,
+        nodes: &[usize],
+        listed: &[usize],
+        command: bool,
+    ) -> Result<(), Failure> {
         let server = &self.setting.server;
         let help = || operator::run(Command::new(server).arg("help")).unwrap_or_default();
         if command && listed.len() == 1 && String::from_utf8_lossy(&help()).contains("  recover ") {
@@ -129,11 +135,15 @@ impl World<'_> {
             return Ok(());
         }
         self.kill_all();
+        let node = self.model.nodes[listed[0]].clone();
         self.model.nodes[listed[0]].is_replica = false;
         self.prepare(nodes, listed, step.has(Word::Command))?;
         let voters = nodes.iter().map(|at| &self.model.nodes[*at]).filter(|node| !node.is_replica);
         let rows = voters.flat_map(|node| node.rows.clone()).collect();
         self.succeed(listed, rows, self.model.lineage(self.model.production));
+        if step.has(Word::Trial) && listed.len() == 1 {
+            self.begin_trial(Trial { at: listed[0], node, has_original: false });
+        }
         for at in nodes.iter().copied() {
             if step.has(Word::Bare) && !self.model.nodes[at].is_replica {
                 self.set_join(at, &[], false);
@@ -154,6 +164,8 @@ impl World<'_> {
         self.model.histories[old].has_met = self.model.histories[old].is_rolled_back;
         self.model.production = self.model.begin(nodes, rows, ancestors);
         self.model.nodes.iter_mut().for_each(|node| node.owes_alarm = false);
+        self.untouched.clear();
+        self.trial = None;
     }
 
     /// Another operator recovers a lost node too, with `-join` to production.
@@ -206,6 +218,7 @@ impl World<'_> {
             return Ok(());
         };
         self.kill(at);
+        self.untouched.remove(&at);
         self.note(format!("rm -r {0}; cp -a {0}-copy {0}", name(at)));
         copy(&self.copy_dir(at), &self.machines[at].dir);
         let Node { history, rows, ever, .. } = copied.node;
@@ -213,6 +226,7 @@ impl World<'_> {
         (node.history, node.rows, node.ever) = (history, rows.clone(), ever);
         if now.voters.iter().eq([&at]) {
             self.is_disputed = true;
+            self.untouched.clear();
             for other in now.members {
                 let node = &mut self.model.nodes[other];
                 node.owes_alarm = !node.rows.is_subset(&rows);

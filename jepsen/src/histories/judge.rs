@@ -1,6 +1,7 @@
 //! The checks after each step. Two histories in one table fail at once. All else must come true
 //! within [`LIMIT`], at one moment for all nodes.
 
+use super::machine::DIVERGED;
 use super::model::{CLONE, Model};
 use super::step::{NODES, name};
 use super::view::{View, mark};
@@ -87,7 +88,7 @@ impl World<'_> {
                 self.model.admit(at, self.model.production);
             }
         }
-        Ok(())
+        self.check_untouched()
     }
 
     fn note_end(&mut self, at: usize) -> Result<(), Failure> {
@@ -146,6 +147,7 @@ impl World<'_> {
                 Some(_) => {}
             }
         }
+        self.check_untouched_quorum()?;
         if self.is_stopped_by_rollback() || self.leader_that_refuses_set_back().is_some() {
             return Ok(());
         }
@@ -203,10 +205,19 @@ impl World<'_> {
     pub(super) fn check_united(&mut self) -> Result<(), Failure> {
         for at in 0..NODES {
             let node = &self.model.nodes[at];
-            let mut lost = node.ever.difference(&node.rows);
-            if let Some(key) = lost.find(|key| !self.machines[at].has_set_aside(&mark(**key))) {
-                let text = format!("{} held row {key}, and has not set it aside", name(at));
-                return failure("rows were deleted", text);
+            for key in node.ever.difference(&node.rows) {
+                let is_kept = |prefix| self.machines[at].has_set_aside(prefix, &mark(*key));
+                if !is_kept(DIVERGED) {
+                    let kind = if is_kept("") {
+                        "lost rows pass for dispensable"
+                    } else {
+                        "rows were deleted"
+                    };
+                    return failure(
+                        kind,
+                        format!("{} held row {key}, and no {DIVERGED}* has it", name(at)),
+                    );
+                }
             }
             self.model.nodes[at].ever = self.model.nodes[at].rows.clone();
             self.machines[at].remove_diverged();
@@ -250,7 +261,7 @@ fn check_rival(model: &Model, views: &Views, at: usize) -> Result<(), Failure> {
     if node.is_fenced && view.serves {
         return wrong("a refused node serves again");
     }
-    if !model.has_quorum(model.production) || !model.is_in_contact(at) {
+    if node.is_cut || !model.has_quorum(model.production) || !model.is_in_contact(at) {
         return Ok(());
     }
     let is_alarmed = |other: &usize| {
@@ -260,7 +271,11 @@ fn check_rival(model: &Model, views: &Views, at: usize) -> Result<(), Failure> {
     let side = node.history.map(|history| model.running(history)).unwrap_or_default();
     let side_serves = side.iter().any(|at| !model.nodes[*at].is_replica && views[at].serves);
     let is_listed = model.current().members.contains(&at);
-    if model.is_replaced(at) && (is_listed || node.is_replica && !side_serves) {
+    // A cluster that has removed the recovered nodes has outlived the recovery, and never gives way.
+    let lists = |at: &usize| view.members.values().any(|(id, _)| *id == model.nodes[*at].id);
+    let has_outlived = !view.members.is_empty() && !model.current().voters.iter().any(lists);
+    let gives_way = model.is_replaced(at) && !has_outlived;
+    if gives_way && (is_listed || node.is_replica && !side_serves) {
         return wrong("an old member does not follow");
     }
     if view.serves {
@@ -271,7 +286,7 @@ fn check_rival(model: &Model, views: &Views, at: usize) -> Result<(), Failure> {
             _ => wrong("only one side has an alarm"),
         };
     }
-    let names_way_out = match model.is_replaced(at) {
+    let names_way_out = match gives_way {
         true => view.refusal.contains("-rejoin"),
         false => WAYS_OUT.iter().any(|way| view.says(way)),
     };

@@ -4,16 +4,25 @@ use super::step::name;
 use crate::cluster::wait;
 use crate::operator;
 use crate::ports::free_port;
-use std::ffi::OsStr;
+use crate::proxy::Network;
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
+
+/// How the name of a directory begins whose data may have writes that the cluster lacks.
+pub(super) const DIVERGED: &str = "diverged-";
 
 pub(super) struct Machine {
     pub(super) dir: PathBuf,
     pub(super) http_port: u16,
+    /// Where other nodes call it.
     pub(super) raft_address: String,
+    raft_port: u16,
+    /// The network that carries those calls, and its number there.
+    proxy: Option<(Arc<Network>, usize)>,
     child: Option<Child>,
     /// Where the log of the last process starts.
     log_from: usize,
@@ -21,9 +30,23 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(dir: &Path, at: usize) -> Machine {
-        let raft_address = format!("127.0.0.1:{}", free_port());
-        let dir = dir.join(name(at));
-        Machine { dir, http_port: free_port(), raft_address, child: None, log_from: 0 }
+        let (dir, http_port, raft_port) = (dir.join(name(at)), free_port(), free_port());
+        let raft_address = format!("127.0.0.1:{raft_port}");
+        Machine { dir, http_port, raft_address, raft_port, proxy: None, child: None, log_from: 0 }
+    }
+
+    /// Other nodes reach it only through `network`.
+    pub(super) fn put_behind(&mut self, network: &Arc<Network>, at: usize) {
+        let port = free_port();
+        network.stand_for(at, port, self.raft_port);
+        self.raft_address = format!("127.0.0.1:{port}");
+        self.proxy = Some((Arc::clone(network), at));
+    }
+
+    /// A machine with the same addresses.
+    pub(super) fn with_dir(&self, dir: PathBuf) -> Machine {
+        let (raft_address, proxy) = (self.raft_address.clone(), self.proxy.clone());
+        Machine { dir, raft_address, proxy, child: None, ..*self }
     }
 
     /// Returns the command line.
@@ -35,13 +58,18 @@ impl Machine {
         let mut args = vec![
             "serve".to_owned(),
             format!("-http-addr=127.0.0.1:{}", self.http_port),
-            format!("-raft-addr={}", self.raft_address),
+            format!("-raft-addr=127.0.0.1:{}", self.raft_port),
         ];
+        args.extend(self.proxy.as_ref().map(|_| format!("-raft-adv-addr={}", self.raft_address)));
         args.extend_from_slice(flags);
         args.push(self.dir.display().to_string());
         let mut command = Command::new(server);
         command.args(&args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.child = Some(command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}")));
+        let child = command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}"));
+        if let Some((network, at)) = &self.proxy {
+            network.set_pid(*at, child.id());
+        }
+        self.child = Some(child);
         format!("ferrolite {} &", args.join(" "))
     }
 
@@ -89,17 +117,19 @@ impl Machine {
         lines[lines.len().saturating_sub(3)..].join(" | ")
     }
 
-    /// Whether a file below the data directory has this text, other than the live database and log.
-    pub(super) fn has_set_aside(&self, text: &str) -> bool {
-        let is_aside = |path: &PathBuf| path.is_dir() && !path.ends_with("raft-wal");
-        entries(&self.dir).filter(is_aside).any(|dir| holds(&dir, text.as_bytes()))
+    /// The subdirectories that hold a database.
+    pub(super) fn set_aside(&self) -> BTreeSet<PathBuf> {
+        entries(&self.dir).filter(|dir| dir.join("db.sqlite").exists()).collect()
+    }
+
+    /// Whether a file has this text, in one of those whose name begins with `prefix`.
+    pub(super) fn has_set_aside(&self, prefix: &str, text: &str) -> bool {
+        self.set_aside().iter().any(|dir| is_named(dir, prefix) && holds(dir, text.as_bytes()))
     }
 
     /// Ends the alarm about a database that was set aside.
     pub(super) fn remove_diverged(&self) {
-        let is_diverged = |name: &OsStr| name.as_encoded_bytes().starts_with(b"diverged-");
-        let dirs = entries(&self.dir).filter(|path| path.file_name().is_some_and(is_diverged));
-        dirs.for_each(|dir| remove(&dir));
+        entries(&self.dir).filter(|dir| is_named(dir, DIVERGED)).for_each(|dir| remove(&dir));
     }
 }
 
@@ -120,6 +150,10 @@ pub(super) fn remove(dir: &Path) {
     if dir.exists() {
         fs::remove_dir_all(dir).expect("the directory of the run is writable");
     }
+}
+
+fn is_named(path: &Path, prefix: &str) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
 }
 
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> {

@@ -22,11 +22,15 @@ pub(super) struct History {
     pub(super) has_met: bool,
     /// Its only voter was put back to an old copy.
     pub(super) is_rolled_back: bool,
+    /// It is not meant to last, so its nodes make no backups.
+    pub(super) is_trial: bool,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Node {
     pub(super) is_up: bool,
+    /// It is behind a partition, and reaches only the other nodes there.
+    pub(super) is_cut: bool,
     /// `None` without a directory.
     pub(super) history: Option<usize>,
     /// `-node-id`
@@ -93,8 +97,9 @@ impl Model {
         (0..NODES).filter(is_rival).collect()
     }
 
+    /// The nodes of a history that run, and are not behind a partition.
     pub(super) fn running(&self, history: usize) -> Vec<usize> {
-        let runs = |node: &Node| node.is_up && node.history == Some(history);
+        let runs = |node: &Node| node.is_up && !node.is_cut && node.history == Some(history);
         (0..NODES).filter(|at| runs(&self.nodes[*at])).collect()
     }
 
@@ -133,6 +138,7 @@ impl Model {
         let node = &self.nodes[at];
         let knows = |other| node.history.is_some_and(|h| self.histories[h].members.contains(other));
         self.current().members.contains(&at)
+            || self.is_successor(at)
             || self.running_voters(self.production).iter().any(|voter| {
                 knows(voter) || node.join.contains(voter) || self.nodes[*voter].join.contains(&at)
             })
@@ -141,6 +147,18 @@ impl Model {
     /// Whether a rival node holds a history that production replaces.
     pub(super) fn is_replaced(&self, at: usize) -> bool {
         self.nodes[at].history.is_some_and(|history| self.current().ancestors.contains(&history))
+    }
+
+    /// Whether a rival node holds a history that was recovered or restored from production.
+    pub(super) fn is_successor(&self, at: usize) -> bool {
+        let history = self.nodes[at].history.map(|history| &self.histories[history]);
+        history.is_some_and(|history| history.ancestors.contains(&self.production))
+    }
+
+    /// The members of production that are voters of a successor.
+    pub(super) fn promoted_members(&self) -> Vec<usize> {
+        let members = self.current().members.iter().copied();
+        members.filter(|at| self.is_successor(*at) && !self.nodes[*at].is_replica).collect()
     }
 
     /// The newest acknowledged row among `rows` that follows other rows than it did when written.

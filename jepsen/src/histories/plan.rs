@@ -1,5 +1,6 @@
-//! Makes a sequence from a seed: a cluster is formed, and then meets with one or two accidents,
-//! among writes, restarts and kills. At the end the operator follows the advice of the nodes.
+//! Makes a sequence from a seed: a cluster is formed, and then meets with one or two accidents or
+//! mistakes, or with a partition, among writes, restarts and kills. After each, the operator
+//! follows the advice of the nodes.
 
 use super::step::{NODES, Step, Verb, Word};
 use crate::rng::Rng;
@@ -19,9 +20,16 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
     let mut plan =
         Plan { rng, steps: Vec::new(), voters: Vec::new(), replicas: Vec::new(), continuous };
     let is_plain = plan.form();
-    for _ in 0..plan.rng.between(1, 2) - u64::from(!is_plain) {
+    let is_alone = plan.voters.len() + plan.replicas.len() == 1;
+    let is_cut = is_plain && !is_alone && plan.one_in(7);
+    let rounds = if is_cut { 1 } else { plan.rng.between(1, 2) - u64::from(!is_plain) };
+    for _ in 0..rounds {
         plan.noise();
-        plan.accident();
+        match plan.rng.below(5) {
+            _ if is_cut => plan.partition(),
+            0 | 1 if !is_alone => plan.mistake(),
+            _ => plan.accident(),
+        }
         plan.add(Verb::Advice, &[]);
     }
     plan.add(Verb::Write, &[]);
@@ -140,6 +148,95 @@ impl Plan {
         }
     }
 
+    /// A member without which the others have a quorum.
+    fn dispensable(&mut self) -> Option<usize> {
+        let needed = if self.voters.len() > 2 { Vec::new() } else { self.voters.clone() };
+        self.others(&needed).first().copied()
+    }
+
+    fn make_voter(&mut self, at: usize) {
+        if self.replicas.contains(&at) {
+            self.replicas.retain(|it| *it != at);
+            self.voters.push(at);
+        }
+    }
+
+    fn mistake(&mut self) {
+        match (self.rng.below(12), self.dispensable()) {
+            (0 | 1, Some(at)) => self.promote(at),
+            (2..=4, Some(at)) => {
+                self.add(Verb::Recover, &[at]);
+                self.word(Word::Command, 2);
+                self.call_off(at);
+            }
+            (5 | 6, _) if self.voters.len() == 1 => {
+                self.restore_on(self.voters[0]);
+                self.call_off(self.voters[0]);
+            }
+            (0..=7, _) => {
+                self.add(Verb::Stage, &[]);
+                self.word(Word::Written, 4);
+                self.word(Word::Together, 3);
+                self.noise();
+            }
+            (8 | 9, _) => self.add(Verb::Stranger, &[self.voters[0]]),
+            _ => {
+                let nodes = if self.one_in(2) { self.others(&[]) } else { vec![self.any()] };
+                if self.one_in(2) {
+                    self.add(Verb::Promote, &nodes[..1]);
+                    self.word(Word::Cancelled, 1);
+                }
+                self.add(Verb::Mistype, &nodes);
+                // Without the flag, which would turn the next mistake into a decision.
+                self.end(&nodes);
+                self.start(&nodes);
+            }
+        }
+        self.maybe_write();
+    }
+
+    /// A member is recovered by mistake, and later the voters lose power.
+    fn promote(&mut self, at: usize) {
+        self.add(Verb::Promote, &[at]);
+        self.word(Word::Bare, 2);
+        self.maybe_write();
+        let voters = self.others(&[&self.replicas[..], &[at]].concat());
+        self.end(&voters);
+        self.start(&voters);
+        self.make_voter(at);
+    }
+
+    /// The last step is called off, after all, some or none of the other nodes have met its node.
+    fn call_off(&mut self, at: usize) {
+        self.word(Word::Trial, 1);
+        let mut others = self.others(&[at]);
+        others.truncate(self.pick(&[NODES, NODES, NODES, 1, 0]));
+        self.start(&others);
+        self.maybe_write();
+        self.add(Verb::CallOff, &[]);
+        self.make_voter(at);
+    }
+
+    fn partition(&mut self) {
+        if let Some(at) = self.dispensable().filter(|_| self.one_in(2)) {
+            self.add(Verb::Cut, &[at]);
+            self.maybe_write();
+            return self.promote(at);
+        }
+        // A failover, while the nodes that seem lost go on.
+        let at = self.any();
+        let mut lost = self.others(&[at]);
+        let near = lost.split_off(self.rng.between(1, lost.len() as u64) as usize);
+        self.add(Verb::Cut, &lost);
+        self.add(Verb::Recover, &[at]);
+        self.word(Word::Command, 2);
+        self.start(&near);
+        self.add(Verb::Write, &[]);
+        self.add(Verb::Heal, &[]);
+        self.make_voter(at);
+        self.noise();
+    }
+
     fn recover(&mut self) {
         let mut nodes = vec![self.any()];
         let copied = self.others(&nodes)[0];
@@ -182,18 +279,23 @@ impl Plan {
 
     fn restore(&mut self) {
         let at = if self.one_in(4) { self.any() } else { self.voters[0] };
+        self.restore_on(at);
+        self.maybe_write();
+        self.meet(&[at]);
+    }
+
+    fn restore_on(&mut self, at: usize) {
         let from_file = !self.continuous || self.one_in(4);
         if from_file {
             self.add(Verb::Download, &[]);
             self.maybe_write();
         }
         self.add(Verb::Restore, &[at]);
-        if from_file {
-            self.word(Word::File, 1);
+        match from_file {
+            true => self.word(Word::File, 1),
+            false => self.word(Word::Earlier, 2),
         }
         self.word(Word::Bare, 2);
-        self.maybe_write();
-        self.meet(&[at]);
     }
 
     fn auto_restore(&mut self) {
@@ -208,10 +310,7 @@ impl Plan {
 
     /// The lost nodes return to the nodes of a new epoch.
     fn meet(&mut self, new: &[usize]) {
-        if self.replicas.contains(&new[0]) {
-            self.replicas.retain(|at| *at != new[0]);
-            self.voters.push(new[0]);
-        }
+        self.make_voter(new[0]);
         let lost = self.others(new);
         let is_unseen = !lost.is_empty() && self.one_in(3);
         if is_unseen {

@@ -27,6 +27,13 @@ pub(super) enum Verb {
     Copy,
     PutBack,
     Clone,
+    Promote,
+    CallOff,
+    Mistype,
+    Stranger,
+    Stage,
+    Cut,
+    Heal,
     Advice,
 }
 
@@ -43,10 +50,14 @@ pub(super) enum Word {
     Late,
     File,
     Unseen,
+    Earlier,
+    Trial,
+    Cancelled,
+    Together,
 }
 
 /// Each with whether it needs nodes.
-const VERBS: [(&str, Verb, bool); 19] = [
+const VERBS: [(&str, Verb, bool); 26] = [
     ("form", Verb::Form, true),
     ("image", Verb::Image, true),
     ("apart", Verb::Apart, true),
@@ -65,10 +76,17 @@ const VERBS: [(&str, Verb, bool); 19] = [
     ("copy", Verb::Copy, true),
     ("put-back", Verb::PutBack, true),
     ("clone", Verb::Clone, true),
+    ("promote", Verb::Promote, true),
+    ("call-off", Verb::CallOff, false),
+    ("mistype", Verb::Mistype, true),
+    ("stranger", Verb::Stranger, true),
+    ("stage", Verb::Stage, false),
+    ("cut", Verb::Cut, true),
+    ("heal", Verb::Heal, false),
     ("advice", Verb::Advice, false),
 ];
 
-const WORDS: [(&str, Word); 11] = [
+const WORDS: [(&str, Word); 15] = [
     ("continuous", Word::Continuous),
     ("default-ids", Word::DefaultIds),
     ("expect", Word::Expect),
@@ -80,6 +98,10 @@ const WORDS: [(&str, Word); 11] = [
     ("late", Word::Late),
     ("file", Word::File),
     ("unseen", Word::Unseen),
+    ("earlier", Word::Earlier),
+    ("trial", Word::Trial),
+    ("cancelled", Word::Cancelled),
+    ("together", Word::Together),
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,14 +4,18 @@
 use super::forks::Copied;
 use super::judge::Views;
 use super::machine::{Machine, remove};
+use super::mistakes::Trial;
 use super::model::{CLONE, Model, Rows};
 use super::step::{NODES, Step, Verb, Word, name};
 use super::view;
 use crate::cluster::retry;
 use crate::operate::play::Played;
 use crate::operate::world::{Failure, Setting, failure};
-use std::collections::BTreeMap;
+use crate::proxy::Network;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The longest wait for anything.
@@ -23,6 +27,10 @@ pub(crate) fn play(steps: &[Step], setting: &Setting, dir: &Path) -> Played {
     remove(dir);
     std::fs::create_dir_all(dir).expect("the directory of the run can be made");
     let mut world = World::new(setting, dir);
+    // A proxy costs processor time, so only partitions get one.
+    if steps.iter().any(|step| step.verb == Verb::Cut) {
+        (0..=CLONE).for_each(|at| world.machines[at].put_behind(&world.network, at));
+    }
     let (mut done, mut slowest) = (0, Duration::ZERO);
     let result = steps.iter().try_for_each(|step| {
         let began = Instant::now();
@@ -32,6 +40,9 @@ pub(crate) fn play(steps: &[Step], setting: &Setting, dir: &Path) -> Played {
         result
     });
     let (script, rows) = (std::mem::take(&mut world.script), world.model.ledger.len());
+    world.network.stop();
+    // A connection ends the thread that listens.
+    world.machines.iter().for_each(|machine| drop(TcpStream::connect(&machine.raft_address)));
     drop(world);
     if result.is_ok() {
         remove(dir);
@@ -52,8 +63,14 @@ pub(super) struct World<'a> {
     pub(super) is_disputed: bool,
     /// The history and the rows of the downloaded backup.
     pub(super) download: Option<(usize, Rows)>,
+    pub(super) trial: Option<Trial>,
+    /// The nodes that must keep their files, each with what it had set aside before.
+    pub(super) untouched: BTreeMap<usize, BTreeSet<PathBuf>>,
+    /// What was written to strangers and to clones of the whole cluster.
+    pub(super) foreign_rows: Rows,
+    network: Arc<Network>,
     /// The key of the last write.
-    key: u64,
+    pub(super) key: u64,
     script: String,
 }
 
@@ -69,6 +86,10 @@ impl<'a> World<'a> {
             has_backups: false,
             is_disputed: false,
             download: None,
+            trial: None,
+            untouched: BTreeMap::new(),
+            foreign_rows: Rows::new(),
+            network: Network::new(CLONE + 1),
             key: 0,
             script: String::new(),
         }
@@ -86,6 +107,9 @@ impl<'a> World<'a> {
             for at in (0..NODES).filter(|_| !step.has(Word::DefaultIds)) {
                 self.model.nodes[at].id_flag = Some(name(at));
             }
+        }
+        if self.model.nodes.iter().any(|node| node.is_cut) && !self.keeps_partition(step) {
+            self.heal()?;
         }
         match step.verb {
             Verb::Form => self.form(step)?,
@@ -106,9 +130,18 @@ impl<'a> World<'a> {
             Verb::Copy => self.copy(step.nodes[0]),
             Verb::PutBack => self.put_back(step.nodes[0])?,
             Verb::Clone => self.run_clone(step.nodes[0])?,
+            Verb::Promote => self.promote(step)?,
+            Verb::CallOff => self.call_off()?,
+            Verb::Mistype => self.mistype(&step.nodes)?,
+            Verb::Stranger => self.stranger(step.nodes[0])?,
+            Verb::Stage => self.stage(step)?,
+            Verb::Cut => self.cut(&step.nodes),
+            Verb::Heal => {}
             Verb::Advice => self.follow_advice()?,
         }
         self.settle_rollback()?;
+        self.await_removals()?;
+        self.protect_production();
         let state = |(at, view): (&usize, &view::View)| {
             let serves = if view.serves { "serves" } else { "refuses" };
             let alarm = if view.alarms.is_empty() { "" } else { " with an alarm" };
@@ -119,6 +152,34 @@ impl<'a> World<'a> {
         Ok(())
     }
 
+    /// Whether the outcome of a step is defined during a partition. All others end it first.
+    fn keeps_partition(&self, step: &Step) -> bool {
+        match step.verb {
+            Verb::Write | Verb::Start | Verb::Promote => true,
+            Verb::Stop | Verb::Kill => self.model.promoted_members().is_empty(),
+            Verb::Recover => step.nodes.iter().all(|at| !self.model.nodes[*at].is_cut),
+            _ => false,
+        }
+    }
+
+    fn cut(&mut self, nodes: &[usize]) {
+        self.network.split(nodes, &Vec::from_iter((0..=CLONE).filter(|at| !nodes.contains(at))));
+        nodes.iter().for_each(|at| self.model.nodes[*at].is_cut = true);
+    }
+
+    fn heal(&mut self) -> Result<(), Failure> {
+        self.network.heal(true);
+        self.model.nodes.iter_mut().for_each(|node| node.is_cut = false);
+        self.model.note_meetings();
+        self.settle_rollback()?;
+        self.await_removals()
+    }
+
+    pub(super) fn common_flags(&self) -> Vec<String> {
+        // Small files are copied quickly.
+        [&["-raft-wal-segment-size=65536".to_owned()], &self.setting.flags[..]].concat()
+    }
+
     pub(super) fn note(&mut self, line: String) {
         self.script += &(line + "\n");
     }
@@ -126,30 +187,26 @@ impl<'a> World<'a> {
     /// Starts a node that has a history and is down. `once` are flags for this start only.
     pub(super) fn start(&mut self, at: usize, once: &[String]) {
         let node = &self.model.nodes[at];
-        if node.is_up || node.history.is_none() {
-            return;
-        }
+        let Some(history) = node.history.filter(|_| !node.is_up) else { return };
+        let is_trial = self.model.histories[history].is_trial;
         let mut flags = Vec::from_iter(node.id_flag.iter().map(|id| format!("-node-id={id}")));
         let join: Vec<&str> =
             node.join.iter().map(|at| self.machines[*at].raft_address.as_str()).collect();
         flags.extend((!join.is_empty()).then(|| format!("-join={}", join.join(","))));
         flags.extend(node.expects.then(|| format!("-bootstrap-expect={}", join.len())));
         flags.extend(node.is_replica.then(|| "-raft-non-voter".to_owned()));
-        if self.has_backups {
+        if self.has_backups && !is_trial {
             flags.push(format!("-auto-backup={}", self.backup_configuration().display()));
         }
-        // Small files are copied quickly.
-        flags.push("-raft-wal-segment-size=65536".to_owned());
-        flags.extend(self.setting.flags.iter().chain(once).cloned());
+        flags.extend(self.common_flags());
+        flags.extend_from_slice(once);
         let line = self.machines[at].start(&self.setting.server, &flags);
         self.note(line);
         self.model.nodes[at].is_up = true;
         self.model.note_meetings();
         let model = &self.model;
-        self.is_disputed |= model.nodes[at].history.is_some_and(|history| {
-            let has_rows = !model.histories[history].rows.is_empty();
-            history != model.production && has_rows && model.has_quorum(history)
-        });
+        let stores = !is_trial && !model.histories[history].rows.is_empty();
+        self.is_disputed |= history != model.production && stores && model.has_quorum(history);
     }
 
     pub(super) fn stop(&mut self, at: usize) -> Result<(), Failure> {
@@ -165,15 +222,22 @@ impl<'a> World<'a> {
         self.model.nodes[at].is_up = false;
     }
 
+    /// The operator cannot reach the nodes behind a partition, and takes them for lost.
     pub(super) fn kill_all(&mut self) {
-        self.note("# all nodes are killed".to_owned());
-        (0..NODES).for_each(|at| self.kill(at));
+        self.note("# all nodes within reach are killed".to_owned());
+        for at in 0..NODES {
+            match self.model.nodes[at].is_cut {
+                true => self.is_disputed = true,
+                false => self.kill(at),
+            }
+        }
     }
 
     /// The operator takes the directory of a stopped node away.
     pub(super) fn empty(&mut self, at: usize) {
         self.note(format!("rm -r {}", name(at)));
         remove(&self.machines[at].dir);
+        self.untouched.remove(&at);
         let node = &mut self.model.nodes[at];
         (node.rows, node.ever, node.owes_alarm) = (Rows::new(), Rows::new(), false);
     }
@@ -209,6 +273,12 @@ impl<'a> World<'a> {
     pub(super) fn write(&mut self) -> Result<(), Failure> {
         for history in 0..self.model.histories.len() {
             let mut nodes = self.model.running(history);
+            if history != self.model.production && !self.model.must_serve(history) {
+                // Also behind a partition.
+                nodes = (0..NODES)
+                    .filter(|at| self.model.nodes[*at].history == Some(history))
+                    .collect();
+            }
             nodes.retain(|at| self.views.get(at).is_some_and(|view| view.serves));
             if !nodes.is_empty() {
                 self.insert(nodes[self.key as usize % nodes.len()])?;
@@ -251,6 +321,7 @@ impl<'a> World<'a> {
             self.start(at, &[]);
         }
         self.settle()?;
+        self.await_removals()?;
         let rivals = self.model.rivals();
         let advice = std::mem::take(&mut self.views);
         rivals.iter().try_for_each(|at| self.stop(*at))?;
@@ -258,7 +329,7 @@ impl<'a> World<'a> {
             // The alarm of a rival that is not replaced may be about a third node.
             let rejoins = advice.get(&at).is_some_and(|view| match self.model.is_replaced(at) {
                 true => view.says("-rejoin"),
-                false => view.refusal.contains("-rejoin"),
+                false => self.model.is_successor(at) || view.refusal.contains("-rejoin"),
             });
             if !rejoins {
                 self.empty(at);
