@@ -7,7 +7,7 @@ use super::open::{Opened, Opener, StartError, StoreError};
 use super::step::{Context, Step, check, look_up, sleep};
 use super::superseded::Superseded;
 use super::survivors::voters;
-use super::{claimed, identity};
+use super::{claimed, conflicts, identity};
 use crate::node::epoch::Epoch;
 use crate::node::inventory::Inventory;
 use crate::node::{OpenError, Origin};
@@ -67,6 +67,21 @@ impl Findings {
             Some(own) => self.has_reason(own).then_some(own),
             None => leaders.find(|it| self.has_reason(it)),
         }
+    }
+
+    /// Whether `-join` leaves open which of two live clusters is meant. This node's cluster has
+    /// gone on beside that of `leader`, and the addresses name voters of both, as usual flags do.
+    fn is_ambiguous(&self, cx: &Context, leader: &Neighbour, found: &[Neighbour]) -> bool {
+        let (Some(ours), Some(theirs)) = (self.cluster, leader.info.cluster) else { return false };
+        let settings = &cx.settings;
+        let has_outlived = leader.outlived_by.contains(&ours)
+            || conflicts::rivals(&settings.data_dir, ours).contains(&theirs);
+        let is_named = |it: &Member| settings.flags.join.iter().any(|to| **to == *it.address);
+        let has_left = |member: &Member| {
+            found.iter().any(|it| it.answers_as(member) && it.info.cluster == Some(theirs))
+        };
+        let mut others = voters(self.members()).filter(|it| it.id != settings.node);
+        leader.succeeds(ours) && has_outlived && others.any(|it| is_named(it) && !has_left(it))
     }
 
     /// Whether a leader to join may be elected soon.
@@ -136,7 +151,8 @@ impl Opener {
                 let why = "the node was stopped before -rejoin had found a leader".to_owned();
                 return Step::Done(Err(StoreError::Undecided(why).into()));
             }
-            if let Some(leader) = findings.leader(&cx.settings.node, &found) {
+            let leader = findings.leader(&cx.settings.node, &found);
+            if let Some(leader) = leader.filter(|it| !findings.is_ambiguous(cx, it, &found)) {
                 return self.start_over(cx, &findings, leader);
             }
             // A leader of its own cluster lifts the bar, as it does without the flag.
@@ -150,13 +166,18 @@ impl Opener {
             if until.is_none_or(|until| cx.now < until && findings.expects_leader(&found)) {
                 return sleep(ASK_INTERVAL).then(cx, move |cx, ()| self.seek_leader(cx, findings, until));
             }
-            match findings.damage {
-                Some(damage) => {
+            match (findings.damage, leader) {
+                (Some(damage), _) => {
                     let text = format!("{damage}. -rejoin has found no leader to join, so the files stay in place");
                     log::error!(target: "store", "{text}");
                     self.coordinator.board().raise(Alarm::Damaged, "", text);
                 }
-                None => log::warn!(
+                (None, Some(leader)) => log::warn!(
+                    target: "store",
+                    "-rejoin has no effect: -join names voters of this cluster and of its successor. To give this one up, use only -join {}",
+                    leader.address
+                ),
+                (None, None) => log::warn!(
                     target: "store",
                     "-rejoin has no effect: it has found no corruption, and no leader of another epoch of this cluster to join"
                 ),

@@ -127,3 +127,22 @@ fn a_node_returns_to_its_ancestor_and_its_data_can_be_put_back() {
     (0..2).for_each(|at| group.restart(at));
     group.assert_equal_copies(&["t"]);
 }
+
+#[test]
+fn an_empty_database_is_not_read_in_place_of_one_that_was_set_aside() {
+    let mut group = Group::start("rejoin-empty", 1, &[]);
+    group.add(&["-raft-non-voter"]);
+    (0..2).for_each(|at| group.kill(at));
+    // The replica has joined, and lost its leader before any data came.
+    fs::create_dir_all(group.data(1).join("damaged-1/raft-wal")).expect("writable");
+    group.spawn(1);
+    let await_read = |group: &Group, text: &str| {
+        poll(text, LIMIT, || {
+            let reply = group.node(1).client().get("/db/query?level=none&q=SELECT+7").ok()?;
+            reply.text().contains(text).then_some(())
+        });
+    };
+    await_read(&group, "store not ready");
+    group.restart(0);
+    await_read(&group, "[[7]]");
+}

@@ -133,6 +133,23 @@ fn an_old_cluster_with_a_leader_goes_on_and_both_sides_raise_an_alarm() {
     world.assert_calm();
 }
 
+#[test]
+fn a_leftover_rejoin_does_not_hand_a_quorum_to_a_node_that_was_recovered_by_mistake() {
+    let mut world = joined(&[]);
+    world.kill(2);
+    world.recover_alone(2);
+    world.await_alarm(0, Alarm::OtherHistory);
+    world.write(0, "INSERT INTO t VALUES(2)");
+    world.run_for(secs(10));
+    (0..2).for_each(|at| world.kill(at));
+    let usual = world.join_flag();
+    (0..2).for_each(|at| world.restart_with(at, &["-rejoin", "-bootstrap-expect=3", &usual]));
+    world.run_for(secs(30));
+    assert_eq!([world.rows(0), world.rows(1)], [[1, 2], [1, 2]]);
+    world.restart_with(2, &["-rejoin", "-bootstrap-expect=3", &usual]);
+    assert_rows(&mut world, &[1, 2]);
+}
+
 /// Three voters and two read replicas. The replica `n3` is recovered by mistake, while the hosts in
 /// `away` are down, and the voters write the row 2.
 fn mistaken_promotion(away: &[usize]) -> World {
