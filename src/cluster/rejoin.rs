@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node that has a reason, but could run, waits for a leader. The others may need its
+/// How long a node that could run waits for an answer or a leader. The others may need its
 /// vote to elect one.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -84,10 +84,12 @@ impl Findings {
         leader.succeeds(ours) && has_outlived && others.any(|it| is_named(it) && !has_left(it))
     }
 
-    /// Whether a leader to join may be elected soon.
+    /// Whether a leader to join may be elected soon, or its answer may have been lost.
     fn expects_leader(&self, found: &[Neighbour]) -> bool {
-        !found.iter().any(|it| it.info.is_leader)
-            && (self.damage.is_some() || found.iter().any(|it| self.has_reason(it)))
+        let is_clear = |it: &&Neighbour| it.advertised.is_some() || it.info.cluster == self.cluster;
+        let answers: Vec<_> = found.iter().filter(is_clear).collect();
+        let has_reason = self.damage.is_some() || answers.iter().any(|it| self.has_reason(it));
+        answers.is_empty() || has_reason && !answers.iter().any(|it| it.info.is_leader)
     }
 }
 
@@ -243,6 +245,16 @@ mod tests {
         let (epoch, cluster) = (epoch(cluster, ancestors), Some(ClusterId(cluster)));
         let info = NodeInfo { id: id.to_owned(), cluster, is_leader: true, ..NodeInfo::default() };
         Neighbour { info, epoch, ..Neighbour::default() }
+    }
+
+    #[test]
+    fn a_lost_answer_is_asked_for_again() {
+        let findings = Findings { cluster: Some(ClusterId(2)), ..Findings::default() };
+        let partial = leader("b", 8, None);
+        let stranger = Neighbour { advertised: Some("b:1".to_owned()), ..partial.clone() };
+        assert!(findings.expects_leader(&[]) && findings.expects_leader(&[partial]));
+        assert!(!findings.expects_leader(&[stranger]));
+        assert!(!findings.expects_leader(&[leader("a", 2, None)]));
     }
 
     #[test]
