@@ -3,10 +3,14 @@
 import { h } from "./dom.js";
 import { lastAlarms, whenWatched } from "./watch.js";
 
-/** Calls `draw` only when the alarms change, so that their text can be selected and is read out once. */
+/**
+ * Calls `draw` only when the alarms change, so that their text can be selected and is read out once.
+ * @param {HTMLElement} element
+ * @param {(alarms: { name: string, detail: string }[]) => void} draw
+ */
 function whenChanged(element, draw) {
-  let drawn = null;
-  whenWatched((_, error) => {
+  let drawn = "";
+  whenWatched((/** @type {unknown} */ _, /** @type {unknown} */ error) => {
     const alarms = error ? [] : lastAlarms();
     const text = JSON.stringify(alarms);
     element.hidden = alarms.length === 0;
@@ -16,6 +20,7 @@ function whenChanged(element, draw) {
   });
 }
 
+/** @param {HTMLElement} link */
 export function countAlarms(link) {
   whenChanged(link, ({ length }) => {
     link.replaceChildren(`${length}`, h("span", {}, length === 1 ? " alarm" : " alarms"));
@@ -23,6 +28,7 @@ export function countAlarms(link) {
   });
 }
 
+/** @param {HTMLElement} section */
 export function listAlarms(section) {
   whenChanged(section, (alarms) =>
     section.replaceChildren(
