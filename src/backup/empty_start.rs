@@ -1,6 +1,7 @@
 //! Remembers that a cluster has started empty although it had `-auto-restore`. The backup that it
 //! could not restore may be the only one, so no member of this cluster overwrites it.
 
+use crate::node::epoch::{self, Cause, Epoch};
 use crate::sys::durable;
 use std::io;
 use std::path::Path;
@@ -16,5 +17,14 @@ pub(crate) fn record(dir: &Path, started_empty: bool) -> io::Result<()> {
     match started_empty {
         true => durable::replace(dir, FILE, b""),
         false => durable::remove(dir, FILE),
+    }
+}
+
+/// A restore records its source before it loads the data. If that was never loaded, the cluster
+/// must not count as its successor.
+pub(crate) fn forget_restore(dir: &Path) -> io::Result<()> {
+    match Epoch::read_any(dir).map(|it| it.cause) {
+        Some(Cause::AutoRestore) => durable::remove(dir, epoch::FILE),
+        _ => Ok(()),
     }
 }

@@ -87,13 +87,22 @@ impl Startup<'_> {
             self.begin_restored(&mut store)?;
         }
         match &self.restore_error {
-            Some(error) if store.is_blank().context(FAILED)? => bail!("{error}"),
+            Some(error) if store.is_blank().context(FAILED)? => {
+                empty_start::record(dir, true).context(FAILED)?;
+                bail!("{error}")
+            }
             Some(error) => {
                 log::warn!(target: "rqlited", "{error}. This node has data, and needs no restore")
             }
             None => {}
         }
         let (recovered, incarnation) = settle(dir, &name, &mut store, &mut formation, exists)?;
+        if self.restore.is_none()
+            && empty_start::is_recorded(dir)
+            && !store.holds_writes().context(FAILED)?
+        {
+            empty_start::forget_restore(dir).context(FAILED)?;
+        }
         self.share_origin(store.cluster());
         if self.restore.is_none() {
             self.share_empty_start(store.cluster());

@@ -94,8 +94,9 @@ impl Restore {
         let is_new =
             !dir.join(ORIGIN_FILE).exists() && applier.created_us.load(Ordering::Acquire) == 0;
         let may_stay_empty = self.settings.continue_on_failure || self.if_missing.is_some();
-        // It is recorded in advance, because this node may end before it knows.
-        empty_start::record(dir, may_stay_empty).context(dir.display())?;
+        // It is recorded in advance, because this node may end before it knows, and then be
+        // started without the flag.
+        empty_start::record(dir, true).context(dir.display())?;
         loop {
             let leads = node.is_leader() && applier.caught_up.load(Ordering::Acquire);
             if !leads && goal.is_none() {
@@ -113,7 +114,9 @@ impl Restore {
                 if is_new && has_data() && !may_stay_empty {
                     note(&Origin::default(), Forks::new(), dir, node)?;
                 }
-                if may_stay_empty && has_data() {
+                if !may_stay_empty {
+                    empty_start::record(dir, false).context(dir.display())?;
+                } else if has_data() {
                     // The leader says in its handshake whether the cluster was restored.
                     coordinator.greet_leader(STEP_TIME_MAX);
                     let origin = Origin::read(dir, node.shared().facts.cluster);

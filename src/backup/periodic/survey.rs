@@ -19,8 +19,9 @@ use std::time::{Duration, UNIX_EPOCH};
 const TERM: &str = "ferrolite-term";
 const REPLACES: &str = "ferrolite-replaces";
 const AFTER: &str = "ferrolite-after";
-/// Its cluster has started empty, so it does not replace the backup without a time in its name.
+/// Its cluster has started empty, so it does not replace the backup with this [`Single::label`].
 pub(super) const UNRESTORED: &str = "ferrolite-unrestored";
+pub(super) const UNSTAMPED: &str = "unstamped";
 
 const LIST_TIME_MAX: Duration = Duration::from_secs(600);
 /// In a bucket, metadata cost a request each. They are read of so many backups with the latest
@@ -57,6 +58,11 @@ impl Single {
 
     pub fn is_of(&self, cluster: &str) -> bool {
         self.id.as_ref().is_some_and(|id| id.cluster == cluster)
+    }
+
+    /// Identifies it in metadata, which cannot hold every name.
+    pub(super) fn label(&self) -> String {
+        self.stamp_us.map_or_else(|| UNSTAMPED.to_owned(), |it| it.to_string())
     }
 
     pub fn term(&self) -> Option<u64> {
@@ -207,13 +213,11 @@ impl Survey {
                 heads.iter().filter_map(|it| self.newest_of(&it.cluster)).collect()
             }
             [.., before, last] if self.is_doubtful(before, last) => vec![before, last],
-            [earlier @ .., last] if last.metadata.contains_key(UNRESTORED) => {
-                match earlier.iter().find(|it| it.id.is_none() && it.stamp_us.is_none()) {
-                    Some(unrestored) => vec![unrestored, last],
-                    None => return Ok(Some(last)),
-                }
-            }
-            all => return Ok(all.last()),
+            [.., last] => match self.unrestored_by(last) {
+                Some(unrestored) => vec![unrestored, last],
+                None => return Ok(Some(last)),
+            },
+            [] => return Ok(None),
         };
         let line = |it: &Single| {
             let of = it.id.as_ref().map(|id| format!(" (-cluster {})", id.cluster));
@@ -226,6 +230,12 @@ impl Survey {
         };
         let lines: String = choices.into_iter().map(line).collect();
         Err(Failed(format!("{AMBIGUOUS}. Choose one with ferrolite restore:{lines}")))
+    }
+
+    /// The backup without metadata that the cluster of `backup` has failed to restore.
+    pub(super) fn unrestored_by(&self, backup: &Single) -> Option<&Single> {
+        let label = backup.metadata.get(UNRESTORED)?;
+        self.backups.iter().find(|it| it.id.is_none() && it.label() == *label)
     }
 
     /// Only the time of its file speaks for `last`, and copying files changes their times.

@@ -106,3 +106,26 @@ fn no_member_overwrites_the_backup_that_its_cluster_failed_to_restore() {
         assert_eq!(site.restore(&[]), Ok(3));
     }
 }
+
+#[test]
+fn a_start_without_the_flag_after_a_failed_restore_replaces_no_backup() {
+    let mut keeps_one = stamped();
+    keeps_one["keep"] = 1.into();
+    for keys in [periodic(), keeps_one] {
+        let site = Site::new(&keys);
+        back_up(&site.launch("old").start(), 100);
+        let files = std::fs::read_dir(site.path("nas")).expect("it is there").flatten();
+        for metadata in files.map(|it| it.path()).filter(|it| it.extension().is_some()) {
+            std::fs::remove_file(metadata).expect("it is there");
+        }
+        rename(&site, "nas", "unmounted");
+        site.refuses_to_rebuild("new", "auto-restore");
+        rename(&site, "unmounted", "nas");
+        let node = site.launch("new").start();
+        for rows in [1, 2] {
+            back_up(&node, rows);
+            wait_for_alarm(&node, "periodic_backups", "has started empty");
+            assert_eq!(order::choices(&site), [rows, 100], "{keys}");
+        }
+    }
+}

@@ -5,6 +5,7 @@ use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
 use crate::backup::periodic::restore_test;
+use crate::backup::periodic::survey::Single;
 use crate::backup::storage::{Error, ErrorKind};
 use crate::backup::{empty_start, lineage};
 use crate::telemetry::vars;
@@ -111,13 +112,30 @@ impl Uploader {
         survey.named(name).is_some_and(|found| !own.any(|cluster| found.is_of(&cluster)))
     }
 
+    /// With `timestamp` nothing is overwritten. But a backup without metadata names no cluster, so
+    /// it would pass for an older one of this cluster.
+    pub(super) fn stamped_unrestored(&self) -> Option<&Single> {
+        let survey = &self.known.survey;
+        if !self.plan.settings.timestamp {
+            return None;
+        }
+        match survey.newest_of(&self.cluster()) {
+            Some(own) => survey.unrestored_by(own),
+            None => survey
+                .backups
+                .last()
+                .filter(|it| it.id.is_none() && empty_start::is_recorded(&self.dir)),
+        }
+    }
+
     fn unrestored_alarm(&self) -> Option<String> {
-        self.may_hold_unrestored().then(|| {
-            format!(
-                "this cluster has started empty, and does not overwrite the backup {}: restore that into a new cluster, or move it away",
-                self.plan.name
-            )
-})
+        let name = match self.may_hold_unrestored() {
+            true => &self.plan.name,
+            false => &self.stamped_unrestored()?.entry.name,
+        };
+        Some(format!(
+            "this cluster has started empty, and does not replace the backup {name}: restore that into a new cluster, or move it away"
+        ))
     }
 
     fn rivalry(&self) -> Option<String> {
@@ -171,11 +189,11 @@ impl Uploader {
     }
 
     pub(super) fn delete_old(&mut self) {
-        let cluster = self.cluster();
-        let Known { current, survey, dispute, .. } = &mut self.known;
-        if dispute.is_open() {
+        if self.known.dispute.is_open() || self.stamped_unrestored().is_some() {
             return;
         }
+        let cluster = self.cluster();
+        let Known { current, survey, .. } = &mut self.known;
         let good = current
             .as_mut()
             .filter(|it| it.has_older && it.untested.is_none() && it.stored.is_some());

@@ -8,7 +8,7 @@ use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id};
 use crate::backup::periodic::pipe::pipe;
-use crate::backup::periodic::survey::{Single, UNRESTORED};
+use crate::backup::periodic::survey::{Single, UNRESTORED, UNSTAMPED};
 use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
 use crate::coordinator::LeaderBackup;
 use crate::db::backup::{BackupOptions, Format};
@@ -59,7 +59,9 @@ impl Uploader {
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.known.dispute.excluded, writer));
         if self.may_hold_unrestored() {
-            metadata.insert(UNRESTORED.to_owned(), "true".to_owned());
+            metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
+        } else if let Some(unrestored) = self.stamped_unrestored() {
+            metadata.insert(UNRESTORED.to_owned(), unrestored.label());
         }
         let bytes = storage.put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX);
         self.report.state.lock().silent_since = None;
