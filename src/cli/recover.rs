@@ -3,7 +3,7 @@
 //! It also lists the data that the node has set aside, and puts that back.
 
 use crate::cluster::identity::{self, FormingRecord, Identity};
-use crate::cluster::{peers_json, rejoin};
+use crate::cluster::{open, peers_json, rejoin};
 use crate::config::command_line::{Arguments, print};
 use crate::db;
 use crate::node::Node;
@@ -87,6 +87,9 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
     let held = inventory::inspect(dir, &lock).inspect_err(|_| _ = print(&listing))?;
     let mut text = describe(dir, &owner, &held) + &listing;
     if !is_dry {
+        if held.is_blank() {
+            open::refuse_empty_start(dir)?;
+        }
         // A node that was removed is not among its members. Its next start corrects the address.
         let own = held.members.iter().find(|member| member.id == owner);
         let address = own.map_or("localhost:4002", |own| &own.address);

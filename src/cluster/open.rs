@@ -352,7 +352,7 @@ impl Opener {
 }
 
 /// A node that has set its data aside must not begin an empty cluster in its place.
-fn refuse_empty_start(dir: &Path) -> Result<(), StoreError> {
+pub(crate) fn refuse_empty_start(dir: &Path) -> Result<(), StoreError> {
     let Some(newest) =
         retire::list(dir).into_iter().rfind(|it| it.has_log && it.kind != "mistaken")
     else {

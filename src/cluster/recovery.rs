@@ -4,7 +4,7 @@
 //! from the old id and the voters in the file.
 
 use super::form::Formation;
-use super::open::{Opened, Opener, StartError, StoreError};
+use super::open::{Opened, Opener, StartError, StoreError, refuse_empty_start};
 use super::peers_json::Peers;
 use super::step::{Context, Step, check, random};
 use super::superseded::Superseded;
@@ -89,6 +89,9 @@ impl Opener {
                     SurvivorStanding::Late(address) => self.join_recovered(cx, peers, address),
                     _ => self.join_survivors(cx, peers),
                 };
+            }
+            if held.is_blank() && !matches!(survey.standing, SurvivorStanding::Behind(_)) {
+                check!(refuse_empty_start(&cx.settings.data_dir));
             }
             // First, because the end of the old log is known only until its indexes are skipped.
             let epoch = |start| Epoch::recovered(epochs.new, (old, held.log_end.index), start, held.epoch.clone());

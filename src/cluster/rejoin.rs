@@ -39,23 +39,26 @@ impl Findings {
     }
 
     /// Whether there is a reason to give up the files for those of the cluster of `other`.
-    fn has_reason(&self, other: &Neighbour) -> bool {
+    fn has_reason(&self, node: &NodeId, other: &Neighbour) -> bool {
         let Some(theirs) = other.info.cluster.or(other.epoch.as_ref().map(|it| it.cluster)) else {
             return false;
         };
         let Some(ours) = self.cluster.filter(|ours| *ours != theirs) else {
             return self.damage.is_some();
         };
-        // A cluster that was restored from a plain file may descend from any other.
-        let may_descend = |epoch: &Epoch, of| epoch.ancestors.is_empty() || epoch.descends_from(of);
-        let is_ancestor = self.epoch.as_ref().is_some_and(|own| may_descend(own, theirs));
+        // A cluster that was restored from a plain file names no ancestor.
+        let is_ancestor = self.epoch.as_ref().is_some_and(|own| {
+            own.descends_from(theirs) || own.ancestors.is_empty() && other.lists(node)
+        });
         is_ancestor
             || other.epoch.as_ref().is_some_and(|epoch| {
                 let mut ancestors = self.epoch.iter().flat_map(|own| own.ancestors.keys());
                 let is_sibling = ancestors.any(|it| epoch.ancestors.contains_key(it));
                 // A node with `-auto-restore` gives way to the remaining voters.
-                let stays = epoch.is_decided() || voters(self.members()).count() <= 1;
-                stays && (may_descend(epoch, ours) || is_sibling)
+                let stays = epoch.is_decided()
+                    || voters(self.members()).count() <= 1
+                    || voters(self.members()).all(|it| it.id != *node);
+                stays && (epoch.ancestors.is_empty() || epoch.descends_from(ours) || is_sibling)
             })
     }
 
@@ -64,8 +67,8 @@ impl Findings {
         // A node cannot join a leader that has its id.
         let mut leaders = found.iter().filter(|it| it.info.is_leader && *it.info.id != *node.0);
         match leaders.clone().find(|it| it.info.cluster == self.cluster) {
-            Some(own) => self.has_reason(own).then_some(own),
-            None => leaders.find(|it| self.has_reason(it)),
+            Some(own) => self.has_reason(node, own).then_some(own),
+            None => leaders.find(|it| self.has_reason(node, it)),
         }
     }
 
@@ -85,10 +88,11 @@ impl Findings {
     }
 
     /// Whether a leader to join may be elected soon, or its answer may have been lost.
-    fn expects_leader(&self, found: &[Neighbour]) -> bool {
+    fn expects_leader(&self, node: &NodeId, found: &[Neighbour]) -> bool {
         let is_clear = |it: &&Neighbour| it.advertised.is_some() || it.info.cluster == self.cluster;
         let answers: Vec<_> = found.iter().filter(is_clear).collect();
-        let has_reason = self.damage.is_some() || answers.iter().any(|it| self.has_reason(it));
+        let has_reason =
+            self.damage.is_some() || answers.iter().any(|it| self.has_reason(node, it));
         answers.is_empty() || has_reason && !answers.iter().any(|it| it.info.is_leader)
     }
 }
@@ -165,7 +169,7 @@ impl Opener {
                 self.coordinator.unbar();
                 return self.resume(cx, true);
             }
-            if until.is_none_or(|until| cx.now < until && findings.expects_leader(&found)) {
+            if until.is_none_or(|until| cx.now < until && findings.expects_leader(&cx.settings.node, &found)) {
                 return sleep(ASK_INTERVAL).then(cx, move |cx, ()| self.seek_leader(cx, findings, until));
             }
             match (findings.damage, leader) {
@@ -283,5 +287,47 @@ mod tests {
             });
             assert_eq!(joined, joins, "{case}");
         }
+    }
+
+    #[test]
+    fn a_cluster_from_a_plain_file_takes_no_stranger_for_its_ancestor() {
+        let (cluster, epoch) = (Some(ClusterId(2)), epoch(2, Some(&[])));
+        let findings = Findings { cluster, epoch, ..Findings::default() };
+        let (me, mut other) = (NodeId("me".into()), leader("b", 8, None));
+        assert!(!findings.has_reason(&me, &other));
+        other.replicas.push("me".to_owned());
+        assert!(findings.has_reason(&me, &other));
+    }
+
+    #[test]
+    fn only_voters_hold_out_against_an_automatic_restore() {
+        let member = |id: &str, suffrage| Member {
+            id: NodeId(id.into()),
+            address: id.into(),
+            suffrage,
+            incarnation: raft::Incarnation(1),
+        };
+        let inventory = Inventory {
+            cluster: ClusterId(2),
+            epoch: None,
+            members: vec![
+                member("a", Suffrage::Voter),
+                member("b", Suffrage::Voter),
+                member("r", Suffrage::NonVoter),
+            ],
+            log_end: Default::default(),
+            last_write: Default::default(),
+            last_time_us: 0,
+            is_unused: false,
+        };
+        let findings = Findings {
+            cluster: Some(ClusterId(2)),
+            inventory: Some(inventory),
+            ..Findings::default()
+        };
+        let mut restored = leader("a", 3, Some(&[2]));
+        restored.epoch.as_mut().unwrap().cause = crate::node::epoch::Cause::AutoRestore;
+        let joins = ["b", "r"].map(|id| findings.has_reason(&NodeId(id.into()), &restored));
+        assert_eq!(joins, [false, true]);
     }
 }

@@ -161,7 +161,15 @@ impl Coordinator {
 
     fn snapshot_here(&self, options: &BackupOptions) -> Result<(Permit, OwnBackup), Error> {
         let permit = permit()?;
-        let backup = self.readable_node()?.backup(options).map_err(Error::Request)?;
+        let node = self.readable_node()?;
+        let state = node.shared();
+        // Its data may be set aside, and the new data still to come.
+        if state.is_set_back.load(Ordering::Relaxed)
+            && state.applier.changed_index.load(Ordering::Relaxed) == 0
+        {
+            check_ready(state)?;
+        }
+        let backup = node.backup(options).map_err(Error::Request)?;
         vars::store::NUM_BACKUPS.add(1);
         Ok((permit, backup))
     }

@@ -39,6 +39,8 @@ use crate::db::sqlite::{
     Message, SqliteError, code, disk_failed, forget_disk_failure, memory, temporary_files_fill_disk,
 };
 use raft::Index;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 /// The state machine cannot go on in this process.
@@ -98,6 +100,16 @@ impl Fatal {
     /// Adds advice for the operator.
     pub(super) fn with_advice(self, advice: &'static str) -> Fatal {
         Fatal { own_advice: Some(advice), ..self }
+    }
+
+    /// For a database that cannot be opened. SQLite takes an unknown write version or schema format
+    /// in the header for a later SQLite's, but none exists.
+    pub(super) fn or_bad_header(self, path: &Path) -> Fatal {
+        let mut header = [0; 48];
+        let is_bad = matches!(self.sqlite_code, Some(code::SQLITE_ERROR | code::SQLITE_READONLY))
+            && File::open(path).and_then(|mut it| it.read_exact(&mut header)).is_ok()
+            && (header[18] > 2 || header[47] > 4);
+        if is_bad { Fatal { sqlite_code: Some(code::SQLITE_NOTADB), ..self } } else { self }
     }
 
     /// Adds the path of the file.

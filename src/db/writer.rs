@@ -76,7 +76,7 @@ impl Writer {
         options: &WriterOptions,
         agree: impl Fn(LogId) -> Result<(), E>,
     ) -> Result<Writer, E> {
-        let within = |fatal: Fatal| fatal.within(path);
+        let within = |fatal: Fatal| fatal.or_bad_header(path).within(path);
         if !sqlite::memory::install() {
             return Err(
                 within(Fatal::new("SQLite was in use before its memory was limited")).into()

@@ -56,14 +56,25 @@ fn a_wrong_flag_and_a_stale_full_text_index_are_no_corruption() {
 
 #[test]
 fn a_corrupt_page_that_no_start_reads_is_found() {
+    rejoins_after(|bytes| {
+        let page = bytes.chunks_mut(4096).rfind(|page| page.ends_with(b"first row"));
+        page.expect("the row is in the file").fill(0);
+    });
+}
+
+#[test]
+fn an_unknown_version_in_the_header_is_corruption() {
+    [18, 47].into_iter().for_each(|at| rejoins_after(|bytes| bytes[at] |= 16));
+}
+
+fn rejoins_after(damage: impl FnOnce(&mut [u8])) {
     let (mut group, join) = pair("rejoin-page", &[]);
     let path = group.data(1).join("db.sqlite");
     let connection = rusqlite::Connection::open(&path).expect("the node is stopped");
     connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)").expect("nobody else uses it");
     drop(connection);
     let mut bytes = fs::read(&path).expect("it is there");
-    let page = bytes.chunks_mut(4096).rfind(|page| page.ends_with(b"first row"));
-    page.expect("the row is in the file").fill(0);
+    damage(&mut bytes);
     fs::write(&path, bytes).expect("writable");
     group.replan(1, &["-rejoin", &join, "-raft-non-voter"]);
     group.restart(1);
@@ -143,6 +154,12 @@ fn an_empty_database_is_not_read_in_place_of_one_that_was_set_aside() {
         });
     };
     await_read(&group, "store not ready");
+    let backup = group.node(1).client().get("/db/backup?noleader").expect("it answers");
+    assert!(backup.status != 200 && backup.text().contains("store not ready"));
+    group.kill(1);
+    let refusal = recover(&[], &group.data(1)).expect_err("it has no data");
+    assert!(refusal.contains("-put-back damaged-1"), "{refusal}");
+    group.spawn(1);
     group.restart(0);
     await_read(&group, "[[7]]");
 }
