@@ -55,104 +55,139 @@ pub(super) fn decide<'a>(
     own: &'a Own,
     found: &'a [Neighbour],
 ) -> Verdict<'a> {
-    let (me, is_replica) = (&settings.node, own.is_replica(settings));
-    let ours = || found.iter().filter(|it| it.info.cluster == Some(own.cluster));
-    let answers = |member: &Member| member.id == *me || ours().any(|it| it.has_id(&member.id));
-    let member_at = |other: &Neighbour| own.members.iter().find(|it| other.answers_as(it));
+    let view = View { settings, own, found };
+    view.among_clones()
+        .or_else(|| view.with_quorum())
+        .or_else(|| view.without_leader())
+        .or_else(|| view.as_old_copy())
+        .unwrap_or(Verdict::Serve)
+}
 
-    // Of two unused clusters that seek each other, the one with the lower address stays.
-    let stays = |it: &Neighbour| !it.seeks || it.advertised.as_ref() < Some(&settings.address);
-    let clone = found.iter().find(|it| own.is_clone(settings, it));
-    if own.seeks(settings) && found.iter().any(|it| own.is_foreign(settings, it) && stays(it)) {
-        let original = clone.filter(|it| it.lists(me) && own.files.is_some());
-        return original.map_or(Verdict::Unite, Verdict::CloneOf);
-    }
-    let original = ours().find(|it| it.has_id(me) && member_at(it).is_some());
-    if let Some(original) = original.filter(|_| own.members.len() > 1) {
-        return Verdict::CloneOf(original);
-    }
-    // Its own original may just be restarting.
-    let has_moved = own.members.iter().any(|it| it.id == *me && *it.address != *settings.address);
-    let is_second = |it: &&Neighbour| {
-        let is_first =
-            |first: &Neighbour| first.info.id == it.info.id && first.advertised != it.advertised;
-        it.info.cluster.is_none()
-            && it.advertised.is_some()
-            && ours().filter(|it| member_at(it).is_some()).any(is_first)
-    };
-    if let Some(second) = found.iter().find(is_second).filter(|_| has_moved) {
-        return Verdict::ClonedWith(second);
-    }
+/// The arguments of [`decide`]. Its first four methods are the rules, in their order.
+#[derive(Clone, Copy)]
+struct View<'a, 's> {
+    settings: &'s ClusterSettings,
+    own: &'a Own,
+    found: &'a [Neighbour],
+}
 
-    if own.leader.is_some() || ours().any(|it| it.info.is_leader) {
-        // A removal shrinks the quorum at once, so the voters must have one before it.
-        let (present, absent): (Vec<_>, Vec<_>) = voters(&own.members).partition(|it| answers(it));
-        let may = own.leader.as_ref() == Some(&settings.address) && present.len() > absent.len();
-        let gone = found.iter().filter(|it| it.succeeds(own.cluster)).find_map(member_at);
-        return gone.filter(|it| may && !answers(it)).map_or(Verdict::Resume, Verdict::Remove);
-    }
-    // This node may have missed that removal.
-    let is_member = |other: &Neighbour| own.members.iter().any(|it| other.has_id(&it.id));
-    if found.iter().any(|it| it.outlived_by.contains(&own.cluster) && is_member(it)) {
-        return Verdict::Resume;
-    }
-
-    let is_evidence = |other: &&Neighbour| {
-        let Some(epoch) = &other.epoch else { return false };
-        let is_there = |it: &&Neighbour| it.info.cluster == other.info.cluster;
-        let is_taken =
-            |member: &Member| found.iter().filter(is_there).any(|it| it.answers_as(member));
-        let is_rival =
-            own.rivals.contains(&epoch.cluster) || other.outlived_by.contains(&own.cluster);
-        let is_proven = match own.members.iter().find(|it| other.has_id(&it.id)) {
-            Some(member) => {
-                let is_sibling = is_taken(member) && own.shares_ancestor_with(epoch);
-                // No operator's command has named this cluster, so the node id must prove it.
-                let replaces_only_voter = is_replica
-                    && (epoch.ancestors.is_empty()
-                        || epoch.descends_from(own.cluster)
-                        || is_sibling)
-                    && own.only_voter() == Some(member)
-                    && *member.id.0 != *member.address
-                    && !other.is_blank;
-                // A clone that was recovered for a test has a member's id too, but has taken none.
-                (other.succeeds(own.cluster) || replaces_only_voter)
-                    && (own.members.iter().any(is_taken) || !answers(member) && !is_rival)
-            }
-            None => {
-                let (gone, left): (Vec<_>, Vec<_>) =
-                    voters(&own.members).partition(|it| is_taken(it));
-                // It became a member in entries that this node has missed.
-                let is_missed = matches!(epoch.cause, Cause::Recovery { parent, .. } if parent == own.cluster)
-                    && epoch.ancestors.get(&own.cluster.to_string()) > Some(&own.log_end.0);
-                is_replica
-                    && other.succeeds(own.cluster)
-                    && (gone.len() >= left.len().max(1) || is_missed && !is_rival)
-            }
+impl<'a> View<'a, '_> {
+    fn among_clones(self) -> Option<Verdict<'a>> {
+        let (View { settings, own, found }, me) = (self, &self.settings.node);
+        // Of two unused clusters that seek each other, the one with the lower address stays.
+        let stays = |it: &Neighbour| !it.seeks || it.advertised.as_ref() < Some(&settings.address);
+        if own.seeks(settings) && found.iter().any(|it| own.is_foreign(settings, it) && stays(it)) {
+            let clone = found.iter().find(|it| own.is_clone(settings, it));
+            let original = clone.filter(|it| it.lists(me) && own.files.is_some());
+            return Some(original.map_or(Verdict::Unite, Verdict::CloneOf));
+        }
+        let originals = || self.ours().filter(|it| self.member_at(it).is_some());
+        if let Some(original) = originals().find(|it| it.has_id(me) && own.members.len() > 1) {
+            return Some(Verdict::CloneOf(original));
+        }
+        // Its own original may just be restarting.
+        let has_moved =
+            own.members.iter().any(|it| it.id == *me && *it.address != *settings.address);
+        let is_clone = |other: &&Neighbour| {
+            other.info.cluster.is_none()
+                && other.advertised.is_some()
+                && originals()
+                    .any(|it| it.info.id == other.info.id && it.advertised != other.advertised)
         };
-        is_proven
-            && other.voters.contains(&other.info.id)
-            && other.info.cluster.is_some_and(|it| it != own.cluster && !own.descends_from(it))
-    };
-    // The leader knows best how much of this history its cluster has.
-    let rank = |it: &&Neighbour| (it.info.is_leader, it.leader.is_some());
-    if let Some(other) = found.iter().filter(is_evidence).max_by_key(rank) {
+        found.iter().find(is_clone).filter(|_| has_moved).map(Verdict::ClonedWith)
+    }
+
+    /// A cluster that has kept its quorum gives way to nobody.
+    fn with_quorum(self) -> Option<Verdict<'a>> {
+        let View { settings, own, found } = self;
+        if own.leader.is_none() && !self.ours().any(|it| it.info.is_leader) {
+            // This node may have missed the removal of a recovered member.
+            let is_removed = |it: &Neighbour| {
+                it.outlived_by.contains(&own.cluster) && self.member_named(it).is_some()
+            };
+            return found.iter().any(is_removed).then_some(Verdict::Resume);
+        }
+        // A removal shrinks the quorum at once, so the voters must have one before it.
+        let (present, absent): (Vec<_>, Vec<_>) =
+            voters(&own.members).partition(|it| self.answers(it));
+        let may = own.leader.as_ref() == Some(&settings.address) && present.len() > absent.len();
+        let gone =
+            found.iter().filter(|it| it.succeeds(own.cluster)).find_map(|it| self.member_at(it));
+        Some(gone.filter(|it| may && !self.answers(it)).map_or(Verdict::Resume, Verdict::Remove))
+    }
+
+    /// Given a proven successor, voters bar themselves and read replicas follow.
+    fn without_leader(self) -> Option<Verdict<'a>> {
+        let (View { settings, own, found }, me) = (self, &self.settings.node);
+        // The leader knows best how much of this history its cluster has.
+        let rank = |it: &&Neighbour| (it.info.is_leader, it.leader.is_some());
+        let other = found.iter().filter(|it| self.proves_successor(it)).max_by_key(rank)?;
         let loses_nothing = |it: &Inventory| !it.has_more_than(other.epoch.as_ref(), own.cluster);
         let is_expected = other.lists(me) && own.files.as_ref().is_some_and(loses_nothing);
         // A node that was removed stays out, until it is started with `-join`.
         let is_wanted = own.members.iter().any(|it| it.id == *me)
             || own.files.is_some() && settings.seeks_peers();
         let can_join = is_wanted && other.leader.is_some() && !other.has_id(me);
-        return match is_replica {
-            _ if can_join && (is_replica || is_expected) => Verdict::Follow(other),
+        Some(match own.is_replica(settings) {
+            is_replica if can_join && (is_replica || is_expected) => Verdict::Follow(other),
             true => Verdict::Serve,
             false => Verdict::Bar(other),
-        };
+        })
     }
 
-    let starts_alone = own.files.is_some() && own.is_only_voter(settings);
-    let ahead = ours().find(|it| starts_alone && it.info.commit_index > own.log_end);
-    ahead.map_or(Verdict::Serve, Verdict::Behind)
+    fn as_old_copy(self) -> Option<Verdict<'a>> {
+        let starts_alone = self.own.files.is_some() && self.own.is_only_voter(self.settings);
+        let ahead = self.ours().find(|it| starts_alone && it.info.commit_index > self.own.log_end);
+        ahead.map(Verdict::Behind)
+    }
+
+    /// Whether `other` is a voter of a cluster that has taken the place of this one.
+    fn proves_successor(self, other: &Neighbour) -> bool {
+        let View { settings, own, found } = self;
+        let may_succeed = other.voters.contains(&other.info.id)
+            && other.info.cluster.is_some_and(|it| it != own.cluster && !own.descends_from(it));
+        let Some(epoch) = other.epoch.as_ref().filter(|_| may_succeed) else { return false };
+        let is_taken = |member: &Member| {
+            found.iter().any(|it| it.info.cluster == other.info.cluster && it.answers_as(member))
+        };
+        let is_rival =
+            own.rivals.contains(&epoch.cluster) || other.outlived_by.contains(&own.cluster);
+        let Some(member) = self.member_named(other) else {
+            let (gone, left): (Vec<_>, Vec<_>) = voters(&own.members).partition(|it| is_taken(it));
+            // It became a member in entries that this node has missed.
+            let is_missed = matches!(epoch.cause, Cause::Recovery { parent, .. } if parent == own.cluster)
+                && epoch.ancestors.get(&own.cluster.to_string()) > Some(&own.log_end.0);
+            return own.is_replica(settings)
+                && other.succeeds(own.cluster)
+                && (gone.len() >= left.len().max(1) || is_missed && !is_rival);
+        };
+        let is_sibling = is_taken(member) && own.shares_ancestor_with(epoch);
+        // No operator's command has named this cluster, so the node id must prove it.
+        let replaces_only_voter = own.is_replica(settings)
+            && (epoch.ancestors.is_empty() || epoch.descends_from(own.cluster) || is_sibling)
+            && own.only_voter() == Some(member)
+            && *member.id.0 != *member.address
+            && !other.is_blank;
+        // A clone that was recovered for a test has a member's id too, but has taken none.
+        (other.succeeds(own.cluster) || replaces_only_voter)
+            && (own.members.iter().any(is_taken) || !self.answers(member) && !is_rival)
+    }
+
+    fn ours(self) -> impl Iterator<Item = &'a Neighbour> {
+        self.found.iter().filter(move |it| it.info.cluster == Some(self.own.cluster))
+    }
+
+    fn answers(self, member: &Member) -> bool {
+        member.id == self.settings.node || self.ours().any(|it| it.has_id(&member.id))
+    }
+
+    fn member_named(self, other: &Neighbour) -> Option<&'a Member> {
+        self.own.members.iter().find(|it| other.has_id(&it.id))
+    }
+
+    fn member_at(self, other: &Neighbour) -> Option<&'a Member> {
+        self.own.members.iter().find(|it| other.answers_as(it))
+    }
 }
 
 impl Own {
