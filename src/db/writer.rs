@@ -101,6 +101,12 @@ impl Writer {
         &self.path
     }
 
+    /// A corrupt header can make the file read-only, which no read notices.
+    pub(crate) fn check_writable(&mut self) -> Result<(), Fatal> {
+        // This is a write that changes no row.
+        self.applier.reset_changes().map_err(|it| it.or_bad_header(&self.path).within(&self.path))
+    }
+
     /// The last applied entry and what is known of it.
     pub fn applied(&self) -> AppliedState {
         let record = &self.applier.record;

@@ -211,6 +211,7 @@ impl Store {
 
     /// Reads the whole log and the whole database, and fails if either is corrupt.
     pub(crate) fn scan(&mut self) -> Result<(), OpenError> {
+        self.writer.check_writable()?;
         let indexes = self.found.first.index.next()..=self.found.last.index;
         each_entry(&mut self.wal, indexes, |_| Ok(()))?;
         Ok(crate::db::check_pages(self.writer.file())?)

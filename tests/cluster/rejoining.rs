@@ -55,8 +55,20 @@ fn a_wrong_flag_and_a_stale_full_text_index_are_no_corruption() {
 }
 
 #[test]
+fn a_busy_file_is_no_corruption() {
+    let (mut group, join) = pair("rejoin-busy", &[]);
+    let other = rusqlite::Connection::open(group.data(1).join("db.sqlite")).expect("it is there");
+    other.execute_batch("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE").expect("it is free");
+    group.replan(1, &["-rejoin", &join, "-raft-non-voter"]);
+    let exit = group.launches[1].spawn().wait_exit();
+    assert!(exit.code == Some(1) && exit.log.contains("locked"), "{}", exit.log);
+    drop(other);
+    assert_eq!(set_aside(&group.data(1)), [""; 0]);
+}
+
+#[test]
 fn a_corrupt_page_that_no_start_reads_is_found() {
-    rejoins_after(|bytes| {
+    rejoins_after("index", |bytes| {
         let page = bytes.chunks_mut(4096).rfind(|page| page.ends_with(b"first row"));
         page.expect("the row is in the file").fill(0);
     });
@@ -64,10 +76,11 @@ fn a_corrupt_page_that_no_start_reads_is_found() {
 
 #[test]
 fn an_unknown_version_in_the_header_is_corruption() {
-    [18, 47].into_iter().for_each(|at| rejoins_after(|bytes| bytes[at] |= 16));
+    rejoins_after("index", |bytes| bytes[18] |= 16);
+    rejoins_after("unknown", |bytes| bytes[47] |= 16);
 }
 
-fn rejoins_after(damage: impl FnOnce(&mut [u8])) {
+fn rejoins_after(last_write: &str, damage: impl FnOnce(&mut [u8])) {
     let (mut group, join) = pair("rejoin-page", &[]);
     let path = group.data(1).join("db.sqlite");
     let connection = rusqlite::Connection::open(&path).expect("the node is stopped");
@@ -80,7 +93,9 @@ fn rejoins_after(damage: impl FnOnce(&mut [u8])) {
     group.restart(1);
     group.assert_equal_copies(&["t"]);
     group.kill(1);
-    assert!(set_aside(&group.data(1))[0].starts_with("damaged-"));
+    let text = recover(&["-dry-run"], &group.data(1)).expect("the node is stopped");
+    let line = text.lines().find(|line| line.starts_with("set aside   damaged-")).expect(&text);
+    assert!(line.contains(&format!(": last write {last_write} ")), "{line}");
 }
 
 #[test]
