@@ -11,6 +11,9 @@ pub struct TempDir(PathBuf);
 
 impl TempDir {
     pub fn new(name: &str) -> TempDir {
+        // Tests share a process. If one of them opened a file with rusqlite before the allocator
+        // was installed, the library could open no database in the others.
+        ferrolite::db::sqlite::memory::install();
         let unique = NEXT.fetch_add(1, Ordering::Relaxed);
         let path =
             std::env::temp_dir().join(format!("ferrolite-{name}-{}-{unique}", std::process::id()));
