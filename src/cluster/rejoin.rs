@@ -256,9 +256,10 @@ mod tests {
         let findings = Findings { cluster: Some(ClusterId(2)), ..Findings::default() };
         let partial = leader("b", 8, None);
         let stranger = Neighbour { advertised: Some("b:1".to_owned()), ..partial.clone() };
-        assert!(findings.expects_leader(&[]) && findings.expects_leader(&[partial]));
-        assert!(!findings.expects_leader(&[stranger]));
-        assert!(!findings.expects_leader(&[leader("a", 2, None)]));
+        let me = NodeId("me".into());
+        assert!(findings.expects_leader(&me, &[]) && findings.expects_leader(&me, &[partial]));
+        assert!(!findings.expects_leader(&me, &[stranger]));
+        assert!(!findings.expects_leader(&me, &[leader("a", 2, None)]));
     }
 
     #[test]
