@@ -10,7 +10,7 @@ use super::wal_file::{End, WalFile};
 use super::work_dir::WorkDir;
 use crate::db::load::unpacked_stream;
 use crate::db::sqlite::{Access, Connection};
-use crate::db::transfer::swap::{NEXT_SUFFIX, is_interrupted, with_suffix};
+use crate::db::transfer::swap::{NEXT_SUFFIX, filled_wal, is_interrupted, with_suffix};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
@@ -38,8 +38,8 @@ pub(crate) struct Merged {
 
 /// The file beside `path` that SQLite would read with it.
 pub(crate) fn beside(path: &Path) -> Option<PathBuf> {
-    let all = [WAL, JOURNAL].map(|suffix| with_suffix(path, suffix));
-    all.into_iter().find(|it| it.metadata().is_ok_and(|file| file.len() > 0))
+    let journal = Some(with_suffix(path, JOURNAL));
+    filled_wal(path).or(journal.filter(|it| it.metadata().is_ok_and(|file| file.len() > 0)))
 }
 
 /// Works in `dir`. `None`: the file is complete as it is.

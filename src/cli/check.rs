@@ -22,7 +22,8 @@ its environment. The node may be running.
 
 It tests the flags, the users, keys and certificates, the files for discovery,
 CDC and backups, the extensions, the listen addresses, the owner and the
-permissions of the data directory, and the backup destination.
+permissions of the data directory, and the backup destination. If the node is
+stopped, it also verifies the checksum of every page of the database.
 
 The exit status is 0 without errors, also if there are warnings; 1 with errors;
 and 2 for a wrong command line.

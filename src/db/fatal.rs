@@ -152,7 +152,12 @@ impl Fatal {
     /// Whether SQLite has found the file damaged.
     pub fn is_damage(&self) -> bool {
         let damage = [code::SQLITE_CORRUPT, code::SQLITE_NOTADB];
-        self.sqlite_code.is_some_and(|code| damage.contains(&(code & 0xff)))
+        self.is_bad_page() || self.sqlite_code.is_some_and(|code| damage.contains(&(code & 0xff)))
+    }
+
+    /// Whether a page has failed its checksum.
+    pub(crate) fn is_bad_page(&self) -> bool {
+        self.sqlite_code == Some(code::SQLITE_IOERR_DATA)
     }
 
     /// What the operator should do about it.
@@ -173,7 +178,8 @@ impl Fatal {
                 "free space on its disk, then start the node again: nothing that was acknowledged is lost",
                 true,
             ),
-            (_, Some(code::SQLITE_CORRUPT | code::SQLITE_NOTADB)) => {
+            (Some(code::SQLITE_IOERR_DATA), _)
+            | (_, Some(code::SQLITE_CORRUPT | code::SQLITE_NOTADB)) => {
                 ("the file is damaged: restore the whole data directory from a backup", false)
             }
             (_, Some(code::SQLITE_BUSY)) => {
@@ -261,7 +267,7 @@ pub(super) enum Blame {
 
 /// Finds out what has caused an error of a client's statement.
 pub(super) fn blame(error: &SqliteError) -> Blame {
-    if machine_failed() {
+    if machine_failed() || error.code == code::SQLITE_IOERR_DATA {
         return Blame::Machine;
     }
     match error.primary() {

@@ -15,6 +15,7 @@
 //! | `own_table` | the reserved table: the applied entry, and how the table is hidden from clients |
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |
 //! | `transfer` | the database as a snapshot for another node, out and in |
+//! | `checksums` | finds pages that the disk has damaged |
 //! | [`hash`], [`dump`] | comparing the databases of nodes |
 //! | [`tables`] | sets of tables, and when they were last written |
 //! | [`sqlite`] | a safe layer over SQLite's C interface |
@@ -32,6 +33,7 @@ pub(crate) mod change_cursor;
 pub mod changes;
 #[cfg(test)]
 mod changes_tests;
+pub(crate) mod checksums;
 mod disk;
 pub mod dump;
 pub mod extensions;

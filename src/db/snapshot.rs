@@ -3,11 +3,12 @@
 //! Any thread; one thread at a time. While it exists, SQLite cannot reset the WAL, so it must not
 //! exist for long. It must be dropped before the database file is replaced.
 
+use crate::db::checksums;
 use crate::db::extensions::add_for_reads;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
-use crate::db::sqlite::{Access, Connection};
+use crate::db::sqlite::{Access, Connection, checking_vfs};
 use crate::sys::machine::threads::give_way;
 use raft::Index;
 use std::path::Path;
@@ -28,9 +29,16 @@ pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
 }
 
 /// The same without the checks that virtual tables make of themselves. Clients can make those fail
-/// with SQL, on every replica alike.
+/// with SQL, on every replica alike. It also verifies the checksum of every page.
 pub(crate) fn check_pages(path: &Path) -> Result<(), Fatal> {
     let (connection, _) = pin(path)?;
+    checksums::scrub(path, &mut |_| {
+        give_way();
+        true
+    })?;
+    if let Some(found) = checksums::report(path, &checksums::damaged_pages(path)) {
+        return Err(Fatal::damaged(&found).within(path));
+    }
     connection.drop_modules();
     check(&connection, path)
 }
@@ -58,7 +66,8 @@ fn check(connection: &Connection, path: &Path) -> Result<(), Fatal> {
 /// applied.
 pub(super) fn pin(path: &Path) -> Result<(Connection, Record), Fatal> {
     let failed = |error| Fatal::sqlite("opening it to read a snapshot", &error).within(path);
-    let connection = Connection::open(path, Access::ReadOnly, None).map_err(failed)?;
+    let connection =
+        Connection::open(path, Access::ReadOnly, Some(checking_vfs())).map_err(failed)?;
     connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
     let settings = format!(
         "PRAGMA query_only = 1; PRAGMA cache_size = -{CACHE_KIB}; PRAGMA mmap_size = 0; BEGIN"

@@ -366,6 +366,15 @@ impl Writer {
         checkpoints::checkpoint(self.connection())
     }
 
+    /// The last checkpoint before a stop. It also empties the WAL, unless a reader uses it: damage
+    /// to frames that stayed would bring back old versions of their pages.
+    pub(crate) fn checkpoint_for_stop(&self) -> Result<(), Fatal> {
+        self.checkpoint()?;
+        self.connection().set_busy_timeout_ms(0);
+        let emptied = self.connection().checkpoint_truncate();
+        emptied.map(drop).map_err(|error| Fatal::sqlite("checkpointing", &error))
+    }
+
     /// Gives unused cache memory back, for example when there is nothing to apply.
     pub fn release_memory(&self) {
         self.connection().release_memory();

@@ -13,8 +13,15 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The files beside the log that belong to one history.
-pub(crate) const FILES_OF_HISTORY: [&str; 6] =
-    [DATABASE_FILE, "db.sqlite-wal", "db.sqlite-shm", crash_note::FILE, epoch::FILE, HASH_FILE];
+pub(crate) const FILES_OF_HISTORY: [&str; 7] = [
+    DATABASE_FILE,
+    "db.sqlite-wal",
+    "db.sqlite-shm",
+    "db.sqlite-sums",
+    crash_note::FILE,
+    epoch::FILE,
+    HASH_FILE,
+];
 /// Names the directory while files are moved, so that the next start can finish that.
 const MARK_FILE: &str = "set-aside";
 /// The same while they are moved back.

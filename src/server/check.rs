@@ -5,9 +5,10 @@ use crate::backup::work_dir::WorkDir;
 use crate::client::{Client, ClientSettings};
 use crate::cluster::{disco, identity, peers_json};
 use crate::config::{CDC_OFF, Config};
-use crate::db::extensions;
+use crate::db::transfer::swap::is_interrupted;
+use crate::db::{checksums, extensions};
 use crate::node::Node;
-use crate::node::open::WAL_DIR;
+use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::machine::in_use;
 use crate::sys::reload::Reloader;
 use anyhow::{Context, Error, Result, bail};
@@ -47,9 +48,38 @@ pub(crate) fn run(config: &Config) {
         report(client.context("failed to start OTLP metrics reporting"));
     }
     report(load_extensions(config));
+    report(scan(config));
     let backups = crate::backup::check::check(config);
     backups.warnings.iter().for_each(|warning| log::warn!("{warning}"));
     backups.errors.iter().for_each(|error| log::error!("{error}"));
+}
+
+fn is_running(config: &Config) -> bool {
+    in_use::is_locked(&config.data_dir.join(WAL_DIR).join(directory::LOCK_FILE))
+}
+
+/// Verifies the pages of a stopped node. A running one does that itself.
+fn scan(config: &Config) -> Result<()> {
+    let path = config.data_dir.join(DATABASE_FILE);
+    if !path.is_file() || is_running(config) || is_interrupted(&path) {
+        return Ok(());
+    }
+    let (shown, modified) = (path.display(), || path.metadata().and_then(|it| it.modified()).ok());
+    if checksums::has_unknown(&path) {
+        log::warn!(
+            "{shown} has pages without a checksum, which are not verified: the node computes them when it runs"
+        );
+    }
+    let before = modified();
+    let damaged = checksums::scan_closed(&path).context(shown.to_string())?;
+    if is_running(config) || modified() != before {
+        log::warn!("{shown} is not verified, because another process has begun to use it");
+    } else if let Some(found) = checksums::report(&path, &damaged) {
+        bail!(
+            "{shown} is damaged: {found}. A member of a cluster gets a sound copy from the others; restore a single node from a backup"
+        );
+    }
+    Ok(())
 }
 
 /// A start unpacks them in the data directory; this does it in a temporary one.
@@ -87,8 +117,7 @@ fn addresses(config: &Config, addr: &str, flags: &str) -> Result<Vec<SocketAddr>
     if found.is_empty() {
         bail!("-{flags}-addr {addr} is not an address of this machine");
     }
-    let is_running = in_use::is_locked(&config.data_dir.join(WAL_DIR).join(directory::LOCK_FILE));
-    if !is_running && found.iter().any(in_use::has_listener) {
+    if !is_running(config) && found.iter().any(in_use::has_listener) {
         log::warn!("-{flags}-addr {addr} is in use, and no node runs on this data directory");
     }
     Ok(found)

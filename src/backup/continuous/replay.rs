@@ -101,6 +101,7 @@ impl Replay {
             .map_err(|error| RestoreError::bad(&name.text(), error))?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;
+        crate::db::checksums::follow_rename(&incoming.path, &path);
         let options = WriterOptions {
             foreign_keys: description.fingerprint.foreign_keys,
             cluster: name.cluster,

@@ -22,7 +22,7 @@ use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
 use crate::db::sqlite::{
     Access, Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError,
-    StatementCache, Step, code, read_files, sharing_descriptors,
+    StatementCache, Step, checking_vfs, code, read_files, sharing_descriptors,
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
@@ -188,7 +188,8 @@ impl Reader {
     /// # Errors
     /// The file is missing, is no database, or cannot be opened now.
     pub fn open(path: &Path, options: &ConnectionOptions) -> Result<Reader, SqliteError> {
-        let connection = sharing_descriptors(|| Connection::open(path, Access::ReadOnly, None));
+        let connection =
+            sharing_descriptors(|| Connection::open(path, Access::ReadOnly, Some(checking_vfs())));
         Reader::on(connection?, options)
     }
 

@@ -290,6 +290,16 @@ impl Connection {
         Ok(rows)
     }
 
+    /// The open file that `SQLITE_FCNTL_FILE_POINTER` or `SQLITE_FCNTL_JOURNAL_POINTER` gives.
+    pub(super) fn file(&self, control: c_int) -> Option<*mut ffi::sqlite3_file> {
+        let mut file: *mut ffi::sqlite3_file = ptr::null_mut();
+        // SAFETY: the connection is open. These controls store a pointer to one of its files.
+        unsafe {
+            ffi::sqlite3_file_control(self.db, c"main".as_ptr(), control, (&raw mut file).cast());
+            file.as_ref().is_some_and(|file| !file.pMethods.is_null()).then_some(file)
+        }
+    }
+
     /// True when no transaction is open.
     pub fn is_autocommit(&self) -> bool {
         // SAFETY: `db` is open.

@@ -5,6 +5,8 @@ use std::ffi::{CStr, c_int};
 
 /// Longest message in bytes. SQLite repeats names and pieces of the SQL, and these may be long.
 const TEXT_BYTES_MAX: usize = 4096;
+/// Only our VFS gives `SQLITE_IOERR_DATA`, for which SQLite has no message of its own.
+const TEXT_BAD_PAGE: &str = "disk I/O error: a page of the database fails its checksum";
 
 /// An error as SQLite reports it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,11 +41,17 @@ impl SqliteError {
             let extended = ffi::sqlite3_extended_errcode(db);
             let text = bounded(CStr::from_ptr(ffi::sqlite3_errmsg(db)).to_bytes());
             let code = if extended & 0xff == code & 0xff { extended } else { code };
-            SqliteError { code, text }
+            match code {
+                ffi::SQLITE_IOERR_DATA => SqliteError::from_code(code),
+                _ => SqliteError { code, text },
+            }
         }
     }
 
     pub(crate) fn from_code(code: c_int) -> SqliteError {
+        if code == ffi::SQLITE_IOERR_DATA {
+            return SqliteError { code, text: TEXT_BAD_PAGE.to_owned() };
+        }
         // SAFETY: sqlite3_errstr returns a static string for every code.
         let text =
             unsafe { CStr::from_ptr(ffi::sqlite3_errstr(code)) }.to_string_lossy().into_owned();

@@ -23,6 +23,7 @@ mod patched;
 pub(crate) mod read_files;
 mod rowid_hook;
 mod statement;
+pub(crate) mod sums;
 mod table_function;
 mod temp_dir;
 mod vfs;
@@ -41,6 +42,7 @@ pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Vola
 pub(crate) use message::Message;
 pub(crate) use patched::Aftermath;
 pub use statement::{PreparedStatement, Step};
+pub(crate) use sums::vfs::checking_vfs;
 pub(crate) use table_function::TableFunction;
 pub(crate) use temp_dir::keep_temporary_files_in;
 #[cfg(test)]
@@ -60,7 +62,6 @@ pub fn vfs_name() -> &'static std::ffi::CStr {
 
 /// SQLite's result and action codes, by SQLite's names.
 pub mod code {
-    pub(crate) use rusqlite::ffi::SQLITE_CONSTRAINT_DATATYPE;
     pub use rusqlite::ffi::{
         SQLITE_ABORT, SQLITE_AUTH, SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_CONSTRAINT, SQLITE_CORRUPT,
         SQLITE_ERROR, SQLITE_FULL, SQLITE_INTERNAL, SQLITE_INTERRUPT, SQLITE_IOERR,
@@ -77,4 +78,5 @@ pub mod code {
         SQLITE_PRAGMA, SQLITE_READ, SQLITE_SAVEPOINT, SQLITE_SELECT, SQLITE_TRANSACTION,
         SQLITE_UPDATE,
     };
+    pub(crate) use rusqlite::ffi::{SQLITE_CONSTRAINT_DATATYPE, SQLITE_IOERR_DATA};
 }

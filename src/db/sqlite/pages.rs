@@ -2,10 +2,13 @@
 //! the same for any database. One thread at a time.
 
 use super::error::checked;
-use super::{Access, Connection, SqliteError, sharing_descriptors};
+use super::sums::Sums;
+use super::sums::vfs::{Handle, handle};
+use super::{Access, Connection, SqliteError, checking_vfs, sharing_descriptors};
 use rusqlite::ffi;
 use std::ffi::c_int;
 use std::path::Path;
+use std::sync::Arc;
 
 const BUSY_TIMEOUT_MS: i32 = 5000;
 
@@ -25,7 +28,8 @@ impl PageReader {
     /// Opens the database and holds its newest state. All page readers share their descriptors.
     pub fn open(path: &Path) -> Result<(PageReader, Snapshot), SqliteError> {
         sharing_descriptors(|| {
-            let mut reader = PageReader(Connection::open(path, Access::ReadOnly, None)?);
+            let mut reader =
+                PageReader(Connection::open(path, Access::ReadOnly, Some(checking_vfs()))?);
             reader.0.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
             // SAFETY: the connection is open, and has run nothing.
             unsafe { ferrolite_shrink(reader.0.db) };
@@ -43,6 +47,25 @@ impl PageReader {
     pub fn release(&mut self) -> Result<(), SqliteError> {
         // SAFETY: the connection is open.
         checked(unsafe { ferrolite_release_snapshot(self.0.db) })
+    }
+
+    fn handle(&self, control: c_int) -> Option<&Handle> {
+        // SAFETY: `open` has chosen the VFS. The only journal that a reader keeps open is a WAL.
+        self.0.file(control).map(|file| unsafe { handle(file) })
+    }
+
+    pub fn sums(&self) -> Arc<Sums> {
+        Arc::clone(&self.handle(ffi::SQLITE_FCNTL_FILE_POINTER).expect("it is open").sums)
+    }
+
+    /// Drops a part of the database file from the kernel's cache, and with its start the WAL.
+    pub fn evict(&self, offset: u64, bytes: u64) {
+        if let Some(database) = self.handle(ffi::SQLITE_FCNTL_FILE_POINTER) {
+            database.evict(offset, bytes);
+        }
+        if let Some(wal) = self.handle(ffi::SQLITE_FCNTL_JOURNAL_POINTER).filter(|_| offset == 0) {
+            wal.evict(0, 0);
+        }
     }
 
     /// Reads a page, counted from 1. It fails unless a snapshot is held that has this page, and

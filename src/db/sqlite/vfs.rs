@@ -1,4 +1,4 @@
-//! The default VFS with another clock. It also records failures of the disk, and counts what is
+//! The VFS of `sums` with another clock. It also records failures of the disk, and counts what is
 //! written. And the `localtime` of the whole process.
 //!
 //! Registered once for the process. SQLite calls it on each thread that runs SQL.
@@ -31,7 +31,7 @@ unsafe impl Sync for Default {}
 /// Registers the VFS under the name `ferrolite` (not as the default). Later calls do nothing.
 pub fn register_clock_vfs(clock: Clock) {
     REGISTERED.get_or_init(|| {
-        let default = register_changed_default(super::vfs_name(), |shim| {
+        let default = register_changed(Some(super::checking_vfs()), super::vfs_name(), |shim| {
             assert!(shim.iVersion >= 2, "the default VFS has xCurrentTimeInt64");
             shim.xOpen = Some(open);
             shim.szOsFile = c_int::try_from(written_at(shim.szOsFile) + size_of::<Written>())
@@ -43,9 +43,10 @@ pub fn register_clock_vfs(clock: Clock) {
     });
 }
 
-/// Registers a copy of the default VFS under `name`, after `change` has modified it. Call it once
-/// for each name.
-pub(super) fn register_changed_default(
+/// Registers a copy of the VFS `base`, or of the default one, under `name`, after `change` has
+/// modified it. Call it once for each name.
+pub(super) fn register_changed(
+    base: Option<&CStr>,
     name: &'static CStr,
     change: impl FnOnce(&mut ffi::sqlite3_vfs),
 ) -> Default {
@@ -53,7 +54,7 @@ pub(super) fn register_changed_default(
     // SAFETY: the search for the default VFS initialises SQLite. The copy uses the methods and the
     // private data of the default VFS, and is never freed.
     unsafe {
-        let default = ffi::sqlite3_vfs_find(ptr::null());
+        let default = ffi::sqlite3_vfs_find(base.map_or(ptr::null(), CStr::as_ptr));
         assert!(!default.is_null(), "SQLite has a default VFS");
         let mut ours = Box::new(ptr::read(default));
         assert!(ours.xOpen.is_some(), "the default VFS opens files");

@@ -7,6 +7,7 @@
 //! form a chain, as after a power cut.
 
 use super::error::checked;
+use super::sums::vfs::handle;
 use super::vfs::written;
 use super::wal_index::{Header, Index, checksum};
 use super::{Connection, SqliteError};
@@ -71,17 +72,8 @@ impl<'a> Wal<'a> {
     /// must use our VFS, and no transaction may begin while the result exists.
     pub fn of(connection: &'a Connection) -> Option<Wal<'a>> {
         assert!(!connection.has_snapshot(), "the WAL is changed between transactions");
-        let file = |control| {
-            let mut file: *mut ffi::sqlite3_file = std::ptr::null_mut();
-            // SAFETY: the connection is open. These controls store a pointer to one of its files.
-            unsafe {
-                let found = (&raw mut file).cast();
-                ffi::sqlite3_file_control(connection.db, c"main".as_ptr(), control, found);
-                file.as_ref().is_some_and(|file| !file.pMethods.is_null()).then_some(file)
-            }
-        };
-        let database = file(ffi::SQLITE_FCNTL_FILE_POINTER)?;
-        let file = file(ffi::SQLITE_FCNTL_JOURNAL_POINTER)?;
+        let database = connection.file(ffi::SQLITE_FCNTL_FILE_POINTER)?;
+        let file = connection.file(ffi::SQLITE_FCNTL_JOURNAL_POINTER)?;
         // SAFETY: a journal that is open between transactions is a WAL, and it stays open.
         let index = unsafe { Index::of(database) };
         let header = index.header()?;
@@ -163,12 +155,25 @@ impl<'a> Wal<'a> {
                 self.write(part, offset)?;
                 offset += part.len() as u64;
             }
+            self.note_sums(squashed);
             self.index.replace(squashed.after, &squashed.pages, squashed.header);
             self.header = squashed.header;
             self.lock(READER_LOCKS, ffi::SQLITE_SHM_UNLOCK);
         }
         self.lock(WRITER_LOCKS, ffi::SQLITE_SHM_UNLOCK);
         Ok(is_free)
+    }
+
+    /// The VFS does not take apart writes of many frames.
+    fn note_sums(&self, squashed: &Squashed) {
+        // SAFETY: our VFS has opened the file, and only this thread uses it.
+        let sums = &unsafe { handle(self.file) }.sums;
+        for (number, frame) in (squashed.after + 1..).zip(squashed.bytes.chunks(self.frame_bytes()))
+        {
+            let (header, page) = frame.split_at(FRAME_HEADER_BYTES);
+            sums.wrote(self.offset(number), header);
+            sums.wrote(self.offset(number) + FRAME_HEADER_BYTES as u64, page);
+        }
     }
 
     /// What is in the WAL now may go to the disk. The next `bytes` bytes should not yet, because

@@ -62,6 +62,11 @@ impl Header {
         [self.0[8], self.0[9]]
     }
 
+    /// Whether nothing was committed between the two. The WAL may have started again.
+    pub fn is_same_commit(&self, other: &Header) -> bool {
+        self.0[2] == other.0[2] && self.0[6..8] == other.0[6..8]
+    }
+
     /// The header of the same database in a WAL of this many frames.
     pub fn with_end(mut self, frames: u32, last_checksum: [u32; 2]) -> Header {
         self.0[2] = self.0[2].wrapping_add(1);
@@ -128,6 +133,15 @@ impl<'a> Index<'a> {
     pub fn checkpointed(&self) -> u32 {
         let words = &self.mapped(0).words;
         words[BACKFILLED].load(Relaxed).max(words[BACKFILL_ATTEMPTED].load(Relaxed))
+    }
+
+    /// The salt as the WAL stores it, and the last frame that is in the database file. A restart
+    /// changes the salt first, so an old salt never comes with the count of the new one.
+    pub fn progress(&self) -> ([u8; 8], u32) {
+        let words = &self.mapped(0).words;
+        let frames = words[BACKFILLED].load(SeqCst);
+        let salt = [8, 9].map(|at| words[at].load(SeqCst).to_ne_bytes());
+        (salt.as_flattened().as_chunks().0[0], frames)
     }
 
     pub fn page_of(&self, frame: u32) -> Option<u32> {

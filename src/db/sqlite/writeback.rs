@@ -119,7 +119,7 @@ impl Written {
 ///
 /// # Safety
 /// The same conditions as for [`Written::of`].
-unsafe fn descriptor(
+pub(super) unsafe fn descriptor(
     file: *const ffi::sqlite3_file,
     file_bytes: usize,
     name: ffi::sqlite3_filename,

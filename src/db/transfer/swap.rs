@@ -8,8 +8,10 @@
 //! nothing without its WAL. Then the new one first takes the name `*.next`. From that moment the
 //! exchange counts as made, and [`finish_interrupted`] completes it after a crash.
 
+use crate::db::checksums;
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
+use crate::db::sqlite::sums::wal_file::HEADER_BYTES;
 use crate::db::transfer::writer::Incoming;
 use crate::db::writer::{Writer, WriterOptions};
 use std::fs::File;
@@ -50,6 +52,8 @@ impl Writer {
         let path = self.path().to_owned();
         let readers = self.readers();
         replace(self, &incoming, &path, closed).map_err(|fatal| fatal.within(&path))?;
+        checksums::follow_rename(&incoming.path, &path);
+        step(dir_of(&path));
         let mut writer = Writer::open(&path, options)?;
         if writer.applied().id != incoming.applied() {
             return Err(Fatal::new("the snapshot changed while it was installed").within(&path));
@@ -110,7 +114,7 @@ pub(crate) fn finish_interrupted(path: &Path) -> io::Result<()> {
 
 fn install(new: &Path, path: &Path) -> io::Result<()> {
     let dir = dir_of(path);
-    for suffix in ["-wal", "-shm"] {
+    for suffix in ["-wal", "-shm", checksums::SUFFIX] {
         remove_if_there(&with_suffix(path, suffix))?;
         step(dir);
     }
@@ -123,9 +127,10 @@ fn install(new: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The WAL of a database, unless it is empty or missing.
+/// The WAL of a database, unless it has no frames or is missing.
 pub(crate) fn filled_wal(path: &Path) -> Option<PathBuf> {
-    Some(with_suffix(path, "-wal")).filter(|wal| wal.metadata().is_ok_and(|file| file.len() > 0))
+    Some(with_suffix(path, "-wal"))
+        .filter(|wal| wal.metadata().is_ok_and(|file| file.len() > HEADER_BYTES))
 }
 
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -147,19 +152,20 @@ pub fn remove_database(path: &Path) -> io::Result<()> {
 
 /// Removes the files that SQLite may have left beside a database.
 pub(super) fn remove_companions(path: &Path) -> io::Result<()> {
-    ["-wal", "-shm", "-journal"]
+    ["-wal", "-shm", "-journal", checksums::SUFFIX]
         .iter()
         .try_for_each(|suffix| remove_if_there(&with_suffix(path, suffix)))
 }
 
 /// Makes a database durable that will replace another one. It is a single file: its WAL was moved
-/// into it, and no connection has it open.
+/// into it, and no connection has it open. It gets its page checksums here.
 pub fn settle(path: &Path) -> io::Result<()> {
     if let Some(wal) = filled_wal(path) {
         return Err(io::Error::other(format!("{} is not empty", wal.display())));
     }
     remove_if_there(&with_suffix(path, "-wal"))?;
     remove_if_there(&with_suffix(path, "-shm"))?;
+    checksums::compute(path)?;
     File::open(path)?.sync_all()?;
     sync_dir(dir_of(path))
 }

@@ -205,7 +205,7 @@ fn an_interrupted_snapshot_continues_after_the_last_sync() {
         .unwrap();
     assert!(SnapshotWriter::resume(dir.dir(), source.meta()).is_none());
     discard(dir.dir()).unwrap();
-    assert_eq!(names(dir.dir()), ["db.sqlite", "db.sqlite-shm", "db.sqlite-wal"]);
+    assert_eq!(names(dir.dir()), ["db.sqlite", "db.sqlite-shm", "db.sqlite-sums", "db.sqlite-wal"]);
 }
 
 #[test]

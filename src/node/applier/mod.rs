@@ -433,7 +433,7 @@ impl Applier {
             self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
         }
         // So that the database file of a stopped node is complete without its WAL.
-        self.writer.checkpoint().unwrap_or_else(|fatal| self.stop(&fatal));
+        self.writer.checkpoint_for_stop().unwrap_or_else(|fatal| self.stop(&fatal));
         self.note.close();
     }
 

@@ -5,7 +5,7 @@
 
 use super::content::{Content, FileId};
 use crate::db::sqlite::SqliteError;
-use crate::db::sqlite::vfs::{Default, now_julian_ms, register_changed_default};
+use crate::db::sqlite::vfs::{Default, now_julian_ms, register_changed};
 use parking_lot::Mutex;
 use rusqlite::ffi;
 use std::cell::Cell;
@@ -86,7 +86,7 @@ static DEFAULT: OnceLock<Default> = OnceLock::new();
 /// Registers the VFS if that has not been done, and gives its name.
 pub(super) fn register() -> &'static CStr {
     DEFAULT.get_or_init(|| {
-        register_changed_default(VFS_NAME, |ours| {
+        register_changed(None, VFS_NAME, |ours| {
             let knows_paths =
                 ours.xFullPathname.is_some() && ours.xAccess.is_some() && ours.xDelete.is_some();
             assert!(knows_paths, "the default VFS knows paths");

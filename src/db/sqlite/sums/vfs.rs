@@ -1,0 +1,306 @@
+//! The default VFS with page checksums. Readers use it as it is, and the writer's VFS builds on it.
+//!
+//! It acts only on connections that share the index of a WAL.
+
+use super::{Finding, Read, Sums, wal_file};
+use crate::db::sqlite::vfs::{Default, register_changed};
+use crate::db::sqlite::wal_index::Index;
+use crate::db::sqlite::writeback::descriptor;
+use parking_lot::Mutex;
+use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods};
+use rustix::fd::BorrowedFd;
+use rustix::fs::{Advice, fadvise};
+use std::cell::Cell;
+use std::ffi::{CStr, OsStr, c_char, c_int, c_void};
+use std::num::NonZeroU64;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{ptr, slice};
+
+const NAME: &CStr = c"ferrolite-checksums";
+/// SQLite's locks in the index.
+const WRITE_LOCK: c_int = 0;
+const CHECKPOINT_LOCK: c_int = 1;
+const RECOVERY_LOCK: c_int = 2;
+/// How often a read is repeated while another process changes the index, and the pause.
+const ATTEMPTS_MAX: u32 = 1000;
+const PAUSE: Duration = Duration::from_millis(1);
+const HAS_IT: &str = "the default VFS has this method";
+
+static DEFAULT: OnceLock<Default> = OnceLock::new();
+
+/// Registers the VFS once, and gives its name.
+pub(crate) fn checking_vfs() -> &'static CStr {
+    DEFAULT.get_or_init(|| {
+        register_changed(None, NAME, |vfs| {
+            vfs.szOsFile = (handle_at(vfs.szOsFile) + size_of::<Handle>()) as c_int;
+            vfs.xOpen = Some(open);
+            vfs.xDelete = Some(delete);
+        })
+    });
+    NAME
+}
+
+fn default_vfs() -> *mut ffi::sqlite3_vfs {
+    DEFAULT.wait().0
+}
+
+/// Follows the default VFS's own bytes in an open database or WAL.
+pub(in crate::db::sqlite) struct Handle {
+    original: &'static sqlite3_io_methods,
+    pub sums: Arc<Sums>,
+    /// The database file of the same connection. SQLite closes it after the WAL.
+    database: *mut sqlite3_file,
+    descriptor: Option<c_int>,
+    is_wal: bool,
+    has_index: Cell<bool>,
+    /// SQLite reads frames to find out which are valid.
+    is_recovering: Cell<bool>,
+}
+
+impl Handle {
+    fn index(&self) -> Option<Index<'_>> {
+        // SAFETY: the database is open, and has its index mapped if it says so.
+        unsafe { handle(self.database).has_index.get().then(|| Index::of(self.database)) }
+    }
+
+    /// Asks the kernel to read these bytes from the disk next time. 0 bytes: all that follow.
+    pub fn evict(&self, offset: u64, bytes: u64) {
+        if let Some(descriptor) = self.descriptor {
+            // SAFETY: the file is open.
+            let file = unsafe { BorrowedFd::borrow_raw(descriptor) };
+            let _ = fadvise(file, offset, NonZeroU64::new(bytes), Advice::DontNeed);
+        }
+    }
+}
+
+fn handle_at(default_bytes: c_int) -> usize {
+    (default_bytes as usize).next_multiple_of(align_of::<Handle>())
+}
+
+/// # Safety
+/// SQLite has allocated `file` for this VFS, or for one that builds on it.
+unsafe fn storage(file: *mut sqlite3_file) -> *mut Handle {
+    // SAFETY: the VFS has asked for these bytes. SQLite aligns files to 8 bytes.
+    unsafe { file.byte_add(handle_at((*default_vfs()).szOsFile)).cast() }
+}
+
+/// # Safety
+/// `file` is a database or a WAL that this VFS has opened, and no other thread uses it.
+pub(in crate::db::sqlite) unsafe fn handle<'a>(file: *mut sqlite3_file) -> &'a Handle {
+    // SAFETY: `open` has stored it.
+    unsafe { &*storage(file) }
+}
+
+/// Our methods for one of the few tables of methods that the default VFS has.
+fn methods_for(original: &'static sqlite3_io_methods) -> &'static sqlite3_io_methods {
+    static MADE: Mutex<Vec<[&sqlite3_io_methods; 2]>> = Mutex::new(Vec::new());
+    let mut made = MADE.lock();
+    if let Some([_, ours]) = made.iter().find(|[theirs, _]| ptr::eq(*theirs, original)) {
+        return ours;
+    }
+    let ours = &*Box::leak(Box::new(sqlite3_io_methods {
+        xClose: Some(close),
+        xRead: Some(read),
+        xWrite: Some(write),
+        xTruncate: Some(truncate),
+        xDeviceCharacteristics: Some(characteristics),
+        xShmMap: original.xShmMap.map(|_| shm_map as _),
+        xShmLock: original.xShmLock.map(|_| shm_lock as _),
+        xShmUnmap: original.xShmUnmap.map(|_| shm_unmap as _),
+        ..*original
+    }));
+    made.push([original, ours]);
+    ours
+}
+
+unsafe extern "C" fn open(
+    _vfs: *mut ffi::sqlite3_vfs,
+    name: ffi::sqlite3_filename,
+    file: *mut sqlite3_file,
+    flags: c_int,
+    flags_out: *mut c_int,
+) -> c_int {
+    let (default, is_wal) = (default_vfs(), flags & ffi::SQLITE_OPEN_WAL != 0);
+    // SAFETY: the arguments come from SQLite, which opens a WAL with the VFS of its database. The
+    // methods of the default VFS are static.
+    unsafe {
+        let rc = (*default).xOpen.expect(HAS_IT)(default, name, file, flags, flags_out);
+        let is_checked = is_wal || flags & ffi::SQLITE_OPEN_MAIN_DB != 0;
+        if rc != ffi::SQLITE_OK || name.is_null() || !is_checked {
+            return rc;
+        }
+        let database = if is_wal { ffi::sqlite3_database_file_object(name) } else { file };
+        let path = Path::new(OsStr::from_bytes(CStr::from_ptr(name).to_bytes()));
+        let original = &*(*file).pMethods;
+        storage(file).write(Handle {
+            original,
+            sums: match is_wal {
+                true => Arc::clone(&handle(database).sums),
+                false => Sums::open(path, flags & ffi::SQLITE_OPEN_READWRITE != 0),
+            },
+            database,
+            descriptor: descriptor(file, (*default).szOsFile as usize, name),
+            is_wal,
+            has_index: Cell::new(false),
+            is_recovering: Cell::new(false),
+        });
+        (*file).pMethods = methods_for(original);
+        rc
+    }
+}
+
+/// The last connection deletes the WAL, under an exclusive lock on the database.
+unsafe extern "C" fn delete(
+    _vfs: *mut ffi::sqlite3_vfs,
+    name: *const c_char,
+    sync: c_int,
+) -> c_int {
+    // SAFETY: SQLite passes a C string.
+    let database = unsafe { CStr::from_ptr(name) }.to_bytes().strip_suffix(b"-wal");
+    let sums = database.and_then(|path| Sums::find(Path::new(OsStr::from_bytes(path))));
+    if sums.is_some_and(|sums| sums.empty_wal().unwrap_or(false)) {
+        return ffi::SQLITE_OK;
+    }
+    // SAFETY: the arguments come from SQLite.
+    unsafe { (*default_vfs()).xDelete.expect(HAS_IT)(default_vfs(), name, sync) }
+}
+
+unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
+    // SAFETY: SQLite closes a file once, and does not use it afterwards.
+    unsafe { storage(file).read().original.xClose.expect(HAS_IT)(file) }
+}
+
+unsafe extern "C" fn read(
+    file: *mut sqlite3_file,
+    data: *mut c_void,
+    bytes: c_int,
+    at: i64,
+) -> c_int {
+    // SAFETY: SQLite calls this on an open file of ours that no other thread uses.
+    let (this, database) = unsafe { (handle(file), handle(handle(file).database)) };
+    let mut has_differed = false;
+    for _ in 0..ATTEMPTS_MAX {
+        // SAFETY: the arguments come from SQLite.
+        let rc = unsafe { this.original.xRead.expect(HAS_IT)(file, data, bytes, at) };
+        let is_filled = matches!(rc, ffi::SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ);
+        let index = this.index().filter(|_| is_filled && !database.is_recovering.get());
+        let Some(index) = index else { return rc };
+        // SAFETY: the buffer has this size. A short read fills the rest with zeros.
+        let content = unsafe { slice::from_raw_parts(data.cast(), bytes as usize) };
+        let Some(read) = Read::of(this.is_wal, at as u64, content) else { return rc };
+        match this.sums.judge(&read, &index) {
+            Finding::Accepted => return rc,
+            Finding::Undecided => std::thread::sleep(PAUSE),
+            Finding::Differs(page) if has_differed => {
+                this.sums.note_damage(page, this.is_wal);
+                return ffi::SQLITE_IOERR_DATA;
+            }
+            Finding::Differs(_) => {
+                has_differed = true;
+                this.evict(at as u64, bytes as u64);
+            }
+        }
+    }
+    ffi::SQLITE_IOERR_READ
+}
+
+unsafe extern "C" fn write(
+    file: *mut sqlite3_file,
+    data: *const c_void,
+    bytes: c_int,
+    at: i64,
+) -> c_int {
+    // SAFETY: as in `read`.
+    let (this, content) =
+        unsafe { (handle(file), slice::from_raw_parts(data.cast(), bytes as usize)) };
+    if this.is_wal && at == 0 {
+        this.sums.save(wal_file::parse_header(content));
+    }
+    // SAFETY: the arguments come from SQLite.
+    let rc = unsafe { this.original.xWrite.expect(HAS_IT)(file, data, bytes, at) };
+    if this.is_wal && rc == ffi::SQLITE_OK {
+        this.sums.wrote(at as u64, content);
+    }
+    rc
+}
+
+unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
+    // SAFETY: as in `read`.
+    unsafe {
+        let this = handle(file);
+        if this.is_wal && bytes == 0 && this.sums.empty_wal().unwrap_or(false) {
+            return ffi::SQLITE_OK;
+        }
+        this.original.xTruncate.expect(HAS_IT)(file, bytes)
+    }
+}
+
+/// Only whole pages can be verified.
+unsafe extern "C" fn characteristics(file: *mut sqlite3_file) -> c_int {
+    // SAFETY: as in `read`.
+    let all = unsafe { handle(file).original.xDeviceCharacteristics.expect(HAS_IT)(file) };
+    all & !ffi::SQLITE_IOCAP_SUBPAGE_READ
+}
+
+unsafe extern "C" fn shm_map(
+    file: *mut sqlite3_file,
+    region: c_int,
+    bytes: c_int,
+    extend: c_int,
+    memory: *mut *mut c_void,
+) -> c_int {
+    // SAFETY: as in `read`. The method has stored an address or NULL.
+    unsafe {
+        let rc = handle(file).original.xShmMap.expect(HAS_IT)(file, region, bytes, extend, memory);
+        if rc == ffi::SQLITE_OK && !(*memory).is_null() {
+            handle(file).has_index.set(true);
+        }
+        rc
+    }
+}
+
+unsafe extern "C" fn shm_unmap(file: *mut sqlite3_file, delete: c_int) -> c_int {
+    // SAFETY: as in `read`.
+    let this = unsafe { handle(file) };
+    if let Some(index) = this.index().filter(|_| delete != 0) {
+        this.sums.refresh(&index);
+    }
+    this.has_index.set(false);
+    // SAFETY: the arguments come from SQLite.
+    unsafe { this.original.xShmUnmap.expect(HAS_IT)(file, delete) }
+}
+
+unsafe extern "C" fn shm_lock(
+    file: *mut sqlite3_file,
+    first: c_int,
+    count: c_int,
+    flags: c_int,
+) -> c_int {
+    // SAFETY: as in `read`.
+    let this = unsafe { handle(file) };
+    let does = |action, lock| {
+        flags == action | ffi::SQLITE_SHM_EXCLUSIVE && (first..first + count).contains(&lock)
+    };
+    if let Some(index) = this.index() {
+        if does(ffi::SQLITE_SHM_UNLOCK, WRITE_LOCK) {
+            this.is_recovering.set(false);
+            this.sums.end_write(&index);
+        } else if does(ffi::SQLITE_SHM_UNLOCK, CHECKPOINT_LOCK) && !this.is_recovering.get() {
+            this.sums.refresh(&index);
+        }
+    }
+    // SAFETY: the arguments come from SQLite.
+    let rc = unsafe { this.original.xShmLock.expect(HAS_IT)(file, first, count, flags) };
+    if let Some(index) = this.index().filter(|_| rc == ffi::SQLITE_OK) {
+        if does(ffi::SQLITE_SHM_LOCK, WRITE_LOCK) {
+            this.sums.begin_write(&index);
+        } else if does(ffi::SQLITE_SHM_LOCK, RECOVERY_LOCK) {
+            this.is_recovering.set(true);
+            this.sums.begin_recovery();
+        }
+    }
+    rc
+}
