@@ -78,10 +78,11 @@ fn replace(
     // the file before the WAL is truncated.
     let failed = |error| Fatal::sqlite("closing the old database", &error);
     writer.connection().set_busy_timeout_ms(0);
-    writer.connection().execute("PRAGMA synchronous = FULL").map_err(failed)?;
+    unless_damaged(writer.connection().execute("PRAGMA synchronous = FULL").map_err(failed))?;
     step(dir);
-    writer.applier.observers.checkpoints.background.finish()?;
-    writer.connection().checkpoint_truncate().map_err(failed)?;
+    let finished = writer.applier.observers.checkpoints.background.finish();
+    unless_damaged(finished)?;
+    unless_damaged(writer.connection().checkpoint_truncate().map(drop).map_err(failed))?;
     step(dir);
     drop(writer);
     step(dir);
@@ -96,6 +97,11 @@ fn replace(
     std::fs::rename(&incoming.path, with_suffix(path, NEXT_SUFFIX)).map_err(on_disk)?;
     step(dir);
     finish_interrupted(path).map_err(on_disk)
+}
+
+/// Damage to the old database must not prevent its repair. It keeps its WAL then.
+fn unless_damaged(result: Result<(), Fatal>) -> Result<(), Fatal> {
+    result.or_else(|fatal| if fatal.is_damage() { Ok(()) } else { Err(fatal) })
 }
 
 /// Whether the database at `path` must not be read, because its replacement is half made.
