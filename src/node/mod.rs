@@ -48,6 +48,7 @@ pub mod spawn;
 pub mod state;
 pub mod status;
 pub mod suspect;
+mod timetable;
 pub(crate) mod upgrade;
 pub(crate) mod validator;
 pub mod verify;

@@ -11,10 +11,12 @@ use super::replica_mismatch::Comparison;
 use super::result_mismatch::FollowUp;
 use super::shared::SharedState;
 use super::state::NodeState;
+use super::timetable::Timetable;
 use super::upgrade::{Roster, Transition};
 use super::{NodeError, NodeHandle};
 use crate::command::{Action, Level};
 use crate::db::HashSource;
+use crate::db::transfer::swap::dir_of;
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::net::{NetHandle, Profile};
 use crate::sys::oneshot;
@@ -45,6 +47,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two requests of a quarantined node for a new snapshot.
 const HEAL_INTERVAL: Duration = Duration::from_secs(5);
+/// A new leader delays a check that is due by a tenth of the interval, and at most this long, so
+/// that members which were switched on with it take part.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
+/// When this node last took part in a check.
+const TIMETABLE_FILE: &str = "last-verify";
 
 /// The hashes that this node has computed.
 #[derive(Default)]
@@ -493,6 +500,8 @@ fn run(
     rx: &Receiver<VerifyInput>,
 ) {
     let mut led_since: Option<Instant> = None;
+    let mut timetable = Timetable::open(dir_of(node.readers().path()), TIMETABLE_FILE);
+    let mut hashed = node.shared().copy.hashes.newest();
     let mut heal_next = Instant::now();
     let mut transition = Transition::default();
     let mut comparison = Comparison::default();
@@ -507,7 +516,12 @@ fn run(
         if let Some((deadline, done)) = asked {
             let checked = check(node, net, own_id, &mut transition, deadline).inspect(log_report);
             done(checked.map_err(|error| error.to_string()));
-            led_since = node.is_leader().then_some(now);
+        }
+        // Followers keep the time too, because any of them may lead next.
+        let newest = node.shared().copy.hashes.newest();
+        if newest > hashed {
+            hashed = newest;
+            timetable.restart();
         }
         if node.is_quarantined() && now >= heal_next {
             heal_next = now + HEAL_INTERVAL;
@@ -521,8 +535,6 @@ fn run(
             led_since = None;
             continue;
         }
-        // A new leader begins a new interval, so that frequent elections do not cause frequent
-        // checks.
         let since = *led_since.get_or_insert(now);
         let is_reachable = |id: &str| {
             let peers = node.shared().raft.peers.lock();
@@ -534,14 +546,19 @@ fn run(
         let is_wanted = !roster.has_mixed_engines()
             && node.shared().signals.verify_wanted.swap(false, Ordering::AcqRel);
         let soon = is_wanted || follows_deviation || transition.is_due(&roster, is_reachable);
-        if !soon && interval.is_none_or(|interval| now.duration_since(since) < interval) {
+        let is_due = |interval| {
+            timetable.is_due(interval) && now - since >= SETTLE_TIME_MAX.min(interval / 10)
+        };
+        if !soon && !interval.is_some_and(is_due) {
             continue;
         }
-        led_since = Some(now);
         if let Err(error) =
             check(node, net, own_id, &mut transition, now + CHECK_TIMEOUT).inspect(log_report)
         {
             log::warn!(target: "store", "the divergence check was not made: {error}");
+        }
+        if node.is_leader() && !node.shared().is_stopping() {
+            timetable.restart();
         }
         transition.pause(now.elapsed());
         if follows_deviation {
