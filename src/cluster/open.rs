@@ -111,9 +111,22 @@ impl Opener {
 
     fn open_as_it_is(self, cx: &Context, exists: bool) -> Step<Opened> {
         let exists = exists && !check!(self.drops_unused_image(cx));
-        self.open(cx, exists).and_then(cx, move |cx, (me, store, formation)| match exists {
-            true => me.meet_neighbours(cx, store, formation),
-            false => Step::Done(Ok((store, formation))),
+        if !exists {
+            return self
+                .open(cx, false)
+                .map(cx, |_, it| it.map(|(_, store, formation)| (store, formation)));
+        }
+        cx.form(true).then(cx, |cx, formed| {
+            let opened = self.create(formed).and_then(|(mut store, formation)| {
+                Ok((Own::of(&store.inventory()?, &cx.settings.data_dir), store, formation))
+            });
+            match opened {
+                Ok((own, store, formation)) => self.meet_neighbours(cx, own, store, formation),
+                Err(StartError::Store(StoreError::Open(error))) => {
+                    self.rejoin_if_damaged(cx, error)
+                }
+                Err(error) => Step::Done(Err(error)),
+            }
         })
     }
 
@@ -141,8 +154,13 @@ impl Opener {
     }
 
     /// Asks the members and the nodes that the flags name, before this node serves anybody.
-    fn meet_neighbours(self, cx: &Context, mut store: Store, formation: Formation) -> Step<Opened> {
-        let own = Own::of(&check!(store.inventory()), &cx.settings.data_dir);
+    fn meet_neighbours(
+        self,
+        cx: &Context,
+        own: Own,
+        store: Store,
+        formation: Formation,
+    ) -> Step<Opened> {
         if own.seeks(&cx.settings) && cx.settings.flags.bootstrap_expect > 1 {
             return self.unite(cx, store);
         }

@@ -1,6 +1,8 @@
 //! A start with `-rejoin`. The flag may be left over from an earlier start, so it proves nothing by
 //! itself. The node sets its files aside only if it finds a reason, which is corruption or another
 //! epoch at its join targets, and a leader that can give it new ones.
+//!
+//! A member whose files are too damaged to be opened does the same without the flag.
 
 use super::neighbours::Neighbour;
 use super::open::{Opened, Opener, StartError, StoreError};
@@ -8,12 +10,15 @@ use super::step::{Context, Step, check, look_up, sleep};
 use super::superseded::Superseded;
 use super::survivors::voters;
 use super::{claimed, conflicts, identity};
+use crate::node::damage::repair::other_voters;
 use crate::node::epoch::Epoch;
 use crate::node::inventory::Inventory;
 use crate::node::{OpenError, Origin};
 use crate::telemetry::alarms::Alarm;
+use crate::telemetry::metrics;
 use raft::{ClusterId, Member, NodeId, Suffrage};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -117,6 +122,22 @@ impl Opener {
             .then(cx, |cx, ()| self.seek_leader(cx, findings, Some(cx.now + LEADER_WAIT_MAX)))
     }
 
+    /// The files cannot be opened. The start fails, unless other voters can replace them.
+    pub(super) fn rejoin_if_damaged(self, cx: &Context, error: OpenError) -> Step<Opened> {
+        let dir = &cx.settings.data_dir;
+        let cluster = check!(identity::read(dir, &cx.settings.node)).and_then(|it| it.cluster);
+        if !error.is_damage() || cluster.is_none() || other_voters(dir).is_empty() {
+            return Step::Done(Err(error.into()));
+        }
+        let why = format!(
+            "{error}. This node keeps its files in place until it finds a leader of its cluster, and then repairs itself"
+        );
+        log::error!(target: "store", "{why}");
+        self.coordinator.bar(why);
+        let findings = Findings { cluster, damage: Some(error.to_string()), ..Findings::default() };
+        self.seek_leader(cx, findings, None)
+    }
+
     /// A barred node has nothing else to do, so it waits for a leader without a limit.
     pub(super) fn rejoin_when_possible(self, cx: &Context) -> Step<Opened> {
         // The caller closes the store meanwhile.
@@ -150,11 +171,17 @@ impl Opener {
 
     fn seek_leader(self, cx: &Context, findings: Findings, until: Option<Instant>) -> Step<Opened> {
         let found = look_up().then(cx, |cx, targets| {
-            cx.inquire_with_leaders(targets.unwrap_or_default(), ASK_TIMEOUT)
+            let mut targets = targets.unwrap_or_default();
+            if !cx.settings.flags.rejoin {
+                targets.extend(other_voters(&cx.settings.data_dir));
+            }
+            cx.inquire_with_leaders(targets, ASK_TIMEOUT)
         });
-        found.then(cx, move |cx, found| {
+        found.then(cx, move |cx, mut found| {
+            // Only an operator may send a node to another history.
+            found.retain(|it| cx.settings.flags.rejoin || it.info.cluster == findings.cluster);
             if cx.is_cancelled {
-                let why = "the node was stopped before -rejoin had found a leader".to_owned();
+                let why = "the node was stopped before it had found a leader to rejoin".to_owned();
                 return Step::Done(Err(StoreError::Undecided(why).into()));
             }
             let leader = findings.leader(&cx.settings.node, &found);
@@ -211,9 +238,20 @@ impl Opener {
         let is_own = findings.cluster.is_none() || findings.cluster == leader.info.cluster;
         if let Some(damage) = findings.damage.as_ref().filter(|_| is_own) {
             let moved_to = check!(self.files.retire("damaged"));
+            metrics::DAMAGE_FOUND.fetch_add(1, Ordering::Relaxed);
+            if !cx.settings.flags.rejoin {
+                let text = format!(
+                    "this node's files were damaged, so its disk may be failing. It has joined its cluster anew. To end this alarm, remove the directory {}",
+                    moved_to.display()
+                );
+                let dir = moved_to.clone();
+                self.coordinator
+                    .board()
+                    .watch(Alarm::Repaired, move || dir.exists().then(|| text.clone()));
+            }
             log::error!(
                 target: "store",
-                "{damage}. As -rejoin says, log and database are moved to {} and this node joins its cluster anew",
+                "{damage}. Log and database are moved to {} and this node joins its cluster anew",
                 moved_to.display()
             );
         } else {

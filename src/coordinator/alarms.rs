@@ -55,6 +55,7 @@ fn of_store(node: &NodeHandle) -> Vec<Raised> {
     };
     let states = [
         (Alarm::Quarantine, state.copy.quarantine.why()),
+        (Alarm::Damaged, state.damage_report()),
         (Alarm::Extensions, state.applier.extensions_wait.lock().clone()),
         (Alarm::ChangesUnclaimed, is_stuck.then(|| TEXT_CHANGES_STUCK.to_owned())),
         (Alarm::Deviation, state.result_mismatch.alarm()),

@@ -1,4 +1,5 @@
 //! A `weak` read that the leader runs for a follower which is still applying a long write.
+//! For a follower whose damaged database is being repaired, it runs the stronger levels too.
 //! `machine::read` decides when.
 //!
 //! The call names the index that the read must see, so its result is right whoever leads by then.
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 /// Larger results do not travel: the leader holds them in memory.
 const RESULT_BYTES_MAX: usize = 8 << 20;
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often a waiting read checks whether its client is still there.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -45,6 +47,15 @@ impl Coordinator {
     /// The index that a read with this permit must see, if this node has not applied it.
     pub(super) fn lacks(&self, permit: &ReadPermit) -> Option<Index> {
         permit.raft_index.filter(|index| self.applied_index() < *index)
+    }
+
+    /// The same, or whatever this node has applied while it is being repaired.
+    pub(super) fn leaves_to_leader(&self, permit: &ReadPermit) -> Option<Index> {
+        self.lacks(permit).or_else(|| permit.raft_index.filter(|_| self.is_under_repair()))
+    }
+
+    pub(super) fn is_under_repair(&self) -> bool {
+        self.node.get().is_some_and(|node| node.shared().copy.quarantine.is_held())
     }
 
     /// Has the leader run a request. `None`: it has not. Blocks.
@@ -130,7 +141,10 @@ impl Coordinator {
         callers: Callers,
         collected: &mut Collected,
     ) -> Option<Outcome> {
-        self.readable_node().ok().filter(|node| node.applied() >= call.index)?;
+        // The index of a linearizable read is committed, but may not be applied yet.
+        let (done, applied) = oneshot::channel();
+        self.when_applied(call.index, APPLY_WAIT_MAX, done);
+        applied.recv().ok()?.and(self.readable_node()).ok()?;
         let Action::Request(request) = Command::decode(&call.request).ok()?.action else {
             return None;
         };

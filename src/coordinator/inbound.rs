@@ -107,6 +107,9 @@ impl Service for Inbound {
             Call::Verify { timeout } => self.coordinator.verify_for_peer(timeout, reply),
             Call::SendCopy { id } => {
                 let Some((node, reply)) = self.coordinator.leading(reply) else { return };
+                if let Some(finding) = node.shared().damage.finding() {
+                    return reply.send(not_ready(&finding));
+                }
                 node.snapshot_wanted(NodeId(id.as_str().into()));
                 reply.send(CallAnswer::Done);
             }
@@ -127,6 +130,9 @@ impl Service for Inbound {
                 }
                 let hashes = node.map(|node| (&node.shared().copy.hashes, node.applied()));
                 reply.send(match hashes {
+                    _ if node.is_some_and(|it| it.shared().damage.is_proven()) => {
+                        refused("the replica is damaged")
+                    }
                     Some((hashes, applied)) if hashes.will_never_come(index, applied) => {
                         refused("the replica was not hashed there, and cannot be any more")
                     }

@@ -9,7 +9,7 @@ use super::timer::TimerKey;
 use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose};
 use crate::activity::Kind;
 use crate::auth::Callers;
-use crate::command::{Action, Request, ResultSink, Statement, StepResult};
+use crate::command::{Action, Code, Request, ResultSink, SqlError, Statement, StepResult};
 use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
@@ -76,11 +76,15 @@ impl ServeReads for Coordinator {
     fn permit_read(&self, options: &ReadOptions, done: PermitDone) {
         let done = self.behind_min_index(options, done);
         let node = match self.readable_node() {
+            Err(_) if self.is_under_repair() && self.may_delegate() => self.reading_node(),
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };
         let now = clock::now();
         let Some(level) = leader_level(options.level, node.shared()) else {
+            if node.is_quarantined() {
+                return done(Err(Error::Quarantined));
+            }
             if let Some(net) = self.net() {
                 net.note_freshness(options.freshness);
             }
@@ -109,13 +113,14 @@ impl ServeReads for Coordinator {
         options: &ReadOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
-        if let Some(index) = self.lacks(permit) {
+        if let Some(index) = self.leaves_to_leader(permit) {
             if let Some(result) = self.delegate_read(index, request, options, sink) {
                 return result;
             }
             let (done, applied) = oneshot::channel();
             self.when_applied(index, options.linearizable_timeout, done);
             applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
+            self.readable_node()?;
         }
         self.read_here(request, options, sink)
     }
@@ -135,10 +140,15 @@ impl Coordinator {
         let _watching = activity.watch();
         let read = node.readers().query(request, Some(deadline), sink);
         if let Err(ReadError::Broken(error)) = &read {
+            let report = damage_report(node).filter(|_| !node.shared().damage.is_unguarded());
+            if let Some(report) = report {
+                return Err(Error::Request(report));
+            }
             let text = format!("the database cannot be read: {error}");
             if node.shared().alarms.raise(Alarm::Damaged, "", text.clone()) {
                 log::error!(target: "store", "{text}");
             }
+            node.shared().damage.suspect();
         }
         read.map_err(Error::from)
     }
@@ -153,7 +163,14 @@ impl Coordinator {
         let node = self.readable_node()?;
         let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
-        node.readers().step(step, response_bytes_max, self.read_deadline(options))?
+        let read = node.readers().step(step, response_bytes_max, self.read_deadline(options));
+        if let Err(ReadError::Broken(_)) = read {
+            match damage_report(node) {
+                Some(report) => return Err(SqlError::new(Code::UNAVAILABLE, report)),
+                None => node.shared().damage.suspect(),
+            }
+        }
+        read?
     }
 
     /// The end of a read that begins now.
@@ -349,6 +366,12 @@ impl Reading {
             Step::Finish(permit) => (self.done)(permit),
         }
     }
+}
+
+/// Why a read has failed, if the database is proven to be damaged.
+fn damage_report(node: &NodeHandle) -> Option<String> {
+    node.shared().review_damage(node.readers().path());
+    node.shared().damage_report()
 }
 
 fn permit_strong(node: &NodeHandle, done: PermitDone) {

@@ -221,6 +221,19 @@ impl Writer {
         Ok(outcomes)
     }
 
+    /// Undoes what a failed call has left uncommitted, so that the database can be replaced.
+    pub(crate) fn abandon_transaction(&mut self) {
+        // SQLite may have rolled back already, and the observers are not used again.
+        let _ = self.applier.roll_back();
+    }
+
+    /// Goes on from what is committed, after a call has failed on a damaged page.
+    pub(crate) fn start_over(&mut self) -> Result<(), Fatal> {
+        self.abandon_transaction();
+        crate::db::fatal::forget_failures();
+        self.reconnect()
+    }
+
     /// Opens the connection anew, with the settings and extensions that are now in force. SQLite
     /// cannot unload an extension.
     fn reconnect(&mut self) -> Result<(), Fatal> {

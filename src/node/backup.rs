@@ -3,7 +3,7 @@
 use super::NodeHandle;
 use super::local_snapshot::Permit;
 use super::pins::Pin;
-use crate::db::backup::{Backup, BackupOptions};
+use crate::db::backup::{Backup, BackupOptions, Format};
 use crate::db::{LogicalHash, LongRead};
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -30,6 +30,15 @@ impl NodeHandle {
     /// # Errors
     /// Why there is no backup, for the client.
     pub fn backup(&self, options: &BackupOptions) -> Result<OwnBackup, String> {
+        // These formats read only what is in use, and fail if that is damaged.
+        let may_salvage = match options.format {
+            Format::Text { .. } => true,
+            Format::Vacuumed => !self.state.damage.is_unguarded(),
+            Format::Wal | Format::Delete => false,
+        };
+        if let Some(report) = self.state.damage_report().filter(|_| !may_salvage) {
+            return Err(report);
+        }
         let Permit { may_go_on, long_read, pin } =
             self.permit_snapshot().map_err(|error| error.to_string())?;
         let backup = Backup::open(self.readers.path(), options, may_go_on)

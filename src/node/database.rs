@@ -38,7 +38,16 @@ impl Database {
     /// # Errors
     /// The process must stop.
     pub fn replace_with(&mut self, incoming: Incoming) -> Result<(), Fatal> {
-        let mut repair = self.repair();
+        self.replace(incoming, None)
+    }
+
+    /// The same. A database with this `damage` is set aside too.
+    pub(super) fn replace(
+        &mut self,
+        incoming: Incoming,
+        damage: Option<String>,
+    ) -> Result<(), Fatal> {
+        let mut repair = self.repair().or_else(|| Some(Repair::new(dir_of(&self.path), &damage?)));
         let writer = self.writer.take().expect("an exchange that failed was the last");
         let keep = || repair.iter_mut().for_each(|repair| repair.keep(&self.disk));
         self.writer = Some(writer.replace_after(incoming, &self.options, keep)?);

@@ -153,6 +153,9 @@ impl NodeHandle {
     }
 
     fn propose_payload(&self, payload: Vec<u8>, done: ApplyDone) {
+        if let Some(why) = self.state.damage_refusal() {
+            return done(Err(NodeError::NoSpace(why)));
+        }
         if payload.len() > PAYLOAD_BYTES_MAX {
             let error = NodeError::TooLarge { bytes: payload.len(), bytes_max: PAYLOAD_BYTES_MAX };
             return done(Err(error));

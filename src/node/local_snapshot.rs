@@ -14,6 +14,8 @@ use std::sync::atomic::Ordering;
 pub(crate) enum SnapshotError {
     #[error("the database is being replaced")]
     Replacing,
+    #[error("{0}")]
+    Damaged(String),
     #[error(transparent)]
     Database(#[from] Fatal),
 }
@@ -36,6 +38,9 @@ pub(super) struct Permit {
 impl NodeHandle {
     /// Takes a snapshot of everything. It must end early for the same reasons as a backup.
     pub(crate) fn open_snapshot(&self) -> Result<LocalSnapshot, SnapshotError> {
+        if let Some(report) = self.state.damage_report() {
+            return Err(SnapshotError::Damaged(report));
+        }
         let permit = Some(self.permit_snapshot()?);
         let source = SnapshotReader::open(self.readers.path())?;
         Ok(LocalSnapshot { source, permit })

@@ -15,6 +15,7 @@ pub(crate) mod change_list;
 pub mod clock;
 pub(crate) mod consensus;
 pub mod crash_note;
+pub(crate) mod damage;
 pub mod database;
 pub(crate) mod diverged_database;
 mod early_apply;

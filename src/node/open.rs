@@ -6,6 +6,7 @@ use super::applier_thread::{APPLIER_INBOX_MAX, ApplierThread, CompactionPolicy};
 use super::change_list::ChangeList;
 use super::clock::EntryClock;
 use super::crash_note::CrashNote;
+use super::damage::{repair, scrub};
 use super::handle::NodeHandle;
 use super::inbox::inbox;
 use super::net_peers::NetPeers;
@@ -147,7 +148,13 @@ impl Node {
             assemble(store, recovered, incarnation, peers)?;
         let suspect = *handle.state.copy.suspect.lock();
         let (for_wal, for_validator) = (Arc::clone(&handle.state), handle.clone());
+        let (for_scrub, for_repair) =
+            (handle.clone(), (handle.clone(), net.clone(), node_id.clone()));
         let threads = vec![
+            spawn_critical("scrub", move || scrub::run(&for_scrub))?,
+            spawn_critical("repair", move || {
+                repair::run(&for_repair.0, &for_repair.1, &for_repair.2)
+            })?,
             spawn_critical("wal", move || wal.serve(&for_wal.gate))?,
             spawn_critical("applier", move || applier.run())?,
             spawn_critical("raft", move || raft.run())?,
@@ -177,6 +184,7 @@ impl Node {
         state.copy.pins.cancel();
         let _ = self.handle.raft_tx.send(RaftInput::Stop);
         for thread in self.threads {
+            thread.thread().unpark();
             let _ = thread.join();
         }
     }

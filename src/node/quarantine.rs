@@ -30,6 +30,8 @@ pub type Hash = [u8; 32];
 pub struct Quarantine {
     dir: PathBuf,
     on: AtomicBool,
+    /// On without a mark, while a damaged replica awaits its snapshot (`damage::repair`).
+    held: AtomicBool,
     /// What the mark says.
     why: Mutex<String>,
 }
@@ -41,15 +43,33 @@ impl Quarantine {
         let why = durable::read(data_dir, MARK_FILE, FILE_BYTES_MAX)?;
         let why = why.map(|text| text.trim_end_matches(MARK_FORMAT).to_owned());
         let on = AtomicBool::new(why.is_some());
-        Ok(Quarantine { dir: data_dir.to_owned(), on, why: Mutex::new(why.unwrap_or_default()) })
+        Ok(Quarantine {
+            dir: data_dir.to_owned(),
+            on,
+            held: AtomicBool::new(false),
+            why: Mutex::new(why.unwrap_or_default()),
+        })
     }
 
     /// Why the mark is there, for `/status`; `None`: there is no mark.
     pub fn why(&self) -> Option<String> {
-        self.is_on().then(|| self.why.lock().clone())
+        let held = || self.is_held().then(|| "the damaged database is being repaired".to_owned());
+        self.is_marked().then(|| self.why.lock().clone()).or_else(held)
     }
 
     pub fn is_on(&self) -> bool {
+        self.is_marked() || self.is_held()
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.held.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn hold(&self, is_held: bool) {
+        self.held.store(is_held, Ordering::Release);
+    }
+
+    pub(crate) fn is_marked(&self) -> bool {
         self.on.load(Ordering::Acquire)
     }
 
@@ -94,6 +114,7 @@ impl Quarantine {
 
     /// There is a new snapshot: removes the mark.
     pub fn end(&self) {
+        self.hold(false);
         if !self.on.swap(false, Ordering::AcqRel) {
             return;
         }

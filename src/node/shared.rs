@@ -2,6 +2,7 @@
 
 use super::change_list::ChangeList;
 use super::crash_note::Suspect;
+use super::damage::Damage;
 use super::early_apply::Gate;
 use super::pins::Pins;
 use super::quarantine::Quarantine;
@@ -39,6 +40,7 @@ pub(crate) struct SharedState {
     /// The last entry that was made durable in the database file, and the bytes of the file then.
     pub database_size: Mutex<(Index, u64)>,
     pub gate: Gate,
+    pub damage: Damage,
     pub write_lock: WriteLockState,
     /// From the flags, at the start.
     pub transaction_mode: Mutex<TransactionMode>,

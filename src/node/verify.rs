@@ -15,8 +15,8 @@ use super::timetable::Timetable;
 use super::upgrade::{Roster, Transition};
 use super::{NodeError, NodeHandle};
 use crate::command::{Action, Level};
-use crate::db::HashSource;
 use crate::db::transfer::swap::dir_of;
+use crate::db::{Fatal, HashSource};
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::net::{NetHandle, Profile};
 use crate::sys::oneshot;
@@ -156,10 +156,16 @@ pub(crate) fn spawn_hash(source: HashSource, pin: Pin, state: Arc<SharedState>) 
         let began = Instant::now();
         let hash = source.hash(state.copy.pins.cancelled());
         drop(pin);
+        state.damage.ask_for_scrub();
+        // A damaged replica has no vote.
+        if state.damage.is_proven() || hash.as_ref().is_err_and(Fatal::is_bad_page) {
+            return state.copy.hashes.end(index, None);
+        }
         if let Err(error) = &hash {
             let text = format!("the database cannot be hashed at index {index}: {error}");
             log::warn!(target: "store", "{text}");
             state.alarms.raise(Alarm::Damaged, "", text);
+            state.damage.suspect();
         }
         let Some(hash) = hash.ok().flatten() else { return state.copy.hashes.end(index, None) };
         state.alarms.clear(Alarm::Damaged, "");
@@ -523,7 +529,7 @@ fn run(
             hashed = newest;
             timetable.restart();
         }
-        if node.is_quarantined() && now >= heal_next {
+        if node.shared().copy.quarantine.is_marked() && now >= heal_next {
             heal_next = now + HEAL_INTERVAL;
             heal(node, net, own_id);
         }

@@ -199,6 +199,8 @@ fn a_node_with_a_damaged_log_does_not_vote_and_can_be_refilled_on_request() {
     let log = group.data(victim).join("raft-wal/0000000000000001.wal");
     let mut bytes = std::fs::read(&log).expect("the first segment");
     bytes[4096 + 200] ^= 0xff;
+    // As in a directory of release 0.3.0. With this file, the node would rejoin by itself.
+    let _ = std::fs::remove_file(group.data(victim).join("other-voters"));
     std::fs::write(&log, bytes).expect("no other thread uses it");
     let exit = group.launches[victim].spawn().wait_exit();
     assert_eq!(exit.code, Some(1));

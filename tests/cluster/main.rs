@@ -13,6 +13,7 @@ mod auth;
 mod backups;
 mod changes;
 mod clocks;
+mod damage;
 mod deadly;
 mod encryption;
 mod forming;

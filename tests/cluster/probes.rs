@@ -157,7 +157,6 @@ fn a_read_that_finds_a_damaged_page_raises_an_alarm() {
     // The start reads the last page of each table.
     group.node(0).execute(r#"["INSERT INTO t VALUES(zeroblob(4050)), (zeroblob(4050))"]"#);
     group.stop(0);
-    let _ = std::fs::remove_file(group.data(0).join("db.sqlite-wal"));
     let file = group.data(0).join("db.sqlite");
     let mut bytes = std::fs::read(&file).expect("it is there");
     let sound = bytes.clone();
@@ -167,7 +166,7 @@ fn a_read_that_finds_a_damaged_page_raises_an_alarm() {
     std::fs::write(&file, bytes).expect("writable");
     group.restart(0);
     group.node(0).client().get("/db/query?q=SELECT+x+FROM+t").expect("an answer");
-    group.node(0).wait_for_alarms("store: the database cannot be read: ");
+    group.node(0).wait_for_alarms("store: the database file is damaged");
     let disk = std::fs::File::options().write(true).open(&file).expect("writable");
     std::os::unix::fs::FileExt::write_all_at(&disk, &sound[at..at + 4096], at as u64)
         .expect("writable");

@@ -122,7 +122,11 @@ impl Read {
         let timeout = self.deadline.saturating_duration_since(now);
         match destination {
             // It may have been found out while the read waited.
-            _ if node.copy.quarantine.is_on() => Step::Finish(Err(Error::Quarantined)),
+            _ if node.copy.quarantine.is_marked() => Step::Finish(Err(Error::Quarantined)),
+            // It is about to hand over.
+            Ok(Destination::Here) if node.copy.quarantine.is_held() => {
+                self.later(now, Error::Quarantined)
+            }
             Ok(Destination::Here) => self.serve_here(timeout, node),
             Ok(Destination::Leader) if self.redirect => Step::Redirect { timeout },
             Ok(Destination::Leader) => {
@@ -204,6 +208,9 @@ impl Read {
         match answer {
             Ok(CallAnswer::Readable { term, index, logged }) => {
                 let permit = ReadPermit { raft_index: logged, served_by: Some(leader) };
+                if node.copy.quarantine.is_held() {
+                    return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
+                }
                 if !self.may_delegate || node.applier.applied.get() >= index {
                     return self.await_index(index, Some(term), permit);
                 }

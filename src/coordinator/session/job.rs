@@ -690,10 +690,10 @@ impl Job {
             Kind::Control(control) => Err(no_transaction(&control).into()),
             Kind::Read if !depends_on_pragmas(&statement.sql, &self.session.state) => {
                 let delegate = |index| coordinator.delegate_step(index, statement, &self.options);
+                let permit = self.permit.as_ref().and_then(|permit| permit.as_ref().ok());
+                let index = permit.and_then(|permit| coordinator.leaves_to_leader(permit));
                 // The leader would collect the rows of a script.
-                if let Some(result) =
-                    self.lacks()?.filter(|_| !self.ignores_rows).and_then(delegate)
-                {
+                if let Some(result) = index.filter(|_| !self.ignores_rows).and_then(delegate) {
                     // The step may have seen more than the permit asks for, and so must the next.
                     self.permit = None;
                     return Ok(result?);

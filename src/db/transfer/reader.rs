@@ -217,7 +217,9 @@ impl SnapshotReader {
         let failed = |error| Fatal::sqlite("reading a page", &error);
         let number = i64::try_from(page + 1).expect("pages are numbered with 32 bits");
         self.pages.bind(1, ValueRef::Integer(number)).map_err(failed)?;
-        let is_there = self.pages.step().map_err(failed)? == Step::Row;
+        // The receiver of a snapshot goes on after a page that it cannot read.
+        let step = self.pages.step().inspect_err(|_| self.pages.reset());
+        let is_there = step.map_err(failed)? == Step::Row;
         let bytes = if is_there { self.pages.column_bytes(0) } else { &[] };
         let is_whole = bytes.len() == self.meta.page_bytes as usize;
         out.extend_from_slice(bytes);

@@ -199,6 +199,11 @@ fn services(text: &mut Text, api: &Api, is_draining: bool) {
         "Problems that an operator must look at. /readyz?alarms names them.",
         api.backend.alarms().len(),
     );
+    text.counter(
+        "ferrolite_database_damage_total",
+        "How often the database file was found damaged. The disk may be failing.",
+        metrics::DAMAGE_FOUND.load(Ordering::Relaxed),
+    );
     let name = "ferrolite_backups_total";
     text.family(name, "counter", "Periodic backups: ok or failed.");
     text.sample(name, &[("result", "ok")], vars::uploader::NUM_UPLOADS_OK.get());

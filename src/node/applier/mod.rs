@@ -2,6 +2,7 @@
 //! next, and [`Applier`] does that and leaves [`Effect`]s. Neither has a clock, a thread or a
 //! channel: `node::applier_thread` drives them, in the server and in the simulator.
 
+mod damage;
 mod input;
 mod schedule;
 
@@ -24,7 +25,7 @@ use crate::db::transfer::swap;
 use crate::db::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::{metrics, vars};
-use raft::{Index, LogId, Suffrage};
+use raft::{Index, LogId};
 use schedule::Batch;
 use std::path::Path;
 use std::sync::Arc;
@@ -79,6 +80,8 @@ pub(crate) struct Applier {
     note: CrashNote,
     /// The log of the start was discarded, so only the next snapshot catches up with it.
     owes_caught_up: bool,
+    /// Entries up to here are applied one by one, to find those that need a damaged page.
+    singly_to: Index,
 }
 
 impl Applier {
@@ -98,16 +101,20 @@ impl Applier {
             state,
             note,
             owes_caught_up: false,
+            singly_to: Index(0),
         }
     }
 
     pub fn next_task(&mut self, now: Instant) -> Option<Task> {
         match self.state.applying.next() {
+            _ if self.state.damage.is_halted() => self.discard(),
             Next::Apply => {}
             Next::Wait => return None,
             Next::Discard => self.discard(),
         }
-        self.schedule.next(now, self.writer.applied().id.index)
+        let task = self.schedule.next(now, self.writer.applied().id.index)?;
+        let is_sync = matches!(task, Task::MakeDurable { done: None, .. });
+        (!(is_sync && self.state.damage.is_halted())).then_some(task)
     }
 
     fn discard(&mut self) {
@@ -118,7 +125,9 @@ impl Applier {
 
     /// `await_log` returns when all entries that the applier has are durable (`node::early_apply`).
     pub fn run(&mut self, task: Task, now: Instant, await_log: &dyn Fn()) {
+        let is_halted = self.state.damage.is_halted();
         match task {
+            Task::Tidy if is_halted => {}
             Task::Announce(entry) => {
                 await_log();
                 self.note.begin(entry);
@@ -137,7 +146,7 @@ impl Applier {
             }
             Task::Tidy => self.tidy(),
             Task::Install(snapshot) => self.install(*snapshot),
-            Task::CaughtUp if self.state.applying.next() == Next::Discard => {
+            Task::CaughtUp if is_halted || self.state.applying.next() == Next::Discard => {
                 self.owes_caught_up = true
             }
             Task::CaughtUp => self.effects.push(Effect::CaughtUp),
@@ -152,10 +161,18 @@ impl Applier {
         now: Instant,
         await_log: &dyn Fn(),
     ) {
-        let (last, item) = items.last().expect("a batch has an entry");
-        let outcomes = match item.may_exchange() && self.exchange_for(*last, item) {
-            true => vec![Outcome::default()],
-            false => self.apply_items(&items, now, await_log),
+        let count = if items[0].0.index <= self.singly_to { 1 } else { items.len() };
+        let (last, item) = &items[count - 1];
+        let applied = self.exchange_for(*last, item).and_then(|is_exchanged| match is_exchanged {
+            true => Ok(vec![Outcome::default()]),
+            false => self.apply_items(&items[..count], now, await_log),
+        });
+        let outcomes = match applied {
+            Ok(outcomes) => outcomes,
+            Err(fatal) => {
+                await_log();
+                return self.batch_failed(Batch { items, waiters }, &fatal);
+            }
         };
         if outcomes.len() < items.len() {
             let at = outcomes.len();
@@ -178,7 +195,7 @@ impl Applier {
         items: &[(LogId, Item)],
         now: Instant,
         await_log: &dyn Fn(),
-    ) -> Vec<Outcome> {
+    ) -> Result<Vec<Outcome>, Fatal> {
         let (_, item) = items.last().expect("a batch has an entry");
         if let Some(lack) = self.writer.lack_for(items).map(str::to_owned) {
             self.take_snapshot_for(&lack);
@@ -199,8 +216,8 @@ impl Applier {
         let supervised = Supervised::by(&self.state.applying);
         let outcomes = self.writer.apply_batch_when(items, await_log);
         drop(supervised);
-        let outcomes = outcomes.unwrap_or_else(|fatal| self.stop(&fatal));
-        let Some((last, item)) = items[..outcomes.len()].last() else { return outcomes };
+        let outcomes = outcomes?;
+        let Some((last, item)) = items[..outcomes.len()].last() else { return Ok(outcomes) };
         if item.reconnects() {
             self.show_setup();
         }
@@ -210,7 +227,7 @@ impl Applier {
         self.publish(*last);
         metrics::APPLY_ENTRIES.record(outcomes.len() as u64);
         self.effects.push(Effect::Took(Work::Batch));
-        outcomes
+        Ok(outcomes)
     }
 
     fn tidy(&mut self) {
@@ -220,7 +237,7 @@ impl Applier {
         let squashed = self.writer.squash_wal(|| has_space() && self.note.may_set_back(last));
         let is_pinned = self.state.copy.pins.is_any();
         if let Err(fatal) = squashed.and_then(|()| self.writer.tidy_up(is_pinned)) {
-            self.stop(&fatal);
+            self.halt_or_stop(&fatal);
         }
     }
 
@@ -264,19 +281,16 @@ impl Applier {
     /// At level 1 this node applies the log by its own `-fk`. If the cluster turns out to have the
     /// other value, the results may be wrong. Call it before the settings are applied.
     fn hear_settings(&mut self, agreed: Settings, batch: &[(LogId, Item)]) {
-        let (own, raft) = (self.writer.settings(), &self.state.raft);
+        let own = self.writer.settings();
         let Settings { level, foreign_keys, .. } = agreed;
         log::info!(target: "store", "the cluster is at feature level {level}, with -fk={foreign_keys}");
         let has_data = self.writer.applied().changed > Index(0)
             || batch.iter().any(|(_, item)| item.has_sql());
         // The only voter could get a snapshot from nobody.
-        let voters = raft.members.lock().iter().filter(|it| it.suffrage == Suffrage::Voter).count();
-        let is_sole_voter =
-            voters <= 1 && (raft.status.lock().voter || raft.is_leader.load(Ordering::Acquire));
         if own.level == Level::FIRST
             && own.foreign_keys != foreign_keys
             && has_data
-            && !is_sole_voter
+            && self.state.has_other_voters()
         {
             self.distrust("writes were applied here with another value of -fk than the cluster's");
         }
@@ -331,11 +345,13 @@ impl Applier {
 
     /// Replaces the database with a loaded one, if this entry asks for it and all parts are there.
     /// `false`: apply the entry like any other.
-    fn exchange_for(&mut self, id: LogId, item: &Item) -> bool {
+    fn exchange_for(&mut self, id: LogId, item: &Item) -> Result<bool, Fatal> {
+        if !item.may_exchange() {
+            return Ok(false);
+        }
         let request = item.command().and_then(|command| command.request.as_ref());
         self.state.applying.show(id, request, "-- loading a database");
-        let incoming = self.writer.take_load(id, item).unwrap_or_else(|fatal| self.stop(&fatal));
-        let Some(incoming) = incoming else { return false };
+        let Some(incoming) = self.writer.take_load(id, item)? else { return Ok(false) };
         let applied = self.exchange(incoming);
         assert_eq!(applied, id, "the loaded database holds the entry that brought it");
         self.publish(applied);
@@ -344,7 +360,7 @@ impl Applier {
         let trailing = (!is_alone).then_some(TRAILING_LOADED);
         self.effects
             .push(Effect::Report(RaftInput::DatabaseDurable { durable: applied, trailing }));
-        true
+        Ok(true)
     }
 
     /// Replaces the database, and returns the last entry that the new one holds. Running reads
@@ -352,11 +368,12 @@ impl Applier {
     fn exchange(&mut self, incoming: Incoming) -> LogId {
         self.state.copy.pins.clear();
         self.readers.hold(READERS_GRACE);
-        let replaced = self.writer.replace_with(incoming);
+        let replaced = self.writer.replace(incoming, self.state.damage.finding());
         // Also after a failure: `stop` may wait long for space, and the node serves reads then.
         self.readers.reopen_if(!swap::is_interrupted(self.writer.file()));
         replaced.unwrap_or_else(|fatal| self.stop(&fatal));
         self.state.alarms.clear(Alarm::Damaged, "");
+        self.state.damage.forget();
         self.state.copy.pins.allow();
         self.show_skipped();
         self.show_setup();
@@ -415,8 +432,8 @@ impl Applier {
     /// before it can be dropped.
     fn make_durable(&mut self, trailing: Option<u64>, done: Option<SnapshotDone>) {
         let is_new = !self.schedule.is_durable_to(self.writer.applied().id.index);
-        if is_new {
-            let durable = self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
+        let durable = is_new.then(|| self.commit_full()).flatten();
+        if let Some(durable) = durable {
             self.schedule.made_durable(durable.index);
             *self.state.database_size.lock() = (durable.index, database_bytes(self.writer.path()));
             vars::store::NUM_SNAPSHOTS.add(1);
@@ -424,13 +441,25 @@ impl Applier {
             self.effects.push(Effect::Report(RaftInput::DatabaseDurable { durable, trailing }));
         }
         if let Some(done) = done {
-            self.effects.push(Effect::Answer(Box::new(move || done(Ok(is_new)))));
+            self.effects.push(Effect::Answer(Box::new(move || done(Ok(durable.is_some())))));
         }
+    }
+
+    /// `None`: the applier has halted.
+    fn commit_full(&mut self) -> Option<LogId> {
+        if self.state.damage.is_halted() {
+            return None;
+        }
+        self.writer.commit_full().inspect_err(|fatal| self.halt_or_stop(fatal)).ok()
     }
 
     pub fn close(mut self) {
         if !self.schedule.is_durable_to(self.writer.applied().id.index) {
-            self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
+            self.commit_full();
+        }
+        // The note must stay, as after a crash: acknowledged entries may not be applied.
+        if self.state.damage.is_halted() {
+            return;
         }
         // So that the database file of a stopped node is complete without its WAL.
         self.writer.checkpoint_for_stop().unwrap_or_else(|fatal| self.stop(&fatal));

@@ -145,7 +145,7 @@ impl Consensus {
         self.now = now;
         self.replica.expect_ordered_appends();
         self.replica.tick(0);
-        if self.state.copy.quarantine.is_on() {
+        if self.state.copy.quarantine.is_marked() {
             self.state.copy.pins.cancel();
             self.replica.distrust_state_machine();
         }
@@ -159,6 +159,7 @@ impl Consensus {
         links: &dyn Links,
     ) -> Wait {
         self.now = now;
+        self.follow_repair();
         // Inputs come before timeouts: after a pause of this node, the answers that keep it the
         // leader are among them.
         match mutant!("timeouts_before_the_inbox") {
@@ -176,6 +177,13 @@ impl Consensus {
         self.pending.expire(now.at, &mut self.effects);
         self.poll_contacts(links);
         self.wait()
+    }
+
+    /// A replica that can apply nothing before its repair must not be elected.
+    fn follow_repair(&mut self) {
+        if self.state.copy.quarantine.is_held() && self.state.damage.is_halted() {
+            self.replica.distrust_state_machine();
+        }
     }
 
     /// What the driver must do. Call it after `start`, each round, and `stop`.
@@ -313,7 +321,7 @@ impl Consensus {
         }
         self.check_caught_up();
         // Entries that the applier discards must not keep the snapshot behind them waiting.
-        let discards = self.state.applying.next() == Next::Discard;
+        let discards = self.state.applying.next() == Next::Discard || self.state.damage.is_halted();
         let taken = if discards { Index(u64::MAX) } else { self.replica.applied_index() };
         self.replay.go_on(taken, &mut self.effects);
         self.publish();

@@ -91,6 +91,9 @@ impl Consensus {
     }
 
     pub(super) fn begin_transfers(&mut self) {
+        if self.state.damage.is_proven() && self.replica.is_leader() {
+            return;
+        }
         let now = self.now.at;
         while self.snapshots.transfers.len() < TRANSFERS_USUAL
             || (self.snapshots.transfers.len() < TRANSFERS_MAX
@@ -157,7 +160,16 @@ impl Consensus {
 
     /// A complete snapshot has arrived. The applier takes it over if the replica agrees.
     pub(super) fn snapshot_arrived(&mut self, snapshot: ReceivedSnapshot) {
-        match self.replica.offer_snapshot(&snapshot.meta) {
+        let mut offered = self.replica.offer_snapshot(&snapshot.meta);
+        // In an idle cluster, the snapshot for a repair ends where the damaged replica stands.
+        if matches!(offered, Err(raft::SnapshotError::Stale))
+            && self.state.copy.quarantine.is_held()
+            && snapshot.meta.last.index == self.replica.handed_over()
+        {
+            self.replica.distrust_state_machine();
+            offered = self.replica.offer_snapshot(&snapshot.meta);
+        }
+        match offered {
             Ok(()) => {
                 // The log may never bring the decisions about the entries before it.
                 self.state.applying.give_up(snapshot.meta.last.index);

@@ -60,9 +60,9 @@ alarms! {
         => "Compare the databases. Move the directory of the wrong node away, start it with \
             `-join`, and run `POST /verify`.";
     Damaged("damaged", "store", None)
-        "A read or the divergence check has failed on a damaged database file or disk."
-        => "Check the disk. Move the directory away and start the node with `-join`, or restore a \
-            backup. If `POST /verify` can read everything, that ends the alarm.";
+        "The database file is damaged or cannot be read. Its disk may be failing."
+        => "Replace the disk. A member [repairs itself](integrity.md#in-a-cluster). A single node \
+            [needs a backup](integrity.md#on-a-single-node).";
     ApplierStopped("applier_stopped", "store", None)
         "A write needs more space than the disk, or that of SQLite's temporary files, has. The \
          node applies nothing."

@@ -90,6 +90,8 @@ pub static APPLY_ENTRIES: Histogram = Histogram::of_counts();
 
 /// When the last automatic backup succeeded, in seconds since the Unix epoch; 0: never.
 pub static BACKUP_TIME: AtomicU64 = AtomicU64::new(0);
+/// How often the database was found damaged.
+pub(crate) static DAMAGE_FOUND: AtomicU64 = AtomicU64::new(0);
 
 static TRANSACTIONS_OPEN: AtomicU64 = AtomicU64::new(0);
 static TRANSACTIONS_ENDED: [AtomicU64; 5] = [const { AtomicU64::new(0) }; 5];

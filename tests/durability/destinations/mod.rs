@@ -5,6 +5,7 @@
 
 mod alarms;
 mod clocks;
+mod damage;
 mod empty_start;
 mod forks;
 mod gaps;

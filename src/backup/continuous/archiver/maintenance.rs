@@ -196,7 +196,8 @@ impl Archiver {
 
     pub(super) fn delete_old(&self, known: &mut Known) -> Result<(), BackupError> {
         known.end_deleting();
-        let is_sound = !known.is_broken && known.untested.is_none();
+        let is_sound =
+            !known.is_broken && known.untested.is_none() && !self.node.shared().damage.is_proven();
         let keep = self.archive.settings.keep.filter(|_| known.old.is_search_due && is_sound);
         if !known.maintenance.deleting.is_due() || keep.is_none() && known.old.names.is_empty() {
             return Ok(());

@@ -189,7 +189,10 @@ impl Uploader {
     }
 
     pub(super) fn delete_old(&mut self) {
-        if self.known.dispute.is_open() || self.stamped_unrestored().is_some() {
+        if self.known.dispute.is_open()
+            || self.stamped_unrestored().is_some()
+            || self.node.shared().damage.is_proven()
+        {
             return;
         }
         let cluster = self.cluster();

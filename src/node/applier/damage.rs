@@ -1,0 +1,95 @@
+//! What the applier does when it meets proven damage. That is no result of the entry, because other
+//! replicas apply it. So it halts until a snapshot replaces the database. Only a node without other
+//! members may let the entry fail, and only if nobody can have heard that it succeeded.
+
+use super::schedule::Batch;
+use super::{Applier, Effect};
+use crate::command::{Outcome, Repeat};
+use crate::db::{Fatal, Item};
+use crate::node::consensus::RaftInput;
+use crate::node::crash_note::blame_machine;
+use crate::node::damage::UNARCHIVED_SKIPS_MAX;
+use crate::node::handle::{AppliedEntry, NodeError};
+use raft::{LogId, Membership};
+
+impl Applier {
+    /// Ends the process, unless proven damage explains the failure.
+    fn require_damage(&self, fatal: &Fatal) {
+        let is_proven = self.state.review_damage(self.writer.file());
+        // A virtual table may replace the code of a failed read with any other.
+        let is_of_reading = fatal.is_damage()
+            || fatal.is_of_machine() && !fatal.is_of_full_disk() && !fatal.is_of_temporary_files();
+        if !(fatal.is_bad_page() || is_proven && is_of_reading) {
+            self.stop(fatal);
+        }
+    }
+
+    /// The log keeps all that is not applied.
+    pub(super) fn halt_or_stop(&mut self, fatal: &Fatal) {
+        self.require_damage(fatal);
+        log::error!(target: "store", "nothing more is applied to the damaged database: {fatal}");
+        blame_machine();
+        self.writer.abandon_transaction();
+        self.state.damage.halt(fatal.to_string());
+        self.state.copy.quarantine.hold(self.state.has_other_voters());
+        self.effects.push(Effect::Report(RaftInput::Applied));
+    }
+
+    pub(super) fn batch_failed(&mut self, mut batch: Batch, fatal: &Fatal) {
+        self.require_damage(fatal);
+        if !fatal.is_damage() || !self.is_alone() || self.writer.start_over().is_err() {
+            self.schedule.put_back(batch);
+            return self.halt_or_stop(fatal);
+        }
+        let applied = self.writer.applied().id;
+        self.publish(applied);
+        // The outcomes of what was committed before the failure are lost.
+        let committed = batch.items.partition_point(|(id, _)| id.index <= applied.index);
+        batch.items.drain(..committed);
+        for (done, _) in batch.waiters.drain(..committed).flatten() {
+            self.effects.push(Effect::Answer(Box::new(|| done(Err(NodeError::LeadershipLost)))));
+        }
+        let Some((last, _)) = batch.items.last() else { return };
+        let (id, item) = &batch.items[0];
+        // An entry from before the start has no client here, and may have been acknowledged.
+        let is_unanswered = batch.waiters[0].is_some();
+        if id.index > self.singly_to {
+            self.singly_to = last.index;
+        } else if is_unanswered && let Some(outcome) = self.fail_entry(*id, item) {
+            let applied = AppliedEntry { id: batch.items.remove(0).0, outcome };
+            if let Some((done, since)) = batch.waiters.remove(0) {
+                self.effects.push(Effect::Applied { done, applied, since });
+            }
+        } else {
+            self.halt_or_stop(fatal);
+        }
+        if !batch.items.is_empty() {
+            self.schedule.put_back(batch);
+        }
+    }
+
+    /// Both now and at the entry that is being applied.
+    fn is_alone(&self) -> bool {
+        let then = self.writer.membership().ok().and_then(|it| Membership::decode(&it).ok());
+        then.is_some_and(|it| it.members().len() == 1) && self.state.raft.members.lock().len() == 1
+    }
+
+    /// `None`: it must not fail, or that cannot be recorded.
+    fn fail_entry(&mut self, id: LogId, item: &Item) -> Option<Outcome> {
+        if self.state.unarchived_skips() >= UNARCHIVED_SKIPS_MAX {
+            return None;
+        }
+        let report = self.state.damage_report()?;
+        let outcome = self.writer.skip(id, Some(item.open(id).ok()?.command()?)).ok()?;
+        // The log does not hold this decision, so a replay must not meet the entry again.
+        self.writer.commit_full().ok()?;
+        log::warn!(target: "store", "entry {id} has failed, because it needs a damaged page");
+        self.show_skipped();
+        self.publish(id);
+        Some(if outcome.repeat == Repeat::First {
+            Outcome::error(report, Repeat::First)
+        } else {
+            outcome
+        })
+    }
+}
