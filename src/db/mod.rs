@@ -91,6 +91,8 @@ pub use writer::{AppliedState, Writer, WriterOptions};
 #[cfg(test)]
 mod applying_tests;
 #[cfg(test)]
+mod checksums_tests;
+#[cfg(test)]
 mod hash_tests;
 #[cfg(test)]
 mod tables_tests;

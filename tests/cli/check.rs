@@ -222,3 +222,27 @@ fn an_address_without_a_host_covers_each_family_that_the_machine_has() {
     let _node = launch.start();
     assert_eq!(TcpStream::connect(("::1", port)).is_ok(), TcpListener::bind("[::1]:0").is_ok());
 }
+
+#[test]
+fn the_pages_of_a_stopped_node_are_verified() {
+    let dir = TempDir::new("check-pages");
+    let launch = Launch::new(&dir.path().join("data"), &[]);
+    let mut node = launch.start();
+    node.execute(r#"["CREATE TABLE prices(x)", "INSERT INTO prices VALUES('costs ' || 100)"]"#);
+    assert_eq!(node.terminate().code, Some(0));
+    let before = names(&launch.dir);
+    assert_eq!(check(&launch, &[]), (0, "ok\n".to_owned()));
+    assert_eq!(names(&launch.dir), before);
+
+    let path = launch.dir.join("db.sqlite");
+    let mut bytes = fs::read(&path).expect("it is there");
+    let at = bytes.windows(9).position(|it| it == b"costs 100").expect("the row is there");
+    bytes[at + 6] = b'9';
+    fs::write(&path, bytes).expect("writable");
+    let (status, text) = check(&launch, &[]);
+    assert!(status == 1 && text.contains("(table prices) fails its checksum"), "{text}");
+
+    fs::remove_file(launch.dir.join("db.sqlite-sums")).expect("it is there");
+    let (status, text) = check(&launch, &[]);
+    assert!(status == 0 && text.contains("pages without a checksum"), "{text}");
+}

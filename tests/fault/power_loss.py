@@ -82,8 +82,9 @@ def verify(node, round_, attempts):
     sql = "SELECT writer, seq, count(*), count(DISTINCT part) FROM ledger WHERE round = ? GROUP BY 1, 2"
     for writer, seq, rows, distinct in client.query(sql, round_):
         found[writer, seq] = (rows, distinct)
+    # It reads the pages of all rounds, and none may fail its checksum.
+    wrong = [text for text, in client.query("PRAGMA integrity_check") if text != "ok"]
     client.close()
-    wrong = []
     for writer, list_ in attempts.items():
         for seq, rows, acknowledged in list_:
             got = found.pop((writer, seq), None)

@@ -261,6 +261,9 @@ impl Sums {
                 Finding::Accepted
             }
             Some(it) if it.sum == read.sum(it.page) => Finding::Accepted,
+            Some(it) if !read.is_wal && shared.state.is_pending(it.page, read.sum(it.page)) => {
+                Finding::Accepted
+            }
             Some(it) => Finding::Differs(it.page),
         }
     }

@@ -124,6 +124,11 @@ impl State {
         Some(Expected { page, sum })
     }
 
+    /// Whether a checkpoint may have written this. A rebuilt index has forgotten how far they came.
+    pub fn is_pending(&self, page: u32, sum: u32) -> bool {
+        self.frames.iter().skip(self.checkpointed).any(|it| (it.page, it.sum) == (page, sum))
+    }
+
     pub fn learn(&mut self, page: u32, sum: u32, page_bytes: usize) {
         if self.table.page_bytes == 0 {
             self.table.page_bytes = page_bytes as u32;

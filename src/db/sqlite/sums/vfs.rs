@@ -58,6 +58,9 @@ pub(in crate::db::sqlite) struct Handle {
     has_index: Cell<bool>,
     /// SQLite reads frames to find out which are valid.
     is_recovering: Cell<bool>,
+    /// Since the write transaction began. It must not commit, even if SQLite has passed over the
+    /// error, as it does for statistics and in `integrity_check`.
+    has_met_damage: Cell<bool>,
 }
 
 impl Handle {
@@ -146,6 +149,7 @@ unsafe extern "C" fn open(
             is_wal,
             has_index: Cell::new(false),
             is_recovering: Cell::new(false),
+            has_met_damage: Cell::new(false),
         });
         (*file).pMethods = methods_for(original);
         rc
@@ -196,6 +200,7 @@ unsafe extern "C" fn read(
             Finding::Undecided => std::thread::sleep(PAUSE),
             Finding::Differs(page) if has_differed => {
                 this.sums.note_damage(page, this.is_wal);
+                database.has_met_damage.set(true);
                 return ffi::SQLITE_IOERR_DATA;
             }
             Finding::Differs(_) => {
@@ -216,6 +221,10 @@ unsafe extern "C" fn write(
     // SAFETY: as in `read`.
     let (this, content) =
         unsafe { (handle(file), slice::from_raw_parts(data.cast(), bytes as usize)) };
+    // SAFETY: the database is open for as long as its WAL.
+    if this.is_wal && unsafe { handle(this.database) }.has_met_damage.get() {
+        return ffi::SQLITE_IOERR_DATA;
+    }
     if this.is_wal && at == 0 {
         this.sums.save(wal_file::parse_header(content));
     }
@@ -296,6 +305,7 @@ unsafe extern "C" fn shm_lock(
     let rc = unsafe { this.original.xShmLock.expect(HAS_IT)(file, first, count, flags) };
     if let Some(index) = this.index().filter(|_| rc == ffi::SQLITE_OK) {
         if does(ffi::SQLITE_SHM_LOCK, WRITE_LOCK) {
+            this.has_met_damage.set(false);
             this.sums.begin_write(&index);
         } else if does(ffi::SQLITE_SHM_LOCK, RECOVERY_LOCK) {
             this.is_recovering.set(true);

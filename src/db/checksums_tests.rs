@@ -1,0 +1,322 @@
+//! Damage never gives a wrong value, and a sound database is never called damaged.
+
+use super::checksums::{damaged_pages, describe, has_unknown, scan_closed, scrub};
+use super::sqlite::{Access, Connection, SqliteError, checking_vfs, code};
+use super::tests::{Node, Scratch};
+use super::transfer::swap::with_suffix;
+use super::transfer::tests::copied;
+use super::{SnapshotReader, Writer, WriterOptions, check_pages};
+use raft::ClusterId;
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const FILES: [&str; 3] = ["", "-wal", "-sums"];
+const OPTIONS: WriterOptions = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
+
+/// The bytes of [`FILES`].
+type Image = [Vec<u8>; 3];
+
+fn image(path: &Path) -> Image {
+    FILES.map(|suffix| fs::read(with_suffix(path, suffix)).unwrap_or_default())
+}
+
+fn directory(image: &Image) -> Scratch {
+    let scratch = Scratch::new();
+    for (suffix, bytes) in FILES.iter().zip(image) {
+        fs::write(with_suffix(&scratch.file(), suffix), bytes).unwrap();
+    }
+    scratch
+}
+
+fn below(seed: &mut u64, limit: usize) -> usize {
+    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    (*seed >> 33) as usize % limit
+}
+
+fn seeds(usually: u64) -> std::ops::Range<u64> {
+    0..std::env::var("FERROLITE_CASES").map_or(usually, |count| count.parse().unwrap())
+}
+
+/// All its rows are in the database file.
+fn filled() -> Node {
+    let mut node = Node::new();
+    node.execute(&[
+        "CREATE TABLE t(id INTEGER PRIMARY KEY, k, v)",
+        "CREATE INDEX i ON t(upper(k))",
+        "WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 300)
+         INSERT INTO t SELECT n, printf('key%03d', n), printf('%0200d', n) FROM s",
+        "INSERT INTO t VALUES(0, 'long', printf('%09000dtail', 0))",
+    ]);
+    node.restart()
+}
+
+fn stopped(node: Node) -> Scratch {
+    node.scratch
+}
+
+fn change(node: &mut Node, seed: &mut u64) {
+    let (first, value) = (below(seed, 300) + 1, below(seed, 1 << 30));
+    let rows = format!("id BETWEEN {first} AND {first} + 30");
+    node.execute(&[&format!("UPDATE t SET v = printf('%0200d', {value}) WHERE {rows}")]);
+}
+
+fn content(path: &Path) -> Result<Vec<String>, SqliteError> {
+    let connection = Connection::open(path, Access::ReadOnly, Some(checking_vfs()))?;
+    connection.set_busy_timeout_ms(60_000);
+    connection.query_texts("SELECT id || k || v FROM t INDEXED BY i ORDER BY upper(k)")
+}
+
+/// As another program opens it.
+fn outside(path: &Path) -> Connection {
+    Connection::open(path, Access::ReadWrite, None).unwrap()
+}
+
+/// Flips a bit in the last place that has this text, and gives its page.
+fn flip(path: &Path, text: &str) -> u32 {
+    let mut bytes = fs::read(path).unwrap();
+    let at = memchr::memmem::rfind(&bytes, text.as_bytes()).unwrap();
+    bytes[at] ^= 1;
+    fs::write(path, bytes).unwrap();
+    at as u32 / 4096 + 1
+}
+
+fn found(path: &Path) -> Vec<u32> {
+    assert!(scrub(path, &mut |_| true).unwrap().is_complete);
+    damaged_pages(path)
+}
+
+#[test]
+fn a_bit_that_flips_after_a_stop_or_a_kill_fails_only_its_page() {
+    for (text, owner) in [("key150", "table t"), ("KEY150", "index i"), ("tail", "table t")] {
+        let mut node = filled();
+        node.execute(&["CREATE TABLE other(x)"]);
+        for scratch in [directory(&image(node.writer.path())), stopped(node)] {
+            let path = scratch.file();
+            let page = flip(&path, text);
+            assert_eq!(scan_closed(&path).unwrap(), [page]);
+            let mut node = Node::in_scratch(scratch);
+            assert_eq!(content(&path).unwrap_err().code, code::SQLITE_IOERR_DATA);
+            assert_eq!(describe(&path, page).unwrap(), owner);
+            assert!(check_pages(&path).unwrap_err().is_damage());
+            let sent = SnapshotReader::open(&path).unwrap().read(0, &mut Vec::new());
+            assert!(sent.unwrap_err().is_bad_page());
+            node.execute(&["INSERT INTO other VALUES(1)"]);
+            let node = node.restart();
+            assert_eq!(node.integer("SELECT x FROM other"), 1);
+            assert_eq!(damaged_pages(&path), [page]);
+
+            let scratch = stopped(node);
+            fs::remove_file(with_suffix(&path, "-sums")).unwrap();
+            let _node = Node::in_scratch(scratch);
+            assert!(has_unknown(&path) && found(&path).is_empty() && !has_unknown(&path));
+        }
+    }
+}
+
+#[test]
+fn a_damaged_frame_is_not_read_squashed_or_checkpointed_but_can_be_repaired() {
+    let mut node = filled();
+    let path = node.scratch.file();
+    node.writer.commit_full().unwrap();
+    node.execute(&["UPDATE t SET v = 'fresh' WHERE id = 150"]);
+    for value in 0..150 {
+        node.execute(&[&format!("UPDATE t SET v = {value} WHERE id = 1")]);
+    }
+    let (incoming, right) = (copied(&node, node.scratch.dir()), content(&path));
+    flip(&with_suffix(&path, "-wal"), "fresh");
+    assert_eq!(content(&path).unwrap_err().code, code::SQLITE_IOERR_DATA);
+    assert!(node.writer.squash_wal(|| true).unwrap_err().is_bad_page());
+    assert!(node.writer.checkpoint().unwrap_err().is_bad_page());
+    assert_eq!(damaged_pages(&path).len(), 1);
+
+    node.writer = node.writer.replace_with(incoming, &OPTIONS).unwrap();
+    assert!(damaged_pages(&path).is_empty() && !has_unknown(&path));
+    let killed = directory(&image(&path));
+    assert_eq!(content(&path), right);
+    let page = flip(&killed.file(), "fresh");
+    assert_eq!(found(Node::in_scratch(killed).writer.path()), [page]);
+}
+
+#[test]
+fn a_transaction_that_has_met_damage_does_not_commit() {
+    let scratch = stopped(filled());
+    flip(&scratch.file(), "key150");
+    let writer =
+        Connection::open(&scratch.file(), Access::ReadWrite, Some(checking_vfs())).unwrap();
+    writer.execute("BEGIN; CREATE TABLE a(x); PRAGMA integrity_check(1)").unwrap();
+    assert_eq!(writer.execute("COMMIT").unwrap_err().code, code::SQLITE_IOERR_DATA);
+    writer.execute("CREATE TABLE a(x)").unwrap();
+}
+
+#[test]
+fn a_database_without_sums_gets_them_from_a_scrub() {
+    let [database, ..] = image(&stopped(filled()).file());
+    let node = Node::in_scratch(directory(&[database, Vec::new(), Vec::new()]));
+    assert!(scrub(node.writer.path(), &mut |_| true).unwrap().had_unknown);
+    let scratch = stopped(node);
+    let page = flip(&scratch.file(), "key150");
+    assert_eq!(found(Node::in_scratch(scratch).writer.path()), [page]);
+}
+
+/// A flipped bit; a zeroed, stale or misplaced block; or a truncation.
+fn damage(bytes: &mut Vec<u8>, earlier: &[u8], kind: u64, seed: &mut u64) {
+    let size = [512, 4096][below(seed, 2)].min(bytes.len() / 2);
+    let [at, other] = [(); 2].map(|()| below(seed, bytes.len() / size) * size);
+    match kind {
+        0 => bytes[at + below(seed, size)] ^= 1 << below(seed, 8),
+        1 => bytes[at..at + size].fill(0),
+        2 => (at..at + size).for_each(|at| bytes[at] = earlier.get(at).copied().unwrap_or(0)),
+        3 => bytes.copy_within(other..other + size, at),
+        _ => bytes.truncate(at + size / 2),
+    }
+}
+
+#[test]
+fn seeded_damage_never_gives_a_wrong_value() {
+    let (start, mut refused) = (image(&stopped(filled()).file()), [0; 3]);
+    for case in seeds(90) {
+        let (file, kind, moment) = (case as usize % 3, case / 3 % 5, case / 15 % 3);
+        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let (path, mut states) = (node.scratch.file(), Vec::new());
+        (0..8).for_each(|_| change(&mut node, seed));
+        let earlier = image(&path);
+        node.writer.checkpoint().unwrap();
+        for _ in 0..4 {
+            states.push((node.writer.applied().id, content(&path)));
+            change(&mut node, seed);
+        }
+        states.push((node.writer.applied().id, content(&path)));
+        let (running, scratch) = match moment {
+            0 => (Some(node.writer), node.scratch),
+            1 => (None, directory(&image(&path))),
+            _ => (None, stopped(node)),
+        };
+        let path = scratch.file();
+        let mut bytes = image(&path)[file].clone();
+        damage(&mut bytes, &earlier[file], kind, seed);
+        fs::write(with_suffix(&path, FILES[file]), bytes).unwrap();
+        let writer = running.map_or_else(|| Writer::open(&path, &OPTIONS), Ok);
+        let (Ok(writer), read @ Ok(_)) = (&writer, content(&path)) else {
+            refused[file] += 1;
+            continue;
+        };
+        // Commits that the WAL has lost are applied again from the log.
+        let allowed = if (file, moment) == (1, 1) { &states } else { &states[4..] };
+        assert!(allowed.contains(&(writer.applied().id, read)), "case {case}");
+        assert!(file != 2 || found(&path).is_empty(), "case {case}");
+    }
+    assert!(refused[0] > 0 && refused[1] > 0 && refused[2] == 0, "{refused:?}");
+}
+
+#[test]
+fn a_power_cut_in_a_checkpoint_or_a_restart_of_the_wal_keeps_all_sums() {
+    let (mut node, seed) = (filled(), &mut 1);
+    let path = node.scratch.file();
+    for _ in 0..5 {
+        (0..4).for_each(|_| change(&mut node, seed));
+        let ([mut torn, wal, sums], right) = (image(&path), content(&path));
+        node.writer.checkpoint().unwrap();
+        change(&mut node, seed);
+        let [database, next_wal, next_sums] = image(&path);
+        for (old, new) in torn.chunks_mut(512).zip(database.chunks(512)) {
+            if below(seed, 2) == 0 {
+                old.copy_from_slice(new);
+            }
+        }
+        for left in [
+            [torn.clone(), wal.clone(), sums],
+            // A copy that has taken the side file later.
+            [torn, wal.clone(), next_sums.clone()],
+            [database.clone(), wal.clone(), next_sums[..next_sums.len() - 9].to_vec()],
+            [database, [&next_wal[..32], &wal[32..]].concat(), next_sums],
+        ] {
+            let node = Node::in_scratch(directory(&left));
+            let path = node.writer.path();
+            assert!(!has_unknown(path) && found(path).is_empty() && content(path) == right);
+        }
+    }
+}
+
+const OUTSIDE: [&str; 8] = [
+    "SELECT count(*) FROM t",
+    "PRAGMA wal_checkpoint",
+    "PRAGMA wal_checkpoint(RESTART)",
+    "PRAGMA wal_checkpoint(TRUNCATE)",
+    "PRAGMA cache_size = 2; BEGIN; UPDATE t SET v = v || v; ROLLBACK",
+    "VACUUM",
+    "UPDATE t SET v = v || 'x' WHERE id > 200; PRAGMA wal_checkpoint",
+    "DELETE FROM t WHERE id < (SELECT min(id) + 20 FROM t); VACUUM; PRAGMA wal_checkpoint(TRUNCATE)",
+];
+
+#[test]
+fn other_programs_stops_and_kills_never_look_like_damage() {
+    let start = image(&stopped(filled()).file());
+    for case in seeds(12) {
+        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let mut held = None;
+        for step in 0..40 {
+            let (path, sql) = (node.scratch.file(), OUTSIDE[below(seed, OUTSIDE.len())]);
+            match below(seed, 12) {
+                0..=2 => outside(&path).execute(sql).unwrap(),
+                3 => node.writer.checkpoint().unwrap(),
+                4 => {
+                    held = Some(outside(&path))
+                        .filter(|it| it.execute("BEGIN; SELECT 1 FROM t").is_ok())
+                }
+                5 => drop(held.take()),
+                end @ 6..=7 => {
+                    let scratch = if end == 6 { directory(&image(&path)) } else { stopped(node) };
+                    let other = outside(&scratch.file());
+                    // Without it, this is like an earlier release that is killed.
+                    other.set_checkpoint_on_close(below(seed, 3) == 0).unwrap();
+                    other.execute(sql).unwrap();
+                    let _open = (below(seed, 2) == 0).then_some(other);
+                    assert!(scan_closed(&scratch.file()).unwrap().is_empty(), "{case}, {step}");
+                    node = Node::in_scratch(scratch);
+                }
+                _ => change(&mut node, seed),
+            }
+            if below(seed, 2) == 0 {
+                assert!(found(node.writer.path()).is_empty(), "case {case}, step {step}");
+            }
+        }
+    }
+}
+
+#[test]
+fn readers_beside_writes_squashes_and_checkpoints_find_nothing() {
+    let (mut node, seed, is_done) = (filled(), &mut 1, AtomicBool::new(false));
+    let path = node.scratch.file();
+    let repeat = |work: &dyn Fn(usize)| {
+        for round in (0..100_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            work(round);
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| repeat(&|_| assert_eq!(content(&path).unwrap().len(), 301)));
+        scope.spawn(|| repeat(&|round| drop(outside(&path).execute(OUTSIDE[round / 10 % 4]))));
+        for _ in seeds(1500) {
+            change(&mut node, seed);
+            node.writer.squash_wal(|| true).unwrap();
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
+    assert!(!has_unknown(&path) && damaged_pages(&path).is_empty() && found(&path).is_empty());
+}
+
+#[test]
+fn the_side_file_is_compacted() {
+    let (mut node, seed) = (filled(), &mut 1);
+    let (side, mut before) = (with_suffix(node.writer.path(), "-sums"), 0);
+    while let Some(bytes) = Some(side.metadata().unwrap().len()).filter(|bytes| *bytes > before) {
+        assert!(bytes < 70_000);
+        before = bytes;
+        node.execute(&[&format!("UPDATE t SET v = printf('%0200d', {})", below(seed, 1 << 30))]);
+        node.writer.checkpoint().unwrap();
+    }
+    let node = node.restart();
+    assert!(before > 60_000 && !has_unknown(node.writer.path()));
+    assert!(found(node.writer.path()).is_empty());
+}
