@@ -586,14 +586,11 @@ fn a_definition_that_sqlite_cannot_read_again_is_an_error_and_leaves_nothing() {
     }
 }
 
-/// Overwrites the first place in the database file that contains `from`, as a failing disk might
-/// do. SQLite does not notice the change.
-fn damage(node: &Node, from: &[u8], to: &[u8]) {
-    assert!(node.writer.connection().checkpoint_truncate().unwrap());
-    let mut bytes = std::fs::read(node.scratch.file()).unwrap();
-    let at = bytes.windows(from.len()).position(|window| window == from).unwrap();
-    bytes[at..at + to.len()].copy_from_slice(to);
-    std::fs::write(node.scratch.file(), bytes).unwrap();
+/// Changes a text in the stored schema. Neither SQLite nor the page checksums notice the change.
+fn damage(node: &Node, from: &str, to: &str) {
+    let sql = format!("UPDATE sqlite_schema SET sql = replace(sql, '{from}', '{to}')");
+    let other = rusqlite::Connection::open(node.scratch.file()).unwrap();
+    other.execute_batch(&format!("PRAGMA writable_schema = ON; {sql}")).unwrap();
     node.writer.connection().release_memory();
 }
 
@@ -605,7 +602,7 @@ fn a_damaged_file_is_never_reported_to_a_client() {
         for sql in ["CREATE VIEW IF NOT EXISTS IF AS SELECT 1", "CREATE TABLE u(x)"] {
             let mut node = Node::new();
             node.set_up(&["CREATE TABLE t(a)", "CREATE TABLE victim(a)"]);
-            damage(&node, b"CREATE TABLE victim", b"CREATE TEXT");
+            damage(&node, "CREATE TABLE victim", "CREATE TEXTE victim");
             fatals.push(node.fatal(action(&[sql, "CREATE VIEW IF NOT EXISTS IF AS SELECT 1"])));
         }
     }

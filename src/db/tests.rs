@@ -911,10 +911,11 @@ fn a_damaged_file_is_fatal_and_never_a_result() {
     let length = bytes.len();
     bytes[4096 * 4..length.min(4096 * 20)].fill(0xa5);
     std::fs::write(&path, bytes).unwrap();
-    let mut writer = open_with(&path, false);
-    let fatal = writer
-        .apply_batch(&[(id(2), command(execute(&["UPDATE t SET x = x || 'y'"])))])
-        .unwrap_err();
+    let update = [(id(2), command(execute(&["UPDATE t SET x = x || 'y'"])))];
+    assert!(open_with(&path, false).apply_batch(&update).unwrap_err().is_bad_page());
+    // Without checksums, SQLite finds it.
+    std::fs::remove_file(path.with_extension("sqlite-sums")).unwrap();
+    let fatal = open_with(&path, false).apply_batch(&update).unwrap_err();
     assert_eq!(fatal.sqlite_code.map(|c| c & 0xff), Some(11), "{fatal}");
 }
 

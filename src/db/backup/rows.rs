@@ -95,7 +95,7 @@ impl<'a, 'o> Rows<'a, 'o> {
         let mut last = None;
         let written = self.write_rows_until(sql, heads, &mut last, None);
         if let Err(Fault::Database(error)) = &written
-            && error.primary() == code::SQLITE_CORRUPT
+            && (error.primary() == code::SQLITE_CORRUPT || error.code == code::SQLITE_IOERR_DATA)
         {
             // Rows after the damaged part can perhaps be read from the other end.
             let upto = last;

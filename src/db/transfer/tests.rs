@@ -121,7 +121,7 @@ fn a_snapshot_has_the_state_of_the_database_at_its_start() {
     }
     let incoming = target.finish(source.checksum().unwrap()).unwrap();
     assert_eq!(incoming.applied(), at(4));
-    assert_eq!(names(other.dir()), [INCOMING_FILE]);
+    assert_eq!(names(other.dir()), [INCOMING_FILE, "db.sqlite.incoming-sums"]);
     drop(source);
     // The snapshot replaces a database with other data.
     let mut old = open_with(&other.file(), false);
@@ -341,7 +341,8 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_database() {
     AT_STEP.set(None);
     assert_eq!(dump::logical_dump(writer.connection()).unwrap(), new_dump);
     drop(writer);
-    assert_eq!(names(scratch.dir()), ["db.sqlite"]);
+    let stopped = ["db.sqlite", "db.sqlite-sums", "db.sqlite-wal"];
+    assert_eq!(names(scratch.dir()), stopped);
 
     let steps = names(crashes.dir());
     assert!(steps.len() >= 10, "{steps:?}");
@@ -360,10 +361,11 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_database() {
             "after step {step}"
         );
         is_new_seen |= is_new;
+        check_pages(writer.path()).unwrap();
         // The remaining files of the snapshot do no harm.
         drop(writer);
         discard(&dir).unwrap();
-        assert_eq!(names(&dir), ["db.sqlite"], "after step {step}");
+        assert_eq!(names(&dir), stopped, "after step {step}");
     }
     assert!(is_new_seen);
 }
