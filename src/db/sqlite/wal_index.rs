@@ -64,7 +64,11 @@ impl Header {
 
     /// Whether nothing was committed between the two. The WAL may have started again.
     pub fn is_same_commit(&self, other: &Header) -> bool {
-        self.0[2] == other.0[2] && self.0[6..8] == other.0[6..8]
+        self.0[2] == other.0[2] && self.last_checksum() == other.last_checksum()
+    }
+
+    pub fn last_checksum(&self) -> [u32; 2] {
+        [self.0[6], self.0[7]]
     }
 
     /// The header of the same database in a WAL of this many frames.

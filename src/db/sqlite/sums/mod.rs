@@ -192,7 +192,7 @@ impl Sums {
         let saved = salt.and_then(|salt| side_file::read(&self.paths.side, salt)?.1);
         if is_news || saved.and(end).is_none() {
             self.shared.write().state.end = None;
-            self.save(None);
+            let _ = self.save(None);
         }
     }
 
@@ -207,7 +207,9 @@ impl Sums {
         let known = shared.state.commit;
         if shared.lock != WriteLock::Writing {
             let Some(header) = index.header() else { return false };
-            if !known.is_some_and(|known| known.is_same_commit(&header)) {
+            if !known.is_some_and(|known| known.is_same_commit(&header))
+                && shared.state.extend(&self.paths, index, header).is_none()
+            {
                 self.load(shared, index, false);
             }
         }
@@ -280,19 +282,19 @@ impl Sums {
         drop(shared);
         if is_told && self.has_writer.load(Relaxed) {
             log::error!(target: "store", "{}: page {page} fails its checksum", file.display());
-            self.save(None);
+            let _ = self.save(None);
         }
     }
 
     /// Brings the side file up to date. `next`: the salt and the page size with which the WAL is
-    /// about to start again. After a failure the file lacks that salt, which is safe.
-    fn save(&self, next: Option<(Salt, u32)>) {
+    /// about to start again. A failure is logged. The file then lacks that salt, which is safe.
+    fn save(&self, next: Option<(Salt, u32)>) -> io::Result<()> {
         let _saving = self.saving.lock();
         let mut shared = self.shared.write();
         let (load, state) = (shared.load, &mut shared.state);
         let has_salt = state.salt.is_some() || next.is_some();
         if state.commit.is_none() || !has_salt || !self.has_writer.load(Relaxed) {
-            return;
+            return Ok(());
         }
         let (end, record) = state.unsaved();
         let mut records = vec![record];
@@ -300,18 +302,15 @@ impl Sums {
         drop(shared);
         // The name belongs to another database once this one is replaced.
         if self.paths.inode() != self.inode {
-            return;
+            return Ok(());
         }
-        match side_file::write(&self.paths.side, end, &records) {
-            Ok(end) => {
-                let mut shared = self.shared.write();
-                shared.state.end = Some(end).filter(|_| shared.load == load);
-            }
-            Err(error) => {
-                let file = self.paths.side.display();
-                log::warn!(target: "store", "the page checksums cannot be saved in {file}: {error}");
-            }
-        }
+        let end = side_file::write(&self.paths.side, end, &records).inspect_err(|error| {
+            let file = self.paths.side.with_added_extension(if end.is_some() { "" } else { "tmp" });
+            log::warn!(target: "store", "{} cannot be written: {error}", file.display());
+        })?;
+        let mut shared = self.shared.write();
+        shared.state.end = Some(end).filter(|_| shared.load == load);
+        Ok(())
     }
 
     /// Empties a WAL that is checkpointed, but for a header. False: there are no sums to keep.
@@ -326,7 +325,7 @@ impl Sums {
         let wal = WalFile::open(&self.paths.wal);
         if !wal.is_some_and(|wal| wal.is_empty() && Some(wal.salt) == salt) {
             let salt = wal_file::new_salt();
-            self.save(Some((salt, page_bytes)));
+            self.save(Some((salt, page_bytes)))?;
             let file = File::options().write(true).open(&self.paths.wal)?;
             wal_file::write_empty(&file, salt, page_bytes)?;
         }

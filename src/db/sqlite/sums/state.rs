@@ -43,25 +43,50 @@ impl State {
     pub fn load(paths: &Paths, index: &Index<'_>, is_recovered: bool) -> Option<State> {
         let header = index.header()?;
         // With another salt in the index, the frames in the file are no longer in use.
-        let mut wal = WalFile::open(&paths.wal)
+        let wal = WalFile::open(&paths.wal)
             .filter(|wal| wal.salt == index.progress().0 || wal.is_empty());
         let mut state = State { commit: Some(header), ..State::default() };
         if let Some(wal) = &wal {
             (state.table, state.end) = side_file::read(&paths.side, wal.salt).unwrap_or_default();
             (state.salt, state.table.page_bytes) = (Some(wal.salt), wal.page_bytes);
         }
-        for frame in 1..=header.frames() {
-            let (wal, page) = (wal.as_mut()?, index.page_of(frame)?);
-            let is_valid = wal.advance() && (is_recovered || wal.is_frame_valid());
-            let crc = crc32c::crc32c(wal.content());
-            state
-                .frames
-                .push(Expected { page, sum: sum_of(page, if is_valid { crc } else { !crc }) });
-            state.table.damaged.remove(&page);
-        }
-        state.committed = state.frames.len();
         state.table.is_complete |= paths.is_new();
-        (index.header() == Some(header)).then_some(state)
+        let is_chain =
+            header.frames() > 0 && state.read_frames(wal?, index, header, is_recovered)?;
+        // A bad frame is damage only if nobody has changed the WAL meanwhile.
+        (is_chain || index.header() == Some(header)).then_some(state)
+    }
+
+    /// Adds the commits that another process has appended. `None`: it has done more than that, and
+    /// the state must be loaded anew.
+    pub fn extend(&mut self, paths: &Paths, index: &Index<'_>, header: Header) -> Option<()> {
+        let known = self.commit.filter(|_| self.committed > 0)?;
+        let mut wal = WalFile::open(&paths.wal).filter(|wal| Some(wal.salt) == self.salt)?;
+        wal.skip(self.committed, known.last_checksum());
+        self.read_frames(wal, index, header, false)?.then_some(())
+    }
+
+    /// Reads the frames up to a commit. True: SQLite's checksums lead exactly to it.
+    fn read_frames(
+        &mut self,
+        mut wal: WalFile,
+        index: &Index<'_>,
+        commit: Header,
+        is_recovered: bool,
+    ) -> Option<bool> {
+        let mut is_chain = true;
+        for frame in self.frames.len() as u32 + 1..=commit.frames() {
+            let page = index.page_of(frame)?;
+            let is_valid =
+                wal.advance() && wal.page() == page && (is_recovered || wal.is_frame_valid());
+            let crc = crc32c::crc32c(wal.content());
+            self.frames
+                .push(Expected { page, sum: sum_of(page, if is_valid { crc } else { !crc }) });
+            self.table.damaged.remove(&page);
+            is_chain &= is_valid;
+        }
+        (self.commit, self.committed) = (Some(commit), self.frames.len());
+        Some(is_chain && wal.last_checksum() == commit.last_checksum())
     }
 
     /// Accounts for checkpoints, whichever process has made them.

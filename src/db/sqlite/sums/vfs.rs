@@ -226,7 +226,12 @@ unsafe extern "C" fn write(
         return ffi::SQLITE_IOERR_DATA;
     }
     if this.is_wal && at == 0 {
-        this.sums.save(wal_file::parse_header(content));
+        // A disk that fails or is full counts as for any file. Other errors only cost the sums.
+        match this.sums.save(wal_file::parse_header(content)).map_err(|it| it.raw_os_error()) {
+            Err(Some(libc::ENOSPC)) => return ffi::SQLITE_FULL,
+            Err(Some(libc::EIO)) => return ffi::SQLITE_IOERR_WRITE,
+            _ => {}
+        }
     }
     // SAFETY: the arguments come from SQLite.
     let rc = unsafe { this.original.xWrite.expect(HAS_IT)(file, data, bytes, at) };

@@ -79,6 +79,20 @@ impl WalFile {
         is_read
     }
 
+    /// Passes over frames that end with this checksum.
+    pub(super) fn skip(&mut self, frames: usize, checksum: [u32; 2]) {
+        self.offset += frames as u64 * self.frame.len() as u64;
+        self.checksums[1] = checksum;
+    }
+
+    pub(super) fn last_checksum(&self) -> [u32; 2] {
+        self.checksums[1]
+    }
+
+    pub(super) fn page(&self) -> u32 {
+        word(&self.frame, 0)
+    }
+
     pub(super) fn content(&self) -> &[u8] {
         &self.frame[FRAME_HEADER_BYTES..]
     }
@@ -93,7 +107,7 @@ impl WalFile {
     pub fn committed(mut self) -> (Vec<u32>, Option<u32>) {
         let (mut pages, mut frames, mut size) = (Vec::new(), 0, None);
         while self.advance() && self.is_frame_valid() {
-            pages.push(word(&self.frame, 0));
+            pages.push(self.page());
             if word(&self.frame, 1) > 0 {
                 (frames, size) = (pages.len(), Some(word(&self.frame, 1)));
             }
