@@ -78,8 +78,10 @@ impl Squashing {
             _ if self.kept.is_none() => true,
             Some(tail) if tail.frames < SLOW_PAGES => true,
             Some(tail) if tail.pages() <= tail.frames * 3 / 4 && !is_read_long && may_begin() => {
-                let squashed = wal.squash(&tail).map_err(failed)?;
-                replace_tail(&mut wal, &squashed, readers).map_err(failed)?
+                match wal.squash(&tail).map_err(failed)? {
+                    Some(squashed) => replace_tail(&mut wal, &squashed, readers).map_err(failed)?,
+                    None => false,
+                }
             }
             _ => false,
         };

@@ -108,7 +108,17 @@ impl<'a> Wal<'a> {
     }
 
     /// Makes one commit of the tail. It changes nothing yet, so readers need not wait.
-    pub fn squash(&self, tail: &Tail) -> Result<Squashed, SqliteError> {
+    /// `None`: another process is in the way. Without the locks, it could truncate the file.
+    pub fn squash(&self, tail: &Tail) -> Result<Option<Squashed>, SqliteError> {
+        if !self.lock(WRITER_LOCKS, ffi::SQLITE_SHM_LOCK) {
+            return Ok(None);
+        }
+        let squashed = (self.index.header() == Some(self.header)).then(|| self.read_tail(tail));
+        self.lock(WRITER_LOCKS, ffi::SQLITE_SHM_UNLOCK);
+        squashed.transpose()
+    }
+
+    fn read_tail(&self, tail: &Tail) -> Result<Squashed, SqliteError> {
         // The checksum of the file's header, or of the frame before.
         let mut before = [0; 8];
         let before_at = match tail.after {

@@ -89,6 +89,8 @@ struct Shared {
     lock: WriteLock,
     /// Names this load of the state within the process.
     load: u64,
+    /// Another process has committed while the database was open here.
+    has_other_writer: bool,
 }
 
 /// What a read has given.
@@ -196,9 +198,15 @@ impl Sums {
         }
     }
 
+    /// A process that only reads beside one that writes would have to read all that it writes.
+    fn verifies(&self, shared: &Shared) -> bool {
+        !shared.has_other_writer || self.has_writer.load(Relaxed)
+    }
+
     fn load(&self, shared: &mut Shared, index: &Index<'_>, is_recovered: bool) {
         static LOADS: AtomicU64 = AtomicU64::new(1);
-        shared.state = State::load(&self.paths, index, is_recovered).unwrap_or_default();
+        let state = self.verifies(shared).then(|| State::load(&self.paths, index, is_recovered));
+        shared.state = state.flatten().unwrap_or_default();
         shared.load = LOADS.fetch_add(1, Relaxed);
     }
 
@@ -207,10 +215,13 @@ impl Sums {
         let known = shared.state.commit;
         if shared.lock != WriteLock::Writing {
             let Some(header) = index.header() else { return false };
-            if !known.is_some_and(|known| known.is_same_commit(&header))
-                && shared.state.extend(&self.paths, index, header).is_none()
-            {
-                self.load(shared, index, false);
+            if !known.is_some_and(|known| known.is_same_commit(&header)) {
+                shared.has_other_writer |= known.is_some();
+                if !self.verifies(shared)
+                    || shared.state.extend(&self.paths, index, header).is_none()
+                {
+                    self.load(shared, index, false);
+                }
             }
         }
         shared.state.follow_checkpoints(index);
