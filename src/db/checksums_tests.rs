@@ -320,3 +320,12 @@ fn the_side_file_is_compacted() {
     assert!(before > 60_000 && !has_unknown(node.writer.path()));
     assert!(found(node.writer.path()).is_empty());
 }
+
+#[test]
+fn a_file_that_loses_all_its_bytes_is_no_empty_database() {
+    let node = filled();
+    let path = node.writer.path();
+    fs::write(path, "").unwrap();
+    assert_eq!(content(path).unwrap_err().code, code::SQLITE_IOERR_DATA);
+    assert_eq!(damaged_pages(path), [1]);
+}

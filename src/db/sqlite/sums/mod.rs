@@ -169,6 +169,11 @@ impl Sums {
         &state.table.damaged | &state.damaged_in_wal
     }
 
+    /// The database was seen in WAL mode, so its file has had a first page.
+    fn is_loaded(&self) -> bool {
+        self.shared.read().state.commit.is_some()
+    }
+
     pub fn is_complete(&self) -> bool {
         self.shared.read().state.table.is_complete
     }

@@ -109,6 +109,7 @@ fn methods_for(original: &'static sqlite3_io_methods) -> &'static sqlite3_io_met
         xRead: Some(read),
         xWrite: Some(write),
         xTruncate: Some(truncate),
+        xFileSize: Some(file_size),
         xDeviceCharacteristics: Some(characteristics),
         xShmMap: original.xShmMap.map(|_| shm_map as _),
         xShmLock: original.xShmLock.map(|_| shm_lock as _),
@@ -249,6 +250,20 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
             return ffi::SQLITE_OK;
         }
         this.original.xTruncate.expect(HAS_IT)(file, bytes)
+    }
+}
+
+/// SQLite takes a file without bytes for an empty database, and would read no page of it.
+unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_int {
+    // SAFETY: as in `read`. On success the method has stored the size.
+    unsafe {
+        let this = handle(file);
+        let rc = this.original.xFileSize.expect(HAS_IT)(file, bytes);
+        if rc == ffi::SQLITE_OK && *bytes == 0 && !this.is_wal && this.sums.is_loaded() {
+            this.sums.note_damage(1, false);
+            return ffi::SQLITE_IOERR_DATA;
+        }
+        rc
     }
 }
 
