@@ -132,7 +132,9 @@ impl SharedState {
             let pages = checksums::damaged_pages(database);
             damage.update(|found| found.pages.clone_from(&pages));
             for page in pages.into_iter().take(NAMED_PAGES_MAX) {
-                if !damage.found.lock().owners.contains_key(&page) {
+                // The search is slow, so it runs without the lock.
+                let is_known = damage.found.lock().owners.contains_key(&page);
+                if !is_known {
                     let owner = checksums::describe(database, page);
                     damage.found.lock().owners.insert(page, owner);
                 }
