@@ -45,8 +45,9 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     compile_sqlite();
-    if is_release() && loads_packed_relocations() {
-        // Unpacked, they take a megabyte of the file and of an idle node's memory.
+    if loads_packed_relocations() {
+        // Unpacked, they take a megabyte of the file and of an idle node's memory, and three in
+        // a debug build.
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
     let tell = |name: &str, value: Option<String>| {
