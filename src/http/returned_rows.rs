@@ -11,13 +11,16 @@ use std::time::{Duration, Instant};
 const WINDOW_MIN: usize = 2;
 /// If no result comes for this long, writes wait for something else, and the window doubles.
 const STALL: Duration = Duration::from_secs(2);
+/// A write that has waited so long may use one more slot, so that newer ones cannot starve it. It
+/// stops waiting only if no result has come for as long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub(super) static RETURNED_ROWS: ReturnedRows = ReturnedRows::new();
+pub(super) static RETURNED_ROWS: ReturnedRows = ReturnedRows::new(WAIT_MAX);
 
 pub(super) struct ReturnedRows {
     state: Mutex<State>,
     changed: Condvar,
+    wait_max: Duration,
 }
 
 struct State {
@@ -26,6 +29,8 @@ struct State {
     waiting: usize,
     /// Of the large results that are not encoded yet.
     bytes: usize,
+    /// When a slot was last freed while writes were waiting.
+    freed_at: Option<Instant>,
 }
 
 /// A write that may return rows. Drop it when its response is made.
@@ -36,18 +41,24 @@ pub(super) struct Slot {
 }
 
 impl ReturnedRows {
-    const fn new() -> ReturnedRows {
-        let state = State { window: WINDOW_MIN, in_progress: 0, waiting: 0, bytes: 0 };
-        ReturnedRows { state: Mutex::new(state), changed: Condvar::new() }
+    const fn new(wait_max: Duration) -> ReturnedRows {
+        let state =
+            State { window: WINDOW_MIN, in_progress: 0, waiting: 0, bytes: 0, freed_at: None };
+        ReturnedRows { state: Mutex::new(state), changed: Condvar::new(), wait_max }
     }
 
     /// Waits for a slot. `None`: it can wait no longer, and more than `bytes_high` are pending.
     pub fn enter(&'static self, waiters_max: usize, bytes_high: usize) -> Option<Slot> {
         let mut state = self.state.lock();
-        let mut deadline = None;
+        let mut since = None;
         while state.in_progress >= state.window {
             let now = Instant::now();
-            if state.waiting >= waiters_max || now >= *deadline.get_or_insert(now + WAIT_MAX) {
+            let is_overdue = now >= *since.get_or_insert(now) + self.wait_max;
+            let is_stuck = is_overdue && state.freed_at.is_none_or(|at| now >= at + self.wait_max);
+            if is_overdue && state.in_progress == state.window && state.bytes <= bytes_high {
+                break;
+            }
+            if state.waiting >= waiters_max || is_stuck {
                 if state.bytes > bytes_high {
                     return None;
                 }
@@ -90,6 +101,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut state = self.rows.state.lock();
         state.in_progress -= 1;
+        state.freed_at = (state.waiting > 0).then(Instant::now);
         state.bytes -= self.bytes;
         if !self.is_large && state.bytes == 0 {
             state.window = state.window.saturating_add(1);
@@ -104,7 +116,7 @@ mod tests {
 
     #[test]
     fn large_rows_are_counted_at_once_and_hold_up_only_new_writes() {
-        static ROWS: ReturnedRows = ReturnedRows::new();
+        static ROWS: ReturnedRows = ReturnedRows::new(WAIT_MAX);
         const LARGE: usize = 2 * LARGE_RESULT_BYTES;
         drop(ROWS.enter(0, 0));
         let mut slots: Vec<_> = (0..3).map(|_| ROWS.enter(1, 0).expect("a slot")).collect();
@@ -117,5 +129,21 @@ mod tests {
         assert!(waiter.join().expect("no panic"));
         drop(slots);
         assert_eq!(ROWS.state.lock().bytes, 0);
+    }
+
+    #[test]
+    fn overdue_writes_enter_one_by_one_while_results_come() {
+        static ROWS: ReturnedRows = ReturnedRows::new(Duration::ZERO);
+        let mut slots: Vec<_> =
+            (0..=WINDOW_MIN).map(|_| ROWS.enter(1, 0).expect("a slot")).collect();
+        assert!(slots[0].count(2 * LARGE_RESULT_BYTES, usize::MAX));
+        ROWS.state.lock().freed_at = Some(Instant::now() + Duration::from_secs(3600));
+        let waiter = std::thread::spawn(|| ROWS.enter(1, usize::MAX).is_some());
+        while ROWS.state.lock().waiting == 0 {
+            assert!(!waiter.is_finished(), "it has entered beside the other overdue write");
+            std::thread::yield_now();
+        }
+        slots.pop();
+        assert!(waiter.join().expect("no panic"));
     }
 }
