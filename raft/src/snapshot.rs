@@ -149,6 +149,12 @@ impl Replica {
         self.give_up_candidacy();
     }
 
+    /// Takes back [`Replica::distrust_state_machine`], for when no node is left that could send a
+    /// snapshot. The replica hands over entries again, and may be elected.
+    pub fn trust_state_machine(&mut self) {
+        self.apply_progress.distrusted = false;
+    }
+
     /// Ends a candidacy. Votes that are still under way must not make a node leader while its state
     /// machine is being replaced.
     fn give_up_candidacy(&mut self) {

@@ -884,6 +884,17 @@ fn a_distrusted_state_machine_gets_no_entries_until_a_snapshot_replaces_it() {
 }
 
 #[test]
+fn a_state_machine_that_is_trusted_again_goes_on_without_a_snapshot() {
+    let mut n = Solo::new(&[1], 1);
+    n.replica.distrust_state_machine();
+    n.hear(1, append(1, id(1, 1), vec![entry(1, 2), entry(1, 3)], 3));
+    assert!(n.replica.handed_over() < Index(3));
+    n.replica.trust_state_machine();
+    n.drive();
+    assert_eq!(n.replica.handed_over(), Index(3));
+}
+
+#[test]
 fn late_votes_do_not_elect_a_node_that_installs_a_snapshot() {
     let mut n = Solo::new(&[1], 1);
     let (index, membership) =
