@@ -16,7 +16,7 @@
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |
 //! | `transfer` | the database as a snapshot for another node, out and in |
 //! | `checksums` | finds pages that the disk has damaged |
-//! | [`hash`], [`dump`] | comparing the databases of nodes |
+//! | [`hash`], `digest`, [`dump`] | comparing the databases of nodes |
 //! | [`tables`] | sets of tables, and when they were last written |
 //! | [`sqlite`] | a safe layer over SQLite's C interface |
 //!
@@ -34,6 +34,7 @@ pub mod changes;
 #[cfg(test)]
 mod changes_tests;
 pub(crate) mod checksums;
+pub(crate) mod digest;
 mod disk;
 pub mod dump;
 pub mod extensions;

@@ -11,6 +11,7 @@ use crate::db::apply::entry::Entry;
 use crate::db::apply::group;
 use crate::db::apply::item::Item;
 use crate::db::apply::wal_squashing::Squashing;
+use crate::db::digest::Digest;
 use crate::db::extensions;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
@@ -120,6 +121,15 @@ impl Writer {
         }
     }
 
+    /// The result digests after the entries of the last batch, as far as they are known. The last
+    /// is that of the applied entry, unless a part of the next one is committed too.
+    pub(crate) fn digests(&self) -> impl Iterator<Item = (LogId, Digest)> {
+        let Applier { record, digests, .. } = &self.applier;
+        let is_exact = record.has_digest() && record.progress.statements == 0;
+        let earlier = digests.iter().copied().filter(|(id, _)| id.index < record.applied.index);
+        earlier.chain(is_exact.then_some((record.applied, record.digest)))
+    }
+
     /// The membership in force at the applied index, as the log carried it. Empty if there was
     /// none.
     pub fn membership(&self) -> Result<Vec<u8>, Fatal> {
@@ -195,6 +205,7 @@ impl Writer {
         await_durable: &dyn Fn(),
     ) -> Result<Vec<Outcome>, Fatal> {
         let (mut outcomes, before) = (Vec::with_capacity(entries.len()), self.applied().id.index);
+        self.applier.digests.clear();
         for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
             if let (Some(lack), Some(entry)) = (&self.lack, needy(part)) {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));

@@ -1,5 +1,5 @@
 //! Applies the leader's log again in four ways. Each must give the same outcomes, and the content
-//! that both nodes have.
+//! and the result digest that both nodes have.
 
 use crate::cluster::{Cluster, FOLLOWER, LEADER};
 use crate::trial::{Check, Finding};
@@ -57,8 +57,12 @@ pub fn check(cluster: &mut Cluster, base: &Base) -> Result<(), Finding> {
     // The leader may add entries of its own.
     let (last, [content, of_follower]) = loop {
         let (last, snapshots) = (Index(cluster.settle()?), [pin(&leader), pin(&follower)]);
-        if snapshots.iter().all(|it| it.applied().index == last) {
-            break (last, snapshots.map(hash));
+        let digests = [digest(&leader), digest(&follower)];
+        if snapshots.iter().all(|it| it.applied().index == last)
+            && pin(&leader).applied().index == last
+        {
+            let [one, other] = snapshots.map(hash);
+            break (last, [(one, digests[0]), (other, digests[1])]);
         }
     };
     let (options, log) = read_log(cluster, pin(&base.0).applied().index, last);
@@ -91,7 +95,7 @@ pub fn check(cluster: &mut Cluster, base: &Base) -> Result<(), Finding> {
                 ));
             }
         }
-        compare_content(name, &replica.path, hash(pin(&replica.path)))?;
+        compare_content(name, &replica.path, (hash(pin(&replica.path)), digest(&replica.path)))?;
     }
     compare_content("on the follower", &follower, of_follower)
 }
@@ -216,6 +220,14 @@ fn hash(snapshot: HashSource) -> Option<LogicalHash> {
     snapshot.hash(&AtomicBool::new(false)).expect("a readable database")
 }
 
+/// `None` below feature level 5.
+fn digest(path: &Path) -> Option<[u8; 16]> {
+    use rusqlite::OptionalExtension;
+    let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY);
+    let sql = "SELECT value FROM sqlite_ferrolite WHERE id = 12";
+    database.and_then(|it| it.query_row(sql, [], |row| row.get(0)).optional()).expect("a database")
+}
+
 fn difference(leader: &Path, other: &Path) -> String {
     use ferrolite::db::sqlite::{Access, Connection};
     let [leader, other] = [leader, other].map(|path| {
@@ -224,6 +236,6 @@ fn difference(leader: &Path, other: &Path) -> String {
     });
     match leader.lines().zip(other.lines()).find(|(leader, other)| leader != other) {
         Some((leader, other)) => format!("the leader: {leader}\nthis one:   {other}"),
-        None => "only the reserved table differs".to_owned(),
+        None => "only the reserved table or the result digest differs".to_owned(),
     }
 }

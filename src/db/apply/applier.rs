@@ -21,6 +21,7 @@ use crate::db::apply::statement_metrics::StatementMetrics;
 use crate::db::apply::step_budget;
 use crate::db::apply::written_tables::WrittenTables;
 use crate::db::builtins;
+use crate::db::digest::Digest;
 use crate::db::extensions::add_for_writes;
 use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::extensions::InForce;
@@ -52,6 +53,8 @@ pub struct Applier {
     pub extensions: ExtensionsInUse,
     /// See [`Writer::take_deviation`](crate::db::Writer::take_deviation).
     pub deviation: Option<Index>,
+    /// See [`Writer::digests`](crate::db::Writer::digests).
+    pub(crate) digests: Vec<(LogId, Digest)>,
     /// This entry is known to need transactions of its own.
     pub(super) needs_alone: Option<LogId>,
     /// Foreign keys of a client's table point to our own table; see
@@ -272,6 +275,7 @@ impl Applier {
             pragmas: Pragmas::new(foreign_keys),
             extensions,
             deviation: None,
+            digests: Vec::new(),
             needs_alone: None,
             own_table_is_parent: connection
                 .query_integer(names_own_table.as_str())
@@ -312,6 +316,15 @@ impl Applier {
             return Err(Fatal::new(format!("entry {id} does not follow {}", self.record.applied)));
         }
         Ok(())
+    }
+
+    /// Notes the digest after the applied entry, in place of those of attempts that were undone.
+    pub(super) fn note_digest(&mut self) {
+        let Record { applied, digest, .. } = self.record;
+        while self.digests.pop_if(|(id, _)| id.index >= applied.index).is_some() {}
+        if self.record.has_digest() {
+            self.digests.push((applied, digest));
+        }
     }
 
     /// Runs `write`, which writes the reserved table, without foreign keys. Clients can no longer

@@ -5,6 +5,7 @@
 use crate::command::{Action, Command, LoadCommit, Outcome, time};
 use crate::db::apply::load_parts;
 use crate::db::apply::request_ids;
+use crate::db::digest::Digest;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record::{self, EntryProgress, Record};
 use crate::db::sqlite::{self, Access, Connection};
@@ -122,6 +123,7 @@ impl Writer {
             last_insert_id: 0,
             rows_affected: 0,
             progress: EntryProgress::default(),
+            digest: Digest::begin_at(id.index),
             ..self.applier.record.clone()
         };
         record.create(&connection)?;

@@ -14,9 +14,12 @@
 //!   `own_table::changes`. 9: see `own_table::extensions`. 6 and the rows from 2^62 on: see `apply::load_parts`. Rows below 0: see
 //!   `apply::partial_results`.
 //! - 10: see `own_table::settings`. 11 and the rows from 2^52 on: see `apply::client_keys`.
+//! - 12 is the result digest (`db::digest`), from feature level 5 on. It is overwritten like row 1.
+//!   The content hash leaves it out, so that equal content clears a mismatch of digests.
 //! - 256 to 511: see `own_table::rowid_marks`.
 
 use crate::command::{Level, ValueRef};
+use crate::db::digest::{DIGEST_BYTES, Digest};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::authorizer::RESERVED_TABLE;
@@ -33,9 +36,10 @@ const ROW_RECORD: i64 = 1;
 const ROW_MEMBERSHIP: i64 = 2;
 const ROW_INSTALLED: i64 = 3;
 const ROW_MEMBERSHIP_INDEX: i64 = 4;
-/// Rows that each node writes for itself, without a log entry. All other rows are equal on nodes
-/// that have applied the same log.
-pub const ROWS_OF_THIS_NODE: [i64; 3] = [ROW_MEMBERSHIP, ROW_INSTALLED, ROW_MEMBERSHIP_INDEX];
+const ROW_DIGEST: i64 = 12;
+/// Rows that each node writes for itself. All other rows are equal on nodes with equal content.
+pub const ROWS_OF_THIS_NODE: [i64; 4] =
+    [ROW_MEMBERSHIP, ROW_INSTALLED, ROW_MEMBERSHIP_INDEX, ROW_DIGEST];
 /// Up to which index request ids were removed; see `apply::request_ids`.
 pub const ROW_TRIMMED: i64 = 5;
 pub const TRIMMED_BYTES: usize = 16;
@@ -70,6 +74,8 @@ pub struct Record {
     pub created_us: i64,
     /// How much of the entry after `applied` is already done. Empty for nearly all entries.
     pub progress: EntryProgress,
+    /// Row 12. Only [`Record::read`] reads it.
+    pub(crate) digest: Digest,
 }
 
 /// Some entries cannot be applied in one transaction (VACUUM, a statement that rolls back). They
@@ -172,6 +178,7 @@ impl Record {
                     settings: PragmaSettings::decode(take(&mut rest)),
                 }
             },
+            digest: Digest::default(),
         })
     }
 
@@ -192,19 +199,22 @@ impl Record {
         }
         let bytes = read_row(connection, ROW_RECORD)?
             .ok_or_else(|| Fatal::damaged("the applied row is missing"))?;
-        let record = Record::decode(&bytes)?;
+        let mut record = Record::decode(&bytes)?;
         if record.cluster != cluster {
             let text =
                 format!("the database belongs to cluster {}, not to {cluster}", record.cluster);
             return Err(Fatal::damaged(&text));
         }
+        let digest = read_row(connection, ROW_DIGEST)?;
+        record.digest = digest.and_then(|bytes| Digest::decode(&bytes)).unwrap_or_default();
         Ok(Some(record))
     }
 
     /// Upgrades a database of an older format. The result is the same on all nodes, whenever it
     /// happens. The connection is not DEFENSIVE yet.
     pub fn upgrade(&self, connection: &Connection) -> Result<(), Fatal> {
-        if read_row(connection, ROW_TRIMMED)?.is_some() {
+        let newest_row = if self.has_digest() { ROW_DIGEST } else { ROW_TRIMMED };
+        if read_row(connection, newest_row)?.is_some() {
             return Ok(());
         }
         let failed = |error| Fatal::sqlite("bringing the database up to date", &error);
@@ -213,6 +223,7 @@ impl Record {
             rows_since_format_2()
         );
         connection.execute(&rows).map_err(failed)?;
+        self.add_digest_row(connection)?;
         self.write(connection)?;
         connection.execute("COMMIT").map_err(failed)
     }
@@ -231,6 +242,7 @@ impl Record {
             optimize_us: 0,
             created_us: 0,
             progress: EntryProgress::default(),
+            digest: Digest::default(),
         }
     }
 
@@ -247,15 +259,35 @@ impl Record {
         );
         connection.execute(&create).map_err(failed)?;
         catalogue::move_to_front(connection)?;
+        self.add_digest_row(connection)?;
         self.write(connection)?;
         connection.execute("COMMIT; PRAGMA writable_schema = OFF").map_err(failed)
     }
 
-    /// Overwrites row 1 inside the open transaction.
+    /// Overwrites rows 1 and 12 inside the open transaction.
     pub fn write(&self, connection: &Connection) -> Result<(), Fatal> {
-        connection
-            .overwrite_blob(c"sqlite_ferrolite", c"value", ROW_RECORD, &self.encode())
-            .map_err(|error| Fatal::sqlite("writing the applied row", &error))
+        let overwrite = |row, bytes: &[u8]| {
+            connection
+                .overwrite_blob(c"sqlite_ferrolite", c"value", row, bytes)
+                .map_err(|error| Fatal::sqlite("writing the applied row", &error))
+        };
+        if self.has_digest() {
+            overwrite(ROW_DIGEST, &self.digest.encode())?;
+        }
+        overwrite(ROW_RECORD, &self.encode())
+    }
+
+    pub(crate) fn has_digest(&self) -> bool {
+        self.level >= Level::FIFTH
+    }
+
+    /// Makes room for the digest inside the open transaction, if the level has one.
+    pub(crate) fn add_digest_row(&self, connection: &Connection) -> Result<(), Fatal> {
+        if !self.has_digest() {
+            return Ok(());
+        }
+        let mut put = own_table::prepare_put(connection)?;
+        own_table::write_row(&mut put, ROW_DIGEST, &[0; DIGEST_BYTES], "adding the digest")
     }
 }
 
@@ -404,6 +436,7 @@ mod tests {
                 settings: PragmaSettings::decode([1, 2, 3, 4]),
                 written: 300,
             },
+            digest: Digest::default(),
         };
         assert_eq!(Record::decode(&record.encode()), Ok(record));
         assert!(Record::decode(&[1; 5]).is_err());

@@ -33,6 +33,11 @@ impl Random {
         Random::new(key)
     }
 
+    /// How many words were drawn.
+    pub fn drawn(&self) -> u64 {
+        self.counter * BLOCK_WORDS as u64 + self.used as u64 - BLOCK_WORDS as u64
+    }
+
     pub fn next_u64(&mut self) -> u64 {
         u64::from(self.next_u32()) | u64::from(self.next_u32()) << 32
     }

@@ -60,6 +60,7 @@ impl RequestRun<'_> {
     /// Gives the number of the last statement, from this one on, that can share its transaction.
     fn try_stretch(&mut self) -> Result<u64, Fatal> {
         let (counters, written) = (self.db.save_counters(), self.scope.used.bytes.written());
+        let digest = self.db.record.digest;
         self.db.begin()?;
         let mut trial = RequestRun {
             db: self.db,
@@ -87,6 +88,7 @@ impl RequestRun<'_> {
         let end = trial.stretch_end;
         self.db.roll_back()?;
         self.db.restore_counters(&counters);
+        self.db.record.digest = digest;
         self.scope.used.bytes = self.scope.used.bytes.set_back_to(written);
         Ok(end)
     }

@@ -95,7 +95,24 @@ impl Core<'_> {
         }
         let meta = &compiled.meta;
         self.scope.has_local_result |= meta.is_local && self.scope.policy.answers_rows(meta);
-        if self.scope.is_alone { self.run_alone(compiled) } else { self.run_in_group(compiled) }
+        let ran = match self.scope.is_alone {
+            true => self.run_alone(compiled)?,
+            false => self.run_in_group(compiled)?,
+        };
+        if matches!(ran, Ran::Done(_)) && !compiled.meta.readonly {
+            self.add_to_digest(&compiled.meta);
+        }
+        Ok(ran)
+    }
+
+    /// A write that fails adds nothing, because replicas may stop it at different rows. Where it
+    /// has succeeded instead, the digest differs all the same.
+    fn add_to_digest(&mut self, meta: &StatementInfo) {
+        let Scope { index, statements, changes, last_insert_rowid, .. } = *self.scope;
+        // After other statements, these show what virtual tables have flushed.
+        let (changes, rowid) = if meta.dml { (changes, last_insert_rowid) } else { (0, 0) };
+        let drawn = context::with(|c| c.random.borrow().drawn());
+        self.db.record.digest.add([index, statements, changes as u64, rowid as u64, drawn]);
     }
 
     /// The common case, which has no savepoint and gives up if it would need one.
