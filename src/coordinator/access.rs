@@ -24,6 +24,8 @@ pub(super) fn operation(
         | Call::Extensions
         | Call::Readmit(_)
         | Call::Hash { .. }
+        | Call::Digests { .. }
+        | Call::Outvoted { .. }
         | Call::Fate { .. }
         | Call::Remind { .. }
         | Call::SendCopy { .. }

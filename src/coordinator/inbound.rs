@@ -16,7 +16,7 @@ use crate::net::call::{
     ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep, not_ready, refused,
 };
 use crate::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
-use crate::node::{NodeError, NodeHandle, snapshot_in, suspect};
+use crate::node::{NodeError, NodeHandle, snapshot_in, suspect, verify};
 use crate::telemetry::vars;
 use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
 use std::sync::Arc;
@@ -123,20 +123,10 @@ impl Service for Inbound {
                 }
                 reply.send(CallAnswer::Done);
             }
-            Call::Hash { index } => {
-                let node = self.coordinator.node.get();
-                if let Some(leader) = node.filter(|it| it.is_leader() && index <= it.applied()) {
-                    leader.shared().result_mismatch.doubt(index);
-                }
-                let hashes = node.map(|node| (&node.shared().copy.hashes, node.applied()));
-                reply.send(match hashes {
-                    _ if node.is_some_and(|it| it.shared().damage.is_proven()) => {
-                        refused("the replica is damaged")
-                    }
-                    Some((hashes, applied)) if hashes.will_never_come(index, applied) => {
-                        refused("the replica was not hashed there, and cannot be any more")
-                    }
-                    hashes => CallAnswer::Hash(hashes.and_then(|(hashes, _)| hashes.get(index))),
+            Call::Hash { .. } | Call::Digests { .. } | Call::Outvoted { .. } => {
+                reply.send(match self.coordinator.node.get() {
+                    Some(node) => verify::answer(node, &call.call),
+                    None => not_ready("store not open"),
                 });
             }
             probe @ Call::Fate { .. } if probe == readiness::PROBE => {

@@ -67,6 +67,11 @@ pub enum Call {
     Verify { timeout: Duration },
     /// Asks for the logical hash of the database at this index, if the node has computed it.
     Hash { index: Index },
+    /// Asks for the result digests at the entry `since`, and at or before `index`. From feature
+    /// level 5 on. The answer is a `Stream` with JSON; see `node::verify`.
+    Digests { since: Index, index: Index },
+    /// The verdict about this index is against the caller. For the leader, from feature level 5 on.
+    Outvoted { index: Index },
     /// Asks whether the node has applied this entry of the log.
     Fate { entry: Index },
     /// The caller waits for a decision about a long statement of this entry. For the leader.

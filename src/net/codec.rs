@@ -162,6 +162,11 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
             });
         }
         Call::Hash { index } => put_u64(tagged(out, 10), index.0),
+        Call::Digests { since, index } => {
+            put_u64(tagged(out, 21), since.0);
+            put_u64(out, index.0);
+        }
+        Call::Outvoted { index } => put_u64(tagged(out, 22), index.0),
         Call::SendCopy { id } => put_text(tagged(out, 11), id)?,
         Call::Verify { timeout } => put_millis(tagged(out, 12), *timeout),
         Call::Fate { entry } => put_u64(tagged(out, 13), entry.0),
@@ -405,6 +410,8 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
             },
         },
         10 => Call::Hash { index: Index(rest.u64()?) },
+        21 => Call::Digests { since: Index(rest.u64()?), index: Index(rest.u64()?) },
+        22 => Call::Outvoted { index: Index(rest.u64()?) },
         11 => Call::SendCopy { id: rest.string()? },
         15 => Call::ShortOfSpace,
         16 => Call::Extensions,

@@ -80,6 +80,8 @@ fn plain_calls() -> Vec<Call> {
         Call::ReadIndex { level: ReadLevel::Weak, purpose: ReadPurpose::Request },
         Call::ReadIndex { level: ReadLevel::Weak, purpose: ReadPurpose::Backup },
         Call::Hash { index: Index(12) },
+        Call::Digests { since: Index(3), index: Index(12) },
+        Call::Outvoted { index: Index(12) },
         Call::Verify { timeout: Duration::from_millis(1500) },
         Call::Fate { entry: Index(13) },
         Call::ShortOfSpace,

@@ -665,6 +665,8 @@ pub(crate) fn refuse_non_member(
         | Call::Read(_)
         | Call::ReadIndex { .. }
         | Call::Hash { .. }
+        | Call::Digests { .. }
+        | Call::Outvoted { .. }
         | Call::Fate { .. }
         | Call::Remind { .. }
         | Call::SendCopy { .. }

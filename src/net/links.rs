@@ -107,6 +107,8 @@ pub fn call(
             | Call::Readmit(_)
             | Call::SendCopy { .. }
             | Call::Hash { .. }
+            | Call::Digests { .. }
+            | Call::Outvoted { .. }
             | Call::Fate { .. }
             | Call::Remind { .. }
             | Call::Extensions

@@ -12,11 +12,12 @@ use super::consensus::RaftInput;
 use super::crash_note::CrashNote;
 use super::database::Database;
 use super::inbox::{Inbox, InboxSender, Quiet};
+use super::pins::Pin;
 use super::shared::SharedState;
 use super::spawn::stop_process;
 use super::verify;
-use crate::db::Readers;
 use crate::db::session::prefetch::Prefetch;
+use crate::db::{HashSource, Readers};
 use crate::sys::clock;
 use crate::telemetry::{metrics, vars};
 use raft::LogId;
@@ -33,7 +34,11 @@ pub struct ApplierThread {
     raft_tx: InboxSender<RaftInput>,
     state: Arc<SharedState>,
     prefetch: Prefetch,
+    /// Has a snapshot hashed for the divergence check. The simulator has no thread for that.
+    pub(crate) hash: Hasher,
 }
+
+type Hasher = Box<dyn Fn(HashSource, Pin, Arc<SharedState>) + Send>;
 
 impl ApplierThread {
     pub(crate) fn create(
@@ -51,7 +56,14 @@ impl ApplierThread {
         let _ = state.applying.wake_raft.set(wake);
         let prefetch = Prefetch::new(Arc::clone(&readers));
         let applier = Applier::new(writer, readers, Arc::clone(&state), policy, note);
-        ApplierThread { applier, inbox, raft_tx, state, prefetch }
+        ApplierThread {
+            applier,
+            inbox,
+            raft_tx,
+            state,
+            prefetch,
+            hash: Box::new(verify::spawn_hash),
+        }
     }
 
     /// The database is known to survive a power cut up to here.
@@ -135,9 +147,7 @@ impl ApplierThread {
                     done(Ok(applied));
                 }
                 Effect::Answer(answer) => answer(),
-                Effect::Hash(source, pin) => {
-                    verify::spawn_hash(source, pin, Arc::clone(&self.state))
-                }
+                Effect::Hash(source, pin) => (self.hash)(source, pin, Arc::clone(&self.state)),
                 Effect::Took(work) => report_time(&work, ended - began),
             }
         }

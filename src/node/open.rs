@@ -246,6 +246,7 @@ pub(crate) fn assemble(
         return Err(OpenError::Setup(lack.to_owned()));
     }
     state.copy.hashes.begin_at(writer.applied().id.index);
+    state.digests.extend(writer.digests());
     let installed = writer.installed_snapshot()?.map_or(Index(0), |installed| installed.index);
     if let Some((index, hash)) =
         state.copy.quarantine.kept_hash()?.filter(|(index, _)| *index > installed)
@@ -411,6 +412,7 @@ fn shared_state(
         upgrade: UpgradeState::new(writer.settings()),
         change_list: ChangeList::new(writer.delivery()),
         key_retention: writer.key_retention().into(),
+        origin: super::verify::Origin::open(&options.data_dir),
         ..SharedState::default()
     })
 }

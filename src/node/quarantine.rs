@@ -20,6 +20,8 @@ pub(super) const MARK_FILE: &str = "quarantine";
 const MARK_FORMAT: &str = "\n(format 1)";
 /// The last hash of this node's replica.
 pub(super) const HASH_FILE: &str = "database-hash";
+/// How the mark begins if a verdict is its reason. The index follows.
+const OUTVOTED: &str = "the database differs from the majority's at index ";
 /// This program writes no larger file.
 const FILE_BYTES_MAX: u64 = 4096;
 
@@ -32,6 +34,8 @@ pub struct Quarantine {
     on: AtomicBool,
     /// On without a mark, while a damaged replica awaits its snapshot (`damage::repair`).
     held: AtomicBool,
+    /// The replica is outvoted, and no leader offers it a snapshot (`verify::repair`).
+    stranded: AtomicBool,
     /// What the mark says.
     why: Mutex<String>,
 }
@@ -47,6 +51,7 @@ impl Quarantine {
             dir: data_dir.to_owned(),
             on,
             held: AtomicBool::new(false),
+            stranded: AtomicBool::new(false),
             why: Mutex::new(why.unwrap_or_default()),
         })
     }
@@ -71,6 +76,25 @@ impl Quarantine {
 
     pub(crate) fn is_marked(&self) -> bool {
         self.on.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn outvote(&self, index: Index) {
+        self.begin(&format!("{OUTVOTED}{index}"));
+    }
+
+    /// The index of the check, if a verdict is the reason for the mark.
+    pub(crate) fn outvoted_at(&self) -> Option<Index> {
+        let why = self.is_marked().then(|| self.why.lock())?;
+        why.strip_prefix(OUTVOTED)?.parse().ok().map(Index)
+    }
+
+    pub(crate) fn set_stranded(&self, is_stranded: bool) {
+        self.stranded.store(is_stranded, Ordering::Release);
+    }
+
+    /// The replica must neither apply entries nor be elected.
+    pub(crate) fn is_barred(&self) -> bool {
+        self.is_marked() && !(self.stranded.load(Ordering::Acquire) && self.outvoted_at().is_some())
     }
 
     /// This node's replica is wrong, so the node serves nothing until it has a new one. Ends the
@@ -115,6 +139,7 @@ impl Quarantine {
     /// There is a new snapshot: removes the mark.
     pub fn end(&self) {
         self.hold(false);
+        self.set_stranded(false);
         if !self.on.swap(false, Ordering::AcqRel) {
             return;
         }

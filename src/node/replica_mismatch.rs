@@ -1,11 +1,12 @@
-//! The alarm for replicas that differ where no verdict repairs them: two nodes, a tie, or an only
-//! voter that its read replicas outvote.
+//! The alarm for replicas that differ, until a verdict repairs them. None comes with two nodes, a
+//! tie, or an only voter that its read replicas outvote.
 //!
-//! The leader learns it from its check. A follower whose last hash has got no verdict compares it
-//! with the leader's. Hashes are on disk, so it does that again after a restart.
+//! The leader learns it from the result digests and from its check. A follower whose last hash has
+//! got no verdict compares it with that of each leader. Hashes are on disk, so it does that again
+//! after a restart.
 
 use super::NodeHandle;
-use crate::net::NetHandle;
+use super::verify::{Peers, Question};
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use parking_lot::Mutex;
 use raft::Index;
@@ -14,7 +15,6 @@ use std::time::{Duration, Instant};
 /// Before the first question about a hash. Usually the verdict is there by then.
 const VERDICT_WAIT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct ReplicaMismatch(Mutex<State>);
@@ -37,6 +37,16 @@ impl ReplicaMismatch {
         self.0.lock().found = Some((index, text));
     }
 
+    /// The result digests of `member` and of this leader differ at `index`.
+    pub(super) fn suspect(&self, index: Index, member: &str) {
+        let text = format!(
+            "writes up to index {index} had other results on {member} than on this node, so the \
+             replicas may have diverged. The leader compares them, as POST /verify does"
+        );
+        log::error!(target: "store", "{text}");
+        self.0.lock().found = Some((index, text));
+    }
+
     /// At `index` the replicas were equal, a verdict repairs those that were not, or this one was
     /// replaced.
     pub(super) fn settle(&self, index: Index) {
@@ -53,29 +63,39 @@ impl ReplicaMismatch {
 /// A follower's comparison with the leader. The thread `verify` polls it.
 #[derive(Default)]
 pub(super) struct Comparison {
-    index: Index,
-    /// `None`: the hash at `index` is compared, or never can be.
+    /// The index of the hash, and the first entry of the leader's term.
+    subject: (Index, Index),
+    /// `None`: the hash is compared, or never can be.
     ask_at: Option<Instant>,
+    question: Question,
 }
 
 impl Comparison {
-    pub(super) fn poll(&mut self, node: &NodeHandle, net: &NetHandle, now: Instant) {
-        let difference = &node.shared().replica_mismatch;
-        let Some((index, own)) = node.shared().copy.hashes.newest() else { return };
-        if index != self.index {
-            *self = Comparison { index, ask_at: Some(now + VERDICT_WAIT) };
+    pub(super) fn poll(&mut self, node: &NodeHandle, peers: &dyn Peers, now: Instant) {
+        let state = node.shared();
+        let difference = &state.replica_mismatch;
+        let Some((index, own)) = state.copy.hashes.newest() else { return };
+        let subject @ (_, term_start) = (index, state.digests.term_start());
+        if subject != self.subject {
+            *self = Comparison { subject, ask_at: Some(now + VERDICT_WAIT), ..Self::default() };
         }
-        let is_due = self.ask_at.is_some_and(|at| now >= at) && index > difference.0.lock().settled;
-        let leader = node.known_leader().filter(|_| is_due && !node.is_leader());
-        let Some((leader, address)) = leader else { return };
-        self.ask_at = None;
-        match net.call_wait(&address, Call::Hash { index }, ASK_TIMEOUT) {
-            Ok(CallAnswer::Hash(Some(hash))) if hash == own => difference.settle(index),
-            Ok(CallAnswer::Hash(Some(_))) => {
+        let is_open = index > difference.0.lock().settled && !node.is_leader();
+        let Some((leader, address)) = node.known_leader().filter(|_| is_open) else { return };
+        if self.ask_at.take_if(|at| now >= *at).is_some() {
+            self.question = Question::ask(peers, &address, Call::Hash { index });
+        }
+        match self.question.take() {
+            None => {}
+            Some(Ok(CallAnswer::Hash(Some(hash)))) if hash == own => difference.settle(index),
+            Some(Ok(CallAnswer::Hash(Some(_)))) => {
                 difference.find(index, &format!("this node and {leader}"));
+                // The leader that began the check may have been lost before its verdict.
+                if index < term_start {
+                    state.result_mismatch.doubt(term_start);
+                }
             }
-            Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::Refused => {}
-            _ => self.ask_at = Some(now + RETRY_INTERVAL),
+            Some(Ok(CallAnswer::Failed(failure))) if failure.kind == FailureKind::Refused => {}
+            Some(_) => self.ask_at = Some(now + RETRY_INTERVAL),
         }
     }
 }

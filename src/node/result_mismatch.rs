@@ -5,7 +5,7 @@
 //! for its hash at that entry, which no check has covered yet.
 
 use super::NodeHandle;
-use crate::net::NetHandle;
+use super::verify::{Peers, Question};
 use crate::net::call::Call;
 use crate::sys::clock;
 use parking_lot::Mutex;
@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 /// Equal replicas do not make right what a client has observed, so no check ends the alarm.
 const ALARM_TIME: Duration = Duration::from_secs(24 * 3600);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A check reads the whole database on every node, and a client may cause deviations all day. So
 /// the pause after one doubles within these bounds, and is this many times as long as the check.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
@@ -71,7 +70,7 @@ pub(super) struct FollowUp {
 
 impl FollowUp {
     /// Whether this node must make a check now. A follower asks its leader instead.
-    pub fn poll(&mut self, node: &NodeHandle, net: &NetHandle, now: Instant) -> bool {
+    pub fn poll(&mut self, node: &NodeHandle, peers: &dyn Peers, now: Instant) -> bool {
         let state = node.shared();
         self.checked = self.checked.max(state.copy.hashes.newest().unwrap_or_default().0);
         let index = Index(state.result_mismatch.doubted.load(Ordering::Relaxed));
@@ -79,9 +78,13 @@ impl FollowUp {
             return false;
         }
         if let Some((_, leader)) = node.known_leader().filter(|_| !node.is_leader()) {
-            net.call(&leader, Call::Hash { index }, ASK_TIMEOUT, Box::new(drop));
+            Question::ask(peers, &leader, Call::Hash { index });
         }
-        node.is_leader() && self.pause_ends.is_none_or(|ends| now >= ends)
+        node.is_leader() && self.may_check(now)
+    }
+
+    pub fn may_check(&self, now: Instant) -> bool {
+        self.pause_ends.is_none_or(|ends| now >= ends)
     }
 
     /// Call it after that check, whether or not it has succeeded.

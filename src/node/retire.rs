@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The files beside the log that belong to one history.
-pub(crate) const FILES_OF_HISTORY: [&str; 7] = [
+pub(crate) const FILES_OF_HISTORY: [&str; 8] = [
     DATABASE_FILE,
     "db.sqlite-wal",
     "db.sqlite-shm",
@@ -21,6 +21,7 @@ pub(crate) const FILES_OF_HISTORY: [&str; 7] = [
     crash_note::FILE,
     epoch::FILE,
     HASH_FILE,
+    super::verify::SENDER_FILE,
 ];
 /// Names the directory while files are moved, so that the next start can finish that.
 const MARK_FILE: &str = "set-aside";

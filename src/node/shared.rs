@@ -10,7 +10,7 @@ use super::replica_mismatch::ReplicaMismatch;
 use super::result_mismatch::ResultMismatch;
 use super::state::NodeState;
 use super::upgrade::UpgradeState;
-use super::verify::Hashes;
+use super::verify::{Digests, Hashes, LastRepair, Origin};
 use crate::activity::Registry;
 use crate::config::{TransactionMode, WriteLockTimes};
 use crate::db::KeyRetention;
@@ -46,6 +46,10 @@ pub(crate) struct SharedState {
     pub transaction_mode: Mutex<TransactionMode>,
     pub result_mismatch: ResultMismatch,
     pub replica_mismatch: ReplicaMismatch,
+    /// The applier writes them.
+    pub digests: Digests,
+    pub origin: Origin,
+    pub last_repair: LastRepair,
     /// The applier is at work, and not idle or stuck. It writes this.
     pub is_applying: AtomicBool,
     /// Any thread raises and clears them.

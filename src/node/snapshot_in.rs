@@ -72,6 +72,7 @@ pub fn receive(
     source.keep_alive();
     let incoming = target.finish(checksum)?;
     let (done, done_rx) = oneshot::channel();
+    node.shared().origin.offer(from);
     node.snapshot_arrived(ReceivedSnapshot { meta: snapshot, incoming, done });
     loop {
         match done_rx.recv_timeout(KEEP_ALIVE_INTERVAL) {

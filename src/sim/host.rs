@@ -75,6 +75,8 @@ pub struct Host {
     pub apply_time: Duration,
     /// A long statement runs for a quarter of this at least.
     pub statement_time: Duration,
+    /// How long the hash for a divergence check takes.
+    pub hash_time: Duration,
     pub log: SimDisk,
     /// Each run has a new one, so that nothing that is left of a process can touch it.
     pub dir: PathBuf,
@@ -103,6 +105,7 @@ impl Host {
             sync_time: Host::SYNC_TIME,
             apply_time: Duration::ZERO,
             statement_time: ms(300),
+            hash_time: ms(50),
             log: SimDisk::new(),
             dir: PathBuf::new(),
             files: Image::default(),

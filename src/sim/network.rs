@@ -7,7 +7,10 @@ use super::{secs, us};
 use crate::coordinator::Calls;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials};
 use crate::net::{AnswerSender, CallError, Continuation, Service};
+use crate::node::NodeHandle;
 use crate::node::raft_peers::PeerNetwork;
+use crate::node::upgrade::Roster;
+use crate::node::verify::Peers;
 use raft::{Contact, Envelope, Message, NodeId, wire};
 use std::collections::BTreeMap;
 use std::io;
@@ -105,6 +108,17 @@ impl Calls for Transport {
     ) {
         let (from, address) = (self.from, address.to_owned());
         self.post.send(move |world| world.call(from, &address, call, timeout, done));
+    }
+}
+
+impl Peers for Transport {
+    fn call(&self, address: &str, call: Call, timeout: Duration, done: Continuation) {
+        Calls::call(self, address, call.into(), timeout, done);
+    }
+
+    /// All nodes have the same build.
+    fn roster(&self, node: &NodeHandle, _: &str) -> Roster {
+        Roster { seats: Vec::new(), in_force: node.settings() }
     }
 }
 

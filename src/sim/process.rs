@@ -13,6 +13,7 @@ use crate::coordinator::{Coordinator, CoordinatorSettings, Session};
 use crate::db::applying::{Applying, Next, REMINDER_INTERVAL};
 use crate::node::open::{Parts, assemble};
 use crate::node::raft_thread::RaftInput;
+use crate::node::verify::Checker;
 use crate::node::wal_thread::Written;
 use crate::node::{NodeHandle, Store, validator};
 use crate::sys::clock::{self, simulated};
@@ -52,10 +53,13 @@ enum Thread {
     Timer,
     /// All threads of `cluster`.
     Cluster,
+    Verify,
 }
 
-const THREADS: [Thread; 6] =
-    [Thread::Raft, Thread::Wal, Thread::Applier, Thread::Validator, Thread::Timer, Thread::Cluster];
+const THREADS: [Thread; 7] = {
+    use Thread::{Applier, Cluster, Raft, Timer, Validator, Verify, Wal};
+    [Raft, Wal, Applier, Validator, Timer, Cluster, Verify]
+};
 
 /// Why a thread runs next.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -100,11 +104,13 @@ pub struct Process {
     pub is_receiving_snapshot: bool,
     /// `None` before the store is open, and after an orderly stop.
     parts: Option<Parts>,
+    /// See [`Setup::verifies`](super::world::Setup::verifies).
+    checker: Option<Checker>,
     timer: TimerHandle,
     unsynced: Option<Written>,
     /// For each thread: its deadline, and the wake-up that is in the queue with its number.
-    deadlines: [Option<Instant>; 6],
-    queued: [(Wake, u64); 6],
+    deadlines: [Option<Instant>; 7],
+    queued: [(Wake, u64); 7],
 }
 
 impl Process {
@@ -137,9 +143,10 @@ impl Process {
             sessions: BTreeMap::new(),
             is_receiving_snapshot: false,
             parts: None,
+            checker: None,
             timer,
             unsynced: None,
-            deadlines: [None; 6],
+            deadlines: [None; 7],
             queued: Default::default(),
         }
     }
@@ -162,6 +169,23 @@ impl Process {
         for thread in [Thread::Raft, Thread::Applier] {
             self.deadlines[thread as usize] = Some(clock::now());
         }
+    }
+
+    /// Starts the divergence checks of an open node.
+    pub fn start_checker(&mut self, at: usize, id: String) {
+        let (post, parts) = (self.post.clone(), self.parts.as_mut().expect("the store is open"));
+        // A snapshot that stayed pinned would block the exchange of the database. So it is hashed
+        // at once, and only the result is late.
+        parts.applier.hash = Box::new(move |source, pin, state| {
+            let index = source.applied().index;
+            let hash = state.compute_hash(source.without_pauses(), pin);
+            post.send(move |world| {
+                world.on(at, world.hosts[at].hash_time, move |_| state.finish_hash(index, hash));
+            });
+        });
+        let transport = Transport { from: at, post: self.post.clone() };
+        self.checker = Some(Checker::new(parts.handle.clone(), Box::new(transport), id, None));
+        self.deadlines[Thread::Verify as usize] = Some(clock::now());
     }
 
     /// Has the threads finish their work and close their files.
@@ -196,6 +220,7 @@ impl Process {
             Thread::Applier if self.applying().next() == Next::Wait => false,
             Thread::Applier => !parts.applier.inbox.is_empty() || parts.applier.has_rest(),
             Thread::Validator => !parts.groups.is_empty(),
+            Thread::Verify => false,
             Thread::Timer => return self.timer.due_at().map_or(Wake::Never, Wake::At),
         };
         if has_work {
@@ -243,6 +268,7 @@ impl Process {
                 assert!(self.node.raft_tx.try_send(RaftInput::Validated(verdicts)).is_ok());
             }
             Thread::Timer => self.timer.take_due(clock::now()).into_iter().for_each(|job| job()),
+            Thread::Verify => return self.checker.as_mut().map(|it| it.poll(clock::now())),
             // `World::settle` polls its machines.
             Thread::Cluster => {}
         }
@@ -256,6 +282,7 @@ impl Drop for Process {
         let jobs = self.post.0.lock().take();
         drop(jobs);
         self.timer.close();
+        self.checker = None;
         self.calls.clear();
         self.sessions.clear();
         if let Some(parts) = &self.parts {

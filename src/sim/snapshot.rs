@@ -79,6 +79,8 @@ impl World {
                 world.transmit((at, from), Lane::Snapshot, 0, |_| end(taken));
             });
         });
+        let sender = self.hosts[from].id.clone();
+        self.process(at).node.shared().origin.offer(&sender);
         self.process(at).node.snapshot_arrived(ReceivedSnapshot { meta, incoming, done });
     }
 }

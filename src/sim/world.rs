@@ -32,6 +32,8 @@ pub struct Setup {
     pub write_lock: WriteLockTimes,
     /// Now and then a thread waits so long for a processor.
     pub stall: Duration,
+    /// The nodes compare their digests, and make divergence checks and repairs.
+    pub verifies: bool,
 }
 
 impl Setup {
@@ -50,6 +52,7 @@ impl Setup {
             snapshot: SnapshotConfig { entries: 8192, wal_bytes: None, interval: secs(10) },
             write_lock: WriteLockTimes::default(),
             stall: ms(1),
+            verifies: false,
         }
     }
 }
@@ -279,6 +282,8 @@ impl World {
         for (at, hash) in &hashes {
             assert!(*hash == hashes[0].1, "equal replicas: n{at} differs from n{}", hashes[0].0);
         }
+        let digests: Vec<_> = self.nodes().map(|(_, it)| it.shared().digests.newest()).collect();
+        assert!(digests.iter().all(|it| *it == digests[0]), "equal replicas: {digests:?}");
     }
 }
 

@@ -15,7 +15,6 @@ use super::crash_note::CrashNote;
 use super::database::Database;
 use super::handle::{AppliedEntry, ApplyDone, NodeError, SnapshotDone};
 use super::pins::Pin;
-use super::quarantine::Hash;
 use super::shared::SharedState;
 use super::space;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
@@ -202,7 +201,10 @@ impl Applier {
         }
         if let Item::Command(Command { action, .. }) = item {
             match action {
-                Action::Verdict { index, hash } => self.hear_verdict(*index, hash),
+                Action::Verdict { index, hash } => {
+                    self.state.hear_verdict(*index, *hash);
+                    self.effects.push(Effect::Report(RaftInput::Applied));
+                }
                 Action::Skip { entry } => self.hear_skip(*entry),
                 Action::Configure(settings) => self.hear_settings(*settings, items),
                 _ => {}
@@ -261,15 +263,6 @@ impl Applier {
         }
     }
 
-    /// Compares this node's hash with the majority's. Call it before the verdict is applied: if the
-    /// process ends in between, it reads the verdict again.
-    fn hear_verdict(&mut self, index: Index, hash: &Hash) {
-        self.state.replica_mismatch.settle(index);
-        if self.state.copy.hashes.get(index).is_some_and(|own| own != *hash) {
-            self.distrust(&format!("the database differs from the majority's at index {index}"));
-        }
-    }
-
     /// The cluster has let an earlier entry fail. Checks that it failed here too. Call it before
     /// the skip is applied, for the same reason.
     fn hear_skip(&mut self, entry: LogId) {
@@ -324,8 +317,10 @@ impl Applier {
     /// database or the new one.
     fn install(&mut self, snapshot: ReceivedSnapshot) {
         let ReceivedSnapshot { meta, incoming, done } = snapshot;
+        self.state.origin.adopt_offer();
         let applied = self.exchange(incoming);
         assert_eq!(applied, meta.last, "the snapshot is what was offered");
+        self.state.digests.clear();
         self.state.copy.hashes.begin_at(applied.index);
         self.state.replica_mismatch.settle(applied.index);
         self.publish(applied);
@@ -425,6 +420,7 @@ impl Applier {
         state.applier.applied_term.store(last.term.0, Ordering::Relaxed);
         *state.change_list.delivery.lock() = self.writer.delivery();
         *state.key_retention.lock() = self.writer.key_retention();
+        state.digests.extend(self.writer.digests());
         self.effects.push(Effect::Publish(last.index));
     }
 

@@ -91,6 +91,8 @@ pub(crate) struct Consensus {
     applied_seen: Index,
     skips: Skips,
     caught_up: bool,
+    /// At the last round, a quarantine kept the replica from applying and campaigning.
+    was_barred: bool,
     /// Until when the only voter waits at its start for the end of its log to be applied.
     tail_until: Option<Instant>,
     /// Sequence numbers of the last append that was asked for, and of the last that was reported
@@ -129,6 +131,7 @@ impl Consensus {
             applied_seen: Index(0),
             skips: Skips::default(),
             caught_up: false,
+            was_barred: false,
             tail_until: None,
             append_last: 0,
             durable_last: 0,
@@ -147,8 +150,8 @@ impl Consensus {
         self.replica.tick(0);
         if self.state.copy.quarantine.is_marked() {
             self.state.copy.pins.cancel();
-            self.replica.distrust_state_machine();
         }
+        self.follow_repair();
         self.follow_replica();
     }
 
@@ -179,11 +182,17 @@ impl Consensus {
         self.wait()
     }
 
-    /// A replica that can apply nothing before its repair must not be elected.
+    /// A replica that must apply nothing before its repair must not be elected.
     fn follow_repair(&mut self) {
-        if self.state.copy.quarantine.is_held() && self.state.damage.is_halted() {
+        let quarantine = &self.state.copy.quarantine;
+        let is_barred =
+            quarantine.is_barred() || quarantine.is_held() && self.state.damage.is_halted();
+        if is_barred {
             self.replica.distrust_state_machine();
+        } else if self.was_barred {
+            self.replica.trust_state_machine();
         }
+        self.was_barred = is_barred;
     }
 
     /// What the driver must do. Call it after `start`, each round, and `stop`.

@@ -6,6 +6,7 @@ use super::roster::Seat;
 use crate::command::Level;
 use crate::node::quarantine::Hash;
 use crate::node::verify::{Report, majority};
+use crate::sys::clock;
 use raft::{Index, Term};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -67,7 +68,7 @@ impl Transition {
     /// A member that is away is compared when it is back.
     pub fn is_due(&self, roster: &Roster, is_reachable: impl Fn(&str) -> bool) -> bool {
         self.is_open
-            && self.pause_until.is_none_or(|until| Instant::now() >= until)
+            && self.pause_until.is_none_or(|until| clock::now() >= until)
             && self.uncompared(roster).any(|seat| seat.is_own || is_reachable(&seat.member.id.0))
     }
 
@@ -94,7 +95,7 @@ impl Transition {
     }
 
     pub fn pause(&mut self, check_took: Duration) {
-        self.pause_until = Some(Instant::now() + PAUSE_MIN.max(PAUSE_FACTOR * check_took));
+        self.pause_until = Some(clock::now() + PAUSE_MIN.max(PAUSE_FACTOR * check_took));
     }
 }
 

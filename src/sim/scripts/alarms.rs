@@ -19,7 +19,7 @@ impl World {
     }
 
     #[track_caller]
-    fn until_alarm_is(&mut self, at: usize, name: &str, is_on: bool) {
+    pub(super) fn until_alarm_is(&mut self, at: usize, name: &str, is_on: bool) {
         self.until(name, |world| (world.has_alarm(at, name) == is_on).then_some(()));
     }
 }
@@ -80,6 +80,7 @@ fn two_leaders_lasts_a_day() {
 fn alarms_about_events_end_after_their_time() {
     use Alarm::{
         ChangesLost, Deviation, EntrySkipped, QueueDropped, TwoLeaders, TwoProcesses, UpgradeCheck,
+        VerdictVoided,
     };
     let all = [
         ChangesLost,
@@ -89,6 +90,7 @@ fn alarms_about_events_end_after_their_time() {
         TwoLeaders,
         TwoProcesses,
         UpgradeCheck,
+        VerdictVoided,
     ];
     assert_eq!(all.len(), TABLE.iter().filter(|row| row.lasts.is_some()).count());
     let (mut world, at, _) = cluster(Setup::voters(1));

@@ -3,6 +3,7 @@
 mod alarms;
 mod clocks;
 mod concurrent;
+mod divergence;
 mod failover;
 mod histories;
 mod kit;

@@ -55,10 +55,16 @@ alarms! {
         => "[Examine the old database](cluster.md#after-a-repair), then remove the directory that \
             the alarm names.";
     ReplicasDiffer("replicas_differ", "store", None)
-        "The divergence check has found replicas that differ, and no majority to repair them from, \
-         as with two nodes."
-        => "Compare the databases. Move the directory of the wrong node away, start it with \
-            `-join`, and run `POST /verify`.";
+        "Replicas have computed different results, or the divergence check has found that they \
+         differ and no majority to repair them from, as with two nodes."
+        => "The leader checks and repairs by itself. If the alarm stays, compare the databases, \
+            move the directory of the wrong node away, start it with `-join`, and run `POST \
+            /verify`.";
+    VerdictVoided("verdict_voided", "store", DAY)
+        "This node was outvoted in a divergence check, and the winners were lost before they had \
+         repaired it. Its content now counts."
+        => "Check the writes before the index in the alarm. A winner that returns [keeps its old \
+            database](cluster.md#after-a-repair).";
     Damaged("damaged", "store", None)
         "The database file is damaged or cannot be read. Its disk may be failing."
         => "Replace the disk. A member [repairs itself](integrity.md#in-a-cluster). A single node \

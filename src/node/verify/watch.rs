@@ -1,0 +1,159 @@
+//! The leader compares the result digests of all members with its own, each second in which
+//! something was written. A mismatch only raises an alarm and calls for a check.
+
+use super::{Peers, Question};
+use crate::db::digest::{Digest, Mark};
+use crate::net::call::{Call, CallAnswer};
+use crate::node::NodeHandle;
+use crate::node::shared::SharedState;
+use raft::{Index, Member};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The answer to [`Call::Digests`].
+pub(super) struct Evidence {
+    /// In the order of the log. A member that is behind gives those that it has.
+    marks: Vec<Mark>,
+    pub sender: Option<String>,
+    /// See [`has_last_hash`].
+    has_hash: Option<bool>,
+}
+
+/// Whether this replica has its hash at the entry where its digest began. `false`: that entry was
+/// no check, or a restart has cut the hash short. `None`: it may come, or was never due here.
+fn has_last_hash(state: &SharedState) -> Option<bool> {
+    let since = state.digests.newest()?.digest.since;
+    let is_before_start = since <= state.facts.applied_at_start && state.origin.sender().is_none();
+    state.copy.hashes.get(since).map(|_| true).or(is_before_start.then_some(false))
+}
+
+impl Evidence {
+    pub fn of(state: &SharedState, since: Index, index: Index) -> Evidence {
+        let first = state.digests.at(since).map(|digest| Mark { index: since, digest });
+        let mut marks: Vec<_> = first.into_iter().chain(state.digests.upto(index)).collect();
+        marks.sort_by_key(|mark| mark.index);
+        marks.dedup();
+        Evidence { marks, sender: state.origin.sender(), has_hash: has_last_hash(state) }
+    }
+
+    pub fn encode(&self) -> CallAnswer {
+        let answer = json!({"digests": Mark::to_json(&self.marks), "sender": self.sender, "has_hash": self.has_hash});
+        CallAnswer::Stream(answer.to_string().into_bytes())
+    }
+
+    pub fn decode(answer: &CallAnswer) -> Option<Evidence> {
+        let CallAnswer::Stream(bytes) = answer else { return None };
+        let answer: Value = serde_json::from_slice(bytes).ok()?;
+        let sender = answer["sender"].as_str().map(str::to_owned);
+        let has_hash = answer["has_hash"].as_bool();
+        Some(Evidence { marks: Mark::from_json(&answer["digests"])?, sender, has_hash })
+    }
+}
+
+/// What the leader has learned in its term.
+#[derive(Default)]
+pub(super) struct Watch(BTreeMap<String, Watched>);
+
+#[derive(Default)]
+struct Watched {
+    question: Question,
+    /// The leader's mark that the question is about.
+    asked: Option<Mark>,
+    /// The leader's digest at the last comparison.
+    compared: Option<Digest>,
+    has_agreed: bool,
+    /// The last check in which it has taken part.
+    checked: Index,
+    /// A mismatch after that check.
+    differs: bool,
+    /// It has arisen in this term.
+    deviates: bool,
+    /// The last check has not settled whether it is right.
+    is_awaited: bool,
+}
+
+impl Watch {
+    /// `reachable` are the other members that answer heartbeats.
+    pub fn ask(&mut self, node: &NodeHandle, peers: &dyn Peers, reachable: &[Member]) {
+        let since = node.leads_from();
+        let Some(own) = node.shared().digests.newest().filter(|it| it.index >= since) else {
+            return;
+        };
+        for member in reachable {
+            let watched = self.0.entry(member.id.to_string()).or_default();
+            if !watched.question.is_open() && watched.compared != Some(own.digest) {
+                let call = Call::Digests { since, index: own.index };
+                watched.question = Question::ask(peers, &member.address, call);
+                watched.asked = Some(own);
+            }
+        }
+    }
+
+    /// Takes the answers. True: some are still to come.
+    pub fn listen(&mut self, node: &NodeHandle) -> bool {
+        for (id, watched) in &mut self.0 {
+            let evidence = watched.question.take().and_then(|it| Evidence::decode(&it.ok()?));
+            if let Some((evidence, own)) = evidence.zip(watched.asked) {
+                watched.compare(node, id, own, &evidence);
+                // The digests began anew at a check that one of the two has missed.
+                let is_current =
+                    evidence.marks.last().is_some_and(|it| it.digest.since == own.digest.since);
+                let has_hashes = evidence.has_hash.zip(has_last_hash(node.shared()));
+                watched.is_awaited |= is_current
+                    && watched.checked < own.digest.since
+                    && has_hashes.is_some_and(|(theirs, ours)| theirs != ours);
+            }
+        }
+        self.0.values().any(|watched| watched.question.is_open())
+    }
+
+    /// Takes an answer about the leader's mark `own`. True: the member has computed other results
+    /// in this term.
+    pub fn hear(&mut self, node: &NodeHandle, id: &str, own: Mark, evidence: &Evidence) -> bool {
+        let watched = self.0.entry(id.to_owned()).or_default();
+        watched.compare(node, id, own, evidence);
+        watched.deviates
+    }
+
+    /// The member has taken part in the check at `index`.
+    pub fn settle(&mut self, id: &str, index: Index) {
+        let watched = self.0.entry(id.to_owned()).or_default();
+        (watched.checked, watched.differs, watched.deviates) = (index, false, false);
+        watched.is_awaited = false;
+    }
+
+    /// Calls for another check when this member is back.
+    pub fn await_vote(&mut self, id: &str) {
+        self.0.entry(id.to_owned()).or_default().is_awaited = true;
+    }
+
+    pub fn wants_check(&self, reachable: &[Member]) -> bool {
+        let mut watched = reachable.iter().filter_map(|member| self.0.get(&*member.id.0));
+        watched.any(|it| it.differs || it.is_awaited)
+    }
+}
+
+impl Watched {
+    fn compare(&mut self, node: &NodeHandle, id: &str, asked: Mark, evidence: &Evidence) {
+        let (state, term_start) = (node.shared(), node.leads_from());
+        for mark in &evidence.marks {
+            // A check or a load has dealt with the earlier digests.
+            if mark.index < self.checked.max(asked.digest.since) {
+                continue;
+            }
+            let is_asked = mark.index == asked.index;
+            let own = if is_asked { Some(asked.digest) } else { state.digests.at(mark.index) };
+            let Some(agrees) = own.and_then(|own| own.agrees_with(mark.digest)) else { continue };
+            self.compared = own;
+            if agrees {
+                self.has_agreed |= mark.index >= term_start;
+                continue;
+            }
+            // All digests are equal where they begin.
+            self.deviates |= self.has_agreed || mark.digest.since >= term_start;
+            if !std::mem::replace(&mut self.differs, true) {
+                state.replica_mismatch.suspect(mark.index, id);
+            }
+        }
+    }
+}
