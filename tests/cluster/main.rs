@@ -15,6 +15,7 @@ mod changes;
 mod clocks;
 mod damage;
 mod deadly;
+mod divergence;
 mod encryption;
 mod forming;
 mod gaps;

@@ -1,9 +1,10 @@
-//! Compares a database that is being restored with the content hashes in its backup: that of the
-//! base backup, and the verdicts of divergence checks in the log.
+//! Compares a database that is being restored with what its backup knows: the content hash of the
+//! base backup, the verdicts of divergence checks in the log, and the result digests of segments.
 
 use super::fingerprint::Fingerprint;
+use crate::db::digest::{Digest, Mark};
 use crate::db::{Fatal, HashSource, LogicalHash, Writer, build};
-use raft::Index;
+use raft::{Index, LogId};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
@@ -16,6 +17,11 @@ pub(crate) struct Checks {
     right_at: Index,
     /// The first mismatch after it.
     wrong_at: Option<Index>,
+    /// The cluster's digests after entries that are not compared yet.
+    expected: BTreeMap<Index, Digest>,
+    /// The last entry up to which the writes had the cluster's results, and the first mismatch.
+    results_right_at: Index,
+    results_wrong_at: Option<Index>,
     /// The first and last write that the cluster applied with another engine, and that engine.
     foreign: Option<(Index, Index, String)>,
 }
@@ -46,10 +52,37 @@ impl Checks {
             Some(hash) if hash == expected => {
                 self.matches += 1;
                 self.right_at = self.right_at.max(index);
-                self.wrong_at.take_if(|wrong_at| *wrong_at < index);
+                // A second verdict about the same index voids the first.
+                self.wrong_at.take_if(|wrong_at| *wrong_at <= index);
+                self.results_wrong_at.take_if(|wrong_at| *wrong_at <= index);
             }
             Some(_) => self.wrong_at = self.wrong_at.or(Some(index)),
         }
+    }
+
+    pub fn expect(&mut self, marks: &[Mark]) {
+        self.expected.extend(marks.iter().map(|mark| (mark.index, mark.digest)));
+    }
+
+    /// The restore has computed these digests.
+    pub fn compare_digests(&mut self, digests: impl Iterator<Item = (LogId, Digest)>) {
+        for (LogId { index, .. }, digest) in digests {
+            match self.expected.remove(&index).and_then(|it| it.agrees_with(digest)) {
+                Some(true) if self.results_wrong_at.is_none() => self.results_right_at = index,
+                Some(false) => self.results_wrong_at = self.results_wrong_at.or(Some(index)),
+                _ => {}
+            }
+        }
+    }
+
+    fn other_results(&self) -> Option<String> {
+        let (wrong_at, right_at) =
+            (self.results_wrong_at?, self.results_right_at.max(self.right_at));
+        Some(format!(
+            "Writes between entries {} and {wrong_at} had other results in this restore than in the cluster. The last \
+             state with the cluster's results is -to-index {right_at}.",
+            right_at.next()
+        ))
     }
 
     /// The cluster applied this write with another engine.
@@ -71,12 +104,18 @@ impl Checks {
                 right_at.next().max(*first)
             )
         });
-        checked.into_iter().chain(unchecked).collect()
+        // Another SQLite may count or draw differently, and still have the same content.
+        let warning = self.foreign.as_ref().and(self.other_results());
+        let warning = warning.map(|text| format!("Attention: {text}"));
+        checked.into_iter().chain(unchecked).chain(warning).collect()
     }
 
     /// Why the restored database is not the one that the cluster had.
     pub fn difference(&self) -> Option<String> {
-        let (wrong_at, right_at) = (self.wrong_at?, self.right_at);
+        let Some(wrong_at) = self.wrong_at else {
+            return self.other_results().filter(|_| self.foreign.is_none());
+        };
+        let right_at = self.right_at;
         let mut text =
             format!("At entry {wrong_at} the restored content differs from what the cluster had.");
         if let Some((_, _, engine)) = &self.foreign {
@@ -106,5 +145,24 @@ mod tests {
         checks.compare(Index(9), &[0; 32]);
         let text = checks.difference().unwrap();
         assert!(["entry 9", "sqlite 3.0", "-to-index 5"].iter().all(|it| text.contains(it)));
+    }
+
+    #[test]
+    fn other_results_fail_a_restore_unless_the_content_is_equal_or_sqlite_is_another() {
+        let digest = |value| Digest { since: Index(1), value };
+        let id = |index| LogId { index: Index(index), term: raft::Term(1) };
+        let mut checks = Checks::from_base(Index(3));
+        checks.expect(&[5, 8, 9].map(|at| Mark { index: Index(at), digest: digest(at) }));
+        checks.compare_digests((4..=7).map(|at| (id(at), digest(at))));
+        assert_eq!(checks.difference(), None);
+        checks.compare_digests([(id(8), digest(0)), (id(9), digest(9))].into_iter());
+        let text = checks.difference().unwrap();
+        assert!(text.contains("entries 6 and 8") && text.ends_with("-to-index 5."), "{text}");
+        checks.note_foreign(Index(7), "sqlite 3.0");
+        assert_eq!(checks.difference(), None);
+        assert_eq!(checks.summary().last(), Some(&format!("Attention: {text}")));
+        checks.computed.insert(Index(10), [1; 32]);
+        checks.compare(Index(10), &[1; 32]);
+        assert_eq!(checks.summary(), ["Content hashes that match: 1, the last at entry 10."]);
     }
 }

@@ -64,6 +64,7 @@ pub(crate) fn run(
         progress(object.len() as u64);
         let segment = Segment::open(&segment.name, object)?;
         applying.decided(segment.head.cancelled.iter().copied());
+        replay.checks.expect(&segment.head.digests);
         replay.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;
         if replay.apply(&segment, moment, &hashes)? {
             break;
@@ -193,7 +194,9 @@ impl Replay {
         if is_skipped {
             self.flush()?;
             let command = Command::decode(&entry.payload).ok();
-            return self.database.skip(entry.id, command.as_ref()).map(drop).map_err(fatal);
+            self.database.skip(entry.id, command.as_ref()).map_err(fatal)?;
+            self.checks.compare_digests(self.database.digests());
+            return Ok(());
         }
         let item = Item::decode(entry).map_err(|error| {
             RestoreError::Failed(format!("log entry {} cannot be read: {error}. Restore with the release that made the backup, or a later one", entry.id))
@@ -224,6 +227,7 @@ impl Replay {
         let batch = std::mem::take(&mut self.batch);
         if !batch.is_empty() {
             self.database.apply_batch(&batch).map_err(fatal)?;
+            self.checks.compare_digests(self.database.digests());
             self.database.tidy_up(false).map_err(fatal)?;
         }
         Ok(())

@@ -14,6 +14,7 @@ use super::fingerprint::Fingerprint;
 use super::name::{EntryHash, SegmentName, kind_byte};
 use crate::backup::schedule::CLOCK_SET_US;
 use crate::command::{Decision, Ending, StatementId, codec};
+use crate::db::digest::Mark;
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
@@ -37,6 +38,8 @@ pub struct Head {
     pub skipped: Vec<LogId>,
     /// The statements that were cancelled. The decisions themselves may be in later segments.
     pub(crate) cancelled: Vec<Decision>,
+    /// The result digests that the cluster had after some of the entries.
+    pub(crate) digests: Vec<Mark>,
     /// See `history::writer`.
     pub writer: Option<String>,
 }
@@ -81,6 +84,7 @@ impl Builder {
             "rules": head.fingerprint.to_json(),
             "skipped": Value::Array(ids(&head.skipped)),
             "cancelled": Value::Array(head.cancelled.iter().map(cancelled).collect()),
+            "digests": Mark::to_json(&head.digests),
             "writer": head.writer,
         });
         let mut object = (line.to_string() + "\n").into_bytes();
@@ -171,6 +175,7 @@ fn parse_head(head: &Value) -> Option<Head> {
         fingerprint: Fingerprint::from_json(head.get("rules")?)?,
         skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
         cancelled,
+        digests: head.get("digests").map_or(Some(Vec::new()), Mark::from_json)?,
         writer: head["writer"].as_str().map(str::to_owned),
     })
 }
@@ -265,6 +270,7 @@ mod tests {
             fingerprint,
             skipped,
             cancelled: Vec::new(),
+            digests: Vec::new(),
             writer: None,
         };
         (name, builder.finish(&head).expect("memory"))

@@ -184,6 +184,7 @@ fn send(
     let skipped = replica.database.skipped().expect("it can be read");
     let head = Head {
         cancelled: Vec::new(),
+        digests: Vec::new(),
         name: name.clone(),
         before_hash: earlier.map(EntryHash::of),
         fingerprint: fingerprint(),

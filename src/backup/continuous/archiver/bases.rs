@@ -98,8 +98,12 @@ impl Archiver {
         let now = Instant::now();
         let restore_test = known.untested.clone().filter(|_| now >= known.next_restore_test);
         let fingerprint = self.history.now().digest();
-        let usable =
-            known.bases.last().filter(|base| !known.is_broken && base.rules == fingerprint);
+        let last_repair = &self.node.shared().last_repair;
+        let usable = known.bases.last().filter(|base| {
+            !known.is_broken
+                && base.rules == fingerprint
+                && !last_repair.outdates(base.applied.index)
+        });
         let is_due =
             usable.is_none_or(|base| restore_test.is_none() && self.is_outdated(base, known));
         if is_due && now >= known.next_base {

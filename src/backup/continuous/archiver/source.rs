@@ -132,6 +132,7 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
         fingerprint: fingerprint.clone(),
         skipped: skipped.into_iter().filter(is_here).collect(),
         cancelled,
+        digests: node.shared().digests.within(LogRange { first, last: last.index }),
         writer: Some(writer.clone()),
     };
     Ok(Some(Made::new(&head.name, builder.bytes, builder.finish(&head)?)))
