@@ -110,8 +110,7 @@ pub(crate) fn scan_closed(database: &Path) -> io::Result<Vec<u32>> {
         let (sum, offset) = (table.get(*page), u64::from(page - 1) * content.len() as u64);
         let is_checked = sum != UNKNOWN && offset != LOCK_OFFSET && !in_wal.contains(page);
         is_checked
-            && (file.read_exact_at(&mut content, offset).is_err()
-                || sum_of(*page, crc32c::crc32c(&content)) != sum)
+            && (file.read_exact_at(&mut content, offset).is_err() || sum_of(*page, &content) != sum)
     };
     Ok((1..=pages.unwrap_or(table.sums.len() as u32)).filter(is_damaged).collect())
 }
@@ -162,7 +161,7 @@ pub(super) fn compute(database: &Path) -> io::Result<()> {
     let mut table = Table { page_bytes, is_complete: true, ..Table::default() };
     for page in 1..=pages {
         input.read_exact(&mut content)?;
-        table.sums.push(sum_of(page, crc32c::crc32c(&content)));
+        table.sums.push(sum_of(page, &content));
     }
     let record = table.full_record(wal_file::new_salt());
     side_file::write(&Paths::of(database).side, None, &[record]).map(drop)

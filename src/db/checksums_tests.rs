@@ -306,6 +306,148 @@ fn readers_beside_writes_squashes_and_checkpoints_find_nothing() {
     assert!(!has_unknown(&path) && damaged_pages(&path).is_empty() && found(&path).is_empty());
 }
 
+/// In place, because closing the file would release this process's locks, and truncating it would
+/// end the process.
+fn overwrite_index(path: &Path, bytes: &[u8]) {
+    let mut dd = std::process::Command::new("dd");
+    let source = with_suffix(path, "-damage");
+    fs::write(&source, bytes).unwrap();
+    dd.arg(format!("if={}", source.display())).arg(format!("of={}-shm", path.display()));
+    assert!(dd.arg("conv=notrunc").output().unwrap().status.success());
+}
+
+fn index_bytes(path: &Path) -> Vec<u8> {
+    std::process::Command::new("cat").arg(with_suffix(path, "-shm")).output().unwrap().stdout
+}
+
+#[test]
+fn a_stale_index_is_rebuilt_before_anybody_uses_it() {
+    for restart in ["SELECT 1", "PRAGMA wal_checkpoint", "PRAGMA wal_checkpoint(TRUNCATE)"] {
+        for (is_read_first, earlier_changes) in [(true, 0), (true, 3), (false, 3)] {
+            let (mut node, seed) = (filled(), &mut 1);
+            let path = node.scratch.file();
+            (0..earlier_changes).for_each(|_| change(&mut node, seed));
+            // It still has the pages of that moment in its cache.
+            let reader = Connection::open(&path, Access::ReadOnly, Some(checking_vfs())).unwrap();
+            let read = || reader.query_texts("SELECT v FROM t WHERE id = 0").unwrap();
+            assert_ne!(read(), ["new"]);
+            let earlier = index_bytes(&path);
+            outside(&path).execute(restart).unwrap();
+            node.execute(&["UPDATE t SET v = 'new' WHERE id = 0"]);
+            outside(&path).execute(restart).unwrap();
+            overwrite_index(&path, &earlier[..4096]);
+            if !is_read_first {
+                node.execute(&["UPDATE t SET k = v WHERE id = 0"]);
+                assert_eq!(node.integer("SELECT k = 'new' FROM t WHERE id = 0"), 1);
+            }
+            assert_eq!(read(), ["new"], "{restart}");
+            assert!(found(&path).is_empty());
+        }
+    }
+}
+
+/// Whoever comes first after the damage may fail. Nothing is lost, and no page is blamed.
+#[test]
+fn seeded_damage_to_the_index_never_gives_a_wrong_value() {
+    let (start, mut failures) = (image(&stopped(filled()).file()), 0);
+    for case in seeds(100) {
+        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let path = node.scratch.file();
+        (0..4).for_each(|_| change(&mut node, seed));
+        let earlier = index_bytes(&path);
+        if below(seed, 2) == 0 {
+            node.writer.checkpoint().unwrap();
+        }
+        (0..4).for_each(|_| change(&mut node, seed));
+        let (right, mut bytes) = (content(&path), index_bytes(&path));
+        let frames = bytes[16..20].to_vec();
+        match case % 5 {
+            // The count of checkpointed frames, and the page of a frame.
+            0 => bytes[96..100].copy_from_slice(&frames),
+            1 => bytes[136 + 4 * below(seed, frames[0].max(frames[3]).into())] ^= 1,
+            // The hash table, and any block.
+            2 => bytes[16_384..].copy_from_slice(&earlier[16_384..]),
+            3 => bytes[16_384 + 4096 * below(seed, 4)..][..4096].fill(0),
+            _ => damage(&mut bytes, &earlier, below(seed, 4) as u64, seed),
+        }
+        overwrite_index(&path, &bytes);
+        let failure = match case / 5 % 4 {
+            0 => content(&path).map(|read| assert!(Ok(read) == right, "case {case}")).err(),
+            1 => {
+                let writer = Connection::open(&path, Access::ReadWrite, Some(checking_vfs()));
+                writer
+                    .unwrap()
+                    .execute("UPDATE t SET v = v || 'x'; UPDATE t SET v = rtrim(v, 'x')")
+                    .err()
+            }
+            2 => node
+                .writer
+                .checkpoint()
+                .err()
+                .map(|it| SqliteError::from_code(it.sqlite_code.unwrap())),
+            _ => {
+                node = node.restart();
+                None
+            }
+        };
+        failures += usize::from(failure.is_some());
+        assert!(failure.is_none_or(|it| it.code != code::SQLITE_IOERR_DATA), "case {case}");
+        assert!(content(&path).or_else(|_| content(&path)) == right, "case {case}");
+        let _node = node.restart();
+        assert!(content(&path) == right && !has_unknown(&path), "case {case}");
+        assert!(found(&path).is_empty(), "case {case}");
+    }
+    assert!(failures > 0);
+}
+
+/// SQLite itself discards the index only if no other program has the database open.
+#[test]
+fn a_start_does_not_use_the_index_that_it_finds() {
+    let start = image(&stopped(filled()).file());
+    for case in seeds(20) {
+        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let (path, kind) = (node.scratch.file(), case % 5);
+        change(&mut node, seed);
+        let earlier = index_bytes(&path);
+        (0..4).for_each(|_| change(&mut node, seed));
+        let (right, mut bytes) = (content(&path), index_bytes(&path));
+        let killed = directory(&image(&path));
+        let path = killed.file();
+        match kind {
+            2 => bytes[..4096].copy_from_slice(&earlier[..4096]),
+            _ => damage(&mut bytes, &earlier, kind, seed),
+        }
+        let other = (case / 5 % 2 == 1).then(|| outside(&path));
+        other.iter().for_each(|other| other.execute(OUTSIDE[0]).unwrap());
+        overwrite_index(&path, &bytes);
+        let _node = Node::in_scratch(killed);
+        assert!(content(&path) == right && !has_unknown(&path), "case {case}");
+        assert!(found(&path).is_empty(), "case {case}");
+    }
+}
+
+#[test]
+fn a_rebuilt_index_that_lacks_commits_is_not_used() {
+    let mut node = filled();
+    let path = node.scratch.file();
+    node.execute(&["UPDATE t SET v = 'fresh' WHERE id = 150"]);
+    flip(&with_suffix(&path, "-wal"), "fresh");
+    overwrite_index(&path, &[0; 4096]);
+    assert_eq!(content(&path).unwrap_err().primary(), code::SQLITE_IOERR);
+}
+
+#[test]
+fn frames_that_were_rolled_back_do_not_count() {
+    let node = filled();
+    let (path, right) = (node.scratch.file(), content(&node.scratch.file()));
+    let writer = Connection::open(&path, Access::ReadWrite, Some(checking_vfs())).unwrap();
+    let undone = "SAVEPOINT s; UPDATE t SET v = v || v; UPDATE t SET v = 1; ROLLBACK TO s";
+    let kept = "UPDATE t SET v = v || 'x'; UPDATE t SET v = rtrim(v, 'x')";
+    let sql = format!("PRAGMA cache_size = 2; BEGIN; {undone}; {kept}; {undone}; {kept}; COMMIT");
+    writer.execute(&sql).unwrap();
+    assert!(content(&path) == right && found(&path).is_empty());
+}
+
 #[test]
 fn the_side_file_is_compacted() {
     let (mut node, seed) = (filled(), &mut 1);

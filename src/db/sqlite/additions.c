@@ -42,6 +42,16 @@ int ferrolite_read_page(sqlite3 *db, u32 number, void *out, size_t bytes) {
     return rc;
 }
 
+// The pager that has given this name to xOpen, found as in sqlite3_database_file_object().
+Pager *ferrolite_pager_of(const char *name) {
+    return *(Pager **)(databaseName(name) - 4 - sizeof(Pager *));
+}
+
+// The connection's own copy of the header of the WAL's index, which describes its snapshot.
+const WalIndexHdr *ferrolite_wal_header(Pager *pager) {
+    return pager->pWal ? &pager->pWal->hdr : 0;
+}
+
 // The counterpart of sqlite3_set_last_insert_rowid(). It leaves total_changes() as it is.
 void ferrolite_set_changes(sqlite3 *db, sqlite3_int64 changes) {
     db->nChange = changes;

@@ -7,13 +7,13 @@
 //! form a chain, as after a power cut.
 
 use super::error::checked;
+use super::sums::Sums;
 use super::sums::vfs::handle;
 use super::vfs::written;
 use super::wal_index::{Header, Index, checksum};
 use super::{Connection, SqliteError};
 use crate::sys::machine::writeback::PORTION_BYTES;
 use rusqlite::ffi;
-use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::marker::PhantomData;
 
@@ -30,7 +30,7 @@ const READER_LOCKS: (c_int, c_int) = (4, 4);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WalPosition {
     /// It changes when the WAL starts again from its beginning.
-    salt: [u32; 2],
+    salt: [u8; 8],
     pub frames: u32,
 }
 
@@ -39,6 +39,7 @@ pub(crate) struct Wal<'a> {
     database: *mut ffi::sqlite3_file,
     file: *mut ffi::sqlite3_file,
     index: Index<'a>,
+    sums: &'a Sums,
     header: Header,
     _connection: PhantomData<&'a Connection>,
 }
@@ -48,8 +49,8 @@ pub(crate) struct Tail {
     /// The frames before them.
     after: u32,
     pub frames: u32,
-    /// For each page, its newest frame.
-    newest: BTreeMap<u32, u32>,
+    /// The newest frame of each page, the page, and its sum.
+    newest: Vec<(u32, u32, u32)>,
 }
 
 impl Tail {
@@ -62,7 +63,8 @@ impl Tail {
 /// A tail as one commit, in memory.
 pub(crate) struct Squashed {
     after: u32,
-    pages: Vec<u32>,
+    /// The page of each frame, and its sum.
+    frames: Vec<(u32, u32)>,
     bytes: Vec<u8>,
     header: Header,
 }
@@ -74,10 +76,11 @@ impl<'a> Wal<'a> {
         assert!(!connection.has_snapshot(), "the WAL is changed between transactions");
         let database = connection.file(ffi::SQLITE_FCNTL_FILE_POINTER)?;
         let file = connection.file(ffi::SQLITE_FCNTL_JOURNAL_POINTER)?;
-        // SAFETY: a journal that is open between transactions is a WAL, and it stays open.
-        let index = unsafe { Index::of(database) };
-        let header = index.header()?;
-        Some(Wal { database, file, index, header, _connection: PhantomData })
+        // SAFETY: our VFS has opened the file, and only this thread uses it.
+        let handle = unsafe { handle(database) };
+        let index = handle.index()?;
+        let header = index.header().filter(|_| handle.is_index_sound())?;
+        Some(Wal { database, file, index, sums: &handle.sums, header, _connection: PhantomData })
     }
 
     pub fn end(&self) -> WalPosition {
@@ -98,12 +101,9 @@ impl<'a> Wal<'a> {
         let kept = if kept.salt == self.header.salt() { kept.frames } else { 0 };
         let (after, last) = (kept.max(self.index.checkpointed()), self.header.frames());
         let frames = last.checked_sub(after).filter(|frames| (1..=frames_max).contains(frames))?;
-        let mut newest = BTreeMap::new();
-        for frame in after + 1..=last {
-            newest.insert(self.index.page_of(frame)?, frame);
-        }
+        let mut newest = self.sums.tail(self.header, after)?;
         // The database may have shrunk.
-        newest.retain(|page, _| *page <= self.header.database_pages());
+        newest.retain(|(_, page, _)| *page <= self.header.database_pages());
         (!newest.is_empty()).then_some(Tail { after, frames, newest })
     }
 
@@ -129,7 +129,7 @@ impl<'a> Wal<'a> {
         let mut sum = [0, 1].map(|at| u32::from_be_bytes(before.as_chunks().0[at]));
         let mut bytes = vec![0; tail.newest.len() * self.frame_bytes()];
         let frames = bytes.chunks_exact_mut(self.frame_bytes()).zip(&tail.newest);
-        for (number, (frame, (page, from))) in (1..).zip(frames) {
+        for (number, (frame, (from, page, _))) in (1..).zip(frames) {
             self.read(frame, self.offset(*from))?;
             if frame[..4] != page.to_be_bytes() {
                 return Err(SqliteError::from_code(ffi::SQLITE_CORRUPT));
@@ -140,8 +140,8 @@ impl<'a> Wal<'a> {
             frame[16..FRAME_HEADER_BYTES].copy_from_slice(sum.map(u32::to_be_bytes).as_flattened());
         }
         let header = self.header.with_end(tail.after + tail.pages(), sum);
-        let pages = tail.newest.keys().copied().collect();
-        Ok(Squashed { after: tail.after, pages, bytes, header })
+        let frames = tail.newest.iter().map(|(_, page, sum)| (*page, *sum)).collect();
+        Ok(Squashed { after: tail.after, frames, bytes, header })
     }
 
     /// Replaces the tail with it. False: somebody reads or checkpoints the WAL, and nothing
@@ -160,30 +160,18 @@ impl<'a> Wal<'a> {
         if is_free {
             // If this process ends now, the next reader rebuilds the index from the file.
             self.index.invalidate();
-            let mut offset = self.offset(squashed.after + 1);
-            for part in squashed.bytes.chunks(PORTION_BYTES as usize) {
-                self.write(part, offset)?;
-                offset += part.len() as u64;
-            }
-            self.note_sums(squashed);
-            self.index.replace(squashed.after, &squashed.pages, squashed.header);
+            self.sums.replace_tail(squashed.after, &squashed.frames, squashed.header, || {
+                let offsets = (self.offset(squashed.after + 1)..).step_by(PORTION_BYTES as usize);
+                let mut parts = squashed.bytes.chunks(PORTION_BYTES as usize).zip(offsets);
+                parts.try_for_each(|(part, offset)| self.write(part, offset))
+            })?;
+            let pages = squashed.frames.iter().map(|(page, _)| *page);
+            self.index.replace(squashed.after, pages, squashed.header);
             self.header = squashed.header;
             self.lock(READER_LOCKS, ffi::SQLITE_SHM_UNLOCK);
         }
         self.lock(WRITER_LOCKS, ffi::SQLITE_SHM_UNLOCK);
         Ok(is_free)
-    }
-
-    /// The VFS does not take apart writes of many frames.
-    fn note_sums(&self, squashed: &Squashed) {
-        // SAFETY: our VFS has opened the file, and only this thread uses it.
-        let sums = &unsafe { handle(self.file) }.sums;
-        for (number, frame) in (squashed.after + 1..).zip(squashed.bytes.chunks(self.frame_bytes()))
-        {
-            let (header, page) = frame.split_at(FRAME_HEADER_BYTES);
-            sums.wrote(self.offset(number), header);
-            sums.wrote(self.offset(number) + FRAME_HEADER_BYTES as u64, page);
-        }
     }
 
     /// What is in the WAL now may go to the disk. The next `bytes` bytes should not yet, because

@@ -3,7 +3,6 @@
 
 use rusqlite::ffi;
 use std::ffi::c_int;
-use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering::Relaxed, Ordering::SeqCst, fence};
 
 const VERSION: u32 = 3_007_000;
@@ -21,7 +20,7 @@ const FIXED_WORDS: u32 = 34;
 const MARK_UNUSED: u32 = u32::MAX;
 
 #[repr(C)]
-struct Block {
+pub(super) struct Block {
     /// The page of each frame.
     words: [AtomicU32; BLOCK_WORDS as usize],
     /// A hash table with linear probing: from a page to its frames in this block, counted from 1.
@@ -39,6 +38,7 @@ pub(super) fn checksum(before: [u32; 2], bytes: &[u8]) -> [u32; 2] {
 /// Version, unused, number of changes, flags and page size, frames, pages of the database; then two
 /// words each for the checksum of the last frame, the salt, and the checksum of the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(transparent)]
 pub(super) struct Header([u32; HEADER_WORDS]);
 
 impl Header {
@@ -58,8 +58,9 @@ impl Header {
         self.0[5]
     }
 
-    pub fn salt(&self) -> [u32; 2] {
-        [self.0[8], self.0[9]]
+    /// As the WAL stores it.
+    pub fn salt(&self) -> [u8; 8] {
+        [self.0[8], self.0[9]].map(u32::to_ne_bytes).as_flattened().as_chunks().0[0]
     }
 
     /// Whether nothing was committed between the two. The WAL may have started again.
@@ -73,9 +74,14 @@ impl Header {
 
     /// The header of the same database in a WAL of this many frames.
     pub fn with_end(mut self, frames: u32, last_checksum: [u32; 2]) -> Header {
-        self.0[2] = self.0[2].wrapping_add(1);
         self.0[4] = frames;
         [self.0[6], self.0[7]] = last_checksum;
+        self.after(&self)
+    }
+
+    /// The same, counted as the next change after `other`.
+    pub fn after(mut self, other: &Header) -> Header {
+        self.0[2] = other.0[2].wrapping_add(1);
         [self.0[10], self.0[11]] = self.own_checksum();
         self
     }
@@ -94,7 +100,7 @@ impl Header {
 
 pub(super) struct Index<'a> {
     database: *mut ffi::sqlite3_file,
-    _mapped: PhantomData<&'a Block>,
+    first: &'a Block,
 }
 
 /// The block of a frame, and its word there.
@@ -105,12 +111,16 @@ fn position(frame: u32) -> (u32, usize) {
 
 impl<'a> Index<'a> {
     /// # Safety
-    /// `database` is the file of a connection that has a WAL open, and stays so for `'a`.
-    pub unsafe fn of(database: *mut ffi::sqlite3_file) -> Index<'a> {
-        Index { database, _mapped: PhantomData }
+    /// `database` is the file of a connection that has mapped `first`, and keeps it for `'a`.
+    pub unsafe fn of(database: *mut ffi::sqlite3_file, first: *const Block) -> Index<'a> {
+        // SAFETY: see above, and `block`.
+        Index { database, first: unsafe { &*first } }
     }
 
     fn block(&self, number: u32) -> Option<&'a Block> {
+        if number == 0 {
+            return Some(self.first);
+        }
         let mut memory = std::ptr::null_mut();
         // SAFETY: see `of`. SQLite maps whole blocks at page boundaries, and keeps them until the
         // connection closes. Other threads and processes use them too, so all fields are atomic.
@@ -128,24 +138,26 @@ impl<'a> Index<'a> {
 
     /// `None`: it is damaged, or of another version.
     pub fn header(&self) -> Option<Header> {
-        let words = &self.block(0)?.words;
-        let header = Header(std::array::from_fn(|at| words[at].load(Relaxed)));
-        header.is_known().then_some(header)
+        Some(self.unchecked_header()).filter(Header::is_known)
+    }
+
+    pub fn has(&self, header: &Header) -> bool {
+        self.unchecked_header() == *header
+    }
+
+    fn unchecked_header(&self) -> Header {
+        Header(std::array::from_fn(|at| self.first.words[at].load(Relaxed)))
     }
 
     /// The last frame that a checkpoint has copied into the database file, or was about to.
     pub fn checkpointed(&self) -> u32 {
-        let words = &self.mapped(0).words;
+        let words = &self.first.words;
         words[BACKFILLED].load(Relaxed).max(words[BACKFILL_ATTEMPTED].load(Relaxed))
     }
 
-    /// The salt as the WAL stores it, and the last frame that is in the database file. A restart
-    /// changes the salt first, so an old salt never comes with the count of the new one.
-    pub fn progress(&self) -> ([u8; 8], u32) {
-        let words = &self.mapped(0).words;
-        let frames = words[BACKFILLED].load(SeqCst);
-        let salt = [8, 9].map(|at| words[at].load(SeqCst).to_ne_bytes());
-        (salt.as_flattened().as_chunks().0[0], frames)
+    /// The last frame that is in the database file.
+    pub fn backfilled(&self) -> u32 {
+        self.first.words[BACKFILLED].load(SeqCst)
     }
 
     pub fn page_of(&self, frame: u32) -> Option<u32> {
@@ -153,15 +165,16 @@ impl<'a> Index<'a> {
         Some(self.block(block)?.words[word].load(Relaxed))
     }
 
-    /// Makes the two copies of the header differ. Needs the locks of writers and readers.
+    /// Makes the two copies of the header differ, so that SQLite rebuilds the index. Needs the
+    /// write lock.
     pub fn invalidate(&self) {
-        self.mapped(0).words[0].store(0, Relaxed);
+        self.first.words[0].store(0, Relaxed);
         fence(SeqCst);
     }
 
     /// From now on, frames with these pages follow the frame `after`. There were at least as many.
     /// Needs the locks of writers and readers.
-    pub fn replace(&self, after: u32, pages: &[u32], header: Header) {
+    pub fn replace(&self, after: u32, pages: impl Iterator<Item = u32>, header: Header) {
         for (frame, page) in (after + 1..).zip(pages) {
             let (number, word) = position(frame);
             let block = self.mapped(number);
@@ -172,16 +185,22 @@ impl<'a> Index<'a> {
                 let stale = block.slots.iter().filter(|slot| slot.load(Relaxed) > kept);
                 stale.for_each(|slot| slot.store(0, Relaxed));
             }
-            block.words[word].store(*page, Relaxed);
-            let start = (*page as usize).wrapping_mul(HASH_FACTOR) % HASH_SLOTS;
+            block.words[word].store(page, Relaxed);
+            let start = (page as usize).wrapping_mul(HASH_FACTOR) % HASH_SLOTS;
             let mut probed = block.slots[start..].iter().chain(&block.slots[..start]);
             let free = probed.find(|slot| slot.load(Relaxed) == 0);
             free.expect("there are twice as many slots as frames").store(kept + 1, Relaxed);
         }
-        let words = &self.mapped(0).words;
+        let words = &self.first.words;
         words[READ_MARKS].iter().for_each(|mark| mark.store(MARK_UNUSED, Relaxed));
         // A reader that may not write to the index needs one mark that it can use.
         words[READ_MARKS.start].store(header.frames(), Relaxed);
+        self.publish(header);
+    }
+
+    /// Needs the write lock.
+    pub fn publish(&self, header: Header) {
+        let words = &self.first.words;
         // Readers take the copies in the opposite order.
         for copy in [HEADER_WORDS, 0] {
             fence(SeqCst);

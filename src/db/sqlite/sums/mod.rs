@@ -8,15 +8,19 @@
 //!   that a power cut has torn.
 //! - With another salt or without a WAL, the sums are unknown, and reads learn them. Where SQLite
 //!   would remove or truncate the WAL, a header stays, so that they survive a stop.
-//! - While the database is open, the WAL's index shows the commits and checkpoints of others.
+//! - While the database is open, the WAL's index shows the commits and checkpoints of others. It
+//!   can be damaged too: see `review`.
 
+mod frames;
+mod review;
 pub(crate) mod side_file;
 mod state;
 pub(super) mod vfs;
 pub(crate) mod wal_file;
 
-use super::wal_index::Index;
+use super::wal_index::{Header, Index};
 use parking_lot::{Mutex, RwLock};
+use review::Trust;
 use side_file::UNKNOWN;
 use state::State;
 use std::cell::Cell;
@@ -25,8 +29,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use vfs::Handle;
 use wal_file::{FRAME_HEADER_BYTES, Salt, WalFile};
 
 /// Of the side file.
@@ -41,8 +46,16 @@ thread_local! {
     pub(crate) static LAST_DAMAGED: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
-/// The sum of a page whose content has this CRC32C.
-pub(crate) fn sum_of(page: u32, crc: u32) -> u32 {
+/// The checksum of a page. A page in the wrong place has another.
+pub(crate) fn sum_of(page: u32, content: &[u8]) -> u32 {
+    with_number(page, crc_of(content))
+}
+
+fn crc_of(content: &[u8]) -> u32 {
+    crc32c::crc32c(content)
+}
+
+fn with_number(page: u32, crc: u32) -> u32 {
     (crc ^ page).max(UNKNOWN + 1)
 }
 
@@ -73,20 +86,10 @@ impl Paths {
     }
 }
 
-/// What this process does with SQLite's write lock.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum WriteLock {
-    #[default]
-    Free,
-    Writing,
-    /// The index is being rebuilt from the WAL.
-    Recovering,
-}
-
 #[derive(Default)]
 struct Shared {
     state: State,
-    lock: WriteLock,
+    trust: Trust,
     /// Names this load of the state within the process.
     load: u64,
     /// Another process has committed while the database was open here.
@@ -101,29 +104,75 @@ struct Read {
     crc: u32,
     /// The page that the frame's header names, if that was read too.
     page: Option<u32>,
+    /// What the reading connection takes for the last commit, with the frames it has added since.
+    snapshot: Header,
 }
 
 impl Read {
     /// `None`: it is neither a page nor a frame.
-    fn of(is_wal: bool, offset: u64, bytes: &[u8]) -> Option<Read> {
+    fn of(is_wal: bool, offset: u64, bytes: &[u8], snapshot: Header) -> Option<Read> {
         let is_frame = is_wal && !bytes.len().is_power_of_two();
         let content = bytes.get(if is_frame { FRAME_HEADER_BYTES } else { 0 }..)?;
         (content.len() >= 512).then(|| {
             let page = is_frame.then(|| wal_file::word(bytes, 0));
-            Read { is_wal, offset, bytes: content.len(), crc: crc32c::crc32c(content), page }
+            Read { is_wal, offset, bytes: content.len(), crc: crc_of(content), page, snapshot }
         })
     }
 
     fn sum(&self, page: u32) -> u32 {
-        sum_of(self.page.unwrap_or(page), self.crc)
+        with_number(self.page.unwrap_or(page), self.crc)
+    }
+
+    fn judge(&self, state: &State, index: &Index<'_>) -> Finding {
+        match state.commit {
+            None => Finding::Accepted,
+            Some(_) if self.is_wal => self.judge_frame(state, index),
+            Some(_) => self.judge_page(state),
+        }
+    }
+
+    fn judge_frame(&self, state: &State, index: &Index<'_>) -> Finding {
+        let number = state.frame_at(self.offset).map_or(0, |(number, _)| number);
+        let Some(frame) = state.frames.get(number) else { return Finding::Misled };
+        // SQLite looks up pages in the index. Whole frames are read by their position.
+        let is_wanted = self.page.is_some()
+            || index.page_of(number) == Some(frame.page)
+                && state.frames.version(frame.page, state.end_of(&self.snapshot)).map(|it| it.0)
+                    == Some(number);
+        let is_known = frame.sum != UNKNOWN && self.bytes == state.table.page_bytes as usize;
+        match is_known && frame.sum != self.sum(frame.page) {
+            _ if !is_wanted => Finding::Misled,
+            true => Finding::Differs(frame.page),
+            false => Finding::Accepted,
+        }
+    }
+
+    fn judge_page(&self, state: &State) -> Finding {
+        let page = (self.offset / self.bytes as u64) as u32 + 1;
+        let (sum, end) = (self.sum(page), state.end_of(&self.snapshot));
+        let version = state.frames.version(page, end);
+        let expected = version.map_or_else(|| state.table.get(page), |(_, frame)| frame.sum);
+        let is_later = |(number, frame): (u32, &frames::Frame)| number > end && frame.sum == sum;
+        match version {
+            _ if expected == sum => Finding::Accepted,
+            // It should have come from the WAL, or a checkpoint has overtaken the snapshot.
+            Some((number, _)) if number > state.checkpointed => Finding::Misled,
+            _ if state.frames.versions(page).any(is_later) => Finding::Misled,
+            _ if expected != UNKNOWN => Finding::Differs(page),
+            Some(_) => Finding::Accepted,
+            None => Finding::Unknown(page),
+        }
     }
 }
 
+#[derive(PartialEq, Eq)]
 enum Finding {
     Accepted,
+    /// The page has no sum yet.
+    Unknown(u32),
     Differs(u32),
-    /// Another process is changing the index at this moment.
-    Undecided,
+    /// The index has led SQLite to another version of the page, or to another page.
+    Misled,
 }
 
 /// The checksums of an open database.
@@ -203,87 +252,83 @@ impl Sums {
         }
     }
 
-    /// A process that only reads beside one that writes would have to read all that it writes.
-    fn verifies(&self, shared: &Shared) -> bool {
-        !shared.has_other_writer || self.has_writer.load(Relaxed)
-    }
-
-    fn load(&self, shared: &mut Shared, index: &Index<'_>, is_recovered: bool) {
-        static LOADS: AtomicU64 = AtomicU64::new(1);
-        let state = self.verifies(shared).then(|| State::load(&self.paths, index, is_recovered));
-        shared.state = state.flatten().unwrap_or_default();
-        shared.load = LOADS.fetch_add(1, Relaxed);
-    }
-
-    /// Accounts for what other processes have done. False: the index cannot be read now.
-    fn catch_up(&self, shared: &mut Shared, index: &Index<'_>) -> bool {
-        let known = shared.state.commit;
-        if shared.lock != WriteLock::Writing {
-            let Some(header) = index.header() else { return false };
-            if !known.is_some_and(|known| known.is_same_commit(&header)) {
-                shared.has_other_writer |= known.is_some();
-                if !self.verifies(shared)
-                    || shared.state.extend(&self.paths, index, header).is_none()
-                {
-                    self.load(shared, index, false);
-                }
-            }
+    fn end_write(&self, database: &Handle, index: &Index<'_>) {
+        let mut shared = self.shared.write();
+        // Also while the index is in doubt, so that its rebuild must reach this commit.
+        if !index.header().is_some_and(|header| shared.state.adopt(header)) {
+            self.catch_up(&mut shared, database, index);
         }
-        shared.state.follow_checkpoints(index);
-        true
+        shared.state.end_write();
     }
 
-    fn refresh(&self, index: &Index<'_>) {
-        self.catch_up(&mut self.shared.write(), index);
-    }
-
-    fn begin_write(&self, index: &Index<'_>) {
+    /// Notes a write to the WAL. False: the index has misled SQLite, and it must not be done.
+    fn admit_write(&self, offset: u64, bytes: &[u8], database: &Handle) -> bool {
         let mut shared = self.shared.write();
-        let is_known = self.catch_up(&mut shared, index) && shared.state.commit.is_some();
-        shared.lock = if is_known { WriteLock::Writing } else { WriteLock::Recovering };
+        let state = &mut shared.state;
+        let Some((number, within)) = state.frame_at(offset) else { return true };
+        // A transaction overwrites its own frames, which it looks up in the index.
+        let is_wanted = |frame: &frames::Frame| {
+            database.snapshot().is_none_or(|snapshot| number > snapshot.frames())
+                || database.index().is_none_or(|index| index.page_of(number) == Some(frame.page))
+        };
+        let is_admitted =
+            number > state.committed && state.frames.get(number).is_none_or(is_wanted);
+        match is_admitted {
+            true => state.write(number, within, bytes),
+            false => self.doubt(&mut shared),
+        }
+        is_admitted
     }
 
-    fn begin_recovery(&self) {
-        self.shared.write().lock = WriteLock::Recovering;
-    }
-
-    fn end_write(&self, index: &Index<'_>) {
-        let mut shared = self.shared.write();
-        match (std::mem::take(&mut shared.lock), index.header()) {
-            (WriteLock::Writing, Some(header)) => {
-                shared.state.end_write(header, index.progress().0)
-            }
-            (lock, _) => self.load(&mut shared, index, lock == WriteLock::Recovering),
+    /// A checkpoint has written what it has read at this offset of the WAL to the database file.
+    fn note_copy(&self, from: u64, page: u32) {
+        let state = &mut self.shared.write().state;
+        let frame = state.frame_at(from).and_then(|(number, _)| state.frames.get_mut(number));
+        if let Some(frame) = frame {
+            frame.is_copied |= frame.page == page;
         }
     }
 
-    /// See [`State::wrote`].
-    pub(super) fn wrote(&self, offset: u64, bytes: &[u8]) {
-        self.shared.write().state.wrote(offset, bytes);
+    /// The newest frame and the sum of each page that has changed after the frame `after`. `None`:
+    /// the record does not end with this header, or a checkpoint has come further.
+    pub(super) fn tail(&self, header: Header, after: u32) -> Option<Vec<(u32, u32, u32)>> {
+        let state = &self.shared.read().state;
+        let changed = state.frames.changed(after, state.committed);
+        (state.commit == Some(header) && state.checkpointed <= after)
+            .then(|| changed.map(|(number, frame)| (number, frame.page, frame.sum)).collect())
+    }
+
+    /// `write` overwrites the commits after the frame `after` with one that has these pages and sums.
+    pub(super) fn replace_tail<E>(
+        &self,
+        after: u32,
+        frames: &[(u32, u32)],
+        header: Header,
+        write: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut shared = self.shared.write();
+        shared.state.committed = after;
+        shared.state.end_write();
+        drop(shared);
+        write()?;
+        self.shared.write().state.replace_tail(after, frames, header);
+        Ok(())
     }
 
     /// The caller has a lock of SQLite under which nobody may change what it has read.
-    fn judge(&self, read: &Read, index: &Index<'_>) -> Finding {
-        let expected =
-            |shared: &Shared| shared.state.expected(read.is_wal, read.offset, read.bytes);
-        if expected(&self.shared.read()).is_some_and(|it| it.sum == read.sum(it.page)) {
+    fn judge(&self, read: &Read, database: &Handle, index: &Index<'_>) -> Finding {
+        if read.judge(&self.shared.read().state, index) == Finding::Accepted {
             return Finding::Accepted;
         }
         let mut shared = self.shared.write();
-        let is_current = self.catch_up(&mut shared, index);
-        match expected(&shared) {
-            None => Finding::Accepted,
-            Some(_) if !is_current => Finding::Undecided,
-            Some(it) if it.sum == UNKNOWN => {
-                shared.state.learn(it.page, read.sum(it.page), read.bytes);
-                Finding::Accepted
-            }
-            Some(it) if it.sum == read.sum(it.page) => Finding::Accepted,
-            Some(it) if !read.is_wal && shared.state.is_pending(it.page, read.sum(it.page)) => {
-                Finding::Accepted
-            }
-            Some(it) => Finding::Differs(it.page),
+        let is_current = self.catch_up(&mut shared, database, index) != Trust::Changing;
+        let finding = read.judge(&shared.state, index);
+        match finding {
+            Finding::Unknown(page) => shared.state.learn(page, read.sum(page), read.bytes),
+            Finding::Misled if is_current => self.doubt(&mut shared),
+            _ => {}
         }
+        finding
     }
 
     fn note_damage(&self, page: u32, is_wal: bool) {

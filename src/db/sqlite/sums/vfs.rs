@@ -2,9 +2,10 @@
 //!
 //! It acts only on connections that share the index of a WAL.
 
+use super::review::Trust;
 use super::{Finding, Read, Sums, wal_file};
 use crate::db::sqlite::vfs::{Default, register_changed};
-use crate::db::sqlite::wal_index::Index;
+use crate::db::sqlite::wal_index::{Block, Header, Index};
 use crate::db::sqlite::writeback::descriptor;
 use parking_lot::Mutex;
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods};
@@ -16,7 +17,6 @@ use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use std::{ptr, slice};
 
 const NAME: &CStr = c"ferrolite-checksums";
@@ -24,9 +24,9 @@ const NAME: &CStr = c"ferrolite-checksums";
 const WRITE_LOCK: c_int = 0;
 const CHECKPOINT_LOCK: c_int = 1;
 const RECOVERY_LOCK: c_int = 2;
-/// How often a read is repeated while another process changes the index, and the pause.
-const ATTEMPTS_MAX: u32 = 1000;
-const PAUSE: Duration = Duration::from_millis(1);
+const FIRST_READ_LOCK: c_int = 3;
+/// For what the index has misled. It is no verdict on a page.
+const BAD_INDEX: c_int = ffi::SQLITE_IOERR_SHMMAP;
 const HAS_IT: &str = "the default VFS has this method";
 
 static DEFAULT: OnceLock<Default> = OnceLock::new();
@@ -55,18 +55,62 @@ pub(in crate::db::sqlite) struct Handle {
     database: *mut sqlite3_file,
     descriptor: Option<c_int>,
     is_wal: bool,
-    has_index: Cell<bool>,
+    pager: *mut c_void,
+    /// The first block of the index, once it is mapped.
+    mapped: Cell<*const Block>,
+    has_write_lock: Cell<bool>,
+    /// The offset of the last read from the WAL. A checkpoint writes that page next.
+    last_frame: Cell<u64>,
     /// SQLite reads frames to find out which are valid.
     is_recovering: Cell<bool>,
-    /// Since the write transaction began. It must not commit, even if SQLite has passed over the
+    /// Of a read since the write transaction began. It must not commit, even if SQLite has passed over the
     /// error, as it does for statistics and in `integrity_check`.
-    has_met_damage: Cell<bool>,
+    failure: Cell<Option<c_int>>,
 }
 
 impl Handle {
-    fn index(&self) -> Option<Index<'_>> {
+    pub fn index(&self) -> Option<Index<'_>> {
         // SAFETY: the database is open, and has its index mapped if it says so.
-        unsafe { handle(self.database).has_index.get().then(|| Index::of(self.database)) }
+        unsafe {
+            let first = handle(self.database).mapped.get();
+            (!first.is_null()).then(|| Index::of(self.database, first))
+        }
+    }
+
+    pub(super) fn snapshot(&self) -> Option<Header> {
+        // SAFETY: the pager outlives its files, and only this thread uses it.
+        unsafe { ferrolite_wal_header(self.pager).as_ref().copied() }
+    }
+
+    /// Reads a page of the database file. This must be its handle.
+    pub(super) fn read_unverified(&self, page: u32, out: &mut [u8]) -> bool {
+        let (bytes, at) = (out.len() as c_int, i64::from(page - 1) * out.len() as i64);
+        let read = self.original.xRead.expect(HAS_IT);
+        // SAFETY: the file is open, and the buffer has this size.
+        unsafe { read(self.database, out.as_mut_ptr().cast(), bytes, at) == ffi::SQLITE_OK }
+    }
+
+    /// Whether the index may be used. This must be the handle of the database file.
+    pub fn is_index_sound(&self) -> bool {
+        self.review() == Trust::Sound
+    }
+
+    /// An index in doubt is left so that SQLite rebuilds it when it next reads the header.
+    fn review(&self) -> Trust {
+        let Some(index) = self.index() else { return Trust::Sound };
+        let trust = self.sums.review(self, &index);
+        let lock = |action| {
+            let (lock, flags) = (self.original.xShmLock, action | ffi::SQLITE_SHM_EXCLUSIVE);
+            // SAFETY: the file is open and has an index.
+            unsafe { lock.expect(HAS_IT)(self.database, WRITE_LOCK, 1, flags) == ffi::SQLITE_OK }
+        };
+        if trust == Trust::Doubtful && !self.has_write_lock.get() && lock(ffi::SQLITE_SHM_LOCK) {
+            if self.sums.review(self, &index) == Trust::Doubtful {
+                index.invalidate();
+            }
+            lock(ffi::SQLITE_SHM_UNLOCK);
+        }
+        trust
     }
 
     /// Asks the kernel to read these bytes from the disk next time. 0 bytes: all that follow.
@@ -77,6 +121,12 @@ impl Handle {
             let _ = fadvise(file, offset, NonZeroU64::new(bytes), Advice::DontNeed);
         }
     }
+}
+
+// See `additions.c`.
+unsafe extern "C" {
+    fn ferrolite_pager_of(name: ffi::sqlite3_filename) -> *mut c_void;
+    fn ferrolite_wal_header(pager: *mut c_void) -> *const Header;
 }
 
 fn handle_at(default_bytes: c_int) -> usize {
@@ -148,9 +198,12 @@ unsafe extern "C" fn open(
             database,
             descriptor: descriptor(file, (*default).szOsFile as usize, name),
             is_wal,
-            has_index: Cell::new(false),
+            pager: ferrolite_pager_of(name),
+            mapped: Cell::new(ptr::null()),
+            has_write_lock: Cell::new(false),
+            last_frame: Cell::new(0),
             is_recovering: Cell::new(false),
-            has_met_damage: Cell::new(false),
+            failure: Cell::new(None),
         });
         (*file).pMethods = methods_for(original);
         rc
@@ -166,7 +219,11 @@ unsafe extern "C" fn delete(
     // SAFETY: SQLite passes a C string.
     let database = unsafe { CStr::from_ptr(name) }.to_bytes().strip_suffix(b"-wal");
     let sums = database.and_then(|path| Sums::find(Path::new(OsStr::from_bytes(path))));
-    if sums.is_some_and(|sums| sums.empty_wal().unwrap_or(false)) {
+    // With an index in doubt, the last checkpoint may have left out frames.
+    let is_kept = |sums: Arc<Sums>| {
+        sums.shared.read().trust != Trust::Sound || sums.empty_wal().unwrap_or(false)
+    };
+    if sums.is_some_and(is_kept) {
         return ffi::SQLITE_OK;
     }
     // SAFETY: the arguments come from SQLite.
@@ -186,31 +243,32 @@ unsafe extern "C" fn read(
 ) -> c_int {
     // SAFETY: SQLite calls this on an open file of ours that no other thread uses.
     let (this, database) = unsafe { (handle(file), handle(handle(file).database)) };
-    let mut has_differed = false;
-    for _ in 0..ATTEMPTS_MAX {
+    let mut is_repeated = false;
+    let failure = loop {
         // SAFETY: the arguments come from SQLite.
         let rc = unsafe { this.original.xRead.expect(HAS_IT)(file, data, bytes, at) };
         let is_filled = matches!(rc, ffi::SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ);
         let index = this.index().filter(|_| is_filled && !database.is_recovering.get());
-        let Some(index) = index else { return rc };
+        let Some((index, snapshot)) = index.zip(this.snapshot()) else { return rc };
         // SAFETY: the buffer has this size. A short read fills the rest with zeros.
         let content = unsafe { slice::from_raw_parts(data.cast(), bytes as usize) };
-        let Some(read) = Read::of(this.is_wal, at as u64, content) else { return rc };
-        match this.sums.judge(&read, &index) {
-            Finding::Accepted => return rc,
-            Finding::Undecided => std::thread::sleep(PAUSE),
-            Finding::Differs(page) if has_differed => {
-                this.sums.note_damage(page, this.is_wal);
-                database.has_met_damage.set(true);
-                return ffi::SQLITE_IOERR_DATA;
+        let Some(read) = Read::of(this.is_wal, at as u64, content, snapshot) else { return rc };
+        match this.sums.judge(&read, database, &index) {
+            Finding::Accepted | Finding::Unknown(_) => {
+                database.last_frame.set(if this.is_wal { at as u64 } else { 0 });
+                return rc;
             }
-            Finding::Differs(_) => {
-                has_differed = true;
-                this.evict(at as u64, bytes as u64);
+            _ if !is_repeated => this.evict(at as u64, bytes as u64),
+            Finding::Misled => break BAD_INDEX,
+            Finding::Differs(page) => {
+                this.sums.note_damage(page, this.is_wal);
+                break ffi::SQLITE_IOERR_DATA;
             }
         }
-    }
-    ffi::SQLITE_IOERR_READ
+        is_repeated = true;
+    };
+    database.failure.set(Some(failure));
+    failure
 }
 
 unsafe extern "C" fn write(
@@ -223,8 +281,9 @@ unsafe extern "C" fn write(
     let (this, content) =
         unsafe { (handle(file), slice::from_raw_parts(data.cast(), bytes as usize)) };
     // SAFETY: the database is open for as long as its WAL.
-    if this.is_wal && unsafe { handle(this.database) }.has_met_damage.get() {
-        return ffi::SQLITE_IOERR_DATA;
+    let database = unsafe { handle(this.database) };
+    if let Some(failure) = database.failure.get().filter(|_| this.is_wal) {
+        return failure;
     }
     if this.is_wal && at == 0 {
         // A disk that fails or is full counts as for any file. Other errors only cost the sums.
@@ -234,10 +293,13 @@ unsafe extern "C" fn write(
             _ => {}
         }
     }
+    if this.is_wal && !this.sums.admit_write(at as u64, content, database) {
+        return BAD_INDEX;
+    }
     // SAFETY: the arguments come from SQLite.
     let rc = unsafe { this.original.xWrite.expect(HAS_IT)(file, data, bytes, at) };
-    if this.is_wal && rc == ffi::SQLITE_OK {
-        this.sums.wrote(at as u64, content);
+    if !this.is_wal && rc == ffi::SQLITE_OK && this.last_frame.get() > 0 {
+        this.sums.note_copy(this.last_frame.take(), (at / i64::from(bytes)) as u32 + 1);
     }
     rc
 }
@@ -248,6 +310,10 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
         let this = handle(file);
         if this.is_wal && bytes == 0 && this.sums.empty_wal().unwrap_or(false) {
             return ffi::SQLITE_OK;
+        }
+        // A checkpoint takes the size from the index, at a close without any lock that is reviewed.
+        if !this.is_wal && matches!(this.review(), Trust::Doubtful | Trust::Lost) {
+            return BAD_INDEX;
         }
         this.original.xTruncate.expect(HAS_IT)(file, bytes)
     }
@@ -284,8 +350,8 @@ unsafe extern "C" fn shm_map(
     // SAFETY: as in `read`. The method has stored an address or NULL.
     unsafe {
         let rc = handle(file).original.xShmMap.expect(HAS_IT)(file, region, bytes, extend, memory);
-        if rc == ffi::SQLITE_OK && !(*memory).is_null() {
-            handle(file).has_index.set(true);
+        if rc == ffi::SQLITE_OK && region == 0 {
+            handle(file).mapped.set((*memory).cast());
         }
         rc
     }
@@ -295,9 +361,9 @@ unsafe extern "C" fn shm_unmap(file: *mut sqlite3_file, delete: c_int) -> c_int 
     // SAFETY: as in `read`.
     let this = unsafe { handle(file) };
     if let Some(index) = this.index().filter(|_| delete != 0) {
-        this.sums.refresh(&index);
+        this.sums.review(this, &index);
     }
-    this.has_index.set(false);
+    this.mapped.set(ptr::null());
     // SAFETY: the arguments come from SQLite.
     unsafe { this.original.xShmUnmap.expect(HAS_IT)(file, delete) }
 }
@@ -310,27 +376,43 @@ unsafe extern "C" fn shm_lock(
 ) -> c_int {
     // SAFETY: as in `read`.
     let this = unsafe { handle(file) };
-    let does = |action, lock| {
-        flags == action | ffi::SQLITE_SHM_EXCLUSIVE && (first..first + count).contains(&lock)
-    };
-    if let Some(index) = this.index() {
-        if does(ffi::SQLITE_SHM_UNLOCK, WRITE_LOCK) {
-            this.is_recovering.set(false);
-            this.sums.end_write(&index);
-        } else if does(ffi::SQLITE_SHM_UNLOCK, CHECKPOINT_LOCK) && !this.is_recovering.get() {
-            this.sums.refresh(&index);
-        }
-    }
     // SAFETY: the arguments come from SQLite.
-    let rc = unsafe { this.original.xShmLock.expect(HAS_IT)(file, first, count, flags) };
-    if let Some(index) = this.index().filter(|_| rc == ffi::SQLITE_OK) {
-        if does(ffi::SQLITE_SHM_LOCK, WRITE_LOCK) {
-            this.has_met_damage.set(false);
-            this.sums.begin_write(&index);
-        } else if does(ffi::SQLITE_SHM_LOCK, RECOVERY_LOCK) {
-            this.is_recovering.set(true);
-            this.sums.begin_recovery();
+    let pass = || unsafe { this.original.xShmLock.expect(HAS_IT)(file, first, count, flags) };
+    let Some(index) = this.index() else { return pass() };
+    let is_exclusive = flags & ffi::SQLITE_SHM_EXCLUSIVE != 0;
+    let has = |lock| is_exclusive && (first..first + count).contains(&lock);
+    if flags & ffi::SQLITE_SHM_UNLOCK != 0 {
+        if has(RECOVERY_LOCK) {
+            this.is_recovering.set(false);
+            this.sums.end_recovery(&index);
+        } else if has(WRITE_LOCK) {
+            this.sums.end_write(this, &index);
+            this.has_write_lock.set(false);
+        } else if has(CHECKPOINT_LOCK) {
+            this.sums.review(this, &index);
         }
+        return pass();
+    }
+    // SQLite needs a reader's lock for a snapshot, a checkpoint and a restart of the WAL. It has
+    // read the header by then, and begins anew if the lock is busy.
+    if first >= FIRST_READ_LOCK && !this.is_recovering.get() {
+        match this.review() {
+            Trust::Sound => {}
+            Trust::Lost => return BAD_INDEX,
+            // A writer cannot begin anew.
+            _ if this.has_write_lock.get() && !is_exclusive => return BAD_INDEX,
+            _ => return ffi::SQLITE_BUSY,
+        }
+    } else if (first, count) == (CHECKPOINT_LOCK, 1) {
+        this.review();
+    }
+    let rc = pass();
+    if rc == ffi::SQLITE_OK && has(WRITE_LOCK) {
+        this.has_write_lock.set(true);
+        this.failure.set(None);
+    } else if rc == ffi::SQLITE_OK && has(RECOVERY_LOCK) {
+        this.is_recovering.set(true);
+        this.sums.begin_recovery();
     }
     rc
 }

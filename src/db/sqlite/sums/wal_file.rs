@@ -80,8 +80,8 @@ impl WalFile {
     }
 
     /// Passes over frames that end with this checksum.
-    pub(super) fn skip(&mut self, frames: usize, checksum: [u32; 2]) {
-        self.offset += frames as u64 * self.frame.len() as u64;
+    pub(super) fn skip(&mut self, frames: u32, checksum: [u32; 2]) {
+        self.offset += u64::from(frames) * self.frame.len() as u64;
         self.checksums[1] = checksum;
     }
 
