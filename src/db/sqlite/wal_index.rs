@@ -138,15 +138,13 @@ impl<'a> Index<'a> {
 
     /// `None`: it is damaged, or of another version.
     pub fn header(&self) -> Option<Header> {
-        Some(self.unchecked_header()).filter(Header::is_known)
+        let words = &self.first.words;
+        let header = Header(std::array::from_fn(|at| words[at].load(Relaxed)));
+        header.is_known().then_some(header)
     }
 
     pub fn has(&self, header: &Header) -> bool {
-        self.unchecked_header() == *header
-    }
-
-    fn unchecked_header(&self) -> Header {
-        Header(std::array::from_fn(|at| self.first.words[at].load(Relaxed)))
+        header.0.iter().zip(&self.first.words).all(|(own, word)| *own == word.load(Relaxed))
     }
 
     /// The last frame that a checkpoint has copied into the database file, or was about to.

@@ -50,9 +50,11 @@ impl Frames {
     }
 
     pub fn truncate(&mut self, count: u32) {
-        let kept = self.all.len().min(count as usize);
+        if count >= self.count() {
+            return;
+        }
         // Only a page's first dropped frame points to one that stays.
-        for frame in self.all.drain(kept..).filter(|frame| frame.previous <= count) {
+        for frame in self.all.drain(count as usize..).filter(|frame| frame.previous <= count) {
             match frame.previous {
                 0 => self.newest.remove(&frame.page),
                 previous => self.newest.insert(frame.page, previous),
@@ -73,9 +75,18 @@ impl Frames {
     }
 
     /// The same for all pages that have changed after the frame `after`, in the order of pages.
+    /// The time does not depend on the frames before, of which a long read can keep millions.
     pub fn changed(&self, after: u32, last: u32) -> impl Iterator<Item = (u32, &Frame)> {
-        let pages = self.newest.iter().filter(move |(page, newest)| **page > 0 && **newest > after);
-        let versions = pages.filter_map(move |(page, _)| self.version(*page, last));
-        versions.filter(move |(number, _)| *number > after)
+        let frames = self.all.get(after as usize..last.min(self.count()) as usize);
+        let frames = frames.unwrap_or_default();
+        let mut is_newest = vec![true; frames.len()];
+        for frame in frames.iter().filter(|frame| frame.previous > after) {
+            is_newest[(frame.previous - after - 1) as usize] = false;
+        }
+        let numbered = (after + 1..).zip(frames).zip(is_newest);
+        let newest = numbered.filter(|((_, frame), is_newest)| *is_newest && frame.page > 0);
+        let mut newest: Vec<_> = newest.map(|(numbered, _)| numbered).collect();
+        newest.sort_unstable_by_key(|(_, frame)| frame.page);
+        newest.into_iter()
     }
 }

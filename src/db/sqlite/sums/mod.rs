@@ -298,7 +298,7 @@ impl Sums {
             .then(|| changed.map(|(number, frame)| (number, frame.page, frame.sum)).collect())
     }
 
-    /// `write` overwrites the commits after the frame `after` with one that has these pages and sums.
+    /// `write` replaces the commits after the frame `after` with one of these pages and sums.
     pub(super) fn replace_tail<E>(
         &self,
         after: u32,

@@ -35,7 +35,7 @@ impl Sums {
         let shared = self.shared.read();
         let state = &shared.state;
         let is_known = index.backfilled() <= state.checkpointed
-            && state.commit.is_some_and(|it| index.has(&it));
+            && state.commit.as_ref().is_some_and(|it| index.has(it));
         if is_known || shared.trust != Trust::Sound {
             return shared.trust;
         }
@@ -43,6 +43,7 @@ impl Sums {
         self.catch_up(&mut self.shared.write(), database, index)
     }
 
+    #[cold]
     pub(super) fn catch_up(
         &self,
         shared: &mut Shared,
@@ -94,6 +95,7 @@ impl Sums {
         }
     }
 
+    #[cold]
     pub(super) fn doubt(&self, shared: &mut Shared) {
         if shared.trust == Trust::Sound && self.has_writer.load(Relaxed) {
             shared.trust = Trust::Doubtful;
@@ -112,6 +114,7 @@ impl Sums {
     }
 
     /// The caller still has the write lock.
+    #[cold]
     pub(super) fn end_recovery(&self, index: &Index<'_>) {
         let mut shared = self.shared.write();
         if shared.trust == Trust::Lost {

@@ -63,8 +63,8 @@ pub(in crate::db::sqlite) struct Handle {
     last_frame: Cell<u64>,
     /// SQLite reads frames to find out which are valid.
     is_recovering: Cell<bool>,
-    /// Of a read since the write transaction began. It must not commit, even if SQLite has passed over the
-    /// error, as it does for statistics and in `integrity_check`.
+    /// Of a read since the write transaction began. It must not commit, even if SQLite has passed
+    /// over the error, as it does for statistics and in `integrity_check`.
     failure: Cell<Option<c_int>>,
 }
 
@@ -378,9 +378,13 @@ unsafe extern "C" fn shm_lock(
     let this = unsafe { handle(file) };
     // SAFETY: the arguments come from SQLite.
     let pass = || unsafe { this.original.xShmLock.expect(HAS_IT)(file, first, count, flags) };
-    let Some(index) = this.index() else { return pass() };
     let is_exclusive = flags & ffi::SQLITE_SHM_EXCLUSIVE != 0;
-    let has = |lock| is_exclusive && (first..first + count).contains(&lock);
+    if flags & ffi::SQLITE_SHM_UNLOCK != 0 && !is_exclusive {
+        return pass();
+    }
+    let Some(index) = this.index() else { return pass() };
+    let exclusive = if is_exclusive { ((1 << count) - 1) << first } else { 0 };
+    let has = |lock: c_int| exclusive & (1_u32 << lock) != 0;
     if flags & ffi::SQLITE_SHM_UNLOCK != 0 {
         if has(RECOVERY_LOCK) {
             this.is_recovering.set(false);
