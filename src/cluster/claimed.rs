@@ -41,20 +41,22 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The file exists but cannot be used.
 pub fn read(data_dir: &Path) -> io::Result<Option<Claimant>> {
     let Some(text) = durable::read(data_dir, CLAIM_FILE, FILE_BYTES_MAX)? else { return Ok(None) };
-    let value: Value = serde_json::from_str(&text)?;
+    let value: Value = serde_json::from_str(&text).unwrap_or_default();
     let field = |name: &str| value[name].as_str();
     let claim = || {
         let (by, address) = (NodeId(field("node")?.into()), field("address")?.to_owned());
         Some(Claimant { cluster: parse_cluster(&value["cluster"])?, by, address })
     };
     claim().map(Some).ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidData, "the file names no cluster, node and address")
+        let why =
+            format!("{}: the file is damaged: delete it", data_dir.join(CLAIM_FILE).display());
+        io::Error::new(io::ErrorKind::InvalidData, why)
     })
 }
 
 fn write(data_dir: &Path, claim: &Claimant) -> io::Result<()> {
     let text = json!({"cluster": claim.cluster.to_string(), "node": &*claim.by.0, "address": claim.address});
-    durable::replace(data_dir, CLAIM_FILE, text.to_string().as_bytes())
+    durable::replace_sealed(data_dir, CLAIM_FILE, &text.to_string())
 }
 
 /// Removes the saved claim: the node belongs to the cluster that claimed it, or an operator has

@@ -90,7 +90,7 @@ fn write_list(data_dir: &Path, file: &str, own: ClusterId, list: Vec<Value>) -> 
         return durable::remove(data_dir, file);
     }
     let text = json!({"format": 1, "cluster": own.to_string(), "list": list});
-    durable::replace(data_dir, file, text.to_string().as_bytes())
+    durable::replace_sealed(data_dir, file, &text.to_string())
 }
 
 /// The lasting conflicts of the cluster `own`.

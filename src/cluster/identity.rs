@@ -9,6 +9,9 @@
 //! node has never voted or acknowledged anything, so a start without a log keeps the incarnation.
 //! If the file names a cluster and there is no log, the log was lost. The node then gets a new
 //! incarnation and must not act in the name of the old one.
+//!
+//! No other file tells the incarnation for certain, so a copy stands in if this one is damaged. It
+//! does not stand in for a file that was deleted.
 
 use crate::node::epoch::{Cause, Epoch};
 use crate::sys::{durable, random};
@@ -18,6 +21,8 @@ use std::path::{Path, PathBuf};
 
 /// The name of the file in the data directory.
 pub const IDENTITY_FILE: &str = crate::node::retire::IDENTITY_FILE;
+
+const COPY_FILE: &str = "node-identity.copy";
 
 /// The first line of the file.
 const HEADER: &str = "ferrolite node identity 2";
@@ -111,7 +116,16 @@ pub fn owner(data_dir: &Path) -> Result<Option<NodeId>, IdentityError> {
 }
 
 fn read_any(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
-    let path = data_dir.join(IDENTITY_FILE);
+    match read_file(data_dir, IDENTITY_FILE) {
+        Err(error @ IdentityError::Unreadable { .. }) => {
+            read_file(data_dir, COPY_FILE).ok().flatten().map(Some).ok_or(error)
+        }
+        read => read,
+    }
+}
+
+fn read_file(data_dir: &Path, name: &str) -> Result<Option<Identity>, IdentityError> {
+    let path = data_dir.join(name);
     let io_error = |error| IdentityError::Io { path: path.clone(), error };
     let size = match std::fs::metadata(&path) {
         Ok(meta) => meta.len(),
@@ -123,8 +137,8 @@ fn read_any(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
         return Err(unreadable("the file is too large"));
     }
     let bytes = std::fs::read(&path).map_err(io_error)?;
-    let text = String::from_utf8(bytes).map_err(|_| unreadable("the file is not text"))?;
-    parse(&text).map(Some).map_err(unreadable)
+    let text = durable::unsealed(&bytes).ok_or_else(|| unreadable("the file is damaged"))?;
+    parse(text).map(Some).map_err(unreadable)
 }
 
 /// Returns the identity for a node without a log that seeks its cluster. It is durable on
@@ -213,8 +227,18 @@ pub fn settle(
     let settled = Identity { node: node.clone(), incarnation, cluster: Some(cluster), forming };
     if before.as_ref() != Some(&settled) {
         write(data_dir, &settled)?;
+    } else if let Err(error) = refresh(data_dir, &settled) {
+        // A full disk must not prevent the start.
+        log::warn!(target: "store", "{error}");
     }
     Ok(incarnation)
+}
+
+/// Writes the files again if one is damaged, or is from an earlier release.
+fn refresh(data_dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
+    let wanted = durable::sealed(&render(identity)).into_bytes();
+    let is_good = |name| std::fs::read(data_dir.join(name)).is_ok_and(|it| it == wanted);
+    if is_good(IDENTITY_FILE) && is_good(COPY_FILE) { Ok(()) } else { write(data_dir, identity) }
 }
 
 /// Changes the id of the node, if a recovery by hand (`peers.json`) gives it another one. The
@@ -231,12 +255,21 @@ pub fn rename(data_dir: &Path, node: &NodeId) -> Result<(), IdentityError> {
     }
 }
 
-/// Replaces the file. Durable on return.
+/// Replaces the file and its copy. Durable on return.
 ///
 /// # Errors
 /// `IdentityError::Io`. The file then has its old or its new contents.
 pub fn write(data_dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
-    durable::replace(data_dir, IDENTITY_FILE, render(identity).as_bytes())
+    let replace = |name: &str| {
+        if let Err(IdentityError::Unreadable { path, why }) = read_file(data_dir, name) {
+            log::error!(target: "store", "{}: {why}. It is set aside and written anew", path.display());
+            std::fs::copy(path, data_dir.join(durable::damaged_name(name)))?;
+        }
+        durable::replace_sealed(data_dir, name, &render(identity))
+    };
+    // In this order, the copy is never the older one.
+    replace(COPY_FILE)
+        .and_then(|()| replace(IDENTITY_FILE))
         .map_err(|error| IdentityError::Io { path: data_dir.join(IDENTITY_FILE), error })
 }
 
@@ -424,6 +457,32 @@ mod tests {
         std::fs::write(&path, whole).expect("writes");
         let error = read(dir.path(), &node("c")).expect_err("another node").to_string();
         assert!(error.contains("belongs to node a") && error.contains("-node-id a"), "{error}");
+    }
+
+    #[test]
+    fn the_copy_stands_in_for_a_damaged_file_but_not_for_a_changed_or_deleted_one() {
+        let temp = TempDir::new("identity-copy");
+        let (dir, path) = (temp.path(), temp.path().join(IDENTITY_FILE));
+        let start = || settle(dir, &node("a"), ClusterId(9), None, false).expect("settles");
+        let (incarnation, identity) = (start(), read(dir, &node("a")).expect("valid"));
+        let whole = std::fs::read(&path).expect("written");
+        let flipped = (0..whole.len() * 8).map(|bit| {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            bytes
+        });
+        for bytes in flipped.chain((0..whole.len()).map(|cut| whole[..cut].to_vec())) {
+            std::fs::write(&path, &bytes).expect("writes");
+            assert_eq!(read(dir, &node("a")).expect("the copy"), identity, "{bytes:?}");
+        }
+        let other = Identity { incarnation: Incarnation(7), ..identity.expect("there") };
+        std::fs::write(&path, render(&other)).expect("as an earlier release writes it");
+        assert_eq!((start(), durable::damage_alarms(dir).len()), (other.incarnation, 0));
+        std::fs::write(&path, [0; 90]).expect("writes");
+        assert_eq!((start(), durable::damage_alarms(dir).len()), (other.incarnation, 1));
+        assert_eq!(read_file(dir, IDENTITY_FILE).expect("repaired"), Some(other));
+        std::fs::remove_file(&path).expect("there");
+        assert!(![incarnation, Incarnation(7)].contains(&start()));
     }
 
     #[test]

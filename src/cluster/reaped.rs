@@ -178,7 +178,7 @@ impl Context<'_> {
         let (dir, before) = (&self.settings.data_dir, self.saved_records());
         let all = latest([before.clone(), more].concat());
         if all != before
-            && let Err(error) = durable::replace(dir, FILE, self.list_of(&all).as_bytes())
+            && let Err(error) = durable::replace_sealed(dir, FILE, &self.list_of(&all))
         {
             log::warn!(target: "store", "{} cannot be written: {error}", dir.join(FILE).display());
         }

@@ -83,7 +83,7 @@ impl Superseded {
             "follows": self.follows,
             "replica": self.is_replica,
         });
-        durable::replace(data_dir, FILE, text.to_string().as_bytes()).map_err(named(data_dir))
+        durable::replace_sealed(data_dir, FILE, &text.to_string()).map_err(named(data_dir))
     }
 
     pub fn read(data_dir: &Path) -> Result<Option<Superseded>, StoreError> {

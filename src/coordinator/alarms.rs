@@ -25,7 +25,8 @@ impl Coordinator {
         let mut all = self.board.raised();
         all.extend(self.member().into_iter().flat_map(of_store));
         all.extend(self.net().into_iter().flat_map(|net| net.alarms().raised()));
-        let repairs = diverged_database::alarms(&self.settings.data_dir);
+        let mut repairs = diverged_database::alarms(&self.settings.data_dir);
+        repairs.extend(crate::sys::durable::damage_alarms(&self.settings.data_dir));
         all.extend(repairs.into_iter().map(|detail| Alarm::Repaired.with(detail)));
         for (service, alarm) in self.services.lock().iter() {
             let part = if *alarm == Alarm::Embedded { service.name() } else { alarm.row().part };

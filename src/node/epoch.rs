@@ -176,7 +176,7 @@ impl Epoch {
 
     /// Durable on return.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
-        durable::replace(dir, FILE, self.to_json().to_string().as_bytes())
+        durable::replace_sealed(dir, FILE, &self.to_json().to_string())
     }
 
     /// The epoch in the file, of whichever cluster. A damaged file counts as none: the cluster then

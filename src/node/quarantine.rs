@@ -119,7 +119,7 @@ impl Quarantine {
     /// Writes down the hash of the replica. It is durable when this returns.
     pub fn keep_hash(&self, index: Index, hash: Hash) -> io::Result<()> {
         let text = format!("{index} {}\n", blake3::Hash::from_bytes(hash).to_hex());
-        durable::replace(&self.dir, HASH_FILE, text.as_bytes())
+        durable::replace_sealed(&self.dir, HASH_FILE, &text)
     }
 
     /// The last hash that was written down, and its index. `None`: there is none, or the file is

@@ -87,12 +87,11 @@ pub(crate) fn put_back(data_dir: &Path, aside: &Aside) -> io::Result<()> {
 
 /// Moves what [`set_aside`] or [`put_back`] has not moved yet, if it was begun.
 pub(super) fn finish(data_dir: &Path) -> io::Result<()> {
-    if let Some(name) = durable::read(data_dir, MARK_FILE, 1024)? {
-        move_files(data_dir, &data_dir.join(name), &[], data_dir)?;
+    if let Some(target) = marked_dir(data_dir, MARK_FILE)? {
+        move_files(data_dir, &target, &[], data_dir)?;
         durable::remove(data_dir, MARK_FILE)?;
     }
-    if let Some(name) = durable::read(data_dir, BACK_MARK_FILE, 1024)? {
-        let source = data_dir.join(name);
+    if let Some(source) = marked_dir(data_dir, BACK_MARK_FILE)? {
         let log = source.join(WAL_DIR);
         if log.exists() {
             move_files(&source, data_dir, &COPIED_FILES, data_dir)?;
@@ -104,6 +103,17 @@ pub(super) fn finish(data_dir: &Path) -> io::Result<()> {
         durable::remove(data_dir, BACK_MARK_FILE)?;
     }
     Ok(())
+}
+
+/// The directory that a mark names, if the mark is there.
+fn marked_dir(data_dir: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
+    match durable::read(data_dir, mark, 1024)? {
+        Some(name) if name.is_empty() => Err(io::Error::other(format!(
+            "{} is damaged: write the name of the directory into it whose files were being moved",
+            data_dir.join(mark).display()
+        ))),
+        name => Ok(name.map(|name| data_dir.join(name))),
+    }
 }
 
 /// Moves the files of a history, and `more`. The directory of the log stays, with its lock.

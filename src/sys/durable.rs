@@ -1,11 +1,18 @@
 //! Small files in the data directory that decide how a node starts. A file is written completely or
 //! not at all, and it survives a power failure. Every error names its file.
+//!
+//! A text may end with a seal: its CRC32C as 32 spaces and tabs, and a line break. Earlier releases
+//! and JSON parsers skip that as white space.
 
 use super::access::naming;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
+
+const SEAL_BYTES: usize = 33;
+/// Of a damaged file that was set aside when the node repaired it.
+const DAMAGED_SUFFIX: &str = ".damaged";
 
 /// Replaces the file `name` in `dir`, or creates it. The change is on disk when this returns.
 ///
@@ -26,6 +33,45 @@ pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     sync(dir)
 }
 
+/// As [`replace`], with a seal by which [`read`] notices damage.
+pub(crate) fn replace_sealed(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    replace(dir, name, sealed(text).as_bytes())
+}
+
+pub(crate) fn sealed(text: &str) -> String {
+    let crc = crc32c::crc32c(text.as_bytes());
+    let bits = (0..32).map(|bit| if crc >> bit & 1 == 0 { ' ' } else { '\t' });
+    text.chars().chain(bits).chain(['\n']).collect()
+}
+
+/// `None`: the bytes are damaged. Earlier releases and operators write no seal.
+pub(crate) fn unsealed(bytes: &[u8]) -> Option<&str> {
+    let whole = str::from_utf8(bytes).ok()?;
+    let is_seal = |seal: &str| seal.trim_start_matches([' ', '\t']) == "\n";
+    match whole.len().checked_sub(SEAL_BYTES).and_then(|at| whole.split_at_checked(at)) {
+        Some((text, seal)) if is_seal(seal) => (sealed(text) == whole).then_some(text),
+        _ => Some(whole),
+    }
+}
+
+/// The name under which a damaged file is kept.
+pub(crate) fn damaged_name(name: &str) -> String {
+    format!("{name}{DAMAGED_SUFFIX}")
+}
+
+/// One alarm for each of the files that are kept so.
+pub(crate) fn damage_alarms(dir: &Path) -> Vec<String> {
+    let alarm = |entry: std::fs::DirEntry| {
+        let (name, path) = (entry.file_name(), entry.path());
+        let name = name.to_str()?.strip_suffix(DAMAGED_SUFFIX)?;
+        Some(format!(
+            "{name} was damaged, so this node's disk may be failing. Nothing is lost. To end this alarm, remove {}",
+            path.display()
+        ))
+    };
+    std::fs::read_dir(dir).into_iter().flatten().flatten().filter_map(alarm).collect()
+}
+
 fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(naming(dir))
 }
@@ -44,10 +90,11 @@ pub fn remove(dir: &Path, name: &str) -> io::Result<()> {
     }
 }
 
-/// The content of the file `name` in `dir`; `None` if there is no such file.
+/// The text in the file `name` in `dir`; `None` if there is no such file. A file that is not UTF-8
+/// or does not fit its seal reads as empty, as if it were truncated.
 ///
 /// # Errors
-/// The file cannot be read, is longer than `bytes_max`, or is not UTF-8.
+/// The file cannot be read, or is longer than `bytes_max`.
 pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>> {
     let path = dir.join(name);
     match std::fs::metadata(&path) {
@@ -56,7 +103,7 @@ pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>
         Ok(meta) if meta.len() > bytes_max => {
             Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large"))
         }
-        Ok(_) => std::fs::read_to_string(&path).map(Some),
+        Ok(_) => std::fs::read(&path).map(|it| Some(unsealed(&it).unwrap_or_default().to_owned())),
     }
     .map_err(naming(&path))
 }
@@ -64,6 +111,21 @@ pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_flipped_bit_changes_a_sealed_text_unnoticed() {
+        let text = r#"{"level":5}"#;
+        let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
+        let bytes = sealed(text).into_bytes();
+        assert_eq!((unsealed(&bytes), unsealed(text.as_bytes())), (Some(text), Some(text)));
+        assert_eq!(json(&sealed(text)), json(text), "as an earlier release reads it");
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            let read = unsealed(&flipped).and_then(json);
+            assert!(read.is_none() || read == json(text), "bit {bit}: {read:?}");
+        }
+    }
 
     #[test]
     fn threads_may_replace_the_same_file() {

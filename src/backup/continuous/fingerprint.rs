@@ -102,7 +102,11 @@ impl History {
                     .to_string()
                     + "\n"
             };
-            durable::replace(dir, FILE, parts.iter().map(line).collect::<String>().as_bytes())?;
+            durable::replace_sealed(
+                dir,
+                FILE,
+                parts.iter().map(line).collect::<String>().trim_end(),
+            )?;
         }
         Ok(History { parts })
     }

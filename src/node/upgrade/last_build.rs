@@ -46,7 +46,7 @@ impl LastBuild {
             "engine_after": self.engine_after.0,
             "content_format": hash::FORMAT,
         });
-        durable::replace(dir, FILE, format!("{content}\n").as_bytes())
+        durable::replace_sealed(dir, FILE, &content.to_string())
     }
 }
 

@@ -34,7 +34,7 @@ impl Origin {
     /// Call it before the snapshot replaces the database.
     pub fn adopt_offer(&self) {
         let Some(sender) = self.offered.lock().take() else { return };
-        if let Err(error) = durable::replace(&self.dir, SENDER_FILE, sender.as_bytes()) {
+        if let Err(error) = durable::replace_sealed(&self.dir, SENDER_FILE, &sender) {
             log::warn!(target: "store", "the sender of the snapshot cannot be written down: {error}");
         }
         *self.sender.lock() = Some(sender);

@@ -51,9 +51,9 @@ alarms! {
         => "The node repairs itself if it reaches a healthy leader. Otherwise [restore a \
             backup](backups.md).";
     Repaired("repaired", "store", None)
-        "A repair has replaced this node's database."
-        => "[Examine the old database](cluster.md#after-a-repair), then remove the directory that \
-            the alarm names.";
+        "A repair has replaced this node's database, or another damaged file."
+        => "[Examine the old database](cluster.md#after-a-repair), then remove what the alarm \
+            names.";
     ReplicasDiffer("replicas_differ", "store", None)
         "Replicas have computed different results, or the divergence check has found that they \
          differ and no majority to repair them from, as with two nodes."
