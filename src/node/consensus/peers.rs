@@ -157,6 +157,7 @@ impl Consensus {
             member.address = self.address_of(&member.id).into();
         }
         *self.state.raft.members.lock() = members;
+        self.state.damage.wake_repair();
         // The address of the leader may be known only now, or may have changed.
         self.show_leader();
     }

@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 use raft::Suffrage;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::Thread;
 
 /// Finding the table of a page may read the whole file, so only the first pages are named.
 const NAMED_PAGES_MAX: usize = 4;
@@ -39,6 +41,7 @@ pub(crate) struct Damage {
     generation: AtomicU64,
     wants_scrub: AtomicBool,
     wants_integrity_check: AtomicBool,
+    repair_thread: OnceLock<Thread>,
 }
 
 #[derive(Default)]
@@ -99,6 +102,11 @@ impl Damage {
         self.wants_scrub.store(true, Ordering::Release);
     }
 
+    /// The members have changed, or there is damage.
+    pub(super) fn wake_repair(&self) {
+        self.repair_thread.get().inspect(|thread| thread.unpark());
+    }
+
     pub(super) fn halt(&self, error: String) {
         self.update(|found| found.halt = Some(error));
     }
@@ -116,6 +124,7 @@ impl Damage {
         self.is_halted.store(found.halt.is_some(), Ordering::Release);
         if !self.is_proven.swap(is_proven, Ordering::AcqRel) && is_proven {
             metrics::DAMAGE_FOUND.fetch_add(1, Ordering::Relaxed);
+            self.wake_repair();
         }
     }
 }

@@ -35,6 +35,7 @@ pub(in crate::node) fn run(node: &NodeHandle, net: &NetHandle, own_id: &str) {
     let (state, database) = (node.shared(), node.readers().path());
     let mut voters = other_voters(dir_of(database));
     let mut repair: Option<Repair> = None;
+    let _ = state.damage.repair_thread.set(std::thread::current());
     while !state.is_stopping() {
         keep_voters(node, own_id, &mut voters);
         if state.review_damage(database) {
@@ -55,7 +56,9 @@ fn keep_voters(node: &NodeHandle, own_id: &str, kept: &mut Vec<String>) {
     let others = members.iter().filter(|it| it.suffrage == Suffrage::Voter && *it.id.0 != *own_id);
     let voters: Vec<_> = others.map(|it| it.address.to_string()).collect();
     let dir = dir_of(node.readers().path());
-    if voters != *kept && durable::replace(dir, VOTERS_FILE, voters.join("\n").as_bytes()).is_ok() {
+    // A node that has just joined knows no members yet.
+    let is_news = !members.is_empty() && voters != *kept;
+    if is_news && durable::replace(dir, VOTERS_FILE, voters.join("\n").as_bytes()).is_ok() {
         *kept = voters;
     }
 }
